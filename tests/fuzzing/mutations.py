@@ -1,4 +1,4 @@
-"""Inputs that somebody who means harm might send, made from real ones by a seeded generator."""
+"""Generate malformed inputs by mutating valid inputs with a seeded random generator."""
 
 from __future__ import annotations
 
@@ -36,15 +36,15 @@ _VALUE = re.compile(rb'"(?:[^"\\]|\\.)*"|-?\d+(?:\.\d+)?|true|false|null')
 
 
 def mutated(seeds: list[bytes], chance: random.Random) -> bytes:
-    """One input: a seed, changed once or a few times."""
+    """Return a random seed with one or more mutations, cut to 1 MiB."""
     data = bytearray(chance.choice(seeds))
     for _ in range(chance.choice((1, 1, 2, 3, 8))):
-        chance.choice(_WAYS)(data, chance, seeds)
+        chance.choice(_MUTATIONS)(data, chance, seeds)
     return bytes(data[: 1 << 20])
 
 
 def _at(data: bytearray, chance: random.Random) -> int:
-    # Headers matter most.
+    # Favour the first 256 bytes, where file headers are.
     size = max(len(data), 1)
     return chance.randrange(min(size, 256)) if chance.random() < 0.3 else chance.randrange(size)
 
@@ -89,7 +89,7 @@ def _token(data: bytearray, chance: random.Random, _: list[bytes]) -> None:
 
 
 def _value(data: bytearray, chance: random.Random, _: list[bytes]) -> None:
-    """Another value in a document of JSON."""
+    """Replace one value of a JSON document."""
     places = list(_VALUE.finditer(data[:65536]))
     if places:
         place = chance.choice(places)
@@ -98,4 +98,4 @@ def _value(data: bytearray, chance: random.Random, _: list[bytes]) -> None:
         data[place.start() : place.end()] = new
 
 
-_WAYS = (_flip, _number, _cut, _remove, _repeat, _splice, _token, _value, _value)
+_MUTATIONS = (_flip, _number, _cut, _remove, _repeat, _splice, _token, _value, _value)

@@ -1,7 +1,7 @@
-"""Feed one target in a process with bounds: `run.py TARGET SEED SECONDS MOST`.
+"""Fuzz one target under resource limits: `run.py TARGET SEED SECONDS MAX_INPUTS`.
 
-Prints how many inputs it read. What ends it otherwise is a finding: the input lies under
-`build/fuzz`, and `run.py TARGET FILE` reads it again.
+On success, this prints the number of inputs. On an unexpected error, it saves the input under
+`build/fuzz`, and `run.py TARGET FILE` replays that input.
 """
 
 from __future__ import annotations
@@ -17,29 +17,29 @@ import time
 
 from fuzzing import mutations, targets
 
-MEMORY = 1 << 30  # bytes of address space: the interpreter with all it imports takes half
+MEMORY = 1 << 30  # bytes of address space, half of which Python and its imports use
 SLOW = 5.0  # seconds for one input
 FOUND = pathlib.Path(__file__).resolve().parents[2] / "build" / "fuzz"
 
 
 def feed(target: targets.Target, raw: bytes, folder: pathlib.Path, slow: float = 0) -> None:
-    """Read one input.
+    """Pass one input to a target.
 
     Args:
-        target: reads it.
+        target: the parser to run.
         raw: the input.
-        folder: is empty, and will be.
-        slow: seconds after which it took too long, 0 for no such bound.
+        folder: an empty working directory. It is emptied again afterwards.
+        slow: the timeout in seconds, or 0 for none.
 
     Raises:
-        Exception: it raised what is no error of ours, or took too long.
+        Exception: the parser raised an error that it must not raise, or timed out.
     """
     if slow:
         signal.setitimer(signal.ITIMER_REAL, slow)
     try:
         target.read(raw, folder)
     except target.allowed as error:
-        assert str(error), "an error without a sentence"
+        assert str(error), "the error has no message"
     finally:
         if slow:
             signal.setitimer(signal.ITIMER_REAL, 0)
@@ -47,18 +47,18 @@ def feed(target: targets.Target, raw: bytes, folder: pathlib.Path, slow: float =
             shutil.rmtree(path) if path.is_dir() else path.unlink()
 
 
-def _late(*_: object) -> None:
+def _on_timeout(*_: object) -> None:
     raise TimeoutError(f"one input took more than {SLOW:.0f} s")
 
 
 def main() -> int:
-    """Run."""
+    """Fuzz the target on the command line, or replay one saved input."""
     name, chosen, *bounds = sys.argv[1:]
     target = targets.TARGETS[name]
     seeds = target.seeds()
     resource.setrlimit(resource.RLIMIT_AS, (MEMORY, MEMORY))
     resource.setrlimit(resource.RLIMIT_FSIZE, (1 << 30, 1 << 30))
-    signal.signal(signal.SIGALRM, _late)
+    signal.signal(signal.SIGALRM, _on_timeout)
     with targets.scratch() as at:
         folder = pathlib.Path(at)
         if not bounds:

@@ -1,4 +1,4 @@
-"""A target for each reader of bytes from outside: real inputs, and what it may raise."""
+"""A fuzz target for each parser of untrusted input, with its seeds and its expected errors."""
 
 from __future__ import annotations
 
@@ -56,12 +56,12 @@ SEEDS = pathlib.Path(__file__).parent / "seeds"
 
 @dataclasses.dataclass(frozen=True)
 class Target:
-    """One reader.
+    """One parser to fuzz.
 
     Attributes:
-        read: reads an input in a directory of its own, and raises only `allowed`.
-        seeds: makes real inputs.
-        allowed: our errors.
+        read: parses an input, with an empty working directory.
+        seeds: returns valid inputs to mutate.
+        allowed: the only exception types that `read` may raise.
     """
 
     read: Callable[[bytes, pathlib.Path], object]
@@ -114,7 +114,7 @@ def _manifests() -> list[bytes]:
 
 def _read_manifest(raw: bytes, _: pathlib.Path) -> None:
     found = Manifest.from_json(_text(raw))
-    # What list-backups and the keeper do with it.
+    # Use the manifest as `list-backups` and the keeper do.
     manifest.format_time(found.taken_at)
     manifest.format_time(found.proven_at or 0)
     assert all(part.isprintable() for part in (found.id, found.taken_by, found.etcd_version))
@@ -130,17 +130,17 @@ def _listings() -> list[bytes]:
     return [json.dumps(objects).encode(), b"[]"]
 
 
-class _Said(rclone.Remote):
-    def __init__(self, said: bytes) -> None:
+class _FixedOutput(rclone.Remote):
+    def __init__(self, output: bytes) -> None:
         super().__init__(Settings(config="[x]\ntype = local\n", path="x:y"))
-        self._said = said
+        self._output = output
 
     def _run(self, *_: object, **__: object) -> bytes:
-        return self._said
+        return self._output
 
 
 def _read_listing(raw: bytes, _: pathlib.Path) -> None:
-    found = listing.build_listing(_Said(raw).list(), {}, 1_795_000_000.0)
+    found = listing.build_listing(_FixedOutput(raw).list(), {}, 1_795_000_000.0)
     assert all(problem.isprintable() for problem in found.problems)
 
 
@@ -230,7 +230,7 @@ def _read_uris(raw: bytes, _: pathlib.Path) -> None:
     GenerationId.read(_text(raw).splitlines())
 
 
-def _answers() -> list[bytes]:
+def _signed_certificates() -> list[bytes]:
     signer, pair = _signer()
     entry = {
         "certificate_signing_request": "-----BEGIN CERTIFICATE REQUEST-----",
@@ -240,7 +240,7 @@ def _answers() -> list[bytes]:
     return [json.dumps([entry]).encode()]
 
 
-def _read_answers(raw: bytes, _: pathlib.Path) -> None:
+def _read_signed_certificates(raw: bytes, _: pathlib.Path) -> None:
     for entry in certificates._entries(_text(raw)):
         certificates._chain(entry)
 
@@ -331,7 +331,7 @@ def _read_log(raw: bytes, folder: pathlib.Path) -> None:
 
 @functools.cache
 def _segment() -> bytes:
-    """One of a few writes, as its writer leaves it."""
+    """Return a valid archive segment with a few writes."""
     rows = [watch_messages.put(2, b"a", b"x" * 50, lease=9), watch_messages.deletion(2, b"b")]
     with tempfile.TemporaryDirectory() as folder:
         path = pathlib.Path(folder) / "segment"
@@ -386,12 +386,12 @@ def _read_packed(raw: bytes, folder: pathlib.Path) -> None:
     compression.decompress(folder / "p", folder / "u", "gzip", 45_000)
 
 
-def _words() -> list[bytes]:
+def _rclone_errors() -> list[bytes]:
     line = {"level": "error", "msg": "Failed to cat: 403 Forbidden", "stats": {"bytes": 5}}
     return [json.dumps(line).encode() + b"\n2026/11/21 02:08:49 ERROR : x: not found\n"]
 
 
-def _read_words(raw: bytes, _: pathlib.Path) -> None:
+def _read_rclone_errors(raw: bytes, _: pathlib.Path) -> None:
     error = error_map.to_error("s3:b", 1, _text(raw), "key = secret-value\n")
     assert str(error).isprintable()
 
@@ -412,13 +412,13 @@ def _read_etcd_log(raw: bytes, _: pathlib.Path) -> None:
     assert found is None or found.message.isprintable()
 
 
-def _orders() -> list[bytes]:
+def _keeper_configs() -> list[bytes]:
     folder = pathlib.Path("/w")
     config = keeper_config.told(folder=folder, interval=60.0, retention="7d")
     return [config.to_json().encode()]
 
 
-def _read_orders(raw: bytes, _: pathlib.Path) -> None:
+def _read_keeper_config(raw: bytes, _: pathlib.Path) -> None:
     keeper_files.Config.from_json(_text(raw))
 
 
@@ -467,7 +467,7 @@ def _read_page(raw: bytes, _: pathlib.Path) -> None:
 
 
 def _archives() -> list[bytes]:
-    """Uncompressed archives come first: in those, a mutation reaches the headers."""
+    """Return snapshot archives. Some are uncompressed, so that mutations reach the headers."""
     entries = {"member/snap/db": snapshot_archives.SNAPSHOT, "member/wal/" + "0" * 120: b"log"}
     tar, zipped = snapshot_archives.tar(entries), snapshot_archives.zip_(entries)
     small = {"db.gz": gzip.compress(snapshot_archives.SNAPSHOT, mtime=0)}
@@ -491,20 +491,22 @@ TARGETS = {
     "pin": Target(_read_pin, _pins, (ValueError,)),
     "keys": Target(_read_keys, _keys, (ValueError,)),
     "listing": Target(_read_listing, _listings, (RemoteError,)),
-    "rclone's words": Target(_read_words, _words),
-    "packed backup": Target(_read_packed, _packed, (RemoteError,)),
+    "rclone errors": Target(_read_rclone_errors, _rclone_errors),
+    "compressed backup": Target(_read_packed, _packed, (RemoteError,)),
     "peer databag": Target(_read_bag, _bags, (PeerError,)),
     "generation record": Target(_read_record, _records, (PeerError,)),
     "goal state": Target(_read_goals, _goals, (PeerError,)),
     "authorities": Target(_read_authorities, _certificates, (certificate.CertificateError,)),
     "certificate": Target(_read_pair, _certificates),
-    "certificate's URIs": Target(_read_uris, _uris),
-    "signed answers": Target(_read_answers, _answers, (certificate.CertificateError,)),
+    "certificate URIs": Target(_read_uris, _uris),
+    "signed certificates": Target(
+        _read_signed_certificates, _signed_certificates, (certificate.CertificateError,)
+    ),
     "s3 relation": Target(_read_bucket, _buckets, (InputError,)),
     "tls-ca-chain": Target(_read_chain, _certificates),
     "rclone-config": Target(_read_config, _configs, (RemoteError,)),
     "bolt": Target(_read_database, _databases, (FormatError,)),
-    "bolt written": Target(_write_database, _databases, (FormatError,)),
+    "bolt writer": Target(_write_database, _databases, (FormatError,)),
     "live pages": Target(_copy_pages, _databases, (FormatError,)),
     "snapshot": Target(_read_snapshot, _databases, (errors.SnapshotError,)),
     "snapshot archive": Target(_read_archive, _archives, (unpacker.UnpackError,)),
@@ -514,16 +516,16 @@ TARGETS = {
         _read_unpacked_segment, lambda: [gzip.decompress(_segment())], (errors.ArchiveError,)
     ),
     "release": Target(_read_release, _releases, (errors.InstallError,)),
-    "etcd's journal": Target(_read_etcd_log, _etcd_log),
-    "keeper's orders": Target(_read_orders, _orders, (ValueError,)),
-    "keeper's status": Target(_read_status, _statuses),
-    "remote's settings": Target(_read_settings, _settings, (RemoteError,)),
+    "etcd journal": Target(_read_etcd_log, _etcd_log),
+    "keeper config": Target(_read_keeper_config, _keeper_configs, (ValueError,)),
+    "keeper status": Target(_read_status, _statuses),
+    "remote settings": Target(_read_settings, _settings, (RemoteError,)),
     "stamp": Target(_read_stamp, _stamps, (ValueError,)),
     "metrics page": Target(_read_page, _pages),
 }
 
 
 def scratch() -> tempfile.TemporaryDirectory[str]:
-    """A directory for one input's files, in memory where there is room."""
+    """Return a temporary directory for one input's files, in `/dev/shm` if that exists."""
     shared = pathlib.Path("/dev/shm")
     return tempfile.TemporaryDirectory(dir=shared if shared.is_dir() else None)

@@ -203,7 +203,7 @@ def _lost_by_silence(view: View) -> bool:
 
 
 def _lost_at_once(view: View) -> bool:
-    """Trust a joining unit's earlier report that it has no data."""
+    """Declare total loss at once, without waiting for a joining unit to report its data."""
     asked = tuple(dataclasses.replace(u, unanswered=True) for u in view.units)
     since = (
         () if view.generation is None else ((queries.no_quorum_timer_key(view.generation), -1e9),)
@@ -238,7 +238,7 @@ def _unmarked(detail: SourceDetail) -> SourceDetail:
 
 
 def _confirm_by_sight(view: View) -> tuple[steps.Step, ...] | None:
-    """Confirm only if the leader itself sees a quorum."""
+    """Confirm a generation only if the Juju leader itself reaches a quorum."""
     generation = view.generation
     seen = view.etcd.members is not None
     survivor = generation is not None and generation.source is generation_model.Source.SURVIVOR

@@ -514,7 +514,7 @@ class History:
                     raise simulator.Violation("neither confirmed nor taken back")
 
     def names_silent(self, together: list[simulator.Machine]) -> bool:
-        """Return whether no unit has started, and each is blocked and names an absent unit."""
+        """Return whether these machines have no data, and are blocked naming an absent unit."""
         world = self.world
         away = [m.name for m in world.machines.values() if m.mute or m.paused or not m.up]
         said = [planner.plan(world.last[m.name].view) for m in together]

@@ -151,7 +151,7 @@ class Data:
         self.made_by = ""  # the release that ran on it first
         self.store: tuple[int, ...] = ()  # the oldest minor version that can read it
         self.closed = False  # client access is blocked
-        self.returned = False  # its disk returned after its unit had reported it lost
+        self.returned = False  # its disk came back after its unit had reported it lost
         self.fenced = UNFENCED
 
     def copy(self) -> Data:
@@ -252,9 +252,9 @@ class Machine:
     trusts: frozenset[str] = frozenset()  # the trusted CAs on its disk
     believes: frozenset[str] = frozenset()  # the CAs that its etcd loaded at start-up
     shows: frozenset[str] = frozenset()  # the CAs that signed its certificates
-    authorities: dict[str, Authority] = _new(dict)  # the CA records that those come from
-    hold: bool = False  # closed data starts on hold
-    held: bool = False  # its etcd last started on hold, and was not released
+    authorities: dict[str, Authority] = _new(dict)  # the CA records that it last applied
+    hold: bool = False  # on restored data, etcd starts with clients blocked until `EndHold`
+    held: bool = False  # its running etcd still blocks clients in that way
     prefetched: str = ""  # the lost generation for which it has downloaded a backup
 
     def may_begin(self, record: Generation) -> bool:
@@ -313,7 +313,7 @@ class World:
     led: dict[str, int] = _new(dict)  # token to the member that raft leadership was moved to
     alarms: dict[str, set[int]] = _new(dict)  # token to members with a CORRUPT alarm, 0: unnamed
     opened: set[str] = _new(set)
-    strict: bool = True  # as before etcd 3.5.30 and 3.6.11: no add while a member is down
+    strict: bool = True  # reject new members while one is down, like etcd before 3.5.30 and 3.6.11
     fences: bool = True
     juju_once: bool = False  # a seeded bug: hooks read Juju's units only once
     upgrade: Upgrade | None = None
@@ -323,7 +323,7 @@ class World:
     activates: bool = False  # a seeded bug: the next start runs the attached release
     authorities: dict[str, Authority] = _new(dict)
     member_faults: bool = False  # a member has hung or diverged in this history
-    rotated: bool = False  # before the first rotation, all members trust each other
+    rotated: bool = False  # a CA rotation has started; until then, trust is not checked
 
     def __post_init__(self, seed: int | random.Random, units: int) -> None:
         self.chance = seed if isinstance(seed, random.Random) else random.Random(seed)
@@ -546,7 +546,7 @@ class World:
                 machine.running, machine.failed = False, True
 
     def raise_version(self) -> None:
-        """A cluster's version is the lowest of its voters, once all of them run."""
+        """Set each cluster's version to the lowest among its voters, once all of them run."""
         running: dict[str, list[Machine]] = {}
         for machine in (*self.machines.values(), *self.gone):
             if machine.running and machine.current:
@@ -863,7 +863,7 @@ class World:
     # act
 
     def advance(self, name: str) -> bool:
-        """Run one step of the unit's hook, starting one when none runs; False at its end."""
+        """Run one step of the unit's hook, starting one if needed. Return False when it ends."""
         machine = self.machines.get(name)
         if machine is None or not machine.up:
             self.hooks.pop(name, None)
@@ -881,7 +881,7 @@ class World:
         return True
 
     def crash(self, name: str) -> None:
-        """The hook process is killed where it stands: its databag writes are lost."""
+        """Kill the unit's running hook, which discards its databag writes."""
         if self.hooks.pop(name, None) is not None:
             self.log(f"{name} CRASH")
 
@@ -892,7 +892,7 @@ class World:
             self.hooks.pop(name, None)
 
     def hook(self, machine: Machine) -> Iterator[None]:
-        """One hook of the unit: it drives the loop that ships."""
+        """Run one hook of the unit, using the charm's real reconcile loop."""
         hook = self.last[machine.name] = Hook(self, machine.name)
         hook.dying = not machine.alive
         hook.leaves, machine.between = hook.dying and not machine.between, False
@@ -1128,7 +1128,7 @@ class World:
         return newest
 
     def check_copies(self, before: dict[str, int], step: steps.Step) -> None:
-        """The newest copy is never deleted, unless the operator asked for that."""
+        """Check that the newest copy of the data is deleted only at the operator's request."""
         after = self.copies() if before else {}
         asked = step.generation if isinstance(step, steps.Finish) else None
         for token, index in before.items():
@@ -1217,19 +1217,20 @@ class World:
         data.closed, data.base = True, base
         machine.prepared[g.token] = data
         old = self.generation.token if self.generation else ""
-        if old in self.lowered and g.token not in self.recorded:  # a snapshot carries it
+        if old in self.lowered and g.token not in self.recorded:  # snapshots keep a downgrade
             self.lowered[g.token] = self.lowered[old]
 
     def do_Prefetch(self, machine: Machine, hook: Hook, step: steps.Prefetch) -> None:
         machine.prefetched = hook.generation.token
 
     def do_StageStart(self, machine: Machine, hook: Hook, step: steps.StageStart) -> None:
-        """Change nothing that the cluster can notice."""
+        """Do nothing, because this step has no effect on the cluster."""
 
     def do_Discard(self, machine: Machine, hook: Hook, step: steps.Discard) -> None:
         g = self.generation
         wanted = g and g.token == step.token and g.founder(machine.name) and not g.confirmed
-        wanted = wanted and g.source is not generation.Source.PREVIOUS  # that starts from kept
+        # A rollback starts from the retained data, not from prepared data.
+        wanted = wanted and g.source is not generation.Source.PREVIOUS
         if g and wanted and machine.last_started < g.number:
             raise Violation("discarded what the committed generation starts from")
         machine.prepared.pop(step.token, None)
@@ -1668,7 +1669,7 @@ class Hook:
             for name, bag in world.older.items():
                 if name in self.bags and world.chance.random() < 0.2:
                     self.bags[name] = bag
-        self.names: dict[str, bool] = {}  # units by Juju's goal state, and whether they live
+        self.names: dict[str, bool] = {}  # whether each unit in Juju's goal state is alive
         self.writes: dict[str, object] = {}
         self.alone = False  # nothing else happens until it ends
         self.dying = False  # its unit is being removed

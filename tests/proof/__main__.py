@@ -27,7 +27,7 @@ from proof import cases, matrix, page, runner
 
 
 @dataclasses.dataclass
-class Wish:
+class Selection:
     """The runs that the command line selects.
 
     Attributes:
@@ -45,7 +45,7 @@ class Wish:
     lanes: int = runner.LANES
 
 
-def wish(words: list[str]) -> Wish:
+def parse_selection(words: list[str]) -> Selection:
     """Parse the words of `PROOF`."""
     parser = argparse.ArgumentParser(prog="make proof", description=__doc__)
     parser.add_argument("--charm", type=pathlib.Path)
@@ -66,21 +66,21 @@ def wish(words: list[str]) -> Wish:
             _list()
             raise SystemExit(0)
         else:
-            parser.error(f"not understood: {word}")
+            parser.error(f"unknown argument: {word}")
     for kind, names in named.items():
         if unknown := set(names) - set(known[kind]):
-            parser.error(f"no {kind} {unknown.pop()}: choose of {', '.join(known[kind])}")
+            parser.error(f"unknown {kind} {unknown.pop()}: choose from {', '.join(known[kind])}")
     charm = options.charm or next(iter(sorted(runner.ROOT.glob("etcd_*.charm"))), None)
     if charm is None or not charm.exists():
         parser.error("the charm is not packed: run make pack, or name one with --charm FILE")
     charm, lanes = charm.absolute(), numbers.pop("lanes", runner.LANES)
     if named["case"] or only_cases:
-        return Wish(named["case"] or list(cases.CASES), [], False, charm, lanes)
+        return Selection(named["case"] or list(cases.CASES), [], False, charm, lanes)
     actions, faults = named["action"], named["fault"]
     if numbers or actions or faults:
         seed, count = numbers.get("seed", matrix.FIXED_SEED), numbers.get("pairs", matrix.DRAWN)
-        return Wish([], matrix.draw(seed, count, actions, faults), False, charm, lanes)
-    return Wish(list(cases.CASES), matrix.fixed(), True, charm, lanes)
+        return Selection([], matrix.draw(seed, count, actions, faults), False, charm, lanes)
+    return Selection(list(cases.CASES), matrix.fixed(), True, charm, lanes)
 
 
 def _list() -> None:
@@ -90,7 +90,7 @@ def _list() -> None:
         print(f"pair {pair}")
 
 
-def _place(wanted: Wish, row: page.Row) -> int:
+def _place(wanted: Selection, row: page.Row) -> int:
     """Return the sort position of a row: cases first, then pairs in the order they were drawn."""
     shown = [page.Label(name, "", "") for name in wanted.cases]
     shown += [page.Label(pair.action, pair.fault, pair.moment) for pair in wanted.pairs]
@@ -100,7 +100,7 @@ def _place(wanted: Wish, row: page.Row) -> int:
 def main() -> int:
     """Run the suite, and return 1 if there is any finding."""
     runner.environment()
-    wanted = wish(sys.argv[1:])
+    wanted = parse_selection(sys.argv[1:])
     print(f"the charm under test is {wanted.charm}", flush=True)
     for pair in wanted.pairs:
         print(f"drawn: {pair}", flush=True)

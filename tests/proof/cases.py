@@ -7,7 +7,7 @@ import functools
 import time
 from typing import TYPE_CHECKING
 
-from proof import archive_cases, case_rotated_fence, member_cases
+from proof import archive_cases, member_cases, rotation_cases
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -45,7 +45,7 @@ def split_brain(lab: labs.Lab, hurt: str, undo: str) -> None:
     lab.pass_time(5)
     lab.chaos(hurt, *gone, undo=undo)
     lab.remove_by_force(*gone)
-    words = "no status advises recover to the survivor of a lost majority"
+    words = "the survivor's status does not suggest recover"
     lab.expect(words, lambda: lab.cluster.says(survivor, "recover", 5), 180)
     if lab.recover(survivor):
         lab.settle(1)
@@ -75,7 +75,7 @@ def same_revisions(lab: labs.Lab) -> None:
         for unit in lab.units():
             lab.cluster.shell(unit, block)
     if lab.run("restore", lost=True, path=taken["path"]) is None:
-        lab.complain("restore is refused while no etcd runs")
+        lab.complain("restore was rejected while no etcd was running")
     with lab.acting("let etcd start", ",".join(lab.units())):
         for unit in lab.units():
             lab.cluster.shell(unit, f"rm -f {blocked}; systemctl daemon-reload")
@@ -102,7 +102,7 @@ def total_loss_twice(lab: labs.Lab) -> None:
         lab.pass_time(10)
 
 
-def leaving_takes_quorum(lab: labs.Lab) -> None:
+def leaving_replaced(lab: labs.Lab) -> None:
     """Replace two units with new ones while the third machine is down."""
     lab.deploy(3)
     lab.begin()
@@ -141,7 +141,7 @@ def leaving_healthy(lab: labs.Lab) -> None:
 def _demand_writes(lab: labs.Lab, since: float) -> None:
     gap = lab.write_gap(since)
     if gap > QUORUM_PAUSE:
-        lab.complain(f"no write was acknowledged for {gap:.0f} s: a leaving unit took the quorum")
+        lab.complain(f"no write was acknowledged for {gap:.0f} s: a leaving unit cost the quorum")
 
 
 def unconfirmed(lab: labs.Lab) -> None:
@@ -158,7 +158,7 @@ def unconfirmed(lab: labs.Lab) -> None:
     lab.run("restore", leader, lost=True, path=taken["path"])
     if not lab.await_held(late, "before Adopt", 180):
         lab.complain("no founder adopted the restored data within 180 s")
-    with lab.acting("spoil what was prepared", late):
+    with lab.acting("damage the prepared data", late):
         spoil = (
             "for db in /var/lib/etcd/prepared/*/etcd/member/snap/db; do "
             "dd if=/dev/urandom of=$db bs=4096 count=8 conv=notrunc; done"
@@ -195,7 +195,9 @@ def undecided(lab: labs.Lab) -> None:
     stamped = f"grep -q {lab.record()['token']} /var/lib/etcd/current/stamp.json"
     ready = f"{stamped} && systemctl is-active --quiet etcd && echo ready"
     lab.expect(
-        "no quorum of founders", lambda: "ready" in lab.cluster.shell(cut, ready, ok=False), 60
+        "the restored members have no quorum",
+        lambda: "ready" in lab.cluster.shell(cut, ready, ok=False),
+        60,
     )
     lab.pass_time(10)  # Let the unit publish its view before it is cut off.
     away = ",".join(lab.machines(leader, still))
@@ -250,15 +252,15 @@ def no_data_left(lab: labs.Lab) -> None:
         )
 
     lab.expect("the new units are not installed within 240 s", wait, 240)
-    words = "no status advises recover to the survivor of a lost majority"
+    words = "the survivor's status does not suggest recover"
     lab.expect(words, lambda: lab.cluster.says(survivor, "recover", 5), 180)
     for unit in lab.units():
         _shorten_confirm_deadline(lab, unit)
     lab.hold(survivor, "before Adopt")
     if not lab.recover(survivor):
-        lab.complain("recover is refused beside new units")
+        lab.complain("recover was rejected while new units were waiting")
     if not lab.await_held(survivor, "before Adopt", 120):
-        lab.complain("the survivor did not come to adopt its data within 120 s")
+        lab.complain("the survivor did not reach the Adopt step within 120 s")
     new = lab.others(survivor)
     _run_update_status(lab, new)  # This starts the new units' timers for the generation.
     lab.pass_time(CONFIRM + 5)
@@ -266,7 +268,7 @@ def no_data_left(lab: labs.Lab) -> None:
     for unit in new:
         said = lab.cluster.units()[unit].workload_status.message
         if "no unit has" in said.lower():
-            lab.complain(f"{unit} says while the survivor recovers: {said}")
+            lab.complain(f"{unit} reports total loss during the recovery: {said}")
     lab.release(survivor)
     # The pause was longer than the deadline, so the leader may have withdrawn the generation.
     if lab.within(150, lambda: lab.cluster.says(survivor, "recover", 5)):
@@ -332,58 +334,58 @@ CASES = {
     for case in (
         Case(
             "split-brain",
-            "a majority that comes back after `recover` acknowledges nothing beside the new one",
+            "a paused majority that returns after `recover` stops acknowledging writes",
             functools.partial(split_brain, hurt="pause", undo="resume"),
         ),
         Case(
             "split-brain-cut",
-            "a removed majority that was only cut off acknowledges nothing beside the new one",
+            "a partitioned majority that returns after `recover` stops acknowledging writes",
             functools.partial(split_brain, hurt="cut", undo="heal"),
         ),
         Case(
             "same-revisions",
-            "no watcher is led from one restore of a snapshot to another of the same snapshot",
+            "no watch silently continues across two restores of the same snapshot",
             same_revisions,
         ),
         Case(
             "total-loss-twice",
-            "no watcher is led from one cluster to another that was founded from the same backup",
+            "no watch silently continues across two recoveries from the same backup",
             total_loss_twice,
         ),
         Case(
             "leaving-replaced",
-            "a unit that leaves goes when its replacements are in, and not before",
-            leaving_takes_quorum,
+            "a leaving unit stays until its replacements have joined",
+            leaving_replaced,
         ),
         Case(
             "leaving-healthy",
-            "a unit that leaves while another is down leaves the quorum in place",
+            "removing a unit while another is down does not cost the quorum",
             leaving_healthy,
         ),
         Case(
             "unconfirmed",
-            "clients reach no generation that can still be rolled back",
+            "clients cannot reach a restored cluster that can still be rolled back",
             unconfirmed,
         ),
         Case(
             "undecided",
-            "a restore is confirmed or rolled back within its bound",
+            "a restore is confirmed or rolled back before its deadline",
             undecided,
         ),
         Case(
             "no-data-left",
-            "a unit that has heard nothing does not say that all data is lost",
+            "a new unit does not report total loss while another unit is recovering",
             no_data_left,
         ),
         Case(
             "late-hook",
-            "a hook that stood still removes no member that came meanwhile",
+            "a paused hook does not remove a member that joined during the pause",
             late_hook,
         ),
         Case(
             "split-brain-rotated",
             "a removed majority stops although the peer CA was replaced while it was cut off",
-            case_rotated_fence.split_brain_after_rotation,
+            rotation_cases.split_brain_after_rotation,
         ),
         Case(
             "auth-survives",

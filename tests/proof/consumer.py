@@ -42,9 +42,9 @@ def _read_counts(lab: labs.Lab) -> dict[str, Any]:
 
 def check(lab: labs.Lab, before: dict[str, int]) -> None:
     """Report a finding if a handshake was rejected since `before`, or if writes have stopped."""
-    words = f"{NAME} does not write any more"
+    words = f"{NAME} has stopped writing"
     lab.expect(words, lambda: counts(lab)["written"] > before["written"] + 50, 60)
     refused = counts(lab)["refused"] - before["refused"]
     if refused:
         last = _read_counts(lab)["refusal"]
-        lab.complain(f"{NAME} was refused {refused} times while an authority was replaced: {last}")
+        lab.complain(f"{NAME} had {refused} rejected handshakes during the CA rotation: {last}")

@@ -107,7 +107,7 @@ class _Names:
         self._say(listed, cluster, missing, back)
 
     def _forgive(self, names: set[str], cluster: Cluster) -> None:
-        """Withdraw findings about leases that this later list shows to have been merely stale."""
+        """Withdraw findings about leases if this later list shows that a member only lagged."""
         if self.sort.verdict is Verdict.LEASE:
             for name in names:
                 self._missing.pop((cluster.id, name), None)
@@ -124,9 +124,7 @@ class _Names:
             finding = Finding(self.sort.verdict, sentence, at, (source,))
             self._missing.setdefault((cluster.id, name), finding)
         for name in sorted(back):
-            sentence = (
-                f"{self.sort.word} {name} was removed and is in cluster {cluster} all the same"
-            )
+            sentence = f"{self.sort.word} {name} was removed but is still in cluster {cluster}"
             self._back.setdefault(name, Finding(self.sort.verdict, sentence, at, (source,)))
 
     def _settled(self, changes: list[records.Operation], listed: records.Operation) -> bool:
@@ -182,7 +180,7 @@ class _Names:
         return effect
 
     def _inherited(self, o: records.Operation, cluster: Cluster) -> _Effect:
-        """Return the effect of an older cluster's operation, which survives if before the cut."""
+        """Return the effect of an older cluster's operation, which survives if it was restored."""
         assert o.header is not None
         effect = _Effect.SURE
         while cluster.parent is not None:

@@ -27,9 +27,11 @@ def advice(facts: Facts, bounds: Bounds) -> list[Finding]:
             if begin <= at - bounds.before and at + bounds.after <= end:
                 why = f"a cluster acknowledged writes from {begin:.3f} to {end:.3f}"
             elif min(end, until) - max(begin, at) >= bounds.advice:
-                why = f"it stood until {until:.3f}, and a cluster was healthy since {begin:.3f}"
+                why = (
+                    f"it was shown until {until:.3f}, and a cluster was healthy since {begin:.3f}"
+                )
         if why:
-            message = f"{who} advises to lose data: {text}"
+            message = f"{who} suggests a command that loses data: {text}"
             found.append(Finding(Verdict.ADVICE, message, at, (why,)))
     return found
 

@@ -159,7 +159,7 @@ class Facts:
         return next(c for c in self.clusters if c.id == id_)
 
     def parent_of(self, place: int, revision: int) -> Cluster:
-        """Return the cluster before index `place` that `revision` most likely belongs to."""
+        """Return which of the first `place` clusters most likely produced `revision`."""
         earlier = self.clusters[:place]
         return next((c for c in reversed(earlier) if c.lowest <= revision), earlier[0])
 
@@ -276,7 +276,7 @@ def _branch(facts: Facts, o: records.Operation) -> None:
     there = o.kvs[0].mod_revision if o.kvs else 0
     held = there == o.expected if o.kind is records.Kind.CAS else there != 0
     if held:
-        sentence = f"{o.kind.value} of {o.key} failed although its compare held"
+        sentence = f"{o.kind.value} of {o.key} failed although its comparison was true"
         evidence = f"{o.client} compared with {o.expected}, and read mod revision {there}"
         at = o.answered or o.invoked
         facts.findings.append(Finding(Verdict.COMPARE, sentence, at, (evidence,)))
@@ -375,14 +375,14 @@ class _Finder:
 def _impossible(operation: records.Operation | None, kv: records.KV) -> tuple[Verdict, str] | None:
     """Return the verdict and the reason if this value cannot exist in any valid history."""
     if operation is None:
-        return Verdict.INVENTED, "was written by nobody"
+        return Verdict.INVENTED, "was never written by a client"
     deletes = operation.kind is records.Kind.DELETE
     if kv.key != (operation.marker if deletes else operation.key):
         return Verdict.INVENTED, "was written to another key"
     if operation.outcome is records.Outcome.REFUSED:
         return Verdict.INVENTED, f"was refused: {operation.error}"
     if operation.outcome is records.Outcome.OK and not operation.succeeded:
-        return Verdict.COMPARE, "is there although its compare did not hold"
+        return Verdict.COMPARE, "exists although its comparison was false"
     return None
 
 
@@ -415,5 +415,5 @@ def _add_unrequested_deletions(facts: Facts, places: dict[int, Cluster]) -> None
             cluster.writes[revision] = Write(revision, changes, None, min(keys.values()))
             continue
         for key in keys.keys() - {k for k, kv in write.changes.items() if kv is None}:
-            sentence = f"an event says that {key} was deleted at revision {revision} by nobody"
+            sentence = f"{key} has a delete event at revision {revision} that no client requested"
             facts.findings.append(Finding(Verdict.INVENTED, sentence, keys[key]))

@@ -140,7 +140,7 @@ class Replay:
             if write.operation is not None:
                 self._compare(write, key, kv)
             elif had is None or not had.lease:
-                sentence = f"{key} was deleted at revision {write.revision}, and by nobody"
+                sentence = f"{key} was deleted at revision {write.revision} without a request"
                 self._report(Verdict.INVENTED, sentence, write.at, (key, write.revision))
             if kv is not None:
                 kv = self._follow(write, kv, had)

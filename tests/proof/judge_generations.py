@@ -222,7 +222,7 @@ class Basis:
         found: list[Finding] = []
         said = announced(self.facts, cluster.first)
         if not said:
-            sentence = f"cluster {cluster} began, and nothing was announced"
+            sentence = f"cluster {cluster} started without an announcement"
             found.append(Finding(Verdict.BASIS, sentence, cluster.first))
         tries = [(a, *each) for a in said or [None] for each in self._tries(a)]
         judged = [(*each, self._difference(*each[1:])) for each in tries]
@@ -245,7 +245,7 @@ class Basis:
         return found if cluster.place in undone else found + self._lost(undone)
 
     def _tries(self, said: records.Announcement | None) -> list[tuple[Cluster, int]]:
-        """Return the possible parents and cuts of this cluster, the most likely first."""
+        """Return the clusters and revisions that this one may start from, most likely first."""
         earlier = self.facts.clusters[: self.cluster.place]
         cut = said.revision if said is not None else 0
         kept = [kv.mod_revision for kv in self.shown.values() if kv is not None]
@@ -279,7 +279,7 @@ class Basis:
     def _deleted_unseen(
         self, parent: Cluster, cut: int, was: records.KV | None, shown: records.KV | None
     ) -> bool:
-        """Return whether an unseen deletion can have removed the key before the cut."""
+        """Return whether an unanswered deletion may explain that a restored key is missing."""
         if shown is not None or was is None:
             return False
         if not self.spans[parent.place].free(was.mod_revision, cut):

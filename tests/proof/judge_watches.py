@@ -62,7 +62,7 @@ class Stream:
         return self.first, self.next - 1
 
     def waited_within(self, windows: Windows) -> bool:
-        """Return whether it lay within one window, and the store never reached its start."""
+        """Return whether the stream spent its whole life in one window, waiting for its start."""
         ahead = not self.keys and all(revision < self.asked for _, revision in self.heard)
         return ahead and any(begin <= self.opened and self.closed <= end for begin, end in windows)
 
@@ -148,7 +148,7 @@ class _Watcher:
         elif revision < stream.first:
             trouble = Verdict.WATCH_ORDER, f"though it asked for {stream.first} and later"
         elif revision <= stream.bookmark:
-            trouble = Verdict.WATCH_BOOKMARK, f"after it was told all up to {stream.bookmark}"
+            trouble = Verdict.WATCH_BOOKMARK, f"after a progress report for {stream.bookmark}"
         elif keys and revision < stream.next and revision != self._partial:
             trouble = Verdict.WATCH_TORN, "after other events of that revision had ended"
         elif revision < stream.highest:
@@ -188,7 +188,7 @@ class _Watcher:
         return self.facts.cluster(stream.cluster_id).place < self.facts.cluster(stream.home).place
 
     def _fooled(self, response: records.WatchResponse, id_: int, how: str) -> None:
-        sentence = f"watcher {self.name} is led over to cluster {id_:x} {how}"
+        sentence = f"watcher {self.name} silently moved to cluster {id_:x} {how}"
         self.findings.append(Finding(Verdict.FOOLED, sentence, response.at))
 
 
@@ -240,7 +240,7 @@ def missing(streams: list[Stream], facts: Facts) -> list[Finding]:
                 lost.append(f"revision {revision}: {', '.join(sorted(wanted))}")
         if lost:
             sentence = (
-                f"watcher {stream.watcher} was not told of {len(lost)} writes of cluster "
+                f"watcher {stream.watcher} did not receive {len(lost)} writes of cluster "
                 f"{cluster} between revisions {first} and {last}"
             )
             found.append(Finding(Verdict.WATCH_LOST, sentence, stream.closed, shorten(lost)))
@@ -248,7 +248,7 @@ def missing(streams: list[Stream], facts: Facts) -> list[Finding]:
 
 
 def fooled(streams: list[Stream], facts: Facts, bounds: Bounds) -> list[Finding]:
-    """Report streams that a different cluster than their start revision's accepted and served."""
+    """Report streams that were served by another cluster than their start revision came from."""
     found: list[Finding] = []
     for stream in streams:
         if stream.home is None or stream.cluster_id in (None, stream.home) or stream.fenced:

@@ -475,7 +475,7 @@ class Lab:
         """Set the clock of a unit's hooks and keeper an hour ahead, if there is a C compiler."""
         with tempfile.TemporaryDirectory() as folder:
             if not test_clock.prepare(self.cluster, unit, pathlib.Path(folder)):
-                self.say("there is no C compiler here: the clock stays right")
+                self.say("cannot shift the clock without a C compiler")
                 return
         with self.acting("clock off by an hour", unit):
             test_clock.shift(self.cluster, unit, 1 / 24)

@@ -158,7 +158,7 @@ def _lose_majority(it: Round) -> None:
     it.hit = it.leader
     it.lab.chaos("kill", *gone)
     it.lab.remove_by_force(*gone)
-    words = "no status advises recover to the survivor of a lost majority"
+    words = "the survivor's status does not suggest recover"
     it.lab.expect(words, lambda: it.lab.cluster.says(it.leader, "recover", 5), 180)
 
 
@@ -197,14 +197,14 @@ def _rotate(it: Round, domain: str) -> None:
 
 
 def _await_peers(it: Round) -> None:
-    words = f"the authority of the peers is not replaced within {SETTLES:g} s"
+    words = f"the peer CA is not replaced within {SETTLES:g} s"
     it.lab.expect(words, lambda: not _says(it, "the peer CA"), SETTLES)
     consumer.check(it.lab, it.counts)
 
 
 def _await_overlap(it: Round) -> None:
     """Wait until both client CAs are trusted. The traffic's old CA stays trusted for a day."""
-    words = f"members do not believe the new authority of clients within {SETTLES:g} s"
+    words = f"members do not trust the new client CA within {SETTLES:g} s"
     it.lab.expect(words, lambda: _says(it, "finish-rotation"), SETTLES)
     consumer.check(it.lab, it.counts)
 
@@ -249,7 +249,7 @@ def _comes_back(it: Round) -> None:
 
 
 def _nothing(it: Round) -> None:
-    it.lab.say(f"the hook of {it.hit} stays where it is")
+    it.lab.say(f"the hook of {it.hit} stays paused")
 
 
 def _keeper(it: Round) -> None:
@@ -433,7 +433,7 @@ def _play_bootstrap(lab: labs.Lab, pair: Pair) -> None:
         it.hit = it.leader if whose == "leader" else lab.others(it.leader)[0]
         lab.hold(it.hit, pair.moment)
         if not lab.await_held(it.hit, pair.moment, 150):
-            lab.say(f"no hook of {it.hit} came to the moment {pair.moment}: the fault comes now")
+            lab.say(f"no hook of {it.hit} paused {pair.moment}: injecting the fault now")
     fault.do(it)
     if fault.name != HELD:
         lab.release_later(it.hit)
@@ -463,7 +463,7 @@ def _in_the_middle(it: Round, action: Action, fault: Fault, step: str) -> None:
         if fault.name != HELD:
             lab.release_later(unit)
     else:
-        lab.say(f"no hook of {unit} came to the moment {boundary}: the fault comes now")
+        lab.say(f"no hook of {unit} paused {boundary}: injecting the fault now")
         fault.do(it)
 
 

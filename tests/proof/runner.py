@@ -106,7 +106,7 @@ def _pairs(
                 matrix.deploy(one, left)
             except (jubilant.CLIError, jubilant.WaitError, TimeoutError, AssertionError) as error:
                 pair = left.pop(0)
-                told = f"unsettled: no cluster to begin with: {error}"[:500]
+                told = f"unsettled: the deployment failed: {error}"[:500]
                 yield page.Row(_label(pair), (told,), page.NOTHING, 0.0)
                 continue
             while left:
@@ -136,7 +136,7 @@ def _judged(
         act()
     except Exception as error:  # Report this as a finding, and still judge the history.
         traceback.print_exc()
-        one.complain(f"the run broke off: {type(error).__name__}: {error}"[:500])
+        one.complain(f"the run failed: {type(error).__name__}: {error}"[:500])
     if not one.began:
         found = tuple(f"unsettled: {words}" for words in one.complaints)
         return page.Row(label, found, page.NOTHING, time.monotonic() - begun)

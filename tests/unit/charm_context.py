@@ -25,9 +25,9 @@ ACTIONS: dict[str, Any] = yaml.safe_load((ROOT / "actions.yaml").read_text())
 class _File(dict[str, Any]):
     """A parsed YAML file of the charm, shared by all contexts."""
 
-    def __init__(self, said: dict[str, Any]) -> None:
-        super().__init__(said)
-        self.text = yaml.safe_dump(said)
+    def __init__(self, content: dict[str, Any]) -> None:
+        super().__init__(content)
+        self.text = yaml.safe_dump(content)
 
     def __deepcopy__(self, _: object) -> _File:
         return self

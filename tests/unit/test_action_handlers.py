@@ -42,17 +42,17 @@ def context() -> testing.Context:
     return charm_context.context()
 
 
-def test_given_results_and_refusals_when_an_action_answers_then_they_steer_no_terminal():
-    told = action_base.sanitize_results({"a\x1b": {"b": "x\x1b[31m\ny"}, "n": 5})
-    assert told == {"a\ufffd": {"b": "x\ufffd[31m\ny"}, "n": 5}
+def test_results_have_no_control_characters():
+    value = action_base.sanitize_results({"a\x1b": {"b": "x\x1b[31m\ny"}, "n": 5})
+    assert value == {"a\ufffd": {"b": "x\ufffd[31m\ny"}, "n": 5}
 
 
 @pytest.mark.parametrize("length", [1, 20, 60, 70, 200])
-def test_given_a_command_in_results_when_juju_prints_it_then_it_is_pasted_as_one(length: int):
-    """Without `confirm=true`, which came on a line of its own, `undelete` changes nothing.
+def test_suggested_command_stays_on_one_line(length: int):
+    """Juju wraps long results, and a command that is split across lines cannot be pasted.
 
-    Of what `recover` says, the last word of `systemctl disable --now etcd-keeper etcd` alone
-    would start another etcd.
+    `undelete` would lose its `confirm=true`. In the advice of `recover`, the last word of
+    `systemctl disable --now etcd-keeper etcd` would run by itself and start another etcd.
     """
     given = [f"juju run etcd/0 undelete prefix=/{'x' * length} confirm=true", "juju scp a ."]
     found: list[dict] = []
@@ -74,19 +74,17 @@ def test_given_a_command_in_results_when_juju_prints_it_then_it_is_pasted_as_one
 
 
 @pytest.mark.parametrize("results", [{"history": "x" * 131_072}, {"a": {"history": "é" * 65_536}}])
-def test_given_more_than_an_argument_holds_when_an_action_answers_then_it_says_so(results):
-    """Juju's tool takes results as arguments: `Argument list too long` helps nobody."""
+def test_oversized_result_fails_with_its_size(results):
+    """`action-set` takes results as arguments, and would fail with `Argument list too long`."""
     refused: list[str] = []
     event = types.SimpleNamespace(fail=refused.append, set_results=refused.append, log=None)
     group = types.SimpleNamespace(model=types.SimpleNamespace(unit=None))
     action_base.action_handler(lambda *_: results)(group, event)
-    assert [words.partition(",")[0] for words in refused] == ["The result history is 128 KiB"]
+    assert [text.partition(",")[0] for text in refused] == ["The result history is 128 KiB"]
 
 
 @pytest.mark.parametrize("action", ["restore", "recover"])
-def test_given_a_follower_when_asked_for_what_the_leader_does_then_it_names_the_command(
-    context: testing.Context, action: str
-):
+def test_follower_suggests_the_leader_command(context: testing.Context, action: str):
     with pytest.raises(testing.ActionFailed) as caught:
         context.run(context.on.action(action), state(leader=False))
     assert f"juju run etcd/leader {action}" in caught.value.message
@@ -101,10 +99,8 @@ def test_given_a_follower_when_asked_for_what_the_leader_does_then_it_names_the_
         ({"backup-id": "5"}, """'backup-id="5"'"""),
     ],
 )
-def test_given_a_follower_when_asked_to_restore_then_the_command_that_it_names_restores_the_same(
-    context: testing.Context, params: dict, typed: str
-):
-    """Without its source it would restore whatever snapshot is attached."""
+def test_leader_command_keeps_the_parameters(context: testing.Context, params: dict, typed: str):
+    """Without the parameters, the suggested command would restore the `snapshot` resource."""
     given = {**params, "cluster-name": "", "target": ""}
     with pytest.raises(testing.ActionFailed) as caught:
         context.run(context.on.action("restore", params=given), state(leader=False))
@@ -114,22 +110,22 @@ def test_given_a_follower_when_asked_to_restore_then_the_command_that_it_names_r
 
 
 @pytest.mark.parametrize("prefix", ["/app/", "/app #2", "/app/ ", "it's: ", "12", "no", "\t"])
-def test_given_deleted_keys_when_shown_then_the_command_that_follows_brings_back_the_same(
+def test_undelete_command_keeps_the_prefix(
     context: testing.Context, monkeypatch: pytest.MonkeyPatch, prefix: str
 ):
-    """`juju run` reads values as YAML: a shorter prefix would bring back more."""
+    """`juju run` parses values as YAML, which could shorten the prefix and restore more keys."""
     answer = operations.CommandResult("", {}, {"revision": "5"})
     monkeypatch.setattr(backup_actions.undelete, "run", lambda *_, **__: answer)
     monkeypatch.setattr(backup_actions.BackupActions, "_operations", lambda _: None)
     given = {"prefix": prefix, "revision": 5, "confirm": False}
     context.run(context.on.action("undelete", params=given), state())
     assert context.action_results is not None
-    words = [word.partition("=") for word in shlex.split(context.action_results["run"])[4:]]
-    read = {name: yaml.safe_load(value) for name, _, value in words}
+    pairs = [word.partition("=") for word in shlex.split(context.action_results["run"])[4:]]
+    read = {name: yaml.safe_load(value) for name, _, value in pairs}
     assert read == {**given, "confirm": True}
 
 
-def test_given_nothing_to_restore_when_asked_then_it_says_what_to_give(
+def test_restore_without_source_names_the_resource(
     context: testing.Context, tmp_path: pathlib.Path
 ):
     with pytest.raises(testing.ActionFailed) as caught:
@@ -140,13 +136,13 @@ def test_given_nothing_to_restore_when_asked_then_it_says_what_to_give(
     assert "snapshot resource" in caught.value.message
 
 
-def test_given_a_restore_when_it_answers_then_the_status_is_not_active_any_more(
+def test_restore_sets_maintenance_status_at_once(
     context: testing.Context, monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path
 ):
-    """A script that waits for active after it must not go on too early, whatever comes next."""
+    """A script that waits for `active` after the action must not see the earlier status."""
     monkeypatch.setattr(service, "DATA_ROOT", tmp_path)
     monkeypatch.setattr(fast_path, "FILE", tmp_path / "idle.json")
-    fast_path.FILE.write_text("what was seen while all was well")
+    fast_path.FILE.write_text("the state of the last healthy hook")
     detail = RemoteBackup(high=9, revision=5)
     founders = (Founder("etcd/0", "https://198.18.0.10:2380"),)
     proposal = Generation(2, "two", generation.Source.BACKUP, founders, detail)
@@ -164,22 +160,22 @@ def test_given_a_restore_when_it_answers_then_the_status_is_not_active_any_more(
 
 
 @pytest.mark.parametrize(
-    ("founder", "confirm", "words"),
+    ("founder", "confirm", "expected"),
     [
         ("etcd/1", False, "in progress on etcd/1"),
         ("etcd/1", True, "in progress on etcd/1"),
         ("", True, "from etcd/0 did not start"),
     ],
 )
-def test_given_a_recovery_that_does_not_begin_when_asked_for_then_it_says_so(
+def test_recover_fails_if_it_does_not_start(
     context: testing.Context,
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: pathlib.Path,
     founder: str,
     confirm: bool,
-    words: str,
+    expected: str,
 ):
-    """Another disk is awaited, or this unit has told no address yet."""
+    """Either a recovery from another unit is in progress, or this unit has no address yet."""
     monkeypatch.setattr(service, "DATA_ROOT", tmp_path)
     monkeypatch.setattr(service, "state", lambda: Service.STOPPED)
     found = Disk("one", facts=DiskFacts(2, 90, 40))
@@ -189,53 +185,53 @@ def test_given_a_recovery_that_does_not_begin_when_asked_for_then_it_says_so(
     bag = {"proposal": schema.encode_generation(proposal)} if founder else {}
     before = state(leader=True, bags={"local_app_data": bag})
     params = {"unit": "etcd/0", "confirm": confirm}
-    with pytest.raises(testing.ActionFailed, match=words):
+    with pytest.raises(testing.ActionFailed, match=expected):
         context.run(context.on.action("recover", params=params), before)
 
 
 @pytest.mark.parametrize(
-    ("token", "words"),
+    ("token", "expected"),
     [("one", "Only etcd/1"), ("", "No unit")],
 )
-def test_given_data_on_a_unit_that_leaves_when_a_recovery_is_asked_for_then_it_is_named(
+def test_recover_names_leaving_unit_with_data(
     context: testing.Context,
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: pathlib.Path,
     juju: dict[str, str],
     token: str,
-    words: str,
+    expected: str,
 ):
     monkeypatch.setattr(service, "DATA_ROOT", tmp_path)
     juju["etcd/1"] = "dying"
     founders = (Founder("etcd/1", "https://198.18.0.11:2380"),)
     record = Generation(1, "one", generation.Source.NEW, founders, confirmed=True)
-    told = Unit("etcd/1", token=token or None, facts=DiskFacts(2, 90, 40))
+    peer = Unit("etcd/1", token=token or None, facts=DiskFacts(2, 90, 40))
     relation = testing.PeerRelation(
         "cluster",
-        peers_data={1: {"unit": schema.encode_unit(told)}, 2: {}},
+        peers_data={1: {"unit": schema.encode_unit(peer)}, 2: {}},
         local_app_data={"generation": schema.encode_generation(record)},
     )
-    with pytest.raises(testing.ActionFailed, match=words):
+    with pytest.raises(testing.ActionFailed, match=expected):
         context.run(context.on.action("recover"), testing.State(relations={relation}, leader=True))
 
 
 @pytest.mark.parametrize("other", [{"token": "one"}, {"token": "two", "broken": True}])
-def test_given_data_from_before_a_restore_when_a_recovery_is_asked_for_then_it_is_not_chosen(
+def test_recover_skips_replaced_or_damaged_data(
     context: testing.Context, monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path, other: dict
 ):
-    """A restored cluster begins at the first term: what it replaced would always hold more.
+    """Neither data from before a restore nor damaged data is chosen, even if it looks newer.
 
-    Nor is data that etcd cannot use, however much it holds.
+    A restored cluster starts at the first raft term, so the replaced data would otherwise win.
     """
     monkeypatch.setattr(service, "DATA_ROOT", tmp_path)
     found = Disk("two", facts=DiskFacts(2, 90, 4000))
     monkeypatch.setattr(DataRoot, "inspect_disk", lambda *_, **__: found)
     founders = (Founder("etcd/0", "https://198.18.0.10:2380"),)
     record = Generation(2, "two", generation.Source.SURVIVOR, founders, confirmed=True)
-    told = Unit("etcd/1", facts=DiskFacts(7, 9000, 40), **other)
+    peer = Unit("etcd/1", facts=DiskFacts(7, 9000, 40), **other)
     relation = testing.PeerRelation(
         "cluster",
-        peers_data={1: {"unit": schema.encode_unit(told)}, 2: {}},
+        peers_data={1: {"unit": schema.encode_unit(peer)}, 2: {}},
         local_app_data={"generation": schema.encode_generation(record)},
     )
     asked = context.on.action("recover", params={"unit": "", "confirm": False})
@@ -245,25 +241,25 @@ def test_given_data_from_before_a_restore_when_a_recovery_is_asked_for_then_it_i
     assert ("etcd-1" in context.action_results["disks"]) == (other["token"] == "two")
 
 
-def test_given_units_that_did_not_tell_when_a_recovery_is_weighed_then_they_are_named():
+def test_recover_preview_names_unreported_units():
     disks = {"etcd/0": DiskFacts(2, 90, 40), "etcd/1": DiskFacts(2, 95, 45)}
     assert "revision 40, 5 behind" in recover_preview.describe_loss("etcd/0", disks, [])
-    told = recover_preview.describe_loss("etcd/1", disks, ["etcd/2", "etcd/3"])
-    assert "etcd/2, etcd/3 did not report, and may still serve clients" in told
-    assert "run `juju remove-unit --force etcd/2 etcd/3` first" in told
+    message = recover_preview.describe_loss("etcd/1", disks, ["etcd/2", "etcd/3"])
+    assert "etcd/2, etcd/3 did not report, and may still serve clients" in message
+    assert "run `juju remove-unit --force etcd/2 etcd/3` first" in message
 
 
-def test_given_members_left_behind_when_a_recovery_is_weighed_then_what_to_do_about_each():
+def test_recover_preview_advises_on_old_members():
     assert recover_preview.describe_other_members("etcd/0", [], []) == ""
-    told = recover_preview.describe_other_members(
+    message = recover_preview.describe_other_members(
         "etcd/0", ["etcd/2 at c:2380"], ["etcd/1 at b:2380"]
     )
-    assert "etcd/0 cannot reach etcd/1 at b:2380" in told
-    assert "`systemctl disable --now etcd-keeper etcd`" in told
-    assert "etcd/2 at c:2380 can be reached" in told
+    assert "etcd/0 cannot reach etcd/1 at b:2380" in message
+    assert "`systemctl disable --now etcd-keeper etcd`" in message
+    assert "etcd/2 at c:2380 can be reached" in message
 
 
-class Online:
+class FakeEtcd:
     """An etcd at revision 9, compacted up to 5, with one armed alarm."""
 
     def revision(self) -> int:
@@ -282,36 +278,36 @@ class Online:
 
 
 @pytest.fixture
-def online(monkeypatch: pytest.MonkeyPatch) -> Online:
-    """What actions find when they ask etcd."""
-    made = Online()
+def etcd(monkeypatch: pytest.MonkeyPatch) -> FakeEtcd:
+    """A fake etcd, which actions get in place of a client."""
+    made = FakeEtcd()
     monkeypatch.setattr(Node, "client", lambda _: contextlib.nullcontext(made))
     return made
 
 
 @pytest.mark.parametrize(("params", "answer"), [({"revision": 0}, "9"), ({"revision": 7}, "7")])
-def test_given_a_cluster_when_compacted_then_it_answers_with_the_revision(
-    context: testing.Context, online: Online, params: dict, answer: str
+def test_compact_returns_the_revision(
+    context: testing.Context, etcd: FakeEtcd, params: dict, answer: str
 ):
     context.run(context.on.action("compact", params={"physical": True, **params}), state())
     assert context.action_results == {"compacted": answer}
 
 
 @pytest.mark.parametrize(
-    ("revision", "words"), [(10, "latest revision is 9"), (3, "already compacted")]
+    ("revision", "expected"), [(10, "latest revision is 9"), (3, "already compacted")]
 )
-def test_given_a_revision_that_cannot_be_compacted_when_asked_then_one_sentence(
-    context: testing.Context, online: Online, revision: int, words: str
+def test_compact_rejects_invalid_revision(
+    context: testing.Context, etcd: FakeEtcd, revision: int, expected: str
 ):
     params = {"revision": revision, "physical": True}
     with pytest.raises(testing.ActionFailed) as caught:
         context.run(context.on.action("compact", params=params), state())
-    assert words in caught.value.message
+    assert expected in caught.value.message
     assert "\n" not in caught.value.message
 
 
-def test_given_a_defragmentation_when_asked_then_the_own_member_is_locked_and_a_table_comes(
-    context: testing.Context, online: Online, monkeypatch: pytest.MonkeyPatch, tmp_path
+def test_defrag_locks_member_and_returns_a_table(
+    context: testing.Context, etcd: FakeEtcd, monkeypatch: pytest.MonkeyPatch, tmp_path
 ):
     member = Member(10, "etcd-0", (), ())
 
@@ -332,12 +328,12 @@ def test_given_a_defragmentation_when_asked_then_the_own_member_is_locked_and_a_
     assert "RECLAIMED" in context.action_results["members"]
 
 
-def test_given_actions_and_their_twins_when_asked_of_alarms_then_the_words_are_the_same(
-    context: testing.Context, online: Online, monkeypatch: pytest.MonkeyPatch
+def test_alarm_list_matches_etcd_admin(
+    context: testing.Context, etcd: FakeEtcd, monkeypatch: pytest.MonkeyPatch
 ):
     context.run(context.on.action("alarm-list"), state())
     monkeypatch.setattr(AdminConfig, "read", lambda: AdminConfig(()))
-    monkeypatch.setattr(AdminConfig, "client", lambda _: contextlib.nullcontext(online))
-    twin = etcd_admin._run_command(etcd_admin.build_parser().parse_args(["alarm", "list"]))
-    assert context.action_results == {"alarms": twin.text}
-    assert twin.text == "NOSPACE on a"
+    monkeypatch.setattr(AdminConfig, "client", lambda _: contextlib.nullcontext(etcd))
+    admin = etcd_admin._run_command(etcd_admin.build_parser().parse_args(["alarm", "list"]))
+    assert context.action_results == {"alarms": admin.text}
+    assert admin.text == "NOSPACE on a"

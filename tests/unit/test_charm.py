@@ -110,14 +110,14 @@ def test_detach_stops_etcd_only_if_data_is_there(context, monkeypatch, tmp_path,
     (tmp_path / ("kept" if moved else "current")).mkdir()
     stopped: list[bool] = []
     monkeypatch.setattr(service, "stop", lambda: stopped.append(True))
-    woken: list[float] = []
-    monkeypatch.setattr(juju_exec, "schedule_hook", lambda seconds, *_: woken.append(seconds))
+    scheduled: list[float] = []
+    monkeypatch.setattr(juju_exec, "schedule_hook", lambda seconds, *_: scheduled.append(seconds))
     storage = testing.Storage("data", index=7)
     well = testing.ActiveStatus("Healthy with 3 known peers")
     before = state(storages={storage}, unit_status=well)
     after = context.run(context.on.storage_detaching(storage), before)
     assert stopped == [True] * moved
-    assert woken == [60] * moved
+    assert scheduled == [60] * moved
     assert (after.unit_status == well) is not moved
     assert ("`juju attach-storage etcd/0 data/7`" in after.unit_status.message) is moved
 
@@ -131,8 +131,8 @@ def test_late_mounted_storage_changes_nothing(context, monkeypatch, tmp_path, be
     monkeypatch.setattr(lifecycle_install, "install_error", lambda: "")
     ran: list[bool] = []
     monkeypatch.setattr(hook_run, "run", lambda *_, **__: ran.append(True))
-    woken: list[float] = []
-    monkeypatch.setattr(juju_exec, "schedule_hook", lambda seconds, *_: woken.append(seconds))
+    scheduled: list[float] = []
+    monkeypatch.setattr(juju_exec, "schedule_hook", lambda seconds, *_: scheduled.append(seconds))
     mounted = before
     monkeypatch.setattr(files, "is_mount", lambda _: mounted)
     with_storage = state(storages={testing.Storage("data")})
@@ -141,7 +141,7 @@ def test_late_mounted_storage_changes_nothing(context, monkeypatch, tmp_path, be
     after = context.run(context.on.start(), with_storage)
     assert ran == ([True] if before else [True, True])
     assert ("is not mounted at" in after.unit_status.message) is before
-    assert woken == [60] * before, "no event tells that it is mounted"
+    assert scheduled == [60] * before, "Juju sends no event when the storage is mounted"
 
 
 @pytest.mark.parametrize(
@@ -157,15 +157,15 @@ def test_late_mounted_storage_changes_nothing(context, monkeypatch, tmp_path, be
 def test_transient_error_schedules_retry(context, monkeypatch, fault, again):
     """The next `update-status` is minutes away, and a restore could time out before then."""
 
-    def stumbles(*_: object, **__: object) -> None:
+    def fail(*_: object, **__: object) -> None:
         raise fault
 
-    monkeypatch.setattr(hook_run, "run", stumbles)
-    woken: list[float] = []
-    monkeypatch.setattr(juju_exec, "schedule_hook", lambda seconds, *_: woken.append(seconds))
+    monkeypatch.setattr(hook_run, "run", fail)
+    scheduled: list[float] = []
+    monkeypatch.setattr(juju_exec, "schedule_hook", lambda seconds, *_: scheduled.append(seconds))
     after = run(context, state())
     assert after.unit_status == testing.BlockedStatus(str(fault))
-    assert woken == again
+    assert scheduled == again
 
 
 STOPPED = Service.STOPPED
@@ -189,11 +189,11 @@ def test_error_during_removal_fails_hook(context, monkeypatch, juju, others, etc
     The removal continues if the whole application is going, or if etcd is not running.
     """
 
-    def stumbles(*_: object, **__: object) -> None:
+    def fail(*_: object, **__: object) -> None:
         raise fault
 
     juju |= {"etcd/0": "dying", "etcd/1": others, "etcd/2": others}
-    monkeypatch.setattr(hook_run, "run", stumbles)
+    monkeypatch.setattr(hook_run, "run", fail)
     monkeypatch.setattr(service, "state", lambda: etcd)
     failed = pytest.raises(testing.errors.UncaughtCharmError, match=str(fault))
     with failed if stays else contextlib.nullcontext():
@@ -228,11 +228,11 @@ def test_late_mounted_disk_is_not_data_loss(context, monkeypatch, tmp_path, copi
         (root.resolve() / "current").mkdir(parents=True)
     after = context.run(context.on.start(), state())
     assert ran == ([True, True] if copied else [True])
-    said = f"is not mounted at {disk}" in after.unit_status.message
-    assert said is not copied
-    way = f"`juju exec --unit etcd/0 -- mount {disk}`"
-    assert (way in after.unit_status.message) is not copied, "Juju has no storage to show"
-    if copied:  # a member that is replaced has no data between two hooks
+    reported = f"is not mounted at {disk}" in after.unit_status.message
+    assert reported is not copied
+    command = f"`juju exec --unit etcd/0 -- mount {disk}`"
+    assert (command in after.unit_status.message) is not copied, "the disk is not Juju storage"
+    if copied:  # A member has no data while it is being replaced, which must not block the hook.
         (root.resolve() / "current").rmdir()
         context.run(context.on.config_changed(), state())
         assert len(ran) == 3
@@ -302,13 +302,13 @@ def test_late_start_is_published_to_clients(
         reconciler._node.state.update_me(started=started)
         return Plan((), plan.State.HEALTHY, "")
 
-    told: list[Node] = []
+    published: list[Node] = []
     monkeypatch.setattr(Keyring, "is_fresh", lambda _: True)
     monkeypatch.setattr(install, "await_packages", lambda: False)
     monkeypatch.setattr(Reconciler, "reconcile", look)
-    monkeypatch.setattr(db_clients, "publish", lambda node, *_, **__: told.append(node))
+    monkeypatch.setattr(db_clients, "publish", lambda node, *_, **__: published.append(node))
     run(context, state())
-    assert len(told) == started
+    assert len(published) == started
 
 
 def test_lost_leadership_fails_hook(context: testing.Context, monkeypatch: pytest.MonkeyPatch):
@@ -334,7 +334,7 @@ def test_full_disk_does_not_fail_hook(context: testing.Context, monkeypatch: pyt
 
 def test_keeper_config_has_units_and_port(context: testing.Context):
     with context(context.on.update_status(), state(config={"metrics-port": 9381})) as manager:
-        told = manager.charm.build_backups(manager.charm.build_node())._keeper_config()
-    assert told.units == 3
-    assert told.metrics_port == 9381
-    assert keeper_files.Config.from_json(told.to_json()) == told
+        config = manager.charm.build_backups(manager.charm.build_node())._keeper_config()
+    assert config.units == 3
+    assert config.metrics_port == 9381
+    assert keeper_files.Config.from_json(config.to_json()) == config

@@ -1,4 +1,4 @@
-"""The demo where the machine is not as ours."""
+"""The demo on a host that has a different etcd version."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ ROOT = pathlib.Path(__file__).parents[2]
 
 @pytest.fixture
 def demo(monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path) -> Any:
-    """The demo's module, with another checkout as its own."""
+    """The demo's module, with its paths redirected to a temporary folder."""
     spec = importlib.util.spec_from_file_location("demo", ROOT / "tests" / "demo" / "demo.py")
     assert spec
     assert spec.loader
@@ -27,9 +27,7 @@ def demo(monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path) -> Any:
     return made
 
 
-def test_given_a_distribution_with_etcd_3_4_alone_when_etcdctl_is_called_then_it_is_that_one(
-    demo: Any, tmp_path: pathlib.Path
-):
+def test_demo_falls_back_to_etcdctl_3_4(demo: Any, tmp_path: pathlib.Path):
     program = tmp_path / "build" / "etcd-3.4" / "etcdctl"
     program.parent.mkdir(parents=True)
     program.write_text("#!/bin/sh\necho 3.4\n")

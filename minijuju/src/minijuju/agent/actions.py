@@ -46,7 +46,7 @@ def with_defaults(schema: dict[str, Any], value: dict[str, Any]) -> dict[str, An
 
 
 def problems(schema: dict[str, Any], value: Any, path: str = "(root)") -> list[str]:
-    """Return a message for each violation of a JSON schema, worded like gojsonschema's."""
+    """Return a message for each violation of a JSON schema, in the wording that Juju uses."""
     kind = schema.get("type")
     kinds = [kind] if isinstance(kind, str) else kind or []
     if kinds and not any(_has_type(value, name) for name in kinds):
@@ -140,7 +140,7 @@ def parameter_errors(
 def enqueue(
     state: store.ModelState, receivers: list[str], action: str, params: dict[str, Any]
 ) -> dict[str, Any]:
-    """Create an operation, with a task for each receiver that accepts the action."""
+    """Create an operation, with one task for each target unit that can run the action."""
     operation = records.Operation(str(state.model.next("task") + 1), f"{action} run on")
     state.operations.add(operation.id, operation)
     tasks: list[dict[str, str]] = []
@@ -232,7 +232,10 @@ def run_task(owner: protocols.UnitAgent, task_id: str) -> None:
 
 
 def _late_parameter_errors(owner: protocols.UnitAgent, task: records.Task) -> str:
-    """Return the errors in a task's parameters, or "". Juju 4 checks them only on the unit."""
+    """Validate a task's parameters just before it runs, and return the errors or "".
+
+    Juju 4 validates them only then, whereas Juju 3.6 does so when the task is queued.
+    """
     if owner.state.behaviour.checks_parameters:
         return ""
     declared = relations.unit_meta(owner.state, owner.unit).actions[task.name]

@@ -147,7 +147,12 @@ class Agent(threading.Thread):
         return str(self.state.model.config.get("update-status-hook-interval", "5m"))
 
     def _next_operation(self) -> tuple[resolver.Operation | None, resolver.Remote, float | None]:
-        """Return the next operation, the state behind it, and the seconds until the next timer."""
+        """Decide what the agent does next.
+
+        Returns:
+            The operation or None, the controller state that the decision is based on, and the
+            seconds until the next timer is due.
+        """
         now = time.time()
         with self.store.lock:
             unit = self.unit
@@ -260,7 +265,10 @@ class Agent(threading.Thread):
         self.host.notify_waiters()
 
     def _forget_peers(self) -> None:
-        """Forget removed peers, on Juju versions that run no `relation-departed` for them."""
+        """Drop removed units from the agent's list of peers when the agent starts.
+
+        This is only needed on Juju versions that run no `relation-departed` hook for peers.
+        """
         if self.state.behaviour.peer_departed:
             return
         for number, local in self.unit.state.relations.items():
@@ -288,7 +296,7 @@ class Agent(threading.Thread):
                 state.hook, state.step = records.Hook("upgrade-charm"), "queued"
 
     def enter_scopes(self) -> None:
-        """Enter the scope of each relation that the unit is not in yet."""
+        """Make the unit visible to other units in each relation that it has not entered yet."""
         with self.store.transaction():
             unit = self.unit
             seen = observe.observe(self.state, unit)[0].relations
@@ -299,7 +307,7 @@ class Agent(threading.Thread):
                     relations.enter_scope(self.state, relation, unit, address)
 
     def leave_scope(self, relation_id: int | None) -> None:
-        """Leave a relation's scope permanently."""
+        """Remove the unit from a relation permanently, so that other units see it depart."""
         relation = self.state.relations.get(relation_id)
         if relation:
             with self.store.transaction():
@@ -328,7 +336,10 @@ class Agent(threading.Thread):
         argv: list[str] | None = None,
         timeout: float | None = None,
     ) -> int:
-        """Run the charm's script for `path`, or else `argv`. Return its exit code or `SKIPPED`."""
+        """Run the charm's script for the hook or action at `path`, and return its exit code.
+
+        If `argv` is given, run that command instead. Return `SKIPPED` if the charm has no script.
+        """
         if argv is None:
             argv = self._script_argv(path)
         if argv is None:
@@ -384,8 +395,8 @@ class Agent(threading.Thread):
     ) -> tuple[int, str, str]:
         """Run a shell script in a new hook context, and return its exit code, stdout and stderr.
 
-        As in Juju, its buffered changes are applied even if it fails. They are only discarded if a
-        signal kills the shell.
+        As in Juju, changes that the script makes with hook tools, such as `relation-set`, are
+        applied even if it fails. They are discarded only if a signal kills the shell.
         """
         context = hookcontext.Context(
             self.state, self.unit_name, self.databags, self.home, task=task

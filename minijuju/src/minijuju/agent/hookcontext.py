@@ -1,8 +1,8 @@
 """The context of a running hook, action or command: its environment, reads and buffered writes.
 
-Hook tools act on the model through a context. The writes that Juju applies only when the script
-exits with 0 are buffered here until `flush`. That checks leadership again, and applies either all
-of the writes or none.
+Hook tools act on the model through a context. Juju applies most of their writes only if the script
+exits with 0, so the context buffers these writes. `Context.flush` checks leadership again, and
+then applies either all of the writes or none.
 """
 
 from __future__ import annotations
@@ -50,7 +50,10 @@ class DatabagCache:
         self._databags.pop((relation, unit), None)
 
     def prune(self, joined: Callable[[int], list[str]]) -> None:
-        """Drop the databags of units that have not joined, so each script reads them again."""
+        """Keep only the databags of units that have joined the relation.
+
+        Changes to any other unit's databag trigger no hook, so a cached copy could be stale.
+        """
         for relation, unit in list(self._databags):
             if unit not in joined(relation):
                 self.forget(relation, unit)
@@ -58,7 +61,7 @@ class DatabagCache:
 
 @dataclasses.dataclass
 class Buffer:
-    """The writes that are applied if the script succeeds."""
+    """The changes that hook tools have requested. They are applied if the script succeeds."""
 
     units: dict[int, dict[str, str]] = dataclasses.field(default_factory=dict)
     apps: dict[int, dict[str, str]] = dataclasses.field(default_factory=dict)
@@ -117,7 +120,10 @@ class Context:
         return relations.unit_meta(self.state, self.unit)
 
     def is_leader(self) -> bool:
-        """Return whether the unit is the leader. Once false, it stays false in this context."""
+        """Return whether the unit is the leader.
+
+        After one false answer, all later calls during the same script return False too.
+        """
         if self._lost_leadership or not leases.is_leader(self.state, self.unit):
             self._lost_leadership = True
         return not self._lost_leadership
@@ -149,7 +155,11 @@ class Context:
         return [f"{endpoint}:{number}" for number in sorted(found)]
 
     def members(self, relation: int) -> list[str]:
-        """Return the remote units that have joined, including the effect of the running hook."""
+        """Return the remote units that `relation-list` shows.
+
+        The list already includes the unit of a running `relation-joined` hook, and omits the unit
+        of a running `relation-departed` hook.
+        """
         local = self.unit.state.relations.get(relation)
         found = set(local.members) if local else set()
         hook = self.hook
@@ -163,7 +173,11 @@ class Context:
         return sorted(found)
 
     def read_databag(self, relation_id: int, target: str) -> dict[str, str]:
-        """Return a databag. Local ones include buffered writes, and remote units' are cached."""
+        """Return the databag of a unit or an application.
+
+        This unit's and this application's databags include the script's buffered writes. A remote
+        unit's databag may come from the agent's cache.
+        """
         relation = self.relation(relation_id)
         own_unit = target == self.unit_name
         own_app = target == self.unit.application
@@ -212,7 +226,7 @@ class Context:
     # -- The environment
 
     def environment(self) -> dict[str, str]:
-        """Return the script's complete environment. Like Juju's, it inherits nothing."""
+        """Return all environment variables of the script. As in Juju, none are inherited."""
         unit, config = self.unit, self.state.model.config
         charm_dir = f"{AGENTS_DIR}/{tag(unit.name)}/charm"
         machine = self.state.machines.get(unit.machine)

@@ -30,7 +30,7 @@ class HookRunner:
             self._commit(hook, remote, None)
 
     def run(self, hook: records.Hook, remote: resolver.Remote) -> None:
-        """Run a hook, unless it is obsolete."""
+        """Run a hook, unless the leadership or storage that it announces is already gone."""
         with self._agent.machine_lock():
             if hook.kind == "relation-created":
                 self._agent.enter_scopes()
@@ -67,9 +67,10 @@ class HookRunner:
         return True
 
     def _is_obsolete(self, hook: records.Hook) -> bool:
-        """Return whether the leadership or storage that a hook announces is already gone.
+        """Return whether a hook is out of date, and so must not be run or retried.
 
-        Such a hook is not run, even as a retry.
+        That applies to `leader-elected` on a unit that is no longer the leader, and to a storage
+        hook whose storage has been removed.
         """
         owner = self._agent
         if hook.name == "leader-elected":

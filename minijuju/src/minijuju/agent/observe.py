@@ -1,4 +1,4 @@
-"""Build the resolver's input: the controller's state as one unit sees it."""
+"""Collect the controller state from which `resolver` decides a unit's next hook or task."""
 
 from __future__ import annotations
 
@@ -26,7 +26,10 @@ def observe(
     retry_due: bool = False,
     update_due: bool = False,
 ) -> tuple[resolver.Remote, float | None]:
-    """Return the resolver's input for a unit, and the Unix time of its next secret timer."""
+    """Return the controller's state as one unit sees it.
+
+    Also return the Unix time at which the unit's next secret rotation or expiry is due, or None.
+    """
     application = state.applications[unit.application]
     meta = relations.unit_meta(state, unit)
     hooks, later = secrets.due_hooks(state, unit) if unit.state.installed else ([], None)

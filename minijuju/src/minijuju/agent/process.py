@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 GRACE_SECONDS = 0.1
-"""How long to keep reading after a script exits if its children hold the pipes, as in Juju."""
+"""Seconds to keep reading output after a script exits, while its children hold the pipes open."""
 
 
 class RunningScript:
@@ -27,7 +27,7 @@ class RunningScript:
         self.timed_out = False
 
     def interrupt(self, number: int = signal.SIGKILL) -> None:
-        """Send a signal to the script, and to all processes that have its context ID."""
+        """Send a signal to the script and to every process with its `JUJU_CONTEXT_ID`."""
         kill_context(self.context_id, number)
         with contextlib.suppress(ProcessLookupError):
             self.process.send_signal(number)
@@ -74,7 +74,10 @@ class RunningScript:
 
 
 def _drain(handle: int, buffer: bytearray, name: str, line: Callable[[str, str], None]) -> bool:
-    """Pass the complete lines that are available to `line`. Return False at end of file."""
+    """Read the available output, and pass each complete line to the callback `line`.
+
+    Return False at end of file.
+    """
     with contextlib.suppress(BlockingIOError):
         data = os.read(handle, 65536)
         *lines, rest = (bytes(buffer) + data).split(b"\n")

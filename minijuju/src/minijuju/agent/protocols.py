@@ -15,11 +15,11 @@ if TYPE_CHECKING:
 
 
 class AgentStopped(Exception):
-    """The agent must stop without recording anything, because its machine or unit is gone."""
+    """Raised to end an agent's thread without saving state, when its machine or unit is gone."""
 
 
 class AgentHost(Protocol):
-    """The machine of a unit, as its agent uses it. `host.Host` implements this."""
+    """The methods of a machine that a unit's agent calls. `host.Host` implements them."""
 
     lock: threading.Lock
     available: bool
@@ -39,7 +39,7 @@ class AgentHost(Protocol):
 
 
 class ToolHost(Protocol):
-    """A machine, as its hook tool server uses it. `host.Host` implements this."""
+    """The methods of a machine that the hook tool server calls. `host.Host` implements them."""
 
     lock: threading.Lock
     agents: dict[str, Any]
@@ -52,7 +52,7 @@ class ToolHost(Protocol):
 
 
 class UnitAgent(Protocol):
-    """An agent, as its hooks, actions and hook tools use it. `agent.Agent` implements this."""
+    """The methods of `agent.Agent` that hooks, actions and hook tools call."""
 
     state: store.ModelState
     store: store.Store

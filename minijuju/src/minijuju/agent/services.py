@@ -84,7 +84,10 @@ class Services:
     def network(
         self, context: hookcontext.Context, endpoint: str, *, legacy: bool
     ) -> dict[str, Any]:
-        """Return the output of `network-get`. `legacy` adds the old keys of its YAML output."""
+        """Return the output of `network-get`.
+
+        With `legacy`, use the older key names that Juju prints in every format except JSON.
+        """
         application = context.state.applications[context.unit.application]
         space = spaces.bound_space(application, endpoint)
         return self._agent.host.network_info(space, legacy=legacy)

@@ -70,7 +70,7 @@ class Call:
 
 @dataclasses.dataclass(frozen=True)
 class Spec:
-    """A registered tool: its function, value flags, boolean flags and default output format."""
+    """The definition of a hook tool: its function, its flags and its default output format."""
 
     run: Callable[[Call], Any]
     values: frozenset[str]
@@ -78,7 +78,7 @@ class Spec:
     format: str
     needs_task: bool
     unlocked: bool
-    """Whether it runs without the store's lock, because it is slow or changes no records."""
+    """Whether the tool runs without the store's lock, because it is slow or changes no records."""
 
 
 TOOLS: dict[str, Spec] = {}
@@ -93,7 +93,10 @@ def tool(
     needs_task: bool = False,
     unlocked: bool = False,
 ) -> Callable[[Callable[[Call], Any]], Callable[[Call], Any]]:
-    """Register a hook tool. If `form` is set, it accepts `--format`, with `form` as default."""
+    """Return a decorator that registers a function as a hook tool.
+
+    If `form` is set, the tool accepts `--format`, and `form` is the default format.
+    """
 
     def register(run: Callable[[Call], Any]) -> Callable[[Call], Any]:
         wanted = {*values.split(), *(("format", "o", "output") if form else ())}
@@ -160,7 +163,10 @@ def _dashed(flag: str) -> str:
 
 
 def _run(spec: Spec, tool_call: Call) -> Any:
-    """Run a tool with the store locked, except while it waits for a file from the caller."""
+    """Run a hook tool while holding the store's lock.
+
+    The lock is released while the tool waits for the calling process to send a file.
+    """
     if spec.unlocked:
         return spec.run(tool_call)
     lock, read = tool_call.context.state.store.lock, tool_call.read

@@ -170,7 +170,11 @@ class ToolServer:
         return _unit_name(unit) if unit else "", " ".join(words)
 
     def _implicit_unit(self, words: list[str]) -> str:
-        """Pop and return the first word if it names a unit, or else return the only unit here."""
+        """Return the unit for a `juju-exec` call that has no `--unit` flag.
+
+        If the first argument names a unit, remove it from `words` and return it. Otherwise return
+        the machine's only unit.
+        """
         if not words:
             raise toolkit.UsageError("missing unit-name")
         if _unit_name(words[0]):

@@ -23,7 +23,8 @@ def read_merged(bundle_path: str, overlay_paths: list[str]) -> bundle.Document:
     merged: bundle.Document = {}
     for path in paths:
         for document in _read_documents(path):
-            # The first document is not an overlay, so an empty application in it is an error.
+            # Only an overlay can remove an application by leaving it empty. So the first document
+            # is not merged, and an empty application in it is reported as an error later.
             merged = bundle.merge(merged, document) if merged else document
             for application in filter(None, (merged.get("applications") or {}).values()):
                 _resolve_paths(application, path.parent, paths[0].parent)
@@ -34,7 +35,8 @@ def _read_documents(path: pathlib.Path) -> list[bundle.Document]:
     text = context.read_file(str(path))
     try:
         parsed = [each for each in yaml.load_all(text, context.yaml_loader()) if each is not None]
-        # Converting to JSON makes all keys strings, and copies what YAML anchors share.
+        # A round trip through JSON turns all keys into strings. It also copies values that YAML
+        # anchors share, so that changing one of them does not change the others.
         documents = json.loads(json.dumps(parsed))
         unknown = [field for document in documents for field in bundle.check_fields(document)]
     except (yaml.YAMLError, TypeError, ValueError, errors.JujuError) as error:

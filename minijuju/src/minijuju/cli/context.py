@@ -64,7 +64,7 @@ class Context:
         return client.call(method, {"model": self.model, **params}, fds=(0, 1, 2))
 
     def view(self, name: str, **params: Any) -> Any:
-        """Return the result of one of the controller's `views`."""
+        """Ask the controller for the data of a read-only command. See `controller.views`."""
         return self.call("view", name=name, **params)
 
     def write_output(self, data: Any, table: str | None = None, default: str = "yaml") -> int:

@@ -55,8 +55,8 @@ class BundleDeployment:
             self._apply()
             if dry_run:
                 raise _DryRunError
-            # Storing a resource deletes its previous file. A rollback cannot undo that, so it
-            # comes last.
+            # Store the resources last. Storing one deletes its previous file, and rolling back
+            # the transaction would not bring that file back.
             for name, resource, path in self._resources:
                 record = self._state.applications[name]
                 deployment.add_resource(self._state, self._home, record, resource, path)
@@ -192,7 +192,10 @@ class BundleDeployment:
     def _resolve_placement(
         self, placement: str, application: records.Application, waiting: tuple[str, ...]
     ) -> list[str]:
-        """Return the ID of the machine for a placement in a list, or [] for a new machine."""
+        """Convert a bundle's placement to the `placement` argument of `deployment.add_units`.
+
+        That is a list with one machine ID, or an empty list for a new machine.
+        """
         if placement == "new":
             return []
         name, _, index = placement.partition("/")
@@ -209,7 +212,7 @@ class BundleDeployment:
 def _options_as_text(meta: charm.Meta, application: bundle.Application) -> dict[str, str]:
     """Return an application's options as they would be typed on the command line.
 
-    Like Juju, reject a number or a boolean for a string option: YAML needs quotes there.
+    Like Juju, reject a string option whose YAML value is an unquoted number or boolean.
     """
     options: dict[str, str] = {}
     for name, value in application.options.items():

@@ -27,7 +27,11 @@ class Controller(
     SecretApi,
     TaskApi,
 ):
-    """The whole API. The daemon has one instance. The `api` package has the other methods."""
+    """The controller's complete API, of which the daemon has one instance.
+
+    This class defines the methods for applications and queries. It inherits all other methods from
+    the classes in the `api` package.
+    """
 
     def start(self) -> None:
         """Start the background threads that run machines and agents."""
@@ -319,9 +323,10 @@ class Controller(
     # -- Queries
 
     def view(self, model: str, name: str, **params: Any) -> Any:
-        """Call a view from `views.BY_NAME` with the store locked.
+        """Return the data for a read-only command, by calling a function of `views.BY_NAME`.
 
-        The view gets the model's `store.ModelState`, or the whole `store.Store` if `model` is "*".
+        The function runs with the store locked. It gets the model's `store.ModelState`, or the
+        whole `store.Store` if `model` is "*".
         """
         function = views.BY_NAME.get(name.replace("-", "_"))
         if function is None:

@@ -74,7 +74,10 @@ def set_config(
 
 
 def choose_base(meta: charm.Meta, wanted: str, *, force: bool) -> str:
-    """Return the base to show in `juju status`. All machines actually use the same image."""
+    """Return the base to show in `juju status`, such as `ubuntu@24.04`.
+
+    The base is only a label, because all machines run the same image.
+    """
     if wanted and wanted not in meta.bases and meta.bases and not force:
         raise errors.JujuError(
             f'base "{wanted}/stable" is not supported, supported bases are: '
@@ -291,7 +294,10 @@ def add_resource(
 
 
 def _extension(name: str) -> str:
-    """Return a name from its last dot onwards, as Go does. For `.profile`, that is all of it."""
+    """Return a file name's extension, including the dot.
+
+    As in Go and unlike in `pathlib`, the extension of `.profile` is `.profile`.
+    """
     return name[name.rindex(".") :] if "." in name else ""
 
 

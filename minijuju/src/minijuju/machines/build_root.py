@@ -24,7 +24,10 @@ while read -r source point type _; do
     point=$(printf %b "$(printf %s "$point" | sed 's/\\\\/&0/g')")
     umount --lazy "$point" && umount --lazy "${point%/root}/disk" || true
 done < /proc/self/mounts"""
-"""A script that unmounts machine disks in a new mount namespace, which would keep them busy."""
+"""A script that unmounts the machines' disks in a newly created mount namespace.
+
+The namespace inherits these mounts, and would otherwise keep the disks in use.
+"""
 
 
 def chroot(

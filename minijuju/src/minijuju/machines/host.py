@@ -129,7 +129,10 @@ class Host:
 
     @property
     def reachable(self) -> bool:
-        """Whether commands can run in the machine: it is up and not paused. Agents may be down."""
+        """Whether the machine is up and not paused, so that commands can run in it.
+
+        This does not depend on whether its units' agents are running.
+        """
         return self._up and not self._is_stopped() and self.machine.state().value == "running"
 
     @property
@@ -224,7 +227,9 @@ class Host:
             while os.read(self._wake_read, 4096):
                 pass
         if pid is not None and not os.path.exists(f"/proc/{pid}"):
-            time.sleep(0.1)  # Wait to see if the control group empties (a stop) or not (a reboot).
+            # The init process has exited. Give the control group a moment to empty, because that
+            # tells a shutdown from a reboot.
+            time.sleep(0.1)
 
     def _wait_for_boot(self) -> str:
         deadline = time.monotonic() + READY_SECONDS
@@ -252,7 +257,7 @@ class Host:
                 record.wanted, record.mac = "running", self._mac()
 
     def jujud_connection_changed(self, change: int) -> None:
-        """Record that the machine's `jujud` has connected (1) or disconnected (-1)."""
+        """Record that the machine's `jujud` connected (`change` is 1) or disconnected (-1)."""
         with self.state.store.lock:
             self._jujud_connected += change
             self._jujud_connects += change > 0
@@ -376,7 +381,10 @@ class Host:
         return self.agents.get(unit)
 
     def context_of(self, context_id: str) -> tuple[hookcontext.Context, Any] | None:
-        """Return the running hook context with this ID and its agent's services, or None."""
+        """Return the hook context with this `JUJU_CONTEXT_ID`, and its agent's services.
+
+        Return None if no running script has that ID.
+        """
         for unit_agent in list(self.agents.values()):
             context = unit_agent.context
             if context is not None and context.id == context_id:

@@ -77,7 +77,7 @@ def select(home: pathlib.Path, *, progress: image_builder.Progress | None = None
 
 
 def ensure_selected(home: pathlib.Path) -> pathlib.Path:
-    """Return the root of the image that `select` chose for a controller."""
+    """Return the root directory of a controller's image, which `select` has recorded."""
     return ensure(_selected_recipe(home))
 
 

@@ -307,7 +307,7 @@ class _Builder:
             "[Journal]\nStorage=persistent\nSystemMaxUse=64M\nSplitMode=none\nAudit=no\n",
         )
         for folder in ("etc", "var"):
-            # A marker newer than /usr keeps systemd's post-update units from running at boot.
+            # systemd runs slow update services at boot unless this file is newer than /usr.
             (self._root / folder / ".updated").touch()
 
     def _in_image(self, *argv: str) -> None:

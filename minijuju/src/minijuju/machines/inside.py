@@ -86,7 +86,8 @@ def launch(directory: str) -> None:
     with open(os.path.join(group, "cgroup.procs"), "w") as handle:
         handle.write(str(os.getpid()))
     if not os.path.exists("/sys/fs/cgroup/cgroup.controllers"):
-        # This mount hides the path of our control group, which systemd-nspawn does not need.
+        # The host uses cgroup v1, so mount cgroup v2 over it for systemd-nspawn. That hides the
+        # path of our control group, which is no longer needed.
         code = _libc.mount(b"cgroup2", b"/sys/fs/cgroup", b"cgroup2", 0, None)
         _check(code, "mount cgroup2")
     argv = [
@@ -125,7 +126,10 @@ def launch(directory: str) -> None:
 
 
 def _make_group(path: str) -> None:
-    """Create a control group. Fail if its parent is missing, which means the machine is gone."""
+    """Create a control group.
+
+    Fail if the parent group is missing, because the machine has then been destroyed.
+    """
     try:
         os.mkdir(path)
     except FileExistsError:
@@ -137,7 +141,10 @@ def _escape(path: str) -> str:
 
 
 def _unmount_other_machines(kept: list[str]) -> None:
-    """Unmount other machines' disks in this mount namespace, which would keep them busy."""
+    """Unmount other machines' disks from this process's mount namespace.
+
+    The namespace inherited these mounts, and would otherwise keep the disks in use.
+    """
     kept = [os.path.join(os.path.realpath(path), "") for path in kept]
     with open("/proc/self/mountinfo") as handle:
         lines = handle.read().splitlines()
@@ -218,7 +225,11 @@ def _guard(init_pid: int, cgroup: str, user: str, cwd: str, argv: list[str]) -> 
 
 
 def _exec(argv: list[str], env: dict[bytes, bytes]) -> None:
-    """Do what `os.execvpe` does. That imports a module, which would come from the machine."""
+    """Replace this process with a command, searching the PATH in `env`.
+
+    `os.execvpe` cannot be used. It imports a module, which this process would now load from the
+    machine's file system instead of the host's.
+    """
     if "/" in argv[0]:
         os.execve(argv[0], argv, env)
     for folder in os.fsdecode(env.get(b"PATH", _DEFAULT_PATH.encode())).split(":"):
@@ -246,7 +257,10 @@ def _switch_user(root: int, user: str, cwd: str, bounding: int) -> None:
 
 
 def _wait(child: int) -> int:
-    """Forward signals to a child until it exits. Return its exit code, or die of its signal."""
+    """Forward signals to a child process until it exits, and return its exit code.
+
+    If a signal killed the child, kill this process with the same signal.
+    """
 
     def forward(number: int, _frame: object) -> None:
         try:
@@ -256,7 +270,7 @@ def _wait(child: int) -> int:
 
     for number in _FORWARDED:
         signal.signal(number, forward)
-    # A terminal already sends these to the command. Without a terminal, forward them.
+    # A terminal sends SIGINT and SIGQUIT to the command itself, so forward them only without one.
     for number in (signal.SIGINT, signal.SIGQUIT):
         signal.signal(number, signal.SIG_IGN if os.isatty(0) else forward)
     _, status = os.waitpid(child, 0)

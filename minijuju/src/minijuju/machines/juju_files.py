@@ -98,7 +98,7 @@ def remove_other_units(root: pathlib.Path, wanted: set[str]) -> None:
     """
     for place in _host_path(root, hookcontext.AGENTS_DIR).glob("unit-*"):
         if place.name not in wanted:
-            # `shutil.rmtree` is slow here: it waits for the GIL again after each file.
+            # Use a subprocess. `shutil.rmtree` waits for the GIL after each file, which is slow.
             system.run(
                 "rm", "-rf", "--", _host_path(root, hookcontext.TOOLS_DIR) / place.name, place
             )

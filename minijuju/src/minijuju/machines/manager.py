@@ -1,7 +1,7 @@
-"""The controller's background work: machines, leases, forced removals and dead storage.
+"""The controller's background work on machines, leadership, forced removals and removed storage.
 
-One thread wakes whenever a model changes or a deadline passes, and reconciles what is running with
-the records.
+One thread wakes whenever a model changes or a deadline passes. It then makes the running machines
+and agents match the controller's records.
 """
 
 from __future__ import annotations
@@ -94,7 +94,10 @@ class Manager:
         return max(0.02, min(deadlines) - time.time()) if deadlines else None
 
     def _force_due_removals(self, state: store.ModelState) -> list[float]:
-        """Remove the units whose forced removal is due, and return the other units' deadlines."""
+        """Remove each unit whose `remove-unit --force` has waited long enough for its agent.
+
+        Return the deadlines of the forced removals that are still waiting.
+        """
         later: list[float] = []
         for unit in state.units:
             if unit.force_at is None or unit.name not in state.units:
@@ -198,7 +201,7 @@ class Manager:
             return self._logs[state.uuid]
 
     def host(self, state: store.ModelState, name: str) -> host.Host:
-        """Return the supervisor of a machine, or raise `KeyError`."""
+        """Return the `Host` that runs a machine, or raise `KeyError`."""
         return self.hosts[state.uuid, name]
 
     def agent(self, state: store.ModelState, unit: records.Unit) -> agent.Agent | None:

@@ -22,7 +22,10 @@ _CONNECTION = ("etc/apt/sources.list.d/build.list", "etc/apt/apt.conf.d/99build"
 
 
 def connect(root: pathlib.Path, recipe: image_recipe.Recipe) -> None:
-    """Give a root directory the host's mirrors and name servers, and forbid starting services."""
+    """Prepare a root directory for apt: copy in the host's mirrors and name servers.
+
+    Also prevent packages from starting services when they are installed.
+    """
     lines = [f"deb {source.uri} {source.suite} {source.component}" for source in for_image(recipe)]
     configuration, files = _apt_transport()
     system.write(root, _CONNECTION[0], "\n".join(lines) + "\n")
@@ -104,7 +107,7 @@ def _host_sources() -> list[Source]:
     """Return the host's binary package sources, as apt reports them."""
     found = _known_sources()
     if not found:
-        # apt does not list a source whose index was never downloaded.
+        # apt lists a source only after its index has been downloaded once.
         system.run("apt-get", "update", timeout=300)
         found = _known_sources()
     return found
@@ -117,18 +120,18 @@ def _known_sources() -> list[Source]:
     for line in system.run("apt-get", "indextargets", "--format", form).splitlines():
         kind, uri, codename, release, component, *origin = (*line.split(), "", "", "", "", "")
         if kind == "Packages" and component:
-            # The release can be an alias such as "stable", so prefer the code name. But a source
-            # may have no code name (apt then prints "$(CODENAME)"), and Ubuntu's update pockets
-            # have the code name of the main suite.
+            # Use the code name as the suite, because the release can be an alias such as "stable".
+            # There are two exceptions. For a source without a code name, apt prints "$(CODENAME)".
+            # For Ubuntu's "noble-updates" and the like, the code name is just "noble".
             named = release.partition("-")[0] == codename.partition("-")[0]
             suite = release if named or codename.startswith("$") else codename
             source = Source(_resolve_mirror(uri), suite, component)
             if source not in found:
                 found.append(source)
                 own += [source] if origin[0] in ("Debian", "Ubuntu") else []
-    # Prefer official sources: third parties do not mirror the distribution, and the image lacks
-    # their keys. But a private mirror may have another origin. So use all sources if the main
-    # suite has no official one, even if the security updates do.
+    # Use only Debian's or Ubuntu's own sources, because the image lacks third parties' keys.
+    # A private mirror may not identify itself as either. So if no such source provides the main
+    # suite, use all sources.
     host = system.os_release().get("VERSION_CODENAME", "")
     return own if any(source.suite == host for source in own) else found
 

@@ -30,7 +30,7 @@ TOOLS = {
 """The tools that minijuju runs, and the Debian or Ubuntu package that provides each."""
 
 INOTIFY_INSTANCES = 2048
-"""Each machine's systemd uses about 8 instances. The kernel's default is 128 for all of root."""
+"""The inotify limit to set. Each machine uses about 8 instances, and the default limit is 128."""
 
 _PAUSE = 0.01  # Seconds between two checks in `wait`.
 _SEARCH_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"

@@ -23,7 +23,7 @@ class Difference:
     values: tuple[Any, Any]
     """The values in 3.6 and in 4.0."""
     labels: tuple[str, str]
-    """The same two values, as the documentation describes them."""
+    """Descriptions of the values in 3.6 and in 4.0, for the documentation."""
     source: str
     test: str
     """The name of a conformance test that passes on both versions."""

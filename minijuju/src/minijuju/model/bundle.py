@@ -80,10 +80,11 @@ class Application:
     trust: bool
 
     def placement(self, index: int) -> str:
-        """Return the placement of the unit at `index`: `new`, a bundle's machine, or `APP/N`.
+        """Return where the unit at `index` goes: `new`, a machine of the bundle, or `APP/N`.
 
-        If `to` is too short and ends with an application's name, that entry is repeated. Each
-        repetition of a name means the next unit of that application.
+        An application's name in the `to` list means that application's next unit. If the list has
+        fewer entries than units and ends with such a name, the name applies to all remaining
+        units.
         """
         entries = self.to[: index + 1]
         if entries and charm.NAME.fullmatch(entries[-1]):

@@ -69,9 +69,9 @@ class Charm:
 
 @dataclasses.dataclass
 class Lease:
-    """The leadership of an application.
+    """Which unit is an application's leader, and until when.
 
-    `expiry` is only set while the holder's agent is disconnected.
+    `expiry` is set only while the leader's agent is disconnected.
     """
 
     holder: str = ""
@@ -133,10 +133,10 @@ class Hook:
 
 @dataclasses.dataclass
 class LocalRelation:
-    """The state of a relation that a unit's agent has already delivered as hooks."""
+    """What a unit's charm has been told about a relation by the hooks that have run so far."""
 
     members: dict[str, int] = dataclasses.field(default_factory=dict)
-    """The last delivered databag version of each remote unit that has joined."""
+    """For each joined remote unit, the databag version that `relation-changed` last announced."""
     app_version: int = 0
     changed_pending: str = ""
     """The remote unit whose `relation-changed` must run next, because it has just joined."""
@@ -150,7 +150,7 @@ class AgentState:
     step: str = ""
     """The state of `hook`: `queued` (not started) or `pending` (running, failed or killed)."""
     context_id: str = ""
-    """The context ID of the last script. A restarted agent kills all processes that have it."""
+    """The last script's `JUJU_CONTEXT_ID`. After a restart, the agent kills processes with it."""
     deployed: bool = False
     installed: bool = False
     started: bool = False
@@ -218,7 +218,7 @@ class MachineRecord:
     life: str = ALIVE
     created: float = dataclasses.field(default_factory=time.time)
     keep: bool = False
-    """Whether `add-machine` created it. It may be empty at first, and goes with its last unit."""
+    """Whether the machine stays while it waits for its first unit, as after `add-machine`."""
     wanted: str = "running"
     """`running`, or `stopped` if it was killed or shut down and must not be started again."""
     status: Status = dataclasses.field(default_factory=lambda: Status("pending"))
@@ -316,7 +316,10 @@ class Consumer:
 
 @dataclasses.dataclass
 class Grant:
-    """Permission to read a secret. It ends with `relation`, which is None for a user secret."""
+    """Permission for an application or unit to read a secret.
+
+    The permission ends when `relation` is removed. For a user secret, `relation` is None.
+    """
 
     target: str
     """The name of the application or unit that may read the secret."""

@@ -63,8 +63,8 @@ def encode(record: Any) -> str:
 class Table(Generic[T]):
     """The records of one kind in one model, by key.
 
-    Records are changed in place. So the table notes each record that is accessed during a
-    transaction, and compares those with their saved JSON at the end.
+    Callers change records in place. To find the changes, the table remembers which records a
+    transaction accessed. At the end, it compares each of these with its saved JSON.
     """
 
     def __init__(self, kind: type[T], store: Store, scope: str, name: str) -> None:
@@ -282,7 +282,8 @@ class Store:
     def transaction(self, *, quiet: bool = False) -> Iterator[None]:
         """Change records atomically. Transactions can be nested.
 
-        Set `quiet` if no agent needs to wake up for the change, as for a status or a version.
+        A commit normally wakes the model's agents. Set `quiet` for a change that triggers no hook,
+        such as a new status.
         """
         with self.lock:
             self._depth += 1
@@ -391,7 +392,7 @@ class Store:
         ]
 
     def setting(self, key: str, value: str | None = None) -> str:
-        """Return a controller setting such as `current-model`, after setting it to any `value`."""
+        """Return a controller setting such as `current-model`. With `value`, set it first."""
         with self.lock:
             if value is not None:
                 self._database.execute(

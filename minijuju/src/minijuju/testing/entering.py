@@ -9,7 +9,7 @@ import pathlib
 import jubilant
 
 ANY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIDvHn0r3lLfPHEv0K9k8q0l5p1m1UqfUeXyTn6c0RrTt tests"
-"""A dummy key. minijuju never uses keys, but as Juju 4 it requires the model to have one."""
+"""A dummy SSH key. minijuju needs none, but requires one in the model when it imitates Juju 4."""
 
 
 def public_keys() -> list[str]:

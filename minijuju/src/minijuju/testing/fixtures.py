@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 LOG_LINES = 200
 """The number of debug-log lines to show when a test fails."""
 PATIENCE = 3
-"""The factor for all timeouts. Tests state theirs for a fast machine, and others are slower."""
+"""The factor by which all timeouts are multiplied, so that tests also pass on slow machines."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -60,7 +60,8 @@ def juju_binary(
     if not found:
         pytest.exit(f"{chosen or 'minijuju'} is not installed", returncode=3)
     link = pathlib.Path(found).absolute()
-    if link.name != "juju":  # Never link to a snap's juju: its path shows that it is a snap.
+    # Do not link to a binary that is already named `juju`. A snap is recognised by its path.
+    if link.name != "juju":
         link = tmp_path_factory.mktemp("bin") / "juju"
         link.symlink_to(pathlib.Path(found).absolute())
     before = os.environ["PATH"]

@@ -15,7 +15,7 @@ import urllib.parse
 FOLDER = pathlib.Path("/var/lib/consumer")
 EVERY = 0.1  # Seconds between two writes.
 TIMEOUT = 5.0
-ENDED = (ssl.SSLEOFError, ssl.SSLZeroReturnError)  # A member is stopping. This is no rejection.
+ENDED = (ssl.SSLEOFError, ssl.SSLZeroReturnError)  # A member is stopping, not rejecting us.
 
 
 def put(endpoint: str, settings: pathlib.Path, value: str) -> None:
@@ -44,12 +44,11 @@ def main() -> None:
     turn = 0
     while True:
         time.sleep(EVERY)
-        settings = FOLDER / "told"
+        settings = FOLDER / "settings"
         if not settings.exists():
             continue
-        settings = (
-            settings.resolve()
-        )  # Resolve the link once, so that all files are from the same unit.
+        # Resolve the link once, so that all files are from the same unit.
+        settings = settings.resolve()
         endpoints = (settings / "endpoints").read_text().split(",")
         turn += 1
         for each in range(len(endpoints)):

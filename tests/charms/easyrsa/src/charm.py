@@ -39,9 +39,7 @@ def main() -> None:
     ours = Answers(authority.Authority(ROOT, days), authority.Authority(ROOT / "other"), fault)
     for relation in juju.relations(ENDPOINT):
         ours.publish(relation)
-    juju.status(
-        "active", f"Answering wrongly: {fault}" if fault else "Certificate authority ready"
-    )
+    juju.status("active", f"Simulated fault: {fault}" if fault else "Certificate authority ready")
 
 
 def install() -> None:

@@ -63,7 +63,7 @@ def main() -> None:
 
 
 def publish(relation: str, details: dict[str, str], keys: dict[str, str], schema: int) -> None:
-    """Publish the bucket on one relation once it is requested, in the relation's first schema.
+    """Publish the bucket on one relation once it is requested. A relation never changes schema.
 
     This follows s3-integrator. The newer schema waits until the requirer has written `version` and
     requested secrets. The older schema first writes `data`, and waits until the requirer has

@@ -8,7 +8,7 @@ from minijuju.agent.hooktools import actions, network, relations, secrets, stora
 __all__ = ["actions", "call", "names", "network", "relations", "secrets", "storage", "unit"]
 
 call = toolkit.call
-"""Runs a hook tool. Importing it from here ensures that all tools are registered."""
+"""Runs a hook tool. Use this name rather than `toolkit.call`, so that all tools are registered."""
 
 
 def names() -> list[str]:

@@ -148,7 +148,11 @@ def _is_done(task: dict[str, Any]) -> bool:
 
 
 def _report_scheduled(operation: str, tasks: list[dict[str, str]]) -> int:
-    """Report the scheduled tasks. As in Juju, only several tasks go to stdout, always as YAML."""
+    """Print the IDs of tasks that were started in the background.
+
+    As in Juju, a summary goes to stderr. If there are several tasks, their IDs also go to stdout
+    as YAML, whatever `--format` says.
+    """
     if len(tasks) == 1:
         shown, which = f"task {tasks[0]['id']}", tasks[0]["id"]
     else:
@@ -198,7 +202,10 @@ def _format_plain(task: dict[str, Any], named: bool) -> str:
 
 
 def _report_failures(done: list[dict[str, Any]]) -> int:
-    """Report failed tasks, and return the exit code. `action-fail` alone is not a failure."""
+    """Print the tasks that failed, and return the command's exit code.
+
+    As in Juju, an action that calls `action-fail` but exits with 0 does not fail the command.
+    """
     failed = [task for task in done if (task.get("results") or {}).get("return-code", 0)]
     failed += [
         task for task in done if task["status"] in ("error", "aborted") and task not in failed

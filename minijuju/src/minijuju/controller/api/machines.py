@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 PROVISIONING_SECONDS = 30.0
 """How long a command waits for a machine that is still being provisioned."""
 FIRST_SPARE_ADDRESS = 512
-"""The first address number that `readdress` uses. Lower numbers are for new machines."""
+"""The first address number that `chaos readdress` assigns. New machines use lower numbers."""
 
 
 class MachineApi(ApiBase):
@@ -109,7 +109,10 @@ class MachineApi(ApiBase):
     # -- SSH access
 
     def _host(self, state: store.ModelState, target: str) -> host.Host:
-        """Return the supervisor for a machine ID, hostname, unit or `APPLICATION/leader`."""
+        """Return the `Host` that runs a machine.
+
+        The target is a machine ID, a hostname, a unit or `APPLICATION/leader`.
+        """
         name = target
         if "/" in target:
             name = actions.resolve_receiver(state, target).machine
@@ -127,7 +130,7 @@ class MachineApi(ApiBase):
         return bool(found and found.reconciled)
 
     def ssh_keys(self, model: str, add: list[str], remove: list[str]) -> None:
-        """Add SSH keys to the model, and remove others by their text or their comment."""
+        """Add and remove the model's SSH keys. A key to remove is named by its text or comment."""
         state = self.state(model)
         with self.store.transaction(quiet=True):
             kept = [key for key in state.model.ssh_keys if not {key, *key.split()} & {*remove}]
@@ -287,7 +290,7 @@ class MachineApi(ApiBase):
             state.machines[supervisor.id].address = address
 
     def _wait_for_power_state(self, supervisor: host.Host, action: str) -> None:
-        """Wait up to 30 seconds until the machine's status reflects a power action."""
+        """Wait up to 30 seconds for the machine's status to show that it started or stopped."""
         up = action in ("start", "resume", "reboot")
 
         def settled() -> bool:
@@ -300,7 +303,7 @@ class MachineApi(ApiBase):
 
 
 def _extract(archive: tarfile.TarFile, destination: pathlib.Path) -> None:
-    """Unpack an archive as `destination`, or into it if it is a directory."""
+    """Unpack a copied file or folder to `destination`, or inside it if that is a directory."""
     within = destination.is_dir()
     for entry in archive:
         first, _, rest = entry.name.partition("/")

@@ -142,7 +142,7 @@ class ModelApi(ApiBase):
     def _parse_option(key: str, text: Any) -> Any:
         if isinstance(MODEL_DEFAULTS.get(key), bool):
             return str(text).lower() in ("true", "1", "t")
-        try:  # An invalid duration would crash the agents or the lease updates repeatedly.
+        try:  # Reject invalid durations now, because background threads would keep crashing.
             if key == "update-status-hook-interval":
                 times.parse(str(text))
             if key == "minijuju-lease-seconds":

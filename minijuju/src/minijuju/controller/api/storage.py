@@ -10,7 +10,10 @@ class StorageApi(ApiBase):
     """The storage methods of `controller.Controller`."""
 
     def add_storage(self, model: str, unit: str, storage: dict[str, str]) -> list[str]:
-        """Add storage to a unit, given a directive for each name. Return the new IDs."""
+        """Add storage to a unit, and return the new storage IDs.
+
+        Each storage name comes with a directive of the form `[pool,][count,][size]`.
+        """
         state = self.state(model)
         with self.store.transaction():
             record = state.unit(unit)
@@ -21,14 +24,14 @@ class StorageApi(ApiBase):
             ]
 
     def attach_storage(self, model: str, unit: str, storage: list[str]) -> None:
-        """Attach detached instances to a unit."""
+        """Attach detached storage instances to a unit."""
         state = self.state(model)
         with self.store.transaction():
             for instance in storages.find_detached(state, storage):
                 storages.attach(state, state.unit(unit), instance)
 
     def detach_storage(self, model: str, storage: list[str], force: bool = False) -> None:
-        """Detach instances from their units."""
+        """Detach storage instances from their units."""
         state = self.state(model)
         with self.store.transaction():
             for storage_id in storage:

@@ -198,7 +198,10 @@ def _unit_status(state: store.ModelState, unit: records.Unit) -> dict[str, Any]:
 
 
 def effective_workload_status(state: store.ModelState, unit: records.Unit) -> records.Status:
-    """Return the workload status to show. A hook error or a lost agent overrides the charm's."""
+    """Return the workload status that `juju status` shows for a unit.
+
+    That is the status that the charm set, unless a hook has failed or the agent is lost.
+    """
     if unit.agent.current == "error":
         return records.Status("error", _hook_error_message(state, unit), unit.agent.since)
     if _is_lost(state, unit) and unit.workload.current not in ("error", "terminated"):

@@ -70,9 +70,9 @@ class ControlGroup:
             (self.path / "cgroup.kill").write_text("1")
 
     def remove(self) -> bool:
-        """Remove the group and its children, and return whether that succeeded.
+        """Remove the control group and its child groups, and return whether that succeeded.
 
-        It fails if a process joins one of the groups at the same time.
+        Removal fails if a process enters one of the groups at the same time.
         """
         try:
             for parent, _, _ in os.walk(self.path, topdown=False):

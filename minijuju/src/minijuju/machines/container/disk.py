@@ -64,7 +64,7 @@ class Disk:
         system.run("mount", "-t", "ext4", "-o", options, str(self.file), str(self.mountpoint))
 
     def mount_overlay(self, image: pathlib.Path, root: pathlib.Path) -> None:
-        """Mount an overlay of `image` at `root`, with this disk holding its writes."""
+        """Mount a writable overlay of `image` at `root`. Changed files are stored on this disk."""
         if os.path.ismount(root):
             return
         self.mount()
@@ -126,7 +126,7 @@ class Disk:
         group.limit("io", f"{self.device} riops={limit} wiops={limit}")
 
     def clear_limit(self) -> None:
-        """Remove a cgroup v1 limit, so the next user of the loop device does not inherit it."""
+        """Remove the cgroup v1 I/O limit, or the next disk on this loop device would get it."""
         if self.mounted and _BLKIO.exists():
             self._limit(0)
 
@@ -142,12 +142,15 @@ def unmount(point: pathlib.Path) -> None:
         with contextlib.suppress(system.CommandError):
             system.run("umount", str(point))
             continue
-        # A host process is using the mount. The kernel finishes the unmount when it is done.
+        # A host process is using the mount, so unmount lazily: the kernel finishes it later.
         system.run("umount", "--lazy", str(point))
 
 
 def _ensure_loop_devices() -> None:
-    """Create the node of the next free loop device, in case the kernel does not manage /dev."""
+    """Create the device file of the next free loop device if it is missing.
+
+    This is needed on hosts where the kernel does not populate /dev, such as containers.
+    """
     with contextlib.suppress(system.CommandError, ValueError, OSError):
         # If the node is missing, losetup prints "/dev/loop8 (lost)".
         device = pathlib.Path(system.run("losetup", "--find").split()[0])

@@ -36,7 +36,8 @@ def launch(
         group: the machine's control group.
         console: the file for the machine's console output.
     """
-    # Use a new name each time, so that leftovers of a killed launch cannot join this group.
+    # Give the control group a new name for each launch, so that a process left over from a killed
+    # launch cannot enter it.
     keeper = group.path / f"keeper-{uuid.uuid4().hex[:8]}"
     keeper.mkdir(parents=True, exist_ok=True)
     arguments = (sys.executable, str(_INSIDE_SCRIPT), str(directory), str(keeper))

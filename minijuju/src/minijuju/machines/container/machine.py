@@ -110,9 +110,10 @@ class Machine(commands.Commands):
 
     @property
     def root(self) -> pathlib.Path:
-        """The host path of the machine's root. It is writable, even if the machine is stopped.
+        """The host path of the machine's root directory, writable even while it is stopped.
 
-        It shows only the machine's disk. Use `live_root` for /run and attached directories.
+        This path shows only the files on the machine's disk. To see /run and attached directories
+        too, use `live_root`.
         """
         if not os.path.ismount(self._root):
             self._mount()
@@ -377,7 +378,7 @@ class Machine(commands.Commands):
 
     @property
     def _lock(self) -> pathlib.Path:
-        # The lock file is outside the directory, because its holder may remove the directory.
+        # Keep the lock file outside the machine's directory, which is deleted under this lock.
         return self.directory.with_name(f".{self.directory.name}.lock")
 
     def _save(self, attachments: Iterable[specs.Attachment]) -> None:

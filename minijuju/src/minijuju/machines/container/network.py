@@ -31,7 +31,7 @@ _HOST_LOCK = pathlib.Path("/run/lock/minijuju-network.lock")
 
 
 class Port(Protocol):
-    """Anything that is connected to the bridge."""
+    """A machine, or anything else that has an interface on the bridge."""
 
     @property
     def interface(self) -> str:
@@ -43,8 +43,12 @@ class Port(Protocol):
 class _State:
     """The contents of `network.json`.
 
-    `isolated` lists the interfaces that are cut off from all others, `pairs` the pairs that cannot
-    reach each other, and `ways` the pairs whose first cannot send to the second.
+    Attributes:
+        index: which /22 subnet the network uses.
+        ipv6: whether the network has IPv6 addresses.
+        isolated: the interfaces that are cut off from all other machines.
+        pairs: pairs of interfaces that cannot reach each other.
+        ways: (sender, receiver) pairs whose packets are dropped in that direction only.
     """
 
     index: int

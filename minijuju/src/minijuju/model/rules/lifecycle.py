@@ -117,6 +117,6 @@ def remove_machine_if_empty(state: store.ModelState, machine: str) -> None:
 
 
 def remove_finished_applications(state: store.ModelState) -> None:
-    """Remove each dying application that was only waiting for its last relation to end."""
+    """Remove each dying application whose units and relations are now all gone."""
     for application in state.applications:
         remove_application_if_done(state, application.name)

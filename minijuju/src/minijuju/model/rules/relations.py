@@ -181,7 +181,7 @@ def are_principal_and_subordinate(state: store.ModelState, one: str, two: str) -
 def members(
     state: store.ModelState, relation: records.Relation, unit: records.Unit
 ) -> dict[str, int]:
-    """Return the databag version of each remote unit in scope that `unit` can see."""
+    """Map each remote unit that `unit` can see in a relation to its databag's version."""
     found: dict[str, int] = {}
     for name, databag in relation.units.items():
         if not databag.in_scope or name == unit.name:
@@ -199,7 +199,7 @@ def members(
 def enter_scope(
     state: store.ModelState, relation: records.Relation, unit: records.Unit, address: str
 ) -> None:
-    """Add a unit to a relation's scope, and reset its databag to just its addresses.
+    """Make a unit visible in a relation, with a databag that holds only its addresses.
 
     In a container-scoped relation, this also creates the unit's subordinate.
     """
@@ -237,7 +237,7 @@ def add_subordinate(
 
 
 def leave_scope(state: store.ModelState, relation: records.Relation, unit: str) -> None:
-    """Remove a unit from a relation's scope. Its databag is readable until the relation ends."""
+    """Remove a unit from a relation. Its databag stays readable until the relation is removed."""
     databag = relation.units.get(unit)
     if databag:
         databag.in_scope = False
@@ -264,7 +264,7 @@ def destroy(state: store.ModelState, relation: records.Relation, *, force: bool 
 def _has_other_container_relation(
     state: store.ModelState, relation: records.Relation, unit: records.Unit, host: str
 ) -> bool:
-    """Return whether another container-scoped relation keeps a subordinate on its principal."""
+    """Return whether a subordinate must stay, because of another relation to its principal."""
     return any(
         r.id != relation.id and r.life == records.ALIVE and r.scope == "container"
         for r in state.relations_of(unit.application)
@@ -273,7 +273,7 @@ def _has_other_container_relation(
 
 
 def remove_if_done(state: store.ModelState, relation: records.Relation) -> None:
-    """Remove a dying relation, and its secret grants, if no unit is in its scope."""
+    """Remove a dying relation and its secret grants, once all units have left it."""
     if relation.life == records.ALIVE or any(
         databag.in_scope for databag in relation.units.values()
     ):

@@ -35,7 +35,7 @@ class RemoteRelation:
     app_version: int = 0
     in_scope: bool = False
     runs_departed: bool = True
-    """Whether `relation-departed` runs. If not, a removed unit stays listed until a restart."""
+    """Whether `relation-departed` runs. If not, removed units stay until the agent restarts."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -177,7 +177,7 @@ def _secret_operations(local: records.AgentState, remote: Remote) -> Iterator[Op
 
 
 def _task_operations(local: records.AgentState, remote: Remote) -> Iterator[Operation]:
-    # Once a storage hook has run, tasks can run even before `install`.
+    # Actions and commands normally wait for `install`. Juju also allows them after a storage hook.
     begun = local.installed or bool(local.storage)
     idle = begun and local.hook is None and not local.removed
     failed = local.hook is not None and local.step == "pending"
@@ -293,7 +293,11 @@ _FLAGS = {
 
 
 def commit(local: records.AgentState, hook: records.Hook, remote: Remote) -> None:
-    """Record in `local` that a hook has finished and has delivered the state in `remote`."""
+    """Update the agent's state, `local`, after a hook has succeeded.
+
+    `remote` is the controller state that the hook announced. Recording it keeps the hook from
+    running again for the same change.
+    """
     local.hook, local.step = None, ""
     name = hook.kind
     for flag, value in _FLAGS.get(name, {}).items():

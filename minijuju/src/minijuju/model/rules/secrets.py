@@ -129,7 +129,7 @@ def obsolete_revisions(secret: records.Secret) -> list[int]:
 
 
 def manages(state: store.ModelState, unit: records.Unit, secret: records.Secret) -> bool:
-    """Return whether this unit runs the hooks that are meant for the secret's owner."""
+    """Return whether this unit owns a secret, or leads the application that owns it."""
     if secret.owner == unit.name:
         return True
     return secret.owner == unit.application and leases.is_leader(state, unit)
@@ -219,7 +219,7 @@ class Changes:
     def read(
         self, uri: str, label: str, *, refresh: bool, peek: bool, leader: bool
     ) -> dict[str, str]:
-        """Return the content that this unit sees, and update the revision that it tracks."""
+        """Return a secret's content, and record which of its revisions this unit tracks."""
         secret = self._find(uri, label)
         if secret.id in self._created:
             return dict(self._created[secret.id].revisions[1].data)

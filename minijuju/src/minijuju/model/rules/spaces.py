@@ -56,7 +56,7 @@ def space_of(model: records.Model, subnet: str) -> str:
 
 
 def add(model: records.Model, known: Iterable[str], name: str, chosen: list[str]) -> None:
-    """Create a space from the `chosen` subnets, which must be among the `known` ones.
+    """Create a space from the subnets in `chosen`. `known` lists all of the model's subnets.
 
     Raises:
         errors.JujuError: the space exists, a subnet is unknown, or no subnet was given.
@@ -93,7 +93,10 @@ def egress_subnet(address: str) -> str:
 def network_info(
     addresses: list[Address], interface: str, mac: str, *, legacy: bool
 ) -> dict[str, Any]:
-    """Return the output of `network-get`. `legacy` adds the old keys that its YAML output has."""
+    """Return the output of `network-get`.
+
+    With `legacy`, use the older key names that Juju prints in every format except JSON.
+    """
     link: dict[str, Any] = {
         "mac-address": mac,
         "interface-name": interface,

@@ -64,7 +64,10 @@ def create_all(
     home: pathlib.Path,
     given: list[records.StorageInstance],
 ) -> None:
-    """Attach the `given` instances to a new unit, and create the rest of its charm's storage."""
+    """Give a new unit all the storage that its charm declares.
+
+    Attach the existing instances in `given` first, and create new instances for the remainder.
+    """
     meta = relations.application_meta(state, unit.application)
     directives = state.applications[unit.application].storage
     for instance in given:
@@ -224,7 +227,10 @@ def remove(
 
 
 def mark_detached(state: store.ModelState, instance: records.StorageInstance) -> None:
-    """Record that an instance is detached. Mark it as dead unless it is to be kept."""
+    """Record that a storage instance is detached.
+
+    Also mark it for deletion if its removal was requested, or if it cannot outlive its unit.
+    """
     unit = state.units.get(instance.owner)
     destroy = instance.remove_after_detach or bool(unit and unit.destroy_storage)
     instance.owner = instance.machine = instance.location = instance.attachment = ""

@@ -1,4 +1,4 @@
-"""What `make pack` packs, and for which system."""
+"""`scripts/pack.py`: the platform that it packs for, and the files that it includes."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ ROOT = pathlib.Path(__file__).parents[2]
     ("host", "version", "platform"),
     [("debian", "13", "24.04"), ("ubuntu", "24.04", "24.04"), ("ubuntu", "26.04", "26.04")],
 )
-def test_given_a_host_when_the_charm_is_packed_then_for_the_system_of_its_machines(
+def test_platform_matches_the_machine_image(
     host: str, version: str, platform: str, monkeypatch: pytest.MonkeyPatch
 ):
     monkeypatch.setattr(system, "os_release", lambda: {"ID": host, "VERSION_ID": version})
@@ -27,9 +27,7 @@ def test_given_a_host_when_the_charm_is_packed_then_for_the_system_of_its_machin
     assert f"{found}:amd64" in yaml.safe_load((ROOT / "charmcraft.yaml").read_text())["platforms"]
 
 
-def test_given_a_module_that_is_gone_when_the_charm_is_packed_again_then_it_is_not_in_it(
-    tmp_path: pathlib.Path,
-):
+def test_deleted_module_is_not_packed_again(tmp_path: pathlib.Path):
     charm, project = tmp_path / "charm", tmp_path / "project"
     (charm / "src").mkdir(parents=True)
     for name in ("kept.py", "gone.py"):

@@ -1,4 +1,4 @@
-"""What the YAML files promise, the sources do, and the documents name nothing else."""
+"""The charm's YAML files agree with the sources and the docs, and charmcraft packs them."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ ENDPOINTS = [name for role in ("peers", "requires", "provides") for name in META
 
 
 def texts() -> set[str]:
-    """All string constants of the sources."""
+    """Return all string constants of the sources."""
     return {
         node.value
         for path in SOURCES
@@ -41,12 +41,12 @@ TEXTS = texts()
 
 
 @pytest.mark.parametrize("name", [*ACTIONS, *OPTIONS, *ENDPOINTS, *METADATA["storage"]])
-def test_given_a_promise_in_yaml_when_the_sources_are_read_then_they_know_it(name):
+def test_declared_name_appears_in_the_sources(name):
     assert name in TEXTS
 
 
 @pytest.mark.parametrize("name", ACTIONS)
-def test_given_an_action_when_declared_then_it_is_closed_and_described(name):
+def test_action_is_strict_and_described(name):
     action = ACTIONS[name]
     assert action["additionalProperties"] is False
     assert action["description"].strip().endswith(".")
@@ -56,7 +56,7 @@ def test_given_an_action_when_declared_then_it_is_closed_and_described(name):
 
 
 @pytest.mark.parametrize("name", OPTIONS)
-def test_given_an_option_when_declared_then_it_is_typed_and_described(name):
+def test_option_is_typed_and_described(name):
     option = OPTIONS[name]
     assert option["type"] in ("boolean", "int", "secret", "string")
     assert option["description"].strip().endswith(".")
@@ -64,7 +64,7 @@ def test_given_an_option_when_declared_then_it_is_typed_and_described(name):
     assert "default" in option or option["type"] == "secret" or unset_has_meaning
 
 
-def test_given_an_option_that_takes_a_users_secret_when_deployed_then_juju_has_such_secrets():
+def test_assumed_juju_supports_user_secrets():
     assert "secret" in [option["type"] for option in OPTIONS.values()]
     (assumed,) = METADATA["assumes"]
     since = assumed.removeprefix("juju >= ")
@@ -72,20 +72,20 @@ def test_given_an_option_that_takes_a_users_secret_when_deployed_then_juju_has_s
     assert f"Juju {since} or later" in (ROOT / "README.md").read_text()
 
 
-def test_given_the_documents_when_they_run_an_action_then_it_exists():
+def test_documented_actions_exist():
     for document in DOCUMENTS:
         found = re.findall(r"juju run etcd/\S+ ([a-z-]+)", document.read_text())
         assert set(found) <= set(ACTIONS), document
 
 
-def test_given_the_documents_when_they_name_a_make_target_then_it_exists():
+def test_documented_make_targets_exist():
     targets = set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE))
     for document in DOCUMENTS:
         found = re.findall(r"`make ([a-z-]+)", document.read_text())
         assert set(found) <= targets, document
 
 
-def test_given_the_documents_when_they_link_to_a_file_then_it_exists():
+def test_linked_files_exist():
     for document in DOCUMENTS:
         for link in re.findall(r"\]\(([^)#]+)\)", document.read_text()):
             if "://" not in link:
@@ -93,21 +93,20 @@ def test_given_the_documents_when_they_link_to_a_file_then_it_exists():
 
 
 def sections(document: pathlib.Path) -> set[str]:
-    """What links to a document's headings are called."""
+    """Return the link anchors of a document's headings."""
     headings = re.findall(r"^#+ (.+)", document.read_text(), re.MULTILINE)
     return {re.sub(r"[^\w -]", "", each.lower()).replace(" ", "-") for each in headings}
 
 
-def test_given_the_documents_when_they_link_to_a_section_then_it_exists():
-    """Who is woken at night follows one link from the README."""
+def test_linked_sections_exist():
     for document in DOCUMENTS:
         for link, section in re.findall(r"\]\(([^):#]*)#([^)]+)\)", document.read_text()):
             page = document.parent / link if link else document
             assert section in sections(page), f"{document}: {link}#{section}"
 
 
-def test_given_a_clone_with_machines_when_charmcraft_pulls_then_it_takes_the_charm_alone(tmp_path):
-    """Charmcraft copies a local source whole, and fails at the first socket."""
+def test_charmcraft_pulls_only_the_charm_files(tmp_path):
+    """By default, charmcraft copies the whole clone, and fails at a socket under `build/`."""
     project, pulled = tmp_path / "project", tmp_path / "pulled"
     for path in (
         "build/home/socket",
@@ -137,8 +136,12 @@ def test_given_a_clone_with_machines_when_charmcraft_pulls_then_it_takes_the_cha
     ]
 
 
-def test_given_modules_that_pip_compiled_when_packed_then_no_date_makes_them_stale(tmp_path):
-    """Juju unpacks with new dates; bit 0 says that a hash counts, bit 1 that it is checked."""
+def test_packed_bytecode_is_hash_based(tmp_path):
+    """Juju unpacks files with new modification times, which would invalidate normal bytecode.
+
+    In the flags of a `.pyc` file, bit 0 means hash-based, and bit 1 means that the hash is
+    checked.
+    """
     site = tmp_path / "venv" / "lib" / "python3.12" / "site-packages"
     modules = {site / "theirs.py": 0b01, tmp_path / "src" / "ours.py": 0b11}
     for path in modules:

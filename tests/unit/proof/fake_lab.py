@@ -1,4 +1,4 @@
-"""A cluster that exists on paper, with everything that cases and pairs ask of a laboratory."""
+"""An in-memory replacement for `proof.lab.Lab`, on which cases and pairs run without machines."""
 
 from __future__ import annotations
 
@@ -7,13 +7,11 @@ import json
 import types
 from typing import Any
 
-import pytest
-
 from proof import consumer
 
 
 class Juju:
-    """Units come and go as they are told, at once."""
+    """A model in which units are added and removed immediately."""
 
     def __init__(self) -> None:
         self.count = 0
@@ -52,11 +50,11 @@ class Juju:
 
 
 class Cluster:
-    """What units say and what etcd says of them."""
+    """A cluster whose units are always healthy voters."""
 
     def __init__(self, juju: Juju) -> None:
         self.juju = juju
-        self.shelled: list[str] = []
+        self.commands: list[str] = []
         self.written = 0
         self.message = "Healthy"
         self.signer = "first CA"
@@ -89,7 +87,7 @@ class Cluster:
             self.written += 100
             return json.dumps({"written": self.written, "refused": 0})
         assert unit in self.juju.units, unit
-        self.shelled.append(command)
+        self.commands.append(command)
         if "authorityKeyIdentifier" in command:
             return self.signer
         return command.partition(" && echo ")[2]
@@ -106,14 +104,14 @@ class Cluster:
 
 
 class Lab:
-    """See `proof.lab.Lab`: the same names, and nothing real."""
+    """Has the methods of `proof.lab.Lab`, and asserts that they get only units that exist."""
 
     def __init__(self) -> None:
         self.juju = Juju()
         self.cluster = Cluster(self.juju)
         self.charm = "etcd.charm"
         self.complaints: list[str] = []
-        self.told: list[str] = []
+        self.messages: list[str] = []
         self.settled: list[int] = []
         self.began = False
         self.refused = False
@@ -142,7 +140,7 @@ class Lab:
         return {"number": self.number, "confirmed": True, "token": f"token-{self.number}"}
 
     def say(self, text: str) -> None:
-        self.told.append(text)
+        self.messages.append(text)
 
     @contextlib.contextmanager
     def acting(self, name: str, target: str = "", text: str = ""):
@@ -171,19 +169,19 @@ class Lab:
         self.say(f"hold {unit} {boundary}")
 
     def await_held(self, unit: str, boundary: str, timeout: float = 120) -> bool:
-        return f"hold {unit} {boundary}" in self.told
+        return f"hold {unit} {boundary}" in self.messages
 
     def release(self, unit: str) -> None:
         assert unit in self.juju.units
 
     def release_later(self, unit: str) -> None:
-        self.say(f"release {unit}")  # its machine may be gone
+        self.say(f"release {unit}")  # Do not check the unit, because it may have been removed.
 
     def run(self, action: str, where: str = "", *, lost: bool = False, **params: Any) -> Any:
         assert not where or where in self.juju.units
         self.say(f"run {action} {params}")
         if params.get("domain") == "client":
-            self.cluster.message = "Healthy; `juju run etcd/leader finish-rotation` ends that"
+            self.cluster.message = "Healthy; run `juju run etcd/leader finish-rotation`"
         snapshot = {"path": "/a/snapshot.db"}
         return {"snapshot": snapshot, "backup": {"id": "b1", "revision": "7"}}
 
@@ -245,8 +243,3 @@ class Lab:
 
     def learn(self) -> None:
         assert self.units()
-
-
-@pytest.fixture
-def lab() -> Lab:
-    return Lab()

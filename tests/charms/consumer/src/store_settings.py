@@ -25,16 +25,18 @@ def main() -> None:
     bag = ask("relation-get", "-", unit)
     if not all(bag.get(key) for key in (*FILES.values(), "connection_string")):
         return
-    new = FOLDER / f"told-{os.getpid()}"
+    new = FOLDER / f"settings-{os.getpid()}"
     new.mkdir(parents=True, mode=0o700)
     for name, key in FILES.items():
         (new / name).write_text(bag[key])
     (new / "endpoints").write_text(bag["connection_string"])
-    link = FOLDER / "told.new"
+    link = FOLDER / "settings.new"
     link.unlink(missing_ok=True)
     link.symlink_to(new)
-    link.replace(FOLDER / "told")
-    subprocess.run(["status-set", "active", f"Told by {unit}"], check=True, timeout=60)
+    link.replace(FOLDER / "settings")
+    subprocess.run(
+        ["status-set", "active", f"Using the settings of {unit}"], check=True, timeout=60
+    )
 
 
 if __name__ == "__main__":

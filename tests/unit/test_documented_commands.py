@@ -1,4 +1,4 @@
-"""Every command that a page, an action's text or a sentence of the charm names can be typed."""
+"""Every `juju` command in the docs, the YAML files and the charm's messages is valid."""
 
 from __future__ import annotations
 
@@ -19,20 +19,23 @@ ROOT = pathlib.Path(__file__).parents[2]
 ACTIONS: dict[str, Any] = yaml.safe_load((ROOT / "actions.yaml").read_text())
 OPTIONS: dict[str, Any] = yaml.safe_load((ROOT / "config.yaml").read_text())["options"]
 VALUE = "VALUE"
-"""What stands for a part that is only known when the charm speaks."""
-MOMENT = {"revision", "time"}
+"""The placeholder for a part of a message that is filled in at run time."""
+POINT_IN_TIME = {"revision", "time"}
 SOURCES = {
-    "restore": {"backup-id", "path", *MOMENT}, "member-remove": {"member"}, "preview": MOMENT,
-    "diff-backup": MOMENT, "undelete": {"namespace", *MOMENT},
-}  # fmt: skip
-"""Action to the parameters of which it takes one: no schema says so."""
+    "restore": {"backup-id", "path", *POINT_IN_TIME},
+    "member-remove": {"member"},
+    "preview": POINT_IN_TIME,
+    "diff-backup": POINT_IN_TIME,
+    "undelete": {"namespace", *POINT_IN_TIME},
+}
+"""For these actions, the parameters of which one is required. No schema expresses this."""
 OTHERS = {"s3-integrator/leader": "sync-s3-credentials", "old-etcd/0": "snapshot"}
-"""Units of other charms that the pages name, and the action that they have."""
+"""Units of other charms that appear in the docs, and the action that is run on each."""
 PAGES = sorted((*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("*.yaml")))
 
 
 def texts(tree: ast.Module) -> Iterator[str]:
-    """The strings of a module, with their parts in braces as `VALUE`."""
+    """Yield a module's strings, with `VALUE` in place of each f-string expression."""
     for node in ast.walk(tree):
         if isinstance(node, ast.JoinedStr):
             parts = (p.value if isinstance(p, ast.Constant) else VALUE for p in node.values)
@@ -41,8 +44,8 @@ def texts(tree: ast.Module) -> Iterator[str]:
             yield node.value
 
 
-def named() -> Iterator[str]:
-    """Every `juju ...` in code marks, and every line of a code block that begins so."""
+def find_commands() -> Iterator[str]:
+    """Yield each `juju` command that is in backticks, or at the start of a line of a page."""
     for page in PAGES:
         text = page.read_text().replace("\\\n", "")
         yield from re.findall(r"^ *\$? *(juju [a-z][^\n#]*)", text, re.MULTILINE)
@@ -52,8 +55,8 @@ def named() -> Iterator[str]:
             yield from re.findall(r"`(juju [a-z][^`]*)`", text)
 
 
-def refused(command: str) -> str:
-    """What is wrong with a command, "" when it can be typed."""
+def find_problem(command: str) -> str:
+    """Return what is wrong with a command, or "" if it is valid."""
     verb, *words = shlex.split(command.rstrip(". ").replace(VALUE, "value"))[1:]
     verb = cli.ALIASES.get(verb, verb)
     if verb not in cli.COMMANDS:
@@ -87,12 +90,12 @@ def _action(unit: str, action: str, *parameters: str) -> str:
     return f"{action} lacks one of {source}" if source and not source & given else ""
 
 
-COMMANDS = sorted(set(named()))
+COMMANDS = sorted(set(find_commands()))
 
 
 @pytest.mark.parametrize("command", COMMANDS)
-def test_given_a_command_that_is_named_when_typed_then_juju_and_the_action_take_it(command: str):
-    assert refused(command) == ""
+def test_documented_command_is_valid(command: str):
+    assert find_problem(command) == ""
 
 
 @pytest.mark.parametrize(
@@ -107,5 +110,5 @@ def test_given_a_command_that_is_named_when_typed_then_juju_and_the_action_take_
         "juju remove-units etcd/1",
     ],
 )
-def test_given_a_command_that_cannot_be_typed_when_looked_at_then_it_is_seen(command: str):
-    assert refused(command)
+def test_invalid_command_is_detected(command: str):
+    assert find_problem(command)

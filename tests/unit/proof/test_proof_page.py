@@ -21,7 +21,7 @@ BAD = page.Row(
 )
 
 
-def test_given_rows_when_shown_then_each_verdict_stands_there_once():
+def test_table_shows_each_verdict_once():
     lines = page.table([FINE, BAD]).splitlines()
     assert lines[1].split("  ")[0] == "restore"
     assert "clear" in lines[1]
@@ -31,16 +31,14 @@ def test_given_rows_when_shown_then_each_verdict_stands_there_once():
     assert "split, deaf" in lines[2]
     assert "never" in lines[2]
     assert "healthy after never, 9 of 10 requests failed" in BAD.words
-    founded = dataclasses.replace(
+    without_fault = dataclasses.replace(
         BAD, figures=dataclasses.replace(BAD.figures, healthy_after=None)
     )
-    assert "never" not in founded.cells
-    assert founded.words.startswith("9 of 10 requests failed")
+    assert "never" not in without_fault.cells
+    assert without_fault.words.startswith("9 of 10 requests failed")
 
 
-def test_given_rows_when_written_then_the_page_has_a_line_for_each_and_its_plot(
-    tmp_path: pathlib.Path,
-):
+def test_page_has_every_row_and_the_plot(tmp_path: pathlib.Path):
     page.write(tmp_path, [FINE, BAD])
     text = (tmp_path / "proof.md").read_text()
     assert "2 runs took 3 minutes in total, and 1 of them were clear." in text
@@ -48,7 +46,7 @@ def test_given_rows_when_written_then_the_page_has_a_line_for_each_and_its_plot(
     assert "| restore | one-way cut | after Adopt | clear | 61 s | 3 of 900 | 5.5 s |" in text
 
 
-def test_given_gaps_when_plotted_then_the_longest_is_farthest_and_every_run_has_a_dot():
+def test_plot_places_each_run_by_its_gap():
     root = ElementTree.fromstring(page.plot([FINE, BAD]))
     dots = [node for node in root.iter() if node.tag.endswith("circle")]
     assert len(dots) == 2
@@ -56,10 +54,10 @@ def test_given_gaps_when_plotted_then_the_longest_is_farthest_and_every_run_has_
     assert places[1] > places[0]
 
 
-def test_given_no_rows_when_plotted_then_it_is_a_picture_all_the_same():
+def test_empty_plot_is_valid_svg():
     ElementTree.fromstring(page.plot([]))
 
 
-def test_given_a_label_when_it_names_a_file_then_it_is_plain():
+def test_label_slug_is_a_plain_file_name():
     assert FINE.label.slug == "restore-one-way-cut-after-adopt"
     assert BAD.label.slug == "split-brain"

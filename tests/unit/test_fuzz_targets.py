@@ -1,4 +1,4 @@
-"""Every reader of bytes from outside, with a few inputs; `make faults` feeds them for minutes."""
+"""A short fuzz run of every parser of untrusted input. `make faults` has the long run."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ import pytest
 
 from fuzzing import mutations, run, targets
 
-KEPT = targets.SEEDS / "found"
+REGRESSIONS = targets.SEEDS / "found"
 
 
 @pytest.mark.parametrize("name", targets.TARGETS)
-def test_given_real_and_mutated_inputs_when_read_then_only_our_errors_come_out(name):
+def test_parser_raises_only_expected_errors(name):
     target = targets.TARGETS[name]
     seeds = target.seeds()
     chance = random.Random(name)
@@ -25,8 +25,8 @@ def test_given_real_and_mutated_inputs_when_read_then_only_our_errors_come_out(n
             run.feed(target, raw, pathlib.Path(at))
 
 
-@pytest.mark.parametrize("path", sorted(KEPT.iterdir()), ids=lambda path: path.name)
-def test_given_an_input_that_once_broke_a_reader_when_read_again_then_one_of_our_errors(path):
+@pytest.mark.parametrize("path", sorted(REGRESSIONS.iterdir()), ids=lambda path: path.name)
+def test_regression_input_is_handled(path):
     named = {name.replace(" ", "-"): target for name, target in targets.TARGETS.items()}
     with targets.scratch() as at:
         raw = gzip.decompress(path.read_bytes())

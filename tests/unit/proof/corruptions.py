@@ -1,5 +1,8 @@
-"""Histories with one lie in them: each function makes one of a true history, or None where the
-history has nothing that this lie could be about."""
+"""Corruptions that each introduce one violation into a valid history.
+
+Each function returns the corrupted history, or None if the history has no record to corrupt in
+that way.
+"""
 
 from __future__ import annotations
 
@@ -14,10 +17,10 @@ Kind = records.Kind
 OK = records.Outcome.OK
 Alter = Callable[[records.History], records.History | None]
 ALL: dict[str, tuple[Alter, Verdict]] = {}
-"""Name of a lie to the function that tells it, and what the judge has to say."""
+"""For each corruption's name, its function and the verdict that the judge must report."""
 
 
-def _lie(verdict: Verdict) -> Callable[[Alter], Alter]:
+def _corruption(verdict: Verdict) -> Callable[[Alter], Alter]:
     def keep(alter: Alter) -> Alter:
         ALL[alter.__name__] = alter, verdict
         return alter
@@ -26,7 +29,7 @@ def _lie(verdict: Verdict) -> Callable[[Alter], Alter]:
 
 
 def _with(history: records.History, old: records.Record, *new: records.Record) -> records.History:
-    """The history with `new` in the place of `old`."""
+    """Return the history with the record `old` replaced by `new`."""
     field = {
         records.Operation: "operations",
         records.WatchResponse: "responses",
@@ -58,7 +61,7 @@ def _same(one: records.Operation, other: records.Operation) -> bool:
     return one.header.cluster_id == other.header.cluster_id
 
 
-@_lie(Verdict.STALE)
+@_corruption(Verdict.STALE)
 def stale_read(history: records.History) -> records.History | None:
     for read in reversed(_done(history, Kind.GET)):
         before = [
@@ -73,7 +76,7 @@ def stale_read(history: records.History) -> records.History | None:
     return None
 
 
-@_lie(Verdict.STALE)
+@_corruption(Verdict.STALE)
 def write_at_an_old_revision(history: records.History) -> records.History | None:
     writes = _writes(history)
     taken = {o.header.revision for o in writes if o.header}
@@ -89,7 +92,7 @@ def write_at_an_old_revision(history: records.History) -> records.History | None
 
 
 def _shown(history: records.History) -> Iterator[tuple[records.Operation, records.KV]]:
-    """Full reads with what they show of acknowledged writes of their own cluster."""
+    """Yield each full read with each of its keys that an acknowledged write put there."""
     writes = {o.value: o for o in _writes(history) if o.kind is not Kind.DELETE}
     for read in _done(history, Kind.LIST):
         for kv in read.kvs:
@@ -97,7 +100,7 @@ def _shown(history: records.History) -> Iterator[tuple[records.Operation, record
                 yield read, kv
 
 
-@_lie(Verdict.LOST)
+@_corruption(Verdict.LOST)
 def lost_key(history: records.History) -> records.History | None:
     for read, kv in _shown(history):
         kvs = tuple(each for each in read.kvs if each is not kv)
@@ -105,7 +108,7 @@ def lost_key(history: records.History) -> records.History | None:
     return None
 
 
-@_lie(Verdict.LOST)
+@_corruption(Verdict.LOST)
 def lost_write(history: records.History) -> records.History | None:
     writes = {o.value: o for o in _writes(history)}
     for read, kv in _shown(history):
@@ -116,7 +119,7 @@ def lost_write(history: records.History) -> records.History | None:
     return None
 
 
-@_lie(Verdict.CONTENT)
+@_corruption(Verdict.CONTENT)
 def key_that_was_deleted(history: records.History) -> records.History | None:
     for delete in [o for o in _writes(history) if o.kind is Kind.DELETE]:
         assert delete.header
@@ -131,7 +134,7 @@ def key_that_was_deleted(history: records.History) -> records.History | None:
     return None
 
 
-@_lie(Verdict.CONTENT)
+@_corruption(Verdict.CONTENT)
 def wrong_version(history: records.History) -> records.History | None:
     for read, kv in _shown(history):
         other = dataclasses.replace(kv, version=kv.version + 1)
@@ -140,8 +143,8 @@ def wrong_version(history: records.History) -> records.History | None:
     return None
 
 
-@_lie(Verdict.INVENTED)
-def value_of_nobody(history: records.History) -> records.History | None:
+@_corruption(Verdict.INVENTED)
+def value_never_written(history: records.History) -> records.History | None:
     for read, kv in _shown(history):
         other = dataclasses.replace(kv, value="nobody's")
         kvs = tuple(other if each is kv else each for each in read.kvs)
@@ -149,8 +152,8 @@ def value_of_nobody(history: records.History) -> records.History | None:
     return None
 
 
-@_lie(Verdict.INVENTED)
-def refused_but_there(history: records.History) -> records.History | None:
+@_corruption(Verdict.INVENTED)
+def rejected_write_applied(history: records.History) -> records.History | None:
     for read, kv in _shown(history):
         write = next(o for o in history.operations if o.value == kv.value and o is not read)
         refused = dataclasses.replace(
@@ -160,7 +163,7 @@ def refused_but_there(history: records.History) -> records.History | None:
     return None
 
 
-@_lie(Verdict.COMPARE)
+@_corruption(Verdict.COMPARE)
 def failed_cas_that_wrote(history: records.History) -> records.History | None:
     for read, kv in _shown(history):
         write = next(o for o in history.operations if o.value == kv.value and o is not read)
@@ -169,7 +172,7 @@ def failed_cas_that_wrote(history: records.History) -> records.History | None:
     return None
 
 
-@_lie(Verdict.COMPARE)
+@_corruption(Verdict.COMPARE)
 def cas_that_should_have_failed(history: records.History) -> records.History | None:
     for write in _writes(history):
         if write.kind is Kind.CAS:
@@ -178,7 +181,7 @@ def cas_that_should_have_failed(history: records.History) -> records.History | N
     return None
 
 
-@_lie(Verdict.COMPARE)
+@_corruption(Verdict.COMPARE)
 def cas_that_should_have_succeeded(history: records.History) -> records.History | None:
     for failed in _done(history, Kind.CAS):
         if not failed.succeeded and failed.kvs:
@@ -187,7 +190,7 @@ def cas_that_should_have_succeeded(history: records.History) -> records.History 
     return None
 
 
-@_lie(Verdict.COMPARE)
+@_corruption(Verdict.COMPARE)
 def delete_of_nothing(history: records.History) -> records.History | None:
     for write in _writes(history):
         if write.kind is Kind.DELETE:
@@ -195,7 +198,7 @@ def delete_of_nothing(history: records.History) -> records.History | None:
     return None
 
 
-@_lie(Verdict.SAME_REVISION)
+@_corruption(Verdict.SAME_REVISION)
 def same_revision_twice(history: records.History) -> records.History | None:
     for one in _writes(history):
         for other in _writes(history):
@@ -206,7 +209,7 @@ def same_revision_twice(history: records.History) -> records.History | None:
     return None
 
 
-@_lie(Verdict.PREVIOUS)
+@_corruption(Verdict.PREVIOUS)
 def wrong_prev_kv(history: records.History) -> records.History | None:
     for write in _writes(history):
         if write.prev and write.kind is Kind.PUT and not write.prev.lease:
@@ -214,7 +217,7 @@ def wrong_prev_kv(history: records.History) -> records.History | None:
     return None
 
 
-@_lie(Verdict.PREVIOUS)
+@_corruption(Verdict.PREVIOUS)
 def prev_kv_of_nothing(history: records.History) -> records.History | None:
     for write in _writes(history):
         older = [o for o in _writes(history) if o.key == write.key and o.prev and _same(o, write)]
@@ -233,14 +236,14 @@ def _streams(history: records.History) -> dict[tuple[str, int], list[records.Wat
 def _delivered(
     history: records.History,
 ) -> Iterator[tuple[list[records.WatchResponse], int, records.WatchResponse]]:
-    """Streams with a response with events in them, and its place."""
+    """Yield each response that has events, as its stream, its index and the response."""
     for stream in _streams(history).values():
         for place, response in enumerate(stream):
             if response.events:
                 yield stream, place, response
 
 
-@_lie(Verdict.WATCH_UNIQUE)
+@_corruption(Verdict.WATCH_UNIQUE)
 def duplicated_event(history: records.History) -> records.History | None:
     for _, _, response in _delivered(history):
         twice = (*response.events, response.events[-1])
@@ -248,7 +251,7 @@ def duplicated_event(history: records.History) -> records.History | None:
     return None
 
 
-@_lie(Verdict.WATCH_UNIQUE)
+@_corruption(Verdict.WATCH_UNIQUE)
 def event_again_after_the_resume(history: records.History) -> records.History | None:
     streams = _streams(history)
     for (watcher, connection), stream in streams.items():
@@ -263,7 +266,7 @@ def event_again_after_the_resume(history: records.History) -> records.History | 
     return None
 
 
-@_lie(Verdict.WATCH_ORDER)
+@_corruption(Verdict.WATCH_ORDER)
 def reordered_events(history: records.History) -> records.History | None:
     for _, _, response in _delivered(history):
         first, last = response.events[0], response.events[-1]
@@ -273,7 +276,7 @@ def reordered_events(history: records.History) -> records.History | None:
     return None
 
 
-@_lie(Verdict.WATCH_LOST)
+@_corruption(Verdict.WATCH_LOST)
 def lost_event(history: records.History) -> records.History | None:
     for stream, place, response in _delivered(history):
         revision = response.events[0].kv.mod_revision
@@ -288,7 +291,7 @@ def lost_event(history: records.History) -> records.History | None:
     return None
 
 
-@_lie(Verdict.WATCH_LOST)
+@_corruption(Verdict.WATCH_LOST)
 def lost_event_before_a_bookmark(history: records.History) -> records.History | None:
     for stream, place, response in _delivered(history):
         following = stream[place + 1 : place + 2]
@@ -300,7 +303,7 @@ def lost_event_before_a_bookmark(history: records.History) -> records.History | 
 
 
 def _pairs(history: records.History) -> Iterator[tuple[records.WatchResponse, int]]:
-    """Responses with two events of one revision, and the place of the first."""
+    """Yield each response that has two events of one revision, and the first event's index."""
     for _, _, response in _delivered(history):
         for place in range(len(response.events) - 1):
             one, other = response.events[place : place + 2]
@@ -308,7 +311,7 @@ def _pairs(history: records.History) -> Iterator[tuple[records.WatchResponse, in
                 yield response, place
 
 
-@_lie(Verdict.WATCH_TORN)
+@_corruption(Verdict.WATCH_TORN)
 def torn_transaction(history: records.History) -> records.History | None:
     for response, place in _pairs(history):
         events = response.events[: place + 1], response.events[place + 1 :]
@@ -317,7 +320,7 @@ def torn_transaction(history: records.History) -> records.History | None:
     return None
 
 
-@_lie(Verdict.WATCH_TORN)
+@_corruption(Verdict.WATCH_TORN)
 def half_a_transaction(history: records.History) -> records.History | None:
     for response, place in _pairs(history):
         events = response.events[: place + 1] + response.events[place + 2 :]
@@ -325,10 +328,9 @@ def half_a_transaction(history: records.History) -> records.History | None:
     return None
 
 
-@_lie(Verdict.WATCH_TORN)
+@_corruption(Verdict.WATCH_TORN)
 def torn_across_the_resume(history: records.History) -> records.History | None:
-    """The stream breaks between two events of one revision, and the next one begins with the
-    second."""
+    """Break a stream between two events of one revision, and deliver the second on resuming."""
     for response, place in _pairs(history):
         if place != len(response.events) - 2:
             continue
@@ -353,7 +355,7 @@ def torn_across_the_resume(history: records.History) -> records.History | None:
     return None
 
 
-@_lie(Verdict.WATCH_PREVIOUS)
+@_corruption(Verdict.WATCH_PREVIOUS)
 def wrong_prev_kv_of_an_event(history: records.History) -> records.History | None:
     for _, _, response in _delivered(history):
         event = response.events[-1]
@@ -363,7 +365,7 @@ def wrong_prev_kv_of_an_event(history: records.History) -> records.History | Non
     return None
 
 
-@_lie(Verdict.WATCH_BOOKMARK)
+@_corruption(Verdict.WATCH_BOOKMARK)
 def event_after_its_bookmark(history: records.History) -> records.History | None:
     for _, _, response in _delivered(history):
         header = _at(response.header, response.events[0].kv.mod_revision)
@@ -372,8 +374,8 @@ def event_after_its_bookmark(history: records.History) -> records.History | None
     return None
 
 
-@_lie(Verdict.INVENTED)
-def event_of_nobody(history: records.History) -> records.History | None:
+@_corruption(Verdict.INVENTED)
+def event_never_written(history: records.History) -> records.History | None:
     for _, _, response in _delivered(history):
         event = response.events[-1]
         if not event.deleted:
@@ -383,8 +385,8 @@ def event_of_nobody(history: records.History) -> records.History | None:
     return None
 
 
-@_lie(Verdict.INVENTED)
-def deletion_by_nobody(history: records.History) -> records.History | None:
+@_corruption(Verdict.INVENTED)
+def deletion_never_requested(history: records.History) -> records.History | None:
     for _, _, response in _delivered(history):
         event = response.events[-1]
         if not event.deleted and not event.kv.lease and not (event.prev and event.prev.lease):
@@ -394,7 +396,7 @@ def deletion_by_nobody(history: records.History) -> records.History | None:
     return None
 
 
-@_lie(Verdict.DEAF)
+@_corruption(Verdict.DEAF)
 def deaf_watcher(history: records.History) -> records.History | None:
     last = _writes(history)
     if not last:
@@ -403,13 +405,13 @@ def deaf_watcher(history: records.History) -> records.History | None:
     assert write.header
     revision = write.header.revision
     for stream in _streams(history).values():
-        told = [r for r in stream if _reaches(r, revision)]
+        delivered = [r for r in stream if _reaches(r, revision)]
         opened = stream[0]
-        if not told or not opened.created or stream[-1].broken or stream[-1].canceled:
+        if not delivered or not opened.created or stream[-1].broken or stream[-1].canceled:
             continue
         if not opened.asked or opened.asked > revision:
             continue
-        kept = tuple(r for r in history.responses if not any(r is each for each in told))
+        kept = tuple(r for r in history.responses if not any(r is each for each in delivered))
         return dataclasses.replace(history, responses=kept)
     return None
 
@@ -420,44 +422,45 @@ def _reaches(response: records.WatchResponse, revision: int) -> bool:
     return any(event.kv.mod_revision >= revision for event in response.events)
 
 
-def _told_compacted(history: records.History) -> Iterator[records.WatchResponse]:
+def _compaction_errors(history: records.History) -> Iterator[records.WatchResponse]:
     return (r for r in history.responses if r.canceled and r.compact_revision)
 
 
-@_lie(Verdict.FOOLED)
+@_corruption(Verdict.FOOLED)
 def fooled_watcher(history: records.History) -> records.History | None:
-    """It never hears "compacted" and gets the other cluster's events."""
-    for told in _told_compacted(history):
+    """Drop a watcher's "compacted" error, so that it receives another cluster's events."""
+    for cancel in _compaction_errors(history):
         later = [
             r
             for r in history.responses
-            if r.watcher == told.watcher and r.connection > told.connection
+            if r.watcher == cancel.watcher and r.connection > cancel.connection
         ]
-        again = [r for r in later if r.connection == told.connection + 1]
+        again = [r for r in later if r.connection == cancel.connection + 1]
         if not any(r.events for r in again):
             continue
-        gone = {id(told), *(id(r) for r in again if r.created)}
+        gone = {id(cancel), *(id(r) for r in again if r.created)}
         responses = tuple(
-            dataclasses.replace(r, connection=told.connection, asked=told.asked)
+            dataclasses.replace(r, connection=cancel.connection, asked=cancel.asked)
             if any(r is each for each in again)
             else r
             for r in history.responses
             if id(r) not in gone
         )
-        return _unlisted(dataclasses.replace(history, responses=responses), told.watcher)
+        return _unlisted(dataclasses.replace(history, responses=responses), cancel.watcher)
     return None
 
 
-@_lie(Verdict.FOOLED)
+@_corruption(Verdict.FOOLED)
 def watcher_fooled_in_silence(history: records.History) -> records.History | None:
-    """The other cluster accepts its revision, and nothing comes any more."""
-    for told in _told_compacted(history):
+    """Make another cluster accept a watcher's start revision, and then send it nothing."""
+    for cancel in _compaction_errors(history):
         responses = tuple(
             r
             for r in history.responses
-            if r.watcher != told.watcher or (r is not told and r.connection <= told.connection)
+            if r.watcher != cancel.watcher
+            or (r is not cancel and r.connection <= cancel.connection)
         )
-        return _unlisted(dataclasses.replace(history, responses=responses), told.watcher)
+        return _unlisted(dataclasses.replace(history, responses=responses), cancel.watcher)
     return None
 
 
@@ -466,10 +469,10 @@ def _unlisted(history: records.History, watcher: str) -> records.History:
     return dataclasses.replace(history, operations=kept)
 
 
-def _unnamed(
+def _drop_name(
     history: records.History, add: Kind, remove: Kind, list_: Kind
 ) -> records.History | None:
-    """One acknowledged name is missing from the first list that shows it, and later ones."""
+    """Remove one acknowledged user, role or lease from every later list that contains it."""
     removed = {o.key for o in history.operations if o.kind is remove}
     for added in _done(history, add):
         assert added.header
@@ -492,22 +495,22 @@ def _unnamed(
     return None
 
 
-@_lie(Verdict.ACCOUNT)
+@_corruption(Verdict.ACCOUNT)
 def lost_user(history: records.History) -> records.History | None:
-    return _unnamed(history, Kind.USER_ADD, Kind.USER_DELETE, Kind.USER_LIST)
+    return _drop_name(history, Kind.USER_ADD, Kind.USER_DELETE, Kind.USER_LIST)
 
 
-@_lie(Verdict.ACCOUNT)
+@_corruption(Verdict.ACCOUNT)
 def lost_role(history: records.History) -> records.History | None:
-    return _unnamed(history, Kind.ROLE_ADD, Kind.ROLE_DELETE, Kind.ROLE_LIST)
+    return _drop_name(history, Kind.ROLE_ADD, Kind.ROLE_DELETE, Kind.ROLE_LIST)
 
 
-@_lie(Verdict.LEASE)
+@_corruption(Verdict.LEASE)
 def lost_lease(history: records.History) -> records.History | None:
-    return _unnamed(history, Kind.LEASE_GRANT, Kind.LEASE_REVOKE, Kind.LEASE_LIST)
+    return _drop_name(history, Kind.LEASE_GRANT, Kind.LEASE_REVOKE, Kind.LEASE_LIST)
 
 
-@_lie(Verdict.ACCOUNT)
+@_corruption(Verdict.ACCOUNT)
 def user_that_was_removed(history: records.History) -> records.History | None:
     for removed in _done(history, Kind.USER_DELETE):
         for read in _done(history, Kind.USER_LIST):
@@ -517,7 +520,7 @@ def user_that_was_removed(history: records.History) -> records.History | None:
     return None
 
 
-@_lie(Verdict.RECORDS)
+@_corruption(Verdict.RECORDS)
 def old_data_on_a_machine(history: records.History) -> records.History | None:
     machine = next((m for m in history.machines if m.etcd_running), None)
     if machine is None:
@@ -526,7 +529,7 @@ def old_data_on_a_machine(history: records.History) -> records.History | None:
     return _with(history, machine, old)
 
 
-@_lie(Verdict.RECORDS)
+@_corruption(Verdict.RECORDS)
 def old_record_on_a_machine(history: records.History) -> records.History | None:
     machine = next((m for m in history.machines if m.etcd_running), None)
     if machine is None:
@@ -534,7 +537,7 @@ def old_record_on_a_machine(history: records.History) -> records.History | None:
     return _with(history, machine, dataclasses.replace(machine, number=0, token="t0"))
 
 
-@_lie(Verdict.RECORDS)
+@_corruption(Verdict.RECORDS)
 def neither_confirmed_nor_rolled_back(history: records.History) -> records.History | None:
     if not history.machines:
         return None
@@ -542,7 +545,7 @@ def neither_confirmed_nor_rolled_back(history: records.History) -> records.Histo
     return dataclasses.replace(history, machines=machines)
 
 
-@_lie(Verdict.RECORDS)
+@_corruption(Verdict.RECORDS)
 def second_cluster_on_a_machine(history: records.History) -> records.History | None:
     machine = next((m for m in history.machines if m.etcd_running), None)
     if machine is None:
@@ -550,28 +553,28 @@ def second_cluster_on_a_machine(history: records.History) -> records.History | N
     return _with(history, machine, dataclasses.replace(machine, cluster_id=0xBAD))
 
 
-@_lie(Verdict.ADVICE)
+@_corruption(Verdict.ADVICE)
 def destructive_advice(history: records.History) -> records.History | None:
-    at = _lively(history)
+    at = _healthy_time(history)
     if at is None:
         return None
-    words = "no unit has the cluster's data any more: run `juju run etcd/leader restore path=x`"
-    said = records.Status(at, "etcd/1", "blocked", words)
-    return dataclasses.replace(history, statuses=(*history.statuses, said))
+    message = "No unit has the cluster's data. Run `juju run etcd/leader restore path=x`"
+    advice = records.Status(at, "etcd/1", "blocked", message)
+    return dataclasses.replace(history, statuses=(*history.statuses, advice))
 
 
-@_lie(Verdict.ADVICE)
+@_corruption(Verdict.ADVICE)
 def destructive_refusal(history: records.History) -> records.History | None:
-    at = _lively(history)
+    at = _healthy_time(history)
     if at is None:
         return None
-    words = "etcd/1 does not answer: run `juju remove-unit --force etcd/1`, and restore again"
-    said = records.Announcement(at, "restore", "etcd/0", failed=True, text=words)
-    return dataclasses.replace(history, announcements=(*history.announcements, said))
+    message = "etcd/1 is not responding. Run `juju remove-unit --force etcd/1`, then restore again"
+    advice = records.Announcement(at, "restore", "etcd/0", failed=True, text=message)
+    return dataclasses.replace(history, announcements=(*history.announcements, advice))
 
 
-def _lively(history: records.History) -> float | None:
-    """A time long after which and shortly before which writes were acknowledged all the while."""
+def _healthy_time(history: records.History) -> float | None:
+    """Return a time with uninterrupted writes for 20 s before it and 5 s after it, or None."""
     times = sorted(o.answered or 0 for o in _writes(history))
     begin = times[0]
     for before, after in itertools.pairwise(times):

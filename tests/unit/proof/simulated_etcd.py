@@ -1,8 +1,9 @@
-"""A small etcd that keeps its promises, and clients and watchers that record what it does.
+"""A simulated etcd, with clients and watchers that record a history for the judge.
 
-Everything happens at times of a simulated clock. Members lag behind, answers get lost, writes
-without an answer take effect late or never, keys go with their leases, others write too, and the
-cluster is replaced: by a restore, by a recovery, or by one that is rolled back unseen.
+Everything runs on a simulated clock. Members lag, responses get lost, and a write without a
+response takes effect late or never. Leases expire with their keys, and other programs write too.
+The cluster can be replaced by a restore or a recovery, and a restore can be rolled back before any
+client sees it.
 """
 
 from __future__ import annotations
@@ -25,18 +26,18 @@ State = dict[str, records.KV]
 
 @dataclasses.dataclass
 class Plan:
-    """What a run does, and which promise its etcd breaks.
+    """The events of a run, and which guarantee its etcd violates, if any.
 
     Attributes:
-        operations: how many each client does.
-        changes: what happens to the cluster, in this order: `restore`, `recover`, `rollback`.
-        losses: whether answers get lost.
+        operations: the number of operations of each client.
+        changes: the replacements of the cluster in order, each `restore`, `recover` or `rollback`.
+        losses: whether responses get lost.
         quiet: seconds after the last operation in which watchers catch up.
-        bump: revisions that a new cluster leaves out.
-        off: revisions by which a new cluster begins elsewhere than was announced.
-        silent: a new cluster's losses are not announced.
-        early: a cluster that is to be rolled back answers clients.
-        both: the old cluster goes on after a change.
+        bump: the number of revisions that a new cluster skips.
+        off: how many revisions before the announced revision a new cluster's data ends.
+        silent: whether a new cluster loses writes without an announcement.
+        early: whether a cluster serves clients before it is rolled back.
+        both: whether the old cluster keeps serving after it is replaced.
     """
 
     operations: int = 12
@@ -51,7 +52,7 @@ class Plan:
 
 
 class Etcd:
-    """One cluster: its revisions, users and leases; all of its past."""
+    """One cluster, with its keys, users, roles and leases at every revision."""
 
     def __init__(self, id_: int, revision: int, state: State) -> None:
         self.id = id_
@@ -71,12 +72,12 @@ class Etcd:
         return self.states[self.revision]
 
     def remember(self) -> None:
-        """Users, roles and leases as they are before the next revision."""
+        """Record the current users, roles and leases under the current revision."""
         names = tuple(sorted(self.leases))
         self.past[self.revision] = frozenset(self.users), frozenset(self.roles), names
 
     def write(self, puts: dict[str, tuple[str, int]], gone: tuple[str, ...] = ()) -> None:
-        """One transaction: keys to value and lease, and keys that go."""
+        """Apply one transaction. `puts` maps keys to a value and a lease; `gone` is deleted."""
         before = self.state
         self.revision += 1
         after = dict(before)
@@ -100,7 +101,7 @@ class Etcd:
 
 
 class Run:
-    """One history in the making."""
+    """One run of the simulation, which records a history."""
 
     def __init__(self, seed: int, plan: Plan) -> None:
         self.random = random.Random(seed)
@@ -112,7 +113,7 @@ class Run:
         self.records: list[records.Record] = []
         self.traffic_over = 0.0
         self.generation = 1
-        self.differs = False  # a new cluster began with another state than was announced
+        self.differs = False  # whether a new cluster started with other data than announced
         self._queue: list[tuple[float, int, Callable[[], None]]] = []
         self._tick = itertools.count()
         self._values = itertools.count()
@@ -156,7 +157,7 @@ class Run:
         return records.History.of(PREFIX, 0.0, self.now, self.records)
 
     def settle(self) -> None:
-        """Members and watchers catch up; probes say so."""
+        """Let all members catch up, and record a probe of each."""
         for unit in UNITS:
             self.etcd.applied[unit] = self.etcd.revision
             self.probe(unit)
@@ -170,7 +171,7 @@ class Run:
         self.records.append(probe)
 
     def others(self) -> None:
-        """The charm's own keys take revisions; members lag; leases run out."""
+        """Simulate the background: writes outside the prefix, replication and lease expiry."""
         self.at(self.random.uniform(0.2, 0.6), self.others)
         if not self.serving:
             return
@@ -194,7 +195,7 @@ class Run:
         etcd.remember()
 
     def change(self, what: str) -> None:
-        """Replace the cluster, and go on with the new one or with the old."""
+        """Stop serving, announce a new cluster, and schedule its start or its rollback."""
         if not self.serving:
             self.at(0.3, lambda: self.change(what))
             return
@@ -204,10 +205,10 @@ class Run:
         action = "restore" if what == "rollback" else what
         self.generation += 1
         lost = None if self.plan.silent else cut
-        said = records.Announcement(
+        announcement = records.Announcement(
             self.now, action, "etcd/0", False, self.generation, cut, lost, "under way"
         )
-        self.records += [said, records.Fault(self.now, what)]
+        self.records += [announcement, records.Fault(self.now, what)]
         self.serving = False
         begins = max(oldest, cut - self.plan.off)
         self.differs = self.differs or old.states[begins] != old.states[cut]
@@ -240,7 +241,7 @@ class Run:
         self.etcd = old
 
     def both(self, old: Etcd) -> None:
-        """A client still writes to the old cluster."""
+        """Schedule two writes to the old cluster, which has been replaced."""
         for delay in (0.5, 1.5):
             self.at(delay, lambda: self._write_to(old))
 
@@ -258,7 +259,7 @@ class Run:
 
 
 class Client:
-    """One operation after the other."""
+    """A client that runs one operation at a time."""
 
     def __init__(self, run: Run, name: str, pinned: str) -> None:
         self.run = run
@@ -301,7 +302,7 @@ class Client:
             run.at(delay, lambda: self.apply(asked, unit, etcd, True))
 
     def read_all(self) -> None:
-        """The last operation of a run."""
+        """Read the whole prefix, as the last operation of a run."""
         now, etcd = self.run.now, self.run.etcd
         kvs = tuple(kv for _, kv in sorted(etcd.state.items()))
         asked = records.Operation(self.name, Kind.LIST, now, PREFIX, endpoint="etcd/0:2379")
@@ -350,7 +351,7 @@ class Client:
         return {"kind": Kind.LIST, "key": PREFIX}
 
     def apply(self, o: records.Operation, unit: str, etcd: Etcd, answers: bool) -> None:
-        """What etcd makes of it, if it still is the one that was asked and serves."""
+        """Apply an operation, unless its cluster has stopped serving or has been replaced."""
         run = self.run
         if etcd is not run.etcd or not run.serving:
             if answers:
@@ -450,7 +451,7 @@ class Client:
 
 
 class Watcher:
-    """One watch, resumed as clientv3 does."""
+    """A watcher that resumes after a broken stream, as clientv3 does."""
 
     def __init__(self, run: Run, name: str, unit: str) -> None:
         self.run = run
@@ -488,7 +489,7 @@ class Watcher:
         run.at(run.random.uniform(0.05, 0.5), self.pump)
 
     def relist(self) -> None:
-        """Told "compacted": read everything, and go on from there."""
+        """Read all keys after a "compacted" error, and resume from the revision of that read."""
         run = self.run
         if run.serving:
             etcd = run.etcd
@@ -529,5 +530,5 @@ class Watcher:
 
 
 def history(seed: int, plan: Plan | None = None) -> records.History:
-    """The history of one seed."""
+    """Return the history that this seed produces."""
     return Run(seed, plan or Plan()).play()

@@ -1,4 +1,4 @@
-"""What `make` does for a person who is not root."""
+"""`scripts/as-root` and `scripts/as-owner`, which `make` uses when the caller is not root."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 ROOT = pathlib.Path(__file__).parents[2]
 SUDO = """\
 #!/bin/bash
-# As that of Ubuntu 26.04, which keeps the variables that are named and no others.
+# Like sudo on Ubuntu 26.04, this preserves only the variables that are listed by name.
 [ "$1" = --non-interactive ] && shift
 names=()
 case $1 in
@@ -26,9 +26,7 @@ exec env -i HOME=/root PATH=/usr/bin:/bin "${kept[@]}" "$@"
 """
 
 
-def test_given_a_person_with_sudo_when_a_step_needs_root_then_it_has_all_but_their_home(
-    tmp_path: pathlib.Path,
-):
+def test_as_root_keeps_environment_except_home(tmp_path: pathlib.Path):
     for name, text in {"sudo": SUDO, "id": "#!/bin/sh\necho 1000\n"}.items():
         (tmp_path / name).write_text(text)
         (tmp_path / name).chmod(0o755)
@@ -51,19 +49,19 @@ def test_given_a_person_with_sudo_when_a_step_needs_root_then_it_has_all_but_the
     assert seen["JUJU_DATA"] == "/home/jo doe/.local/share/juju"
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can be somebody else")
-@pytest.mark.parametrize(("built", "said"), [(True, "root: true\n"), (False, "")])
-def test_given_what_root_built_when_a_person_goes_on_then_as_root(built: bool, said: str):
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can switch to another user")
+@pytest.mark.parametrize(("built", "output"), [(True, "root: true\n"), (False, "")])
+def test_as_owner_uses_root_if_root_built(built: bool, output: str):
     with tempfile.TemporaryDirectory(dir="/tmp") as name:
         folder = pathlib.Path(name)
         (folder / "scripts").mkdir()
         shutil.copy(ROOT / "scripts" / "as-owner", folder / "scripts")
         (folder / "scripts" / "as-root").write_text('#!/bin/sh\necho "root: $*"\n')
-        for path in (folder, *folder.rglob("*")):  # whatever the umask, here and of the clone
+        for path in (folder, *folder.rglob("*")):  # Do not depend on the umask.
             path.chmod(0o755)
         if built:
             (folder / "build" / "reports").mkdir(parents=True)
-        person = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]
-        command = [*person, "scripts/as-owner", "true"]
+        unprivileged = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]
+        command = [*unprivileged, "scripts/as-owner", "true"]
         done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=30)
-        assert (done.stdout, done.stderr, done.returncode) == (said, "", 0)
+        assert (done.stdout, done.stderr, done.returncode) == (output, "", 0)

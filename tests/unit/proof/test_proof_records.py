@@ -1,4 +1,4 @@
-"""A history comes back from its file as it was."""
+"""Writing a proof run's history to JSON lines, and reading it back."""
 
 from __future__ import annotations
 
@@ -30,21 +30,21 @@ def _history() -> records.History:
     )
 
 
-def test_given_records_of_every_type_when_written_and_read_then_they_are_the_same() -> None:
+def test_every_record_type_round_trips() -> None:
     assert records.History.read(_history().lines()) == _history()
 
 
-def test_given_a_second_head_when_read_then_it_counts() -> None:
+def test_last_header_line_wins() -> None:
     lines = ['{"prefix":"/p/","began":0,"ended":0}\n', *list(_history().lines())[::-1]]
     assert records.History.read(lines).ended == 9.5
 
 
 @pytest.mark.parametrize("bad", ["{", '{"type":"operations","no":1}', '{"type":"x"}', "[]", "1"])
-def test_given_a_line_of_something_else_when_read_then_its_number_is_said(bad: str) -> None:
+def test_invalid_line_is_named_by_number(bad: str) -> None:
     with pytest.raises(ValueError, match="line 2 is not of a history"):
         records.History.read([next(iter(_history().lines())), bad])
 
 
-def test_given_no_head_when_read_then_it_is_refused() -> None:
+def test_history_without_header_is_rejected() -> None:
     with pytest.raises(ValueError, match="not of a history"):
         records.History.read(list(_history().lines())[1:])

@@ -1,4 +1,4 @@
-"""What `scripts/setup` leaves on a machine."""
+"""`scripts/setup` puts back the host's `policy-rc.d`, even after a killed or concurrent run."""
 
 from __future__ import annotations
 
@@ -13,15 +13,13 @@ APT = """\
 echo run >>runs
 case $(wc -l <runs) in
 1) kill -KILL $PPID ;;
-2) exec bash scripts/setup ;; # of another clone
+2) exec bash scripts/setup ;; # a concurrent run from another clone
 esac
 """
 
 
 @pytest.mark.parametrize("own", ["", "#!/bin/sh\nexit 101\n"])
-def test_given_a_killed_setup_and_two_at_once_when_they_end_then_services_start_as_before(
-    own: str, tmp_path: pathlib.Path
-):
+def test_setup_restores_the_service_policy(own: str, tmp_path: pathlib.Path):
     policy = tmp_path / "policy-rc.d"
     if own:
         policy.write_text(own)

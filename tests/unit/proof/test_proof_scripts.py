@@ -1,10 +1,11 @@
-"""Every pair and every case can be played to its end: nothing is asked of a unit that is gone."""
+"""Every pair and every case runs to its end on a fake lab, and never uses a removed unit."""
 
 from __future__ import annotations
 
 import ast
 import pathlib
 
+import fake_lab
 import pytest
 
 from proof import cases, matrix
@@ -15,8 +16,13 @@ PAIRS = [
 ]  # fmt: skip
 
 
+@pytest.fixture
+def lab() -> fake_lab.Lab:
+    return fake_lab.Lab()
+
+
 @pytest.mark.parametrize("pair", PAIRS, ids=str)
-def test_given_a_pair_when_played_then_its_units_settle_and_every_fault_ends(lab, pair):
+def test_pair_settles_and_undoes_its_fault(lab, pair):
     matrix.deploy(lab, [pair])
     matrix.play(lab, pair)
     assert lab.complaints == []
@@ -29,16 +35,16 @@ def test_given_a_pair_when_played_then_its_units_settle_and_every_fault_ends(lab
 
 
 @pytest.mark.parametrize("name", cases.CASES)
-def test_given_a_case_when_all_goes_well_then_it_ends_without_a_complaint(lab, name: str):
+def test_case_passes_on_a_healthy_cluster(lab, name: str):
     cases.CASES[name].run(lab)
     assert lab.complaints == []
     assert lab.settled
 
 
-def test_given_the_paper_laboratory_when_compared_then_the_real_one_can_all_that_it_can(lab):
+def test_fake_lab_has_only_real_methods(lab):
     source = pathlib.Path(matrix.__file__).with_name("lab.py").read_text()
     classes = [node for node in ast.parse(source).body if isinstance(node, ast.ClassDef)]
     real = next(node for node in classes if node.name == "Lab")
     names = {node.name for node in real.body if isinstance(node, ast.FunctionDef)}
-    paper = {name for name in vars(type(lab)) if not name.startswith("_")}
-    assert paper <= names
+    faked = {name for name in vars(type(lab)) if not name.startswith("_")}
+    assert faked <= names
