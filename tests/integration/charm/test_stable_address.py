@@ -77,7 +77,7 @@ def test_clients_are_given_the_address(cluster: Cluster, traffic: Traffic, tmp_p
 
     cluster.juju.deploy(bundles.pack("consumer", tmp_path), to="0")
     cluster.juju.integrate("etcd:db", "consumer")
-    given = "cat /var/lib/consumer/told/endpoints"
+    given = "cat /var/lib/consumer/settings/endpoints"
     eventually(lambda: cluster.shell("consumer/0", given, ok=False) == url)
     cluster.juju.remove_application("consumer")
 
