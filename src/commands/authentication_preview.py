@@ -59,11 +59,10 @@ def describe_clients(node: Node, output_format: str, *, db_related: bool) -> dic
     if affected:
         results["affected"] = ", ".join(affected)
         results["advice"] = (
-            "With authentication on, the JSON gateway rejects these users' certificates. If one "
-            "of "
-            "them is Patroni, APISIX or curl, switch it to a certificate from `juju run "
-            f"{node.application}/leader generate-client-certificates common-name=NAME "
-            "json-gateway=true`"
+            "With authentication on, the JSON gateway rejects the affected certificates. "
+            "gRPC clients keep working. For Patroni, APISIX or curl, first get new credentials "
+            f"with `juju run {node.application}/leader generate-client-certificates "
+            "common-name=NAME json-gateway=true`"
         )
     if node.settings.trust_client_authority and node.external_ca:
         results["warning"] = (

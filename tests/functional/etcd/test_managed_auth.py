@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import concurrent.futures
 import contextlib
 import http.client
 import json
@@ -94,6 +95,19 @@ def test_gateway_client_logs_in(site):
     assert password(renewed) == password(tls)
     databags = [each.local_app_data for each in site.state.relations]
     assert password(tls) not in f"{site.logged} {databags} {site.cluster.nodes[0].log.read_text()}"
+
+
+def test_requests_survive_changes_of_users(site):
+    site.configure(authentication=True)
+    changes = [auth.Change(auth.Operation.ADD_ROLE, role=f"role-{n}") for n in range(100)]
+    client, written = site.cluster.client(), 0
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        changing = pool.submit(auth.apply_changes, site.cluster.client(), changes, {})
+        while not changing.done():
+            client.put(f"key/{written}", "")
+            written += 1
+        changing.result()
+    assert len(client.get_prefix("key/")) == written > 0
 
 
 def test_manual_auth_gets_only_relation_users(site):
