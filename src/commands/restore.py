@@ -11,11 +11,13 @@ from typing import TYPE_CHECKING, Any
 import ops
 
 import errors
+from backup.pitr import auth_history
 from cluster.model.generation import PointInTime, RemoteBackup
 from commands import action_base
 from commands.action_base import CharmInterface, RefusedError
 from etcd.offline import snapshot
 from etcd.storage import bbolt
+from hook.access import record as access_record
 from hook.backups import restore
 from hook.lifecycle import admin_command, install
 from hook.reconcile import fast_path
@@ -41,6 +43,10 @@ _STATE_NOTES = {
 _AUTH_OFF = (
     "WARNING: {}, and it is off in the restored data. Every client with a trusted certificate "
     "will have full access. After the restore, check the users and run `etcdctl auth enable`"
+)
+_AUTH_KEPT = (
+    "authentication is off in the restored data, but the charm keeps it on. etcd denies a client "
+    "access until the leader has created that client's user again, a few seconds after the restore"
 )
 _UNSIGNED = (
     "the backup's manifest was not signed by this application, so check that the restored data is "
@@ -86,7 +92,8 @@ def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:
     """
     node = charm.build_node()
     # A large file takes long to read, so keep the leadership lease meanwhile.
-    with charm.peers.tracking_leadership(), _open_source(charm, node, params) as source:
+    with charm.peers.tracking_leadership(), _open_source(charm, node, params) as found:
+        source = _keep_authentication(node, found)
         if params.get(admin_command.CONFIRMED_KEY, source.fingerprint) != source.fingerprint:
             raise RefusedError(
                 "the source has changed since you confirmed it. Nothing was changed. Try again"
@@ -113,6 +120,20 @@ def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:
     if warning:
         log.warning("Restoring generation %d: %s", proposal.number, warning)
     return _results(source, proposal, warning, "the restore has started, see juju status")
+
+
+def _keep_authentication(node: Node, source: Source) -> Source:
+    """Return the source, changed so that authentication stays on if the charm manages it.
+
+    Turning it on after the restore would give every client all keys in the meantime.
+    """
+    detail, managed = source.detail, node.settings.authentication
+    if managed is None:
+        managed = bool(access_record.read_record(node.peers).managed_since)
+    if not managed or auth_history.AUTHENTICATION in detail.carries:
+        return source
+    detail = dataclasses.replace(detail, carries=auth_history.with_authentication(detail.carries))
+    return dataclasses.replace(source, detail=detail, notes=(*source.notes, _AUTH_KEPT))
 
 
 def _results(source: Source, proposal: Generation, warning: str, state: str) -> dict[str, str]:

@@ -84,6 +84,7 @@ class Snapshot(SourceDetail):
     Attributes:
         sha256: digest of the snapshot, or of the backup that it is built from.
         carries: what it contains besides keys: `authentication`, `alarms`, or both with a comma.
+            With `authentication`, the founders turn it on if the snapshot has it off.
     """
 
     sha256: str = ""

@@ -15,6 +15,8 @@ if TYPE_CHECKING:
 
 
 _T = TypeVar("_T")
+_USERS_CHANGED = "revision of auth store is old"
+_USERS_CHANGED_DELAY = 0.05  # seconds before the request is sent again
 
 
 class Transport:
@@ -72,9 +74,21 @@ class Transport:
         *,
         require_leader: bool = False,
     ) -> Any:
-        """Send a request to one endpoint and return the response. See `Channel.call`."""
+        """Send a request to one endpoint and return the response. See `Channel.call`.
+
+        While authentication is on, etcd rejects a request if any user or role changes before the
+        request is applied. Such a request has had no effect, so it is repeated until the timeout.
+        """
+        until = time.monotonic() + timeout
         with self.channel(endpoint) as channel:
-            return channel.call(method, request, timeout, require_leader)
+            while True:
+                try:
+                    return channel.call(method, request, timeout, require_leader)
+                except errors.RefusedError as error:  # noqa: PERF203 - this is a retry loop
+                    timeout = until - time.monotonic() - _USERS_CHANGED_DELAY
+                    if _USERS_CHANGED not in error.reason or timeout <= 0:
+                        raise
+                    time.sleep(_USERS_CHANGED_DELAY)
 
     def call(self, method: str, request: Any, *, repeatable: bool = True) -> Any:
         """Send a request to any member that has a leader, and return the response.

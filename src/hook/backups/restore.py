@@ -42,6 +42,7 @@ from cluster.model.generation import (
     Survivor,
 )
 from cluster.rules import restore
+from etcd.changelog import auth
 from etcd.datadir import root as data_root
 from etcd.datadir.stamp import Stamp
 from etcd.offline import salvage, snapshot
@@ -560,6 +561,7 @@ def _open_snapshot(node: Node, proposal: Generation, backups: Backups | None) ->
         _check_free_space(node, detail.size * 2 + MARGIN)
         path = _fetch(node, detail, directory, backups)
         snapshot.check_version(path, empty=upgrade.no_unit_has_data(node))
+        _enable_auth_if_required(detail, path)
         # The size of a point in time is known only now. After a total loss, a cluster that can
         # be read is better than none, so the quota only protects existing data.
         if _has_current_data(node):
@@ -571,6 +573,17 @@ def _open_snapshot(node: Node, proposal: Generation, backups: Backups | None) ->
         raise errors.EtcdError(str(error)) from error
     finally:
         shutil.rmtree(directory, ignore_errors=True)
+
+
+def _enable_auth_if_required(detail: SourceDetail, path: pathlib.Path) -> None:
+    """Enable authentication in this unit's copy of the snapshot if the proposal requires it."""
+    if isinstance(detail, generation.Snapshot) and "authentication" in detail.carries:
+        try:
+            auth.enable(path)
+        except (OSError, ValueError) as error:
+            raise errors.DataError(
+                f"cannot turn authentication on in the restored data: {error}"
+            ) from error
 
 
 def _fetch(

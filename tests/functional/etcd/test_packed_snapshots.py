@@ -53,13 +53,13 @@ def node(tmp_path, online):
     return fake_unit.made(tmp_path / "unit", fake_unit.Peers(record=CURRENT), online=online)
 
 
-def restored(cluster, node, path: pathlib.Path, **options):
+def restored(cluster, node, path: pathlib.Path, carries: str = "", **options):
     """Restore a file as the leader does, start an etcd on the result, and return its client."""
     with backups_restore.verified_file(node, str(path)) as file:
         detail = backups_restore.file_detail(node, str(path), file.info)
     member = cluster.node(**options)
     founder = Founder(member.name.replace("-", "/"), member.peer_url)
-    detail = dataclasses.replace(detail, high=detail.revision)
+    detail = dataclasses.replace(detail, high=detail.revision, carries=carries)
     proposal = Generation(2, "two", generation.Source.BACKUP, (founder,), detail)
     backups_restore.prepare(node, proposal, founder)
     (prepared,) = node.root.prepared_dir.iterdir()
@@ -170,6 +170,18 @@ def test_quota_check_agrees_with_etcd(cluster, node, online, tmp_path):
     node.root.discard_prepared("two")
     node.state.settings = Settings(quota_bytes=size + (2 << 20))
     restored(cluster, node, path, quota_bytes=node.settings.quota_bytes).put("key", "value")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("packed", [False, True])
+def test_restore_can_turn_authentication_on(cluster, node, tmp_path, packed):
+    path = tmp_path / "snapshot.db"
+    if packed:
+        path = snapshot_archives.classic_tarball(cluster.nodes[0].data_dir, tmp_path / "old.tgz")
+    original = path.read_bytes()
+    client = restored(cluster, node, path, carries="authentication")
+    assert client.auth_enabled() and len(client.get_prefix("moved/")) == KEYS
+    assert path.read_bytes() == original
 
 
 @pytest.mark.slow

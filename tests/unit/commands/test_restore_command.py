@@ -133,6 +133,18 @@ def test_keeping_authentication_on_gives_no_warning(charm):
     assert results["authentication"] == "on" and "warning" not in results
 
 
+@pytest.mark.parametrize("params", [*STORED, {}])
+@pytest.mark.parametrize(
+    ("option", "managed", "after"), [(True, 0, "on"), (None, 1, "on"), (False, 1, "off")]
+)
+def test_managed_authentication_stays_on(charm, params, option, managed, after):
+    charm.build_node().state.settings = Settings(quota_bytes=64 * MIB, authentication=option)
+    charm.peers.client_access = lambda: json.dumps({"managed_since": managed})
+    results = run(charm, params)
+    assert results["authentication"] == after and "warning" not in results
+    assert ("authentication" in charm.peers.proposal().detail.carries) is (after == "on")
+
+
 @pytest.mark.parametrize("params", STORED)
 def test_backup_over_quota_is_rejected(charm, params):
     charm.detail = dataclasses.replace(charm.detail, size=78_000_000)

@@ -109,6 +109,7 @@ def test_rejected_restore_keeps_first_share(served, monkeypatch):
 
     source = contextlib.nullcontext(restore.Source(DETAIL, ()))
     monkeypatch.setattr(restore, "_open_source", lambda *_: source)
+    monkeypatch.setattr(restore, "_keep_authentication", lambda _, found: found)
     monkeypatch.setattr(backups_restore, "build_proposal", refuse)
     made = object.__new__(actions.Actions)
     made._charm = types.SimpleNamespace(
