@@ -126,7 +126,7 @@ class EtcdCharm(ops.CharmBase):
             return
         try:
             if isinstance(event, ops.InstallEvent):
-                # Install the packages in any case. The reconcile below reports the error.
+                # An error here must not block the installation. The reconcile below reports it.
                 with contextlib.suppress(PeerError):
                     self.peers.ensure_authorities()  # Other units need the CAs in their next hook.
             if fresh or install.should_run(event):
@@ -163,16 +163,16 @@ class EtcdCharm(ops.CharmBase):
         service.stop()
         raise errors.DataError(
             f"Stopped etcd because Juju is detaching its storage, {storage}. If the other "
-            "members have quorum, this unit will rejoin as a new member. Otherwise run `juju "
-            f"attach-storage {self.unit.name} {storage}`"
+            "members have quorum, this unit will rejoin as a new member. If they do not, "
+            f"reattach the data with `juju attach-storage {self.unit.name} {storage}`"
         )
 
     def _schedule_retry(self, event: ops.EventBase, error: Exception) -> None:
         """Schedule a retry after a transient error, because Juju sends no event when it clears.
 
         If this unit is being removed, also fail the hook so that Juju runs it again: the member
-        has not left the cluster yet. That is unnecessary if etcd is not running, because quorum
-        does not depend on it then, or if the whole application is being removed.
+        has not left the cluster yet. The hook does not fail if the whole application is being
+        removed, or if etcd is not running, because quorum then does not depend on this member.
 
         Raises:
             RemovalBlockedError: the other members could lose quorum if this unit went now.

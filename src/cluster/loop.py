@@ -23,11 +23,11 @@ MAX_ROUNDS = 12
 LEAVE_WAIT = 300.0
 """Seconds that one hook of a departing unit waits. Juju runs actions only between hooks."""
 LEADER_LEAVE_WAIT = 10.0
-"""The same for the Juju leader. It is shorter, because records are stored only between hooks."""
+"""`LEAVE_WAIT` for the Juju leader. Its databag writes reach others only when the hook ends."""
 RETRY_DELAY = 5.0
 """Seconds until a failed step is retried."""
 RECORD_MAX_AGE = 60.0
-"""Seconds for which a hook may start data from the generation record that it read."""
+"""Seconds for which a hook trusts the generation record enough to start etcd on new data."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -129,8 +129,8 @@ def run(
         0,
         "",
     )
-    # Consecutive rounds that made progress. These may exceed a departing unit's time limit, so
-    # that it can leave even on a slow machine.
+    # Counts consecutive rounds that made progress. Such rounds may run past a departing unit's
+    # time limit, so that the unit can leave even on a slow machine.
     progress = 0
     while (
         ((yield _READ_CLOCK) < until or 0 < progress < MAX_ROUNDS)
@@ -176,7 +176,7 @@ def _observe_and_plan(
     decide: Callable[[View], Plan] | None, leader: bool
 ) -> Generator[Request, Any, Plan]:
     view: View = yield _OBSERVE
-    if leader and not view.leader:  # Leadership lapsed during this hook; the next may hold it.
+    if leader and not view.leader:  # Leadership lapsed, but the next hook may have it again.
         yield ScheduleHook(RETRY_DELAY)
     plan = (decide or planner.plan)(view)
     yield Planned(plan, view.now)
@@ -212,7 +212,7 @@ def _execute_steps(
 
 
 def _starts_data(plan: Plan) -> bool:
-    """Return whether the plan activates data that the generation record names."""
+    """Return whether the plan starts etcd, or puts data in place, for the committed generation."""
     return any(step.starts_data for step in plan.steps)
 
 

@@ -37,7 +37,7 @@ QUICK, SLOW = 2.0, 15.0
 """Polling intervals, in seconds, for changes that trigger no Juju event."""
 
 VIEW_MAX_AGE = 20.0
-"""Seconds after an observation within which a step may start. The machine may have paused."""
+"""Seconds within which a step must follow its observation, in case the machine was paused."""
 
 _SLOW_POLL_STATES = (
     State.DEGRADED,
@@ -166,9 +166,9 @@ def _needs_polling(view: View, state: State) -> bool:
 def _schedule_poll(view: View, state: State) -> Steps:
     """Return a step that schedules the next reconcile, if one is needed.
 
-    Before the first generation, all progress arrives through databags, and only the leader has a
-    timeout. While a restore is being prepared, polling is slow, because each extra hook delays the
-    relation events that report progress.
+    Before the cluster is bootstrapped, only the leader polls, because only it has a timeout to
+    watch. Other units are woken by databag changes. While a restore is being prepared, polling is
+    slow, because each extra hook delays the relation events that report progress.
     """
     proposal = view.proposal
     if view.generation is None and proposal is None:
@@ -203,7 +203,8 @@ def only_awaits_new_units(view: View) -> bool:
 def _only_awaits_departures(view: View) -> bool:
     """Return whether the only problem is departing units whose members do not respond.
 
-    Their machines must return, or they must be removed by force. Both trigger a Juju event.
+    No polling is needed then. Juju sends an event when such a machine returns, or when its unit is
+    removed by force.
     """
     leaving = [u for u in view.units if not u.alive and u.name != view.me]
     silent = [m for u in leaving if (m := queries.member_of(view, u)) and not m.healthy]

@@ -72,8 +72,8 @@ class ActionGroup(ops.Object):
     ) -> None:
         """Raise RefusedError unless this unit is the Juju leader.
 
-        The message gives the same command for the leader. It includes `params`, because without
-        them the leader could do something else, such as restore a different source.
+        The message gives the same command for the leader. The command repeats `params`, because
+        without them it could do something else, such as restore a different backup.
         """
         if not self._charm.peers.is_leader():
             known = self._etcd.meta.actions[action].parameters

@@ -96,7 +96,7 @@ class Actions(action_base.ActionGroup):
         return self._restore(event.params)
 
     def _on_admin_request(self, _: ops.UpdateStatusEvent) -> None:
-        """Run `etcd-admin restore` or `etcd-admin recover`, which reads the last printed line."""
+        """Handle a restore or recover request from `etcd-admin`, and print the reply as JSON."""
         params = json.loads(os.environ[admin_command.REQUEST_VARIABLE])
         command = self._recover if params.pop("action", "") == "recover" else self._restore
         try:
@@ -107,7 +107,7 @@ class Actions(action_base.ActionGroup):
         else:
             with contextlib.suppress(OSError):  # the next hook writes it, or reports the error
                 node = self._charm.build_node()
-                # For `restore --wait`.
+                # Update the file that `etcd-admin restore --wait` polls.
                 admin_command.ensure(node.charm_dir, AdminConfig.from_node(node))
         sys.stdout.write(json.dumps(reply) + "\n")
 
@@ -198,7 +198,7 @@ class Actions(action_base.ActionGroup):
         fast_path.invalidate()
         return {
             "message": f"The {action} has started. Each unit first tests the release on a copy of "
-            "its data. Follow it with juju status"
+            "its data. Follow the progress with juju status"
         }
 
     @action_base.action_handler

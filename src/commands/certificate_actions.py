@@ -27,10 +27,11 @@ if TYPE_CHECKING:
 
 
 _ROOT_WARNING = (
-    "Authentication is on, or its state is unknown. This certificate is for the user root, who "
-    "can read and change everything. Give each person a separate etcd user instead"
+    "This certificate is for the user root, who can read and change everything even with "
+    "authentication on. Authentication is on or may be on, so give each person a separate etcd "
+    "user instead"
 )
-_CLASSIC_COMMON_NAME = "client"  # the classic charm packs EasyRSA's global client certificate
+_CLASSIC_COMMON_NAME = "client"  # the name that the classic etcd charm's tarball uses
 
 
 class CertificateActions(ActionGroup):
@@ -88,9 +89,9 @@ class CertificateActions(ActionGroup):
         relation_id = self._charm.certificates.relation_id
         if deployment.inherits_client_trust(self._etcd.config, self._charm.peers, relation_id):
             results["client-trust"] = (
-                "Clients of the CA on the certificates relation are trusted, as they were before "
-                f"the refresh. To end that, run `juju config {self._charm.app.name} "
-                f"{deployment.TRUST_OPTION}=false`"
+                "etcd trusts every client certificate signed by the CA on the certificates "
+                "relation, as it did before the charm was refreshed. To stop trusting them, run "
+                f"`juju config {self._charm.app.name} {deployment.TRUST_OPTION}=false`"
             )
         return results
 
@@ -145,7 +146,10 @@ class CertificateActions(ActionGroup):
         node.peers.rotate(domain)
         fast_path.invalidate()
         node.schedule_reconcile_exactly(0)  # Juju sends the leader no event for its own write.
-        return {**planned, "message": "The rotation has started. Follow it with juju status"}
+        return {
+            **planned,
+            "message": "The rotation has started. Follow the progress with juju status",
+        }
 
     @action_base.action_handler
     def _on_finish_rotation(self, _: ops.ActionEvent) -> dict[str, Any]:
@@ -155,7 +159,8 @@ class CertificateActions(ActionGroup):
         fast_path.invalidate()
         node.schedule_reconcile_exactly(0)  # Juju sends the leader no event for its own write.
         return {
-            "message": "Members will now stop trusting replaced CAs. Follow it with juju status"
+            "message": "The wait for clients is over, and members will now stop trusting "
+            "the old CAs. Follow the progress with juju status"
         }
 
 

@@ -32,7 +32,10 @@ def show(known: Endpoints, form: str, domain: str, *, members: bool) -> CommandR
     except InvalidValueError as error:
         raise OperatorError(f"Invalid domain. {error}") from error
     if domain and form != "srv":
-        raise OperatorError("A domain applies only to the format srv. Add that format")
+        raise OperatorError(
+            "A domain is used only with the format srv. Choose that format, or leave out the "
+            "domain"
+        )
     chosen = dataclasses.replace(known, stable=()) if members else known
     if not chosen.urls:
         raise OperatorError(

@@ -74,11 +74,14 @@ def _endpoints(
 
 
 def _endpoint_subcommand(call: Callable[[AdminConfig], CommandResult]) -> Callable[..., Any]:
-    """Adapt a subcommand of `endpoints`. argparse accepts that command's flags before it."""
+    """Wrap a subcommand of `endpoint` so that it rejects the flags of `endpoint` itself."""
 
     def run(place: AdminConfig, **flags: Any) -> CommandResult:
         if flags:
-            raise errors.Error("--format, --domain and --members take no subcommand. Remove it")
+            raise errors.Error(
+                "--format, --domain and --members cannot be used with a subcommand. Remove the "
+                "subcommand or the flags"
+            )
         return call(place)
 
     return run
@@ -109,7 +112,8 @@ def _compact(place: AdminConfig, revision: int, physical: bool, yes: bool) -> Co
             revision = revision or client.revision()
             _confirm(
                 f"This discards the history of all keys before revision {revision}, in the whole "
-                "cluster. It cannot be undone, and watchers that are behind must list again."
+                "cluster. It cannot be undone, and clients that watch from an older revision must "
+                "reread their keys."
             )
         return operations.compact(client, revision, physical)
 
@@ -161,13 +165,13 @@ def _backup_diff(
 
 def _backup_list(backups: Operations, cluster_name: str) -> CommandResult:
     result = operations.backup_list(backups, cluster_name)
-    if not result.data and "problems" in result.results:  # an empty JSON list cannot carry them
+    if not result.data and "problems" in result.results:  # the JSON output would omit them
         _progress(result.results["problems"])
     return result
 
 
 def _backup_create(backups: Operations, take_over: bool, force: bool) -> CommandResult:
-    del force  # fly-etcd needs it on a follower; here every unit may take a backup
+    del force  # Accepted only for compatibility with fly-etcd. Any unit may take a backup.
     return operations.backup_create(backups, _progress, take_over)
 
 
@@ -178,7 +182,7 @@ def _backup_pin(backups: Operations, wanted: str, label: str) -> CommandResult:
 
 
 def _undelete(place: AdminConfig, **parameters: Any) -> CommandResult:
-    """Run undelete. Without `--confirm`, suggest a command for exactly the same revision."""
+    """Run undelete. Without `--confirm`, also print the command that applies the same result."""
     request = undelete.Request(**parameters)
     site = Site(place.client, _backups, _data_root().path / "backup", place.quota)
     result = undelete.run(site, request)
@@ -190,7 +194,7 @@ def _undelete(place: AdminConfig, **parameters: Any) -> CommandResult:
     output += ["--revision", result.results["revision"], "--confirm"]
     command = shlex.join(("sudo", "etcd-admin", *output))
     return CommandResult(
-        f"{result.text}. To restore them, run `{command}`", {**result.data, "run": command}
+        f"{result.text}. To restore the keys, run `{command}`", {**result.data, "run": command}
     )
 
 
@@ -257,7 +261,7 @@ def _restore(
     if _must_ask(yes):
         params = _confirm_restore(params, seconds)
     results = _ask_charm(params, seconds)
-    output = f"generation {results['generation']} from revision {results['revision']}"
+    output = f"the data of revision {results['revision']} as generation {results['generation']}"
     if not wait:
         return CommandResult(f"Restoring {output}: {results['message']}", results)
     _progress(results["message"])
@@ -268,7 +272,7 @@ def _restore(
 
 def _expected_size(path: str | None, place: AdminConfig) -> int:
     """Return how many bytes the charm may have to verify."""
-    with contextlib.suppress(OSError):  # the charm says what is wrong with the file
+    with contextlib.suppress(OSError):  # the charm reports an unreadable file later
         if path:
             size = pathlib.Path(path).stat().st_size
             return max(size, place.quota) if snapshot_file.is_packed(pathlib.Path(path)) else size
@@ -443,7 +447,9 @@ def _add_point_in_time(cmd: argparse.ArgumentParser) -> None:
 
 
 def _add_cluster_name(cmd: argparse.ArgumentParser) -> None:
-    cmd.add_argument("--cluster-name", default="", help="use another cluster's backup folder")
+    cmd.add_argument(
+        "--cluster-name", default="", help="read the backups of the cluster with this name"
+    )
 
 
 def _add_cluster_commands(add: Callable[..., argparse.ArgumentParser]) -> None:
@@ -453,7 +459,12 @@ def _add_cluster_commands(add: Callable[..., argparse.ArgumentParser]) -> None:
     add("member list", "list etcd's members", _member_list)
     cmd = add("member remove", "remove a member that belongs to no unit", _member_remove)
     cmd.add_argument("wanted", metavar="member", help="a member name or a member ID")
-    add("open", "unblock client access to this member after a restore, if the charm cannot", _open)
+    add(
+        "open",
+        "let clients connect to this member after a restore; use it only if the charm cannot do "
+        "so",
+        _open,
+    )
     cmd = add("endpoint", "print the endpoints that clients should use", _endpoints, ["endpoints"])
     cmd.add_argument(
         "--format", dest="form", metavar="FORMAT", default=argparse.SUPPRESS,
@@ -462,7 +473,7 @@ def _add_cluster_commands(add: Callable[..., argparse.ArgumentParser]) -> None:
     cmd.add_argument("--domain", default=argparse.SUPPRESS, help="the domain for --format srv")
     cmd.add_argument(
         "--members", action="store_true", default=argparse.SUPPRESS,
-        help="print the members even if there is a stable address",
+        help="print the members' own addresses instead of the load balancer or client-address",
     )  # fmt: skip
     add(
         "endpoint status",
@@ -475,7 +486,7 @@ def _add_cluster_commands(add: Callable[..., argparse.ArgumentParser]) -> None:
         "wanted", metavar="member", nargs="?", default="",
         help=f"{member} (default: the most up-to-date voting member)",
     )  # fmt: skip
-    add("certificates", "list this unit's certificates and the CAs that it knows", _certificates)
+    add("certificates", "list this unit's certificates and CAs", _certificates)
     add("alarm list", "list the active alarms", _with_client(operations.alarm_list))
     add("alarm disarm", "disarm all alarms", _with_client(operations.alarm_disarm))
     cmd = add("compact", "discard the history of all keys before a revision", _compact)
@@ -495,17 +506,22 @@ def _add_cluster_commands(add: Callable[..., argparse.ArgumentParser]) -> None:
 
 
 def _add_diagnostic_commands(add: Callable[..., argparse.ArgumentParser]) -> None:
-    cmd = add("usage", "show what fills the database, and when it reaches its quota", _usage)
+    cmd = add("usage", "show what fills the database, and when it will be full", _usage)
     cmd.set_defaults(**dataclasses.asdict(usage.Request()))
     cmd.add_argument("prefix", nargs="?", type=text, help="show only keys with this prefix")
     for name, kind, summary in (
-        ("--depth", _integer(1, 20), "number of slash-separated parts to group keys by"),
+        ("--depth", _integer(1, 20), "group keys by this many leading path components"),
         ("--top", _integer(1, 1000), "number of prefixes to show"),
         ("--sort", str, "rank by size, keys, history, writes or leases"),
-        ("--sample", str, "how long to measure the write rate; 0 to skip that"),
+        ("--sample", str, "how long to measure the write rate; 0 skips the measurement"),
     ):
         cmd.add_argument(name, type=kind, help=f"{summary} (default: {cmd.get_default(name[2:])})")
-    cmd = add("report", "save a tarball for support, without keys or secrets", _report, ("debug",))
+    cmd = add(
+        "report",
+        "save logs and status in a tarball for support, without etcd keys or secrets",
+        _report,
+        ("debug",),
+    )
     cmd.add_argument(
         "--target", type=_absolute, default=report.DEFAULT_TARGET,
         help=f"the directory to save it in (default: {report.DEFAULT_TARGET})",
@@ -532,13 +548,19 @@ def _add_backup_commands(add: Callable[..., argparse.ArgumentParser]) -> None:
         help=f"{_BACKUP_ID} (default: latest)",
     )  # fmt: skip
     cmd = add(
-        "backup delete", "delete a backup and its copy", _with_backups(operations.backup_delete)
+        "backup delete",
+        "delete a backup, and its copy on the secondary remote",
+        _with_backups(operations.backup_delete),
     )
     cmd.add_argument("wanted", metavar="backup-id", help=_BACKUP_ID)
-    cmd = add("backup pin", "keep a backup until it is unpinned", _with_backups(_backup_pin))
+    cmd = add("backup pin", "protect a backup from automatic deletion", _with_backups(_backup_pin))
     cmd.add_argument("wanted", metavar="backup-id", help=_BACKUP_ID)
     cmd.add_argument("label", help="the reason for keeping it")
-    cmd = add("backup unpin", "remove a backup's pin", _with_backups(operations.backup_unpin))
+    cmd = add(
+        "backup unpin",
+        "let a pinned backup be deleted automatically again",
+        _with_backups(operations.backup_unpin),
+    )
     cmd.add_argument("wanted", metavar="backup-id", help=_BACKUP_ID)
 
 
@@ -560,10 +582,16 @@ def _add_restore_commands(add: Callable[..., argparse.ArgumentParser]) -> None:
         _add_point_in_time(cmd)
         cmd.set_defaults(time_text=None, revision=None)  # so that an empty --time can be rejected
         _add_cluster_name(cmd)
-        cmd.add_argument("--target", default="", help="the directory for the replaced data")
+        cmd.add_argument(
+            "--target", default="", help="the directory in which to keep the data that is replaced"
+        )
         _add_flag(cmd, "--skip-backup", "delete the replaced data once the cluster is healthy")
-        _add_flag(cmd, "--allow-missing-hash", "accept a copied database file, which has no hash")
-        _add_flag(cmd, "--dry-run", "check the source, but do not restore it")
+        _add_flag(
+            cmd,
+            "--allow-missing-hash",
+            "accept a file without an integrity hash, such as a copy of member/snap/db",
+        )
+        _add_flag(cmd, "--dry-run", "check the backup or file, but do not restore it")
         _add_flag(cmd, "--wait", "wait for the outcome; exit with code 1 if the restore fails")
         cmd.add_argument(
             "--timeout", type=_seconds, default="1h", help="time limit for --wait (default: 1h)"
@@ -571,9 +599,13 @@ def _add_restore_commands(add: Callable[..., argparse.ArgumentParser]) -> None:
         _add_yes(cmd)
     cmd = add("recover", "rebuild the cluster from one unit's data after quorum loss", _recover)
     cmd.add_argument(
-        "--unit", default="", help="the unit whose data is used (default: the newest)"
+        "--unit",
+        default="",
+        help="the unit to recover from (default: the one with the newest data)",
     )
-    _add_flag(cmd, "--confirm", "start the recovery; without it, only show what would be lost")
+    _add_flag(
+        cmd, "--confirm", "start the recovery; without this flag, only show what would be lost"
+    )
 
 
 def _add_archive_commands(add: Callable[..., argparse.ArgumentParser]) -> None:
@@ -582,29 +614,39 @@ def _add_archive_commands(add: Callable[..., argparse.ArgumentParser]) -> None:
         "preview", "show the changes around a point in time", _with_backups(operations.preview)
     )
     _add_point_in_time(cmd)
-    _add_count(cmd, 1, 10, "number of changes to show on each side")
+    _add_count(cmd, 1, 10, "number of changes to show before and after the point in time")
     _add_cluster_name(cmd)
     cmd = add("history", "show the most recent changes to keys", _with_backups(operations.history))
     cmd.add_argument("prefix", nargs="?", type=text, default="", help=prefix)
-    cmd.add_argument("--since", default="1d", help=f"{_TIME_FORMS} (default: 1d)")
+    cmd.add_argument(
+        "--since", default="1d", help=f"show changes since {_TIME_FORMS} (default: 1d)"
+    )
     _add_count(cmd, 1, 100, "maximum number of changes to show")
     _add_cluster_name(cmd)
-    cmd = add("backup diff", "compare the cluster with a point in time or a file", _backup_diff)
+    cmd = add(
+        "backup diff",
+        "show which keys were added, changed or deleted since a point in time or a snapshot",
+        _backup_diff,
+    )
     cmd.add_argument("prefix", nargs="?", type=text, default="", help=prefix)
     _add_point_in_time(cmd)
     _add_count(cmd, 0, 100, "maximum number of keys to show")
     cmd.add_argument(
         "--path", type=_absolute, default="",
-        help="the snapshot to compare; with --time or --revision, the same as --save-to",
+        help="a snapshot file to compare the cluster with. If --time or --revision is given, "
+        "--path names the output file instead, as --save-to does",
     )  # fmt: skip
     cmd.add_argument(
-        "--save-to", type=_absolute, default="", help="write all keys and values to this new file"
+        "--save-to",
+        type=_absolute,
+        default="",
+        help="write every difference, including the values, to this new file",
     )
     cmd = add("undelete", "restore keys deleted since a point in time", _undelete)
     cmd.add_argument("prefix", nargs="?", type=text, default="", help=prefix)
     cmd.add_argument(
         "-n", "--namespace", type=text, default="",
-        help="restore a Kubernetes namespace, by default as it was before its deletion began",
+        help="restore this Kubernetes namespace, by default as it was just before its deletion",
     )  # fmt: skip
     for name, summary in (("--include", "restore only"), ("--exclude", "skip")):
         cmd.add_argument(
@@ -616,7 +658,7 @@ def _add_archive_commands(add: Callable[..., argparse.ArgumentParser]) -> None:
         "--save-to", type=_absolute, default="",
         help="list all restored and skipped keys in this new file",
     )  # fmt: skip
-    _add_flag(cmd, "--confirm", "restore the keys; without it, only list them")
+    _add_flag(cmd, "--confirm", "restore the keys; without this flag, only list them")
 
 
 def _absolute(argument: str) -> str:

@@ -74,9 +74,9 @@ class CommandResult:
 def _with_summary(
     records: list[dict[str, Any]], summary: Mapping[str, Any]
 ) -> list[dict[str, Any]]:
-    """Add facts about a whole list to its first record.
+    """Add fields that describe the whole list to its first record.
 
-    Existing programs expect the JSON to be a list of records, so there is no other place for them.
+    Existing programs expect the JSON to be a list of records, so it cannot get a top-level field.
     """
     return [{**records[0], **summary}, *records[1:]] if records else records
 
@@ -196,12 +196,13 @@ def defrag(
         wanted: the only member to defragment, or "" for all.
         local_member: this unit's member, which is not defragmented while a backup reads from it.
         say: receives a message for each member.
-        in_action: no hook can run meanwhile, so the members cannot leave the load balancer.
+        in_action: the caller is a Juju action. It blocks hooks, so members cannot be taken out of
+            the load balancer.
     """
     if in_action and drain.is_balanced():
         say(
-            "Members stay in the load balancer during this action. To take each out first, run "
-            "`sudo etcd-admin defrag` on a unit"
+            "The load balancer keeps sending clients to each member while this action defragments "
+            "it. To avoid that, run `sudo etcd-admin defrag` on a unit instead"
         )
     drained = contextlib.nullcontext if in_action else drain.drained
     root = service.configured_data_root()
@@ -267,7 +268,7 @@ def plan_release_change(view: View, verb: str) -> Upgrade:
     """
     if state := rollout.describe_progress(view):
         raise membership.OperatorError(
-            f"Nothing was changed, because a change of release is already in progress: {state}"
+            f"Nothing was changed, because an upgrade or downgrade is already in progress: {state}"
         )
     problems = [gate.problem for gate in preflight.run_checks(view) if gate.problem]
     if problems:
@@ -280,7 +281,8 @@ def plan_release_change(view: View, verb: str) -> Upgrade:
             f"{upgrade_record.version_of(record.before)} to {upgrade_record.version_of(record.to)}"
         )
         raise membership.OperatorError(
-            f"To go from {change}, run the {record.action} action. Nothing was changed"
+            f"To change etcd from {change}, run the {record.action} action instead. Nothing was "
+            "changed"
         )
     return record
 
@@ -355,7 +357,9 @@ def history(
     truncated, changes = len(changes) > count, changes[-count:]
     text = f"The last {len(changes)} changes to keys with prefix {prefix!r} since {since}"
     if truncated:
-        text += ". Earlier changes are left out. Raise count, or give a longer prefix"
+        text += (
+            ". Earlier changes are left out. To see them, increase count or give a longer prefix"
+        )
     return _changes_result(
         changes, text, {"truncated": str(truncated).lower()}, {"truncated": truncated}
     )
@@ -432,8 +436,9 @@ def resolve_diff_paths(revision: int, time_text: str, path: str, save_to: str) -
         return path, save_to
     if path and (save_to or pathlib.Path(path).exists()):
         raise BackupError(
-            f"Cannot use the path {path}. With a time or a revision, path is the same as save-to, "
-            "and must be a new file. To compare a snapshot, leave out the time and the revision"
+            f"Cannot use the path {path}. When a time or a revision is given, path names the "
+            "output file, so it must not exist yet and cannot be combined with save-to. To "
+            "compare the cluster with a snapshot, leave out the time and the revision"
         )
     return "", path or save_to
 
@@ -473,14 +478,14 @@ def backup_delete(backups: Operations, wanted: str) -> CommandResult:
     deleted = {"deleted": manifest.id}
     text = f"Deleted {manifest.id}"
     if not wanted:
-        deleted["warning"] = "backup-id was empty, which means the latest backup"
+        deleted["warning"] = "backup-id was empty, so the latest backup was deleted"
         text += f". {deleted['warning']}"
     if lost:
         deleted["unreachable"] = lost
         text += f". Revisions {lost} can no longer be restored"
     if stays:
         deleted["copy-stays"] = stays
-        text += f". Its copy was not deleted: {stays}"
+        text += f". Its copy on the secondary remote was not deleted: {stays}"
     return CommandResult(text, deleted, deleted)
 
 
@@ -494,5 +499,5 @@ def backup_pin(backups: Operations, wanted: str, label: str, by: str) -> Command
 def backup_unpin(backups: Operations, wanted: str) -> CommandResult:
     """Remove a backup's pin."""
     unpinned = {"unpinned": backups.unpin(wanted)}
-    text = f"Unpinned {unpinned['unpinned']}. backup-retention applies to it again"
+    text = f"Unpinned {unpinned['unpinned']}. It can now be deleted by backup-retention"
     return CommandResult(text, unpinned, unpinned)

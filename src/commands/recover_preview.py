@@ -72,8 +72,8 @@ def describe_other_members(unit: str, reached: Sequence[str], unreachable: Seque
         sentences.append(
             f"{unit} cannot reach {', '.join(unreachable)}. Make sure that these machines are "
             "off, or run `systemctl disable --now etcd-keeper etcd` on each of them. If a "
-            "majority is still running, it accepts writes until it reaches the new cluster, and "
-            "those writes are lost"
+            "majority of the old members is still running, they keep accepting writes until they "
+            "can reach the recovered cluster. Those writes will be lost"
         )
     if reached:
         sentences.append(
@@ -95,10 +95,11 @@ def describe_missing_data(others: Sequence[str]) -> str:
             "disks, then follow the advice in juju status"
         )
     return (
-        f"Only {', '.join(others)} may have the cluster's data, and may still serve it. Start "
-        "that machine, or fix the network to it. If that does not restore quorum, leave the "
-        "machine as it is and copy `member/snap/db` from its data directory. Then run the restore "
-        "action on the copy, with `path=` and `allow-missing-hash=true`"
+        f"There is no data to recover from. The cluster's data may be on {', '.join(others)}, "
+        "where etcd may still be running. Start that machine, or fix the network to it. If quorum "
+        "does not return, copy `member/snap/db` from the data directory there, and change nothing "
+        "else on that machine. Then run the restore action on the copy, with `path=` and "
+        "`allow-missing-hash=true`"
     )
 
 
@@ -120,9 +121,9 @@ def damage_warning(node: Node, unit: str, facts: DiskFacts) -> str:
         )
     return (
         f"etcd cannot start on the data of {unit}. If only its write-ahead log is damaged, the "
-        f"recovery uses its database file, which is at revision {facts.revision}. Later writes "
-        "are lost: none after a clean stop, and normally less than a second of them after a "
-        "crash. The damaged data is kept on the unit"
+        f"recovery uses its database file, which is at revision {facts.revision}. After a clean "
+        "stop, that file has every write. After a crash, it normally lacks less than a second of "
+        "writes, which will be lost. The damaged data is kept on the unit"
     )
 
 
@@ -136,13 +137,21 @@ def describe_loss(unit: str, disks: Mapping[str, DiskFacts], unreported: Sequenc
     """
     revision = disks[unit].revision
     behind = max(facts.revision for facts in disks.values()) - revision
-    kept = f"{unit} has data up to revision {revision}, {behind} behind the newest surviving unit"
+    comparison = (
+        f"Another unit has {behind} more revisions, which will be lost"
+        if behind
+        else "No other unit has reported a later revision"
+    )
+    loss = (
+        f"The recovery uses the data of {unit}, which ends at revision {revision}. {comparison}. "
+        "Any later writes that reached only the missing members will be lost"
+    )
     if not unreported:
-        return f"{kept}. Writes that only the missing members acknowledged are lost in a recovery"
+        return loss
     removal = f"`juju remove-unit --force {' '.join(unreported)}`"
     return (
-        f"{kept}. {', '.join(unreported)} did not report, and may still serve clients. Writes "
-        "that only they or the missing members acknowledged are lost in a recovery, so bring "
-        f"their machines back if you can. If they are permanently gone, run {removal} first. "
-        "The recovered cluster starts only when they have stopped or have been removed"
+        f"{loss}. {', '.join(unreported)} did not report, and may still serve clients. Later "
+        "writes stored there will be lost too, so bring those machines back if you can. If they "
+        f"are permanently lost, run {removal} first. The recovered cluster starts only after "
+        "those units have stopped etcd or have been removed"
     )

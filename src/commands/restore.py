@@ -38,11 +38,19 @@ _STATE_NOTES = {
     "authentication": (
         "authentication will be on, with the users, passwords and roles of the restored data"
     ),
-    "alarms": "the source has an active alarm, which is disarmed once the cluster is healthy",
+    "alarms": "the restored data has an active alarm, which the charm disarms after the restore",
 }
 _AUTH_OFF = (
-    "WARNING: {}, and it is off in the restored data. Every client with a trusted certificate "
-    "will have full access. After the restore, check the users and run `etcdctl auth enable`"
+    "Every client with a trusted certificate will have full access. After the restore, check the "
+    "users and run `etcdctl auth enable`"
+)
+_AUTH_TURNS_OFF = (
+    "WARNING: this restore turns authentication off, because it is off in the restored data. "
+    f"{_AUTH_OFF}"
+)
+_AUTH_MAY_TURN_OFF = (
+    "WARNING: authentication is off in the restored data. It may have been on until now, but etcd "
+    f"does not respond, so the charm cannot check. {_AUTH_OFF}"
 )
 _AUTH_KEPT = (
     "authentication is off in the restored data, but the charm keeps it on. etcd denies a client "
@@ -53,8 +61,8 @@ _UNSIGNED = (
     "what you expect"
 )
 _NO_HASH = (
-    "the database had no hash, so every page was checked instead. A copy of a member's database "
-    "lacks any writes that were only in its write-ahead log"
+    "the file has no integrity hash, so every page of the database was checked instead. If the "
+    "file was copied from a member's data directory, it may lack that member's last writes"
 )
 _NO_KEYS = "the snapshot holds no keys. Keys written with the etcd 2 API are never in a snapshot"
 
@@ -96,7 +104,8 @@ def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:
         source = _keep_authentication(node, found)
         if params.get(admin_command.CONFIRMED_KEY, source.fingerprint) != source.fingerprint:
             raise RefusedError(
-                "the source has changed since you confirmed it. Nothing was changed. Try again"
+                "the data to restore has changed since you confirmed it. Nothing was changed. Try "
+                "again"
             )
         proposal = restore.build_proposal(
             node,
@@ -115,7 +124,7 @@ def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:
     charm.peers.set_state("withdrawn", "")
     # A script that waits for active must not see the status from before the restore.
     charm.unit.status = ops.MaintenanceStatus(
-        f"preparing the restore: 0 of {len(proposal.founders)} units ready"
+        f"Preparing the restore: 0 of {len(proposal.founders)} units ready"
     )
     if warning:
         log.warning("Restoring generation %d: %s", proposal.number, warning)
@@ -145,7 +154,8 @@ def _results(source: Source, proposal: Generation, warning: str, state: str) -> 
         *source.notes,
         *(sentence for word, sentence in _STATE_NOTES.items() if word in carried),
         _UNSIGNED if backup and backup.authentic == "no" else "",
-        f"new revisions will start above {high}, the highest that clients may have seen",
+        f"new revisions will start above {high}, so that clients never see a revision go "
+        "backwards",
         state,
     ]
     results = {
@@ -176,16 +186,15 @@ def authentication_warning(node: Node, detail: Snapshot) -> str:
         return ""
     enabled = _is_authentication_on(node)
     if enabled is None:
-        return _AUTH_OFF.format("authentication may have been on (etcd does not respond)")
-    cause = "this restore turns authentication off. It is on in the running cluster"
-    return _AUTH_OFF.format(cause) if enabled else ""
+        return _AUTH_MAY_TURN_OFF
+    return _AUTH_TURNS_OFF if enabled else ""
 
 
 def _is_authentication_on(node: Node) -> bool | None:
     """Return whether the current cluster has authentication enabled, None if that is unknown.
 
-    The leader's record and this unit's database may both be out of date, so without an answer from
-    etcd they can only show that it was on.
+    If etcd does not respond, the peer relation and this unit's database are consulted. Both may be
+    out of date, so they can make the result True, but never False.
     """
     with contextlib.suppress(errors.EtcdError), node.client() as client:
         return client.auth_enabled()
@@ -202,7 +211,7 @@ def _is_authentication_on(node: Node) -> bool | None:
 def _open_source(
     charm: CharmInterface, node: Node, params: Mapping[str, Any]
 ) -> Generator[Source]:
-    """Find what the parameters name. An empty parameter counts as not given."""
+    """Yield the backup, point in time or file to restore. Empty parameters are ignored."""
     given = [key for key in _SOURCES if params.get(key)]
     if len(given) > 1:
         raise RefusedError(f"{' and '.join(given)} cannot be combined. Give only one of them")
@@ -245,7 +254,10 @@ def _file_notes(file: VerifiedFile, params: Mapping[str, Any]) -> tuple[str, ...
     notes = [f"verified {file.copy.name} in {origin}" if file.copy.name else f"verified {origin}"]
     empty = [key for key in ("path", "backup-id") if params.get(key) == ""]
     if empty and not params.get("path"):
-        notes.append(f"the resource is used because no value was given for {' or '.join(empty)}")
+        notes.append(
+            "the attached snapshot resource is used because no value was given for "
+            f"{' or '.join(empty)}"
+        )
     if params.get("cluster-name"):
         notes.append("cluster-name is ignored, as it applies only to backup-id, time and revision")
     if not file.info.hashed:

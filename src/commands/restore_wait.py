@@ -39,7 +39,8 @@ def is_confirmed(progress: Progress, number: int) -> bool:
     if progress.committed == number + 1 and progress.rolled_back:
         raise NotRestoredError(f"the restore was rolled back to the previous data: {reason}")
     raise NotRestoredError(
-        f"generation {progress.committed} has replaced the restored one. See juju status"
+        f"a later restore or recovery (generation {progress.committed}) has replaced the restored "
+        "data. See juju status"
     )
 
 

@@ -34,11 +34,20 @@ def describe_rotation(node: Node, domain: str) -> dict[str, Any]:
     names = trust_state.certificates_signed_by(node.certificates, domain)
     count = sum(unit.alive for unit in node.peers.units())
     effects = {
-        "certificates": f"{', '.join(names)} on each of {count} units, without a restart",
-        "restarts": f"{2 * count}: each member twice, one at a time, the raft leader last",
+        "certificates": (
+            f"Each of the {count} units will replace these certificates: {', '.join(names)}. "
+            "That step needs no restart"
+        ),
+        "restarts": (
+            f"{2 * count}: each member restarts once to trust the new CA, and once more to stop "
+            "trusting the old CA. Members restart one at a time, the raft leader last"
+        ),
     }
     if domain == rotation_record.PEER:
-        return {**effects, "clients": "none: only the members use this CA"}
+        return {
+            **effects,
+            "clients": "none: no client is affected, because only etcd members use this CA",
+        }
     now = time.time()
     issued = [
         f"{each.name}, {int((now - each.made) // certificate.DAY)} days old, serial {each.serial}"
@@ -52,10 +61,11 @@ def cross_model_warning(relation_ids: Sequence[int]) -> str:
     """Return what to check before a client CA rotation, given cross-model `db` relations."""
     relations = ", ".join(f"db:{each}" for each in relation_ids)
     return (
-        f"Consumers in other models ({relations}) can be locked out by this rotation. On Juju 4 "
-        "they may still read the old credentials of a unit that was removed with --force. In each "
-        "consumer's model, run `juju show-unit CONSUMER/0`. If related-units lists a removed etcd "
-        "unit, remove the relation and add it again before the rotation."
+        f"This rotation can lock out related applications in other models ({relations}). On Juju "
+        "4, such an application may keep reading old credentials from an etcd unit that was "
+        "removed with --force. To check, run `juju show-unit CONSUMER/0` in the application's "
+        "model. If related-units lists a removed etcd unit, remove the relation and add it again "
+        "before the rotation."
     )
 
 
@@ -63,12 +73,15 @@ def _describe_clients(issued: list[str], overlap: float) -> str:
     """Return which clients need a new certificate, and by when. `overlap` is in seconds."""
     automatic = "Applications on the db relation get new certificates automatically"
     if not issued:
-        return f"none: no client certificate issued by an action is in use. {automatic}"
+        return (
+            f"none: you need not reissue anything, because no "
+            f"certificate from generate-client-certificates is valid. {automatic}"
+        )
     return "\n".join(
         (
             "Once every member trusts the new CA, run generate-client-certificates again for each "
-            f"certificate below. You have {overlap / 3600:g} hours for that (authority-overlap), "
-            f"and juju status shows the deadline. {automatic}",
+            f"certificate below. The option authority-overlap gives you {overlap / 3600:g} hours "
+            f"for that, and juju status shows the deadline. {automatic}",
             *issued,
         )
     )

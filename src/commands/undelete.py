@@ -1,4 +1,4 @@
-"""The `undelete` command of the action and of `etcd-admin`: its parameters and its output."""
+"""The `undelete` command, shared by the action and `etcd-admin`: its parameters and output."""
 
 from __future__ import annotations
 
@@ -19,14 +19,16 @@ from machine import untrusted
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-_LIST_BYTES = 12_000  # of skipped keys for each reason; Juju accepts about 128 KiB in one result
+_LIST_BYTES = 12_000  # limit for each list of skipped keys; a Juju result holds about 128 KiB
 _MAX_KEY_LENGTH = 500  # characters of a key in a table
-_MAX_NAMESPACES = 5  # named in a warning
+_MAX_NAMESPACES = 5  # the most namespaces that one warning names
 _EXPLANATIONS = {
     Reason.EXISTS: "exist now and are left unchanged",
     Reason.LEASE_EXPIRED: "expired with a lease and are not restored",
-    Reason.EXCLUDED: "match an exclude pattern",
-    Reason.TRANSIENT: "are events or leader-election leases, which are left out by default",
+    Reason.EXCLUDED: "match an exclude pattern and are skipped",
+    Reason.TRANSIENT: (
+        "are Kubernetes events or leader-election leases, which are skipped by default"
+    ),
     Reason.TERMINATING: "are skipped because Kubernetes would delete them again",
     Reason.TOO_LARGE: "are too large to write. Raise the option max-request-bytes, and try again",
 }
@@ -65,7 +67,10 @@ class Request:
 
 
 def run(site: Site, request: Request) -> CommandResult:
-    """Restore deleted keys. Without `confirm`, list them. See `procedure.undelete` for errors."""
+    """Restore deleted keys, or only list them without `confirm`.
+
+    The errors are those of `procedure.undelete`.
+    """
     selection = request.selection()
     outcome = procedure.undelete(
         site,
@@ -113,7 +118,7 @@ def _summary(outcome: Outcome, request: Request, *, truncated: bool) -> str:
         f"{outcome.restored} deleted keys {verb} restored from revision {outcome.revision}"
     ]
     if not request.revision and not request.time_text:
-        sentences[0] += ", the last before the deletion of the namespace began"
+        sentences[0] += ", the last revision before the deletion of the namespace began"
     sentences += [f"{n} keys {_EXPLANATIONS[reason]}" for reason, n in outcome.skipped.items()]
     if request.save_to:
         sentences.append(f"The full list is in {request.save_to}")
@@ -138,9 +143,10 @@ def _warnings(outcome: Outcome, selection: Selection) -> Iterator[str]:
             better = f"the time {manifest.format_time(first.requested_at - 1)}"
         yield (
             f"{len(findings.terminating)} objects already had a deletion timestamp at revision "
-            f"{outcome.revision}, such as {_shorten(_decode(first.key))}. Where possible, their "
-            "last version without it is used. Objects that were already gone do not come back. To "
-            f"get those too, use {better}, before the deletion began"
+            f"{outcome.revision}, such as {_shorten(_decode(first.key))}. Where possible, each is "
+            "restored as it was before it got that timestamp. Objects that were already deleted "
+            f"at that revision are not restored. To restore them too, use {better}, which is "
+            "before the deletion began"
         )
     if findings.encrypted_namespace:
         yield (
@@ -150,7 +156,7 @@ def _warnings(outcome: Outcome, selection: Selection) -> Iterator[str]:
     if names := [_decode(name) for name in findings.unusable_namespaces[:_MAX_NAMESPACES]]:
         yield (
             f"Some objects belong to a namespace that is absent or terminating: {', '.join(names)}"
-            ". Undelete the whole namespace once it is gone"
+            ". Wait until Kubernetes has finished deleting the namespace, then undelete all of it"
         )
     if outcome.space_problem:
         yield outcome.space_problem

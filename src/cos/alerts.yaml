@@ -123,8 +123,8 @@ groups:
           runbook_url: docs/troubleshooting/alerts.md#etcddatabasenearquota
           summary: The database on {{ $labels.juju_unit }} uses {{ $value | humanizePercentage }} of its quota
           description: >-
-            When the quota is reached, the whole cluster rejects writes. The charm then frees old
-            history by itself, but it cannot free live keys. To see what fills the database, run
+            When the quota is reached, the whole cluster rejects writes. The charm then discards old
+            revisions by itself, but it never deletes keys. To see what fills the database, run
             `juju run {{ $labels.juju_application }}/leader usage`.
       - alert: EtcdDatabaseWasFull
         expr: etcd_charm_nospace_recoveries{%%juju_topology%%} > 0
@@ -133,8 +133,8 @@ groups:
           runbook_url: docs/troubleshooting/alerts.md#etcddatabasewasfull
           summary: The database on {{ $labels.juju_unit }} reached its quota within the last hour
           description: >-
-            The cluster rejected writes until the charm had freed space. It will fill up again
-            unless you set auto-compaction-retention, raise the quota or slow down the writer.
+            The cluster rejected writes until the charm had freed space. The database will fill up
+            again unless you set auto-compaction-retention, raise the quota or write less.
       - alert: EtcdDiskNearlyFull
         expr: etcd_charm_disk_free_bytes{%%juju_topology%%} < 1073741824
         for: 10m
@@ -159,8 +159,8 @@ groups:
           runbook_url: docs/troubleshooting/alerts.md#etcddatabasefragmented
           summary: Over half of the database file on {{ $labels.juju_unit }} is unused
           description: >-
-            The charm defragments it by itself, but has not done so for an hour. The state label of
-            etcd_charm_maintenance says why. To reclaim the space now, run
+            Automatic defragmentation has been due for an hour but has not run. For the reason, see
+            the `state` label of the metric etcd_charm_maintenance. To reclaim the space now, run
             `juju run {{ $labels.juju_application }}/leader defrag --wait=1h`.
       - alert: EtcdAlarmArmed
         expr: etcd_charm_alarms{%%juju_topology%%} > 0
@@ -170,7 +170,7 @@ groups:
           summary: etcd has raised the {{ $labels.alarm }} alarm
           description: >-
             The cluster rejects writes. For NOSPACE, the charm compacts, defragments and disarms
-            the alarm by itself if it can. Run `juju status` to see whether it needs you.
+            the alarm by itself if it can. Run `juju status` to see whether you must act.
       - alert: EtcdMemberStalled
         expr: >-
           max without (fault)
@@ -239,8 +239,8 @@ groups:
           runbook_url: docs/troubleshooting/alerts.md#etcdcertificateends
           summary: The {{ $labels.certificate }} certificate of {{ $labels.juju_unit }} expires in {{ $value | printf "%.1f" }} days
           description: >-
-            It should have been renewed when a third of its lifetime was left. In `juju status`,
-            check this unit and the application on the certificates relation.
+            Automatic renewal was due when a third of the certificate's lifetime was left, but has
+            not happened. In `juju status`, check this unit and the application on the certificates relation.
       - alert: EtcdAuthorityEnds
         expr: >-
           etcd_charm_certificate_days{certificate=~".+-authority",%%juju_topology%%} < 365
@@ -251,9 +251,10 @@ groups:
           runbook_url: docs/troubleshooting/alerts.md#etcdauthorityends
           summary: A CA of {{ $labels.juju_unit }} ({{ $labels.certificate }}) expires in {{ $value | printf "%.1f" }} days
           description: >-
-            Every certificate that it signed stops working then. For details, run
-            `juju run {{ $labels.juju_unit }} certificates`. Give the application on the certificates
-            relation a new CA early, so that clients have time to trust it.
+            When the CA expires, every certificate that it signed stops working. For details, run
+            `juju run {{ $labels.juju_unit }} certificates`. If the CA comes from the certificates
+            relation, replace it in that application early, so that clients have time to trust the
+            new CA.
       - alert: EtcdAuthorityEndsSoon
         expr: >-
           etcd_charm_certificate_days{certificate=~".+-authority",%%juju_topology%%} < 30
@@ -264,9 +265,9 @@ groups:
           runbook_url: docs/troubleshooting/alerts.md#etcdauthorityendssoon
           summary: A CA of {{ $labels.juju_unit }} ({{ $labels.certificate }}) expires in {{ $value | printf "%.1f" }} days
           description: >-
-            Every certificate that it signed stops working then. For details, run
-            `juju run {{ $labels.juju_unit }} certificates`. Give the application on the certificates
-            relation a new CA now.
+            When the CA expires, every certificate that it signed stops working. For details, run
+            `juju run {{ $labels.juju_unit }} certificates`. If the CA comes from the certificates
+            relation, replace it in that application now.
   - name: etcd-backup
     rules:
       - alert: EtcdBackupTooOld
@@ -283,8 +284,8 @@ groups:
             Writes to {{ $labels.juju_application }} in the last {{ $value | humanizeDuration }} are
             not backed up
           description: >-
-            Run `juju run {{ $labels.juju_application }}/leader health` to see why. A value of +Inf
-            means that there is no backup.
+            Run `juju run {{ $labels.juju_application }}/leader health` to see why. If the summary shows
+            +Inf, there is no backup at all.
       - alert: EtcdBackupFails
         expr: etcd_backup_failures{%%juju_topology%%} >= 3
         for: 5m
@@ -330,9 +331,9 @@ groups:
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdarchivenotproven
           summary: >-
-            Verification of the change archive of {{ $labels.juju_application }} is
-            {{ $value | humanizeDuration }} behind that of the backups
-          description: Backups can still be restored. Run `juju run {{ $labels.juju_application }}/leader health` to see the cause.
+            The change archive of {{ $labels.juju_application }} was last verified
+            {{ $value | humanizeDuration }} earlier than its backups
+          description: Backups can still be restored, but a restore to a point in time may fail. Run `juju run {{ $labels.juju_application }}/leader health` to see the cause.
       - alert: EtcdArchiveNotCopied
         expr: >-
           min by (juju_model, juju_model_uuid, juju_application)

@@ -2,7 +2,8 @@
 
 Clients are locked out until a hook on each unit sees the confirmation, and a hook spends most of
 its time importing modules. So this runs before those imports, and does nothing unless etcd is on
-hold. It is only a shortcut: the planner's `Open` step does the same later in the hook.
+hold, which means that it rejects all clients. It is only a shortcut: the planner's `Open` step
+does the same later in the hook.
 """
 
 from __future__ import annotations
@@ -22,11 +23,12 @@ _RETRY_DELAY = 5.0  # seconds
 
 
 def release_if_confirmed() -> bool:
-    """Let clients in if this unit's data is on hold and confirmed.
+    """Let clients in if this unit's etcd is blocking them and the restore is confirmed.
 
     Returns:
-        Whether the hook should end at once. Juju shows a hook only one version of the record, so
-        a hook that came just before the confirmation would delay the one that can see it.
+        Whether the hook should end at once. A hook that started just before the confirmation can
+        never see it, because Juju gives each hook a fixed view of the databags. Such a hook would
+        only delay the next hook.
     """
     token = hold.requested_for() if hold.is_active() else ""
     if not token:

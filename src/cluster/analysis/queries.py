@@ -1,4 +1,4 @@
-"""Questions about a `View` that several rules share."""
+"""Questions about the cluster's state (a `View`) that several planner rules share."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def alive_units(view: View) -> tuple[Unit, ...]:
 def unreported_units(view: View) -> tuple[Unit, ...]:
     """Return the other live units that have published nothing yet.
 
-    Any of them may have been given the storage of a removed unit.
+    Such a unit may hold cluster data, because it may have been given a removed unit's storage.
     """
     return tuple(
         u
@@ -54,12 +54,15 @@ def unreported_units(view: View) -> tuple[Unit, ...]:
 
 
 def token_of(view: View, unit: Unit) -> str | None:
-    """Return the token of the unit's data: from the disk for this unit, else from the databag."""
+    """Return the token that identifies which generation the unit's data belongs to, if any.
+
+    For this unit it is read from the disk, and for other units from their databags.
+    """
     return view.disk.token if unit.name == view.me else unit.token
 
 
 def has_committed_data(view: View, unit: Unit) -> bool:
-    """Return whether the unit has data of the committed generation."""
+    """Return whether the unit has data of the current cluster (the committed generation)."""
     return view.generation is not None and token_of(view, unit) == view.generation.token
 
 
@@ -84,7 +87,10 @@ def member_of(view: View, unit: Unit) -> Member | None:
 
 
 def own_member(view: View) -> Member | None:
-    """Return this unit's member, matched by the running etcd, the stamp or the unit name."""
+    """Return this unit's member, or None if it has none or no quorum responds.
+
+    It is matched by the running etcd's ID, the member name stored with the data, or the unit name.
+    """
     members = view.etcd.members
     if members is None:
         return None
@@ -114,7 +120,7 @@ def storage_heir(view: View, member: Member) -> Unit | None:
 
 
 def is_gone(view: View, member: Member) -> bool:
-    """Return whether no unit has the member's data, and no new unit may still report it."""
+    """Return whether the member's unit is gone, and no new unit can have inherited its disk."""
     return unit_of(view, member) is None and not unreported_units(view)
 
 
@@ -202,8 +208,8 @@ def may_remove(view: View, member: Member) -> bool:
 def is_data_needed(view: View) -> bool:
     """Return whether this unit's data may be needed to regain quorum.
 
-    That applies to data of the committed generation, and to the data that an unconfirmed
-    generation may roll back to.
+    That applies to the current cluster's data, and to the old data that an unconfirmed restore or
+    recovery may roll back to.
     """
     generation = view.generation
     if generation is None or view.disk.token is None or view.disk.broken:
@@ -217,8 +223,8 @@ def is_data_needed(view: View) -> bool:
 def keeps_quorum(view: View, planned: tuple[steps.Step, ...]) -> bool:
     """Return whether the steps leave the running cluster with quorum. Every plan must pass this.
 
-    Two kinds of stop always pass: of data from an older generation, and of a unit's etcd when Juju
-    is removing all units.
+    Stopping etcd is always allowed in two cases: its data is from an older generation, or Juju is
+    removing all units.
     """
     if view.etcd.members is None:
         return True
@@ -242,10 +248,10 @@ def voters_to_publish(
 ) -> KnownVoters:
     """Return the voter list that a unit should publish.
 
-    Every change triggers a hook on all other units, so the list changes as rarely as possible. It
-    is needed only without quorum, and a list that lacks a newer voter is good enough, because that
-    voter publishes its own. So the list is updated only when a voter has left, when this unit has
-    become a voter, or when quorum is lost.
+    Every change triggers a hook on all other units, so the list changes as rarely as possible:
+    only when a voter has left, when this unit has become a voter, or when quorum is lost. The
+    lists are read only after quorum is lost. A list may lack a newer voter, because that voter
+    publishes its own list.
 
     Args:
         told: the list that the unit published last.
@@ -289,7 +295,8 @@ def data_owner(view: View, unit: Unit) -> str:
 def voter_lists(view: View, token: str) -> tuple[tuple[str, ...], ...]:
     """Return the published voter lists of the cluster `token`.
 
-    If there are none and it is the committed generation, return its founders as the only list.
+    If no unit has published a list for the committed generation, return its initial members as the
+    only list.
     """
     told, generation = reported_voter_lists(view, token), view.generation
     if told or generation is None or generation.token != token:
@@ -318,7 +325,10 @@ def others_saw_quorum(view: View) -> bool:
 
 
 def facts_of(view: View, unit: Unit) -> DiskFacts | None:
-    """Return the position of the unit's data, or None unless it was read with etcd stopped."""
+    """Return the raft position and revision of the unit's data.
+
+    Return None unless they were read while etcd was stopped, because only then are they final.
+    """
     if unit.name == view.me:
         running = view.etcd.service is Service.RUNNING
         return None if running or view.disk.broken else view.disk.facts
@@ -342,7 +352,7 @@ def _is_founder(generation: Generation, unit: Unit) -> bool:
 
 
 def may_have_data(view: View, unit: Unit) -> bool:
-    """Return whether the unit has data of the committed generation, or has not ruled that out."""
+    """Return whether the unit has the current cluster's data, or has not reported otherwise."""
     generation = view.generation
     if generation is None:
         return False
@@ -353,16 +363,17 @@ def may_have_data(view: View, unit: Unit) -> bool:
 
 
 def may_start(view: View, unit: Unit) -> bool:
-    """Return whether the unit could start the committed generation before reporting that.
+    """Return whether the unit could start the committed generation at any time, without notice.
 
-    A founder of an empty cluster needs no data. A founder that lost its restored data downloads it
-    again. After a rollback, any unit with the retained data puts it back.
+    There are three cases. An initial member of an empty cluster needs no data to start. An initial
+    member of a restore downloads the backup again if it has lost the data. After a rollback, any
+    unit that kept the old data starts it again.
     """
     generation = view.generation
     if generation is None or unit.last_started >= generation.number:
         return False
     own = unit.name == view.me
-    # A unit publishes only one prepared token, so it may have this one as well as a proposal's.
+    # A unit publishes only one prepared token, which may hide data prepared for this generation.
     ready = is_ready_for(view.disk, generation) if own else unit.prepared is not None
     if generation.source is generation_model.Source.PREVIOUS:
         return ready
@@ -419,10 +430,10 @@ def holds_lock(view: View) -> bool:
 def another_may_be_restarting(view: View) -> bool:
     """Return whether another unit may be restarting now, so that no voter may be removed.
 
-    A leaving unit checks the restart lock, and the lock holder checks for leaving units. Whichever
-    comes second sees the other, so they never act together, and the holder releases the lock. The
-    leader revokes an unused lock after a timeout. A holder whose member is already down blocks no
-    one, because the quorum checks already count it as down.
+    A leaving unit checks the restart lock, and the lock holder checks for leaving units. The unit
+    that checks second sees the other, so a removal and a restart never overlap. The holder gives
+    way by releasing the lock, and the leader revokes an unused lock after a timeout. A holder
+    whose member is already down is ignored, because the quorum checks count it as down.
     """
     turn = view.restart_lock
     unit = view.unit(turn.unit)
@@ -440,9 +451,10 @@ def lock_timer_key(view: View) -> str:
 def waits_for_lock_holder(view: View) -> bool:
     """Return whether a promotion or a data replacement should wait for another unit's restart.
 
-    The wait is limited to `Policy.quorum_wait`. During an upgrade the holder restarts only when
-    all members are healthy, which needs this change first, and a holder that runs no hooks never
-    releases the lock. Adding a voter or removing a broken one cannot cost quorum during a restart.
+    The wait is limited to `Policy.quorum_wait`, because it could otherwise last forever. During an
+    upgrade, the lock holder itself waits until all members are healthy. A holder that runs no
+    hooks never releases the lock. Ending the wait is safe: adding a voter or removing a broken
+    voter cannot cost quorum during a restart.
     """
     return (
         another_may_be_restarting(view)
@@ -456,7 +468,7 @@ def any_unit_leaving(view: View) -> bool:
 
 
 def reported_failure(view: View) -> bool:
-    """Return whether this unit has reported a failure of the committed, unconfirmed generation."""
+    """Return whether this unit has reported that it cannot start the unconfirmed new cluster."""
     generation, failure = view.generation, own_unit(view).failure
     return (
         generation is not None

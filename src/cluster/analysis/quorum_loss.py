@@ -11,8 +11,9 @@ from cluster.model.view import Unit, View
 def old_cluster_may_serve(view: View, token: str, founders: tuple[Founder, ...]) -> bool:
     """Return whether the cluster `token` could keep a quorum while `founders` start a new one.
 
-    A founder stops its old member before it starts the new data. So if enough founders were voters
-    of the old cluster, both clusters cannot have quorum. Otherwise other units must stop first.
+    Each founder (initial member of the new cluster) stops its old member before it starts the new
+    data. If enough founders were voters of the old cluster, the two clusters cannot both have
+    quorum. Otherwise, other units must stop their old members first.
     """
     others = [
         u
@@ -51,8 +52,8 @@ def _may_have_left(gone: set[str], on_old_data: set[str]) -> int:
 def may_have_joined(view: View, unit: Unit, token: str) -> bool:
     """Return whether a unit that published no data may since have joined the cluster `token`.
 
-    It cannot have joined if it knows a later generation, or if it has published that it reaches no
-    quorum: it must clear that flag before it joins.
+    Two reports rule that out. The unit may have reported a later generation. Or it may have
+    reported that it reaches no quorum, and a unit withdraws that report before it joins.
     """
     record = view.generation
     heard = record is not None and unit.heard == record.token != token
@@ -90,7 +91,8 @@ def no_unit_sees_quorum(view: View) -> bool:
     """Return whether every unit reports that it cannot reach a quorum.
 
     A unit that reports nothing does not count: its machine may be healthy and serving elsewhere.
-    Nor does a report of missing or broken data, because that unit may have joined since.
+    A report of missing or broken data is not enough either, because that unit may have joined
+    since.
     """
     return queries.quorum_timed_out(view) and all(
         u.unanswered for u in view.units if u.name != view.me
@@ -115,10 +117,10 @@ def disks_form_quorum(view: View) -> bool:
 
 
 def units_with_new_addresses(view: View) -> tuple[Unit, ...]:
-    """Return the units with data if they are enough for quorum but all have new addresses.
+    """Return the units with data, if quorum is lost only because all their addresses changed.
 
-    No member can then find another. One member at its old address would be enough: the others dial
-    it, and it replies over their connections.
+    No member can then find another. If one member still has its old address, the other members
+    connect to it, and it replies over those connections. The result is empty in that case.
     """
     if view.generation is None or view.etcd.members is not None:
         return ()
@@ -134,7 +136,7 @@ def units_with_new_addresses(view: View) -> tuple[Unit, ...]:
 
 
 def _has_new_address(unit: Unit, member: str) -> bool:
-    """Return whether etcd, as the unit last saw it, has another address for the unit's member."""
+    """Return whether the unit's peer URL differs from the one that etcd last listed for it."""
     return (
         unit.peer_url != unit.registered_peer_url
         if unit.registered_peer_url
@@ -160,8 +162,8 @@ def never_served(view: View) -> bool:
 def is_choosing_survivor(view: View) -> bool:
     """Return whether an automatic recovery is comparing disks, so etcd must stay stopped.
 
-    This starts only after `Policy.quorum_wait`. A member that returns before then may complete a
-    quorum that is not in any published voter list yet.
+    The comparison starts only after `Policy.quorum_wait`. The published voter lists can be out of
+    date, so a member that returns before then may still restore quorum.
     """
     return (
         queries.quorum_timed_out(view)

@@ -54,9 +54,9 @@ def first_revision_from_view(view: View, *, backups: int = 0) -> int:
 
 
 def highest_known(record: Generation | None) -> int:
-    """Return the highest revision at which this generation's store, or an earlier one, started.
+    """Return the highest revision at which any restored store has started so far.
 
-    Earlier charm revisions wrote `revision` and `bump` instead of `high`.
+    Older versions of the charm recorded it as `revision` plus `bump`, instead of as `high`.
     """
     if record is None:
         return 0

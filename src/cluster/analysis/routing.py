@@ -1,9 +1,9 @@
 """Decides which members a load balancer uses, and when clients are given its address.
 
 A load balancer's own check is only a TCP connect, which a partitioned or hung member passes. So
-the Juju leader lists the members that served a linearizable read. It leaves out those that are
-about to restart, be defragmented or leave. This is called draining. A load balancer never confirms
-a new list, so whatever waits for a drain waits for a fixed time.
+the Juju leader lists the members that served a linearizable read. It leaves out members that are
+about to restart, be defragmented or leave. Leaving a member out is called draining. A load
+balancer never confirms a new list, so a drain is considered complete after a fixed time.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 DRAIN_DELAY = 5.0
 """Seconds that a load balancer gets to apply a list that the leader has published."""
 REMOVAL_DELAY = 2 * DRAIN_DELAY
-"""Seconds that a departing unit waits. The leader must run a hook first."""
+"""Seconds that a departing unit waits for its drain, including time for the leader's hook."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -33,7 +33,7 @@ class Backend:
     Attributes:
         unit: the unit. It has a client URL.
         address: the IP address at which its etcd serves clients, "" if unknown.
-        covers: the hosts of the stable address that its server certificate names.
+        covers: the load balancer or `client-address` hosts that its server certificate includes.
         drains: the names of the members that it wants drained.
     """
 
@@ -69,7 +69,8 @@ def hosts_of(urls: Iterable[str]) -> frozenset[str]:
 def drain_requests(backends: Sequence[Backend], members: Sequence[Member] | None) -> set[str]:
     """Return the names of the members to drain.
 
-    Only a unit whose own member serves may ask. A dead machine could never withdraw its request.
+    Requests count only from units whose own member is serving, because a dead machine could never
+    withdraw its request.
     """
     return {name for each in backends if _serving_member(each, members) for name in each.drains}
 
@@ -84,8 +85,8 @@ def choose_pool(
     """Return the members that the load balancer should use.
 
     The pool never becomes empty, because haproxy reads an empty list as all units. So the last
-    serving members are not drained. Without quorum nothing is known about health, and the previous
-    pool only loses units that are being removed.
+    serving members are not drained. Without quorum, the members' health is unknown, so the
+    previous pool is kept, minus any units that are being removed.
 
     Args:
         backends: the units, including those that are being removed.
@@ -123,7 +124,7 @@ def choose_address(
     backends: Sequence[Backend],
     members: Sequence[Member] | None,
 ) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return the stable address for clients, and the units that keep them from getting `wanted`.
+    """Return the URLs to give to clients, and the units whose certificates still lack `wanted`.
 
     A new address is published once the certificate of every serving member names it. A member that
     is down does not delay it: its unit updates the certificate when it returns, and `choose_pool`

@@ -38,6 +38,6 @@ def warning(members: Sequence[Member], units: Sequence[Unit]) -> str:
     needed = sorted(zone for zone, count in counts.items() if len(voters) - count < quorum)
     if not needed:
         return ""
-    advice = "Use a third zone" if len(counts) == 2 else "Spread the units evenly"
+    advice = "Use a third zone" if len(counts) == 2 else "Spread the units evenly over the zones"
     share = f"{counts[needed[0]]} of {len(voters)} voters"
-    return f"losing zone {' or '.join(needed)} ({share}) would cost quorum. {advice}"
+    return f"an outage of zone {' or '.join(needed)} would stop {share} and cost quorum. {advice}"

@@ -7,7 +7,8 @@ four stages:
 1. The new certificate is held back. Every unit adds the new CA to the bundle that it publishes,
    and reports that it has.
 2. All units publish the CA. Related applications get time to run their hooks. People who were
-   issued a client certificate with the old bundle get `authority-overlap`.
+   issued a client certificate with the old bundle have until `authority-overlap` has passed to get
+   a new one.
 3. Clients trust the CA, and members present the new certificate.
 4. No member presents the old certificate. Its CA stays published for `authority-overlap`, and is
    then dropped.
@@ -33,7 +34,7 @@ RELATION_DELAY = 60.0
 PUBLISH_TIMEOUT = 300.0
 """Seconds after which `finish-rotation` may skip a unit that has not published a CA."""
 EXPIRY_MARGIN = 3600.0
-"""A certificate is replaced this many seconds before it expires, or a tenth of its life."""
+"""Seconds before expiry at which a certificate is replaced; at most a tenth of its lifetime."""
 MAX_TRACKED = 32
 """The largest number of CAs that the leader tracks."""
 
@@ -92,7 +93,7 @@ class Context:
 
     Attributes:
         units: the live units that have published anything.
-        applications: related applications have received a CA bundle.
+        applications: whether related applications have received a CA bundle.
         issued_at: when each still trusted client certificate was issued to a person, Unix seconds.
         overlap: how long clients have to start trusting a new CA.
         now: the time in Unix seconds.
@@ -129,7 +130,7 @@ def _update_ca(
 ) -> TrackedCA | None:
     """Return the CA's updated record, or None if it can be dropped."""
     now = int(scene.now)
-    # A CA that members already present needs no wait: they have presented it since the bootstrap.
+    # Clients need no time to trust a CA that members already use, such as the first CA.
     known = before.learnt or any(fingerprint in unit.shows for unit in scene.units)
     idle = 0 if fingerprint in needed else min(before.idle or now, now)
     if idle and (not known or scene.overlap.is_over(idle, now)):
@@ -154,7 +155,10 @@ def _count_issued_before(everywhere: float, scene: Context) -> int:
 
 
 def _trusted_at(everywhere: int, scene: Context) -> float:
-    """Return when clients will trust a CA published since `everywhere`, in Unix seconds."""
+    """Return the Unix time from which clients are assumed to trust a CA.
+
+    `everywhere` is the time since which all units have published the CA.
+    """
     if everywhere <= scene.overlap.ended:
         return everywhere
     delay = RELATION_DELAY if scene.applications else 0.0
@@ -206,13 +210,13 @@ def describe_unused(names: Collection[str], until: float, leader: str) -> str:
     """
     end = time.strftime("%Y-%m-%d %H:%M", time.gmtime(until))
     return (
-        f"unused CA {', '.join(sorted(names))} stays in the client bundle until {end} UTC. "
-        f"To drop it now, run `juju run {leader} finish-rotation`"
+        f"CA {', '.join(sorted(names))} is no longer used, but stays in the clients' CA bundle "
+        f"until {end} UTC. To remove it now, run `juju run {leader} finish-rotation`"
     )
 
 
 def is_expiring(facts: Validity, now: float) -> bool:
-    """Return whether a certificate must be replaced now by any that clients trust."""
+    """Return whether a certificate is so close to expiry that it must be replaced at once."""
     return now >= replace_at(facts)
 
 
@@ -231,21 +235,24 @@ def describe_wait(root: str, known: Mapping[str, TrackedCA], scene: Context, lea
         scene: the current state of units and clients.
         leader: the leader's name for `juju run`, such as `etcd/leader`.
     """
-    waiting = "New server certificate is waiting for"
+    waiting = "New server certificate is not in use yet"
     finish = f"`juju run {leader} finish-rotation`"
     record = known.get(root)
     if record is None:
-        return f"{waiting} the leader to record its CA"
+        return f"{waiting}: waiting for the leader to record the new CA"
     if not record.everywhere:
         units = unpublished_units(root, scene)
-        message = f"{waiting} {', '.join(units) or 'the leader'} to publish its CA"
+        message = (
+            f"{waiting}: waiting for {', '.join(units) or 'the leader'} to send clients the new CA"
+        )
         late = units and scene.now >= record.begun + PUBLISH_TIMEOUT
-        return f"{message}. To skip lost units, run {finish}" if late else message
+        return f"{message}. If a unit is lost, skip it with {finish}" if late else message
     count = _count_issued_before(record.everywhere, scene)
     if not count or record.everywhere <= scene.overlap.ended:
-        return f"{waiting} related applications to trust its CA (one minute)"
+        return f"{waiting}: related applications get one minute to load the new CA first"
     return (
-        f"{waiting} {count} client certificate{'s' if count > 1 else ''} to be reissued, for up "
-        f"to authority-overlap. Run `juju run {leader} generate-client-certificates`, "
-        f"then {finish}"
+        f"{waiting}: the new CA is missing from {count} issued client "
+        f"bundle{'s' if count > 1 else ''}. Reissue with `juju run {leader} "
+        f"generate-client-certificates`, then run {finish}. Otherwise the charm switches when "
+        "authority-overlap has passed"
     )

@@ -33,7 +33,7 @@ RELATION_DELAY = 30.0
 MAX_CLOCK_SKEW = 60.0
 """The largest difference in seconds between correctly set clocks."""
 POLL_HORIZON = 60.0
-"""The leader polls if a stage ends within this many seconds. Otherwise `update-status` does."""
+"""The leader polls if a stage ends within this many seconds. Later ends wait for update-status."""
 
 
 def needs_restarts(view: View) -> bool:
@@ -137,13 +137,13 @@ def _describe_stage(view: View, record: Rotation) -> str:
         at = datetime.datetime.fromtimestamp(until, datetime.timezone.utc)
         return (
             f"clients need new certificates by {at:%Y-%m-%d %H:%M} UTC. "
-            f"To finish earlier, run {wording.action_command(view, 'finish-rotation')}"
+            f"Once all clients have them, run {wording.action_command(view, 'finish-rotation')}"
         )
     total = len(view.units)
     done = total - len(pending_units(view, record))
     progress = {
         Stage.TRUST: "trust the new CA",
         Stage.SHOW: "present new certificates",
-        Stage.FORGET: "have dropped the old CA",
+        Stage.FORGET: "no longer trust the old CA",
     }
     return f"{done} of {total} units {progress[record.stage]}"

@@ -1,4 +1,4 @@
-"""Tell from the peer relation's records which operation maintenance must wait for."""
+"""Finds the cluster operation, such as a restore, that automatic maintenance must wait for."""
 
 from __future__ import annotations
 

@@ -26,24 +26,27 @@ def describe_full(report: Report, unit: str, quota: int, options: Options) -> st
     """
     application, usage = unit.rpartition("/")[0], f"`juju run {unit} usage`"
     if report.state is State.REPEATED:
-        text = f"Database is full again, too often. Find the writer with {usage}"
+        text = (
+            f"Database is full again after repeated clean-ups. Find the busiest keys with {usage}"
+        )
     elif report.state is not State.FULL:
         text = f"Database is full. {_describe_obstacle(report, application)}"
     elif report.contents.history:
         text = (
-            f"Database is full of retained history. See {usage}. Lower auto-compaction-retention"
+            f"Database is full of old revisions (see {usage}). Lower auto-compaction-retention to "
+            "keep fewer"
         )
     elif prefixes := report.contents.prefixes:
         large = (each for each in prefixes if 10 * each.size >= prefixes[0].size)
         names = ", ".join(f"{each.name} ({_mebibytes(each.size)})" for each in large)
         target = policy.target_size(quota, options) >> 20
-        text = f"Database is full: {names}. Delete keys to get below {target} MiB"
+        text = f"Database is full: {names}. Delete keys until the database is below {target} MiB"
     else:
         text = f"Database is full. Find keys to delete with {usage}"
     if quota >= _MAX_QUOTA:
         return text
     higher = min(2 * quota, _MAX_QUOTA)
-    return f"{text}, or run `juju config {application} quota-backend-bytes={higher}`"
+    return f"{text}. Or raise the quota: `juju config {application} quota-backend-bytes={higher}`"
 
 
 def _describe_obstacle(report: Report, application: str) -> str:
@@ -53,19 +56,19 @@ def _describe_obstacle(report: Report, application: str) -> str:
         return f"Defragmentation failed: {report.error}. Fix the cause"
     if report.state is State.STALLED:
         return (
-            f"{report.awaited} is not being defragmented. "
+            f"Automatic defragmentation is stuck on {report.awaited}. "
             f"Run `juju run {application}/leader defrag`"
         )
     return (
-        "Its history is not archived yet. Fix the backups, "
-        f"discard that history with `juju run {application}/leader compact`"
+        "Old revisions are kept until they are backed up. Fix the backups, or discard the old "
+        f"revisions with `juju run {application}/leader compact`"
     )
 
 
 def describe_skipped_defrag(report: Report) -> str:
     """Return a note on why a planned defragmentation cannot be done, for a healthy unit."""
     if report.state is State.NO_DISK_SPACE:
-        return f"defragmentation needs {_disk_needed(report)} of free disk space"
+        return f"defragmentation is postponed until {_disk_needed(report)} of disk space is free"
     return f"defragmentation failed and will be retried: {report.error}"
 
 

@@ -14,13 +14,13 @@ class Options:
 
     Attributes:
         auto_defrag: defragment members that pass both thresholds.
-        single_member: do so even if the cluster has only one member.
+        single_member: defragment even if the cluster has only one member.
         window: when a planned defragmentation may start; see `values.windows`.
         free_percent: the threshold for the unused share of the database file.
         free_bytes: the threshold for its unused bytes.
         recover_nospace: free space and disarm the alarm under NOSPACE.
         keep_seconds: how much history a periodic `auto-compaction-retention` keeps, or 0.
-        keep_revisions: how much history it keeps in revision mode, or 0.
+        keep_revisions: how many revisions that option keeps in revision mode, or 0.
         max_request: the largest request that etcd accepts.
     """
 
@@ -80,7 +80,7 @@ class History:
 
     Attributes:
         compacted: the revision up to which it is already compacted.
-        expired: the revision up to which the configured retention lets it go.
+        expired: the revision up to which `auto-compaction-retention` allows compaction.
         archived: the revision up to which this unit knows the change archive to be complete, or
             None if there is no archive.
     """
@@ -123,9 +123,9 @@ class Situation:
         now: the Unix time.
         free_disk: the free space on this unit's data disk.
         full: a NOSPACE alarm is active.
-        settled: no compaction is freeing pages of this unit's member at the moment.
+        settled: this unit's member has finished freeing the pages of the last compaction.
         options: the operator's choices.
-        hold: what the charm is doing.
+        hold: the cluster operation that maintenance must wait for.
         history: the limits of a compaction. Known only if `full`.
         past: what the keeper remembers.
     """
@@ -158,7 +158,7 @@ class Compact:
 
 @dataclasses.dataclass(frozen=True)
 class Defragment:
-    """Defragment this unit's member. If `successor` is not 0, make that member leader first."""
+    """Defragment this unit's member, after moving raft leadership to `successor` unless 0."""
 
     successor: int = 0
 

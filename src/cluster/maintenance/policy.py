@@ -1,10 +1,10 @@
 """Decide what one unit's keeper does next to keep the database small and writable.
 
-Each keeper defragments only its own member, because only it knows that member's free disk space
-and running backups. Under NOSPACE etcd grants no lease and stores no key, so the keepers cannot
-elect one of them. Instead, all of them derive the same queue from the members' sizes: the members
-that need a defragmentation, by name, with the raft leader last. A member leaves the queue when its
-file has shrunk, and nothing starts while any member does not serve reads.
+Each keeper defragments only its own member, because no other keeper knows that member's free disk
+space and running backups. Under NOSPACE etcd grants no lease and stores no key, so the keepers
+cannot elect a coordinator. Instead, every keeper derives the same queue from the members' sizes:
+the members that need a defragmentation, by name, with the raft leader last. A member leaves the
+queue when its file has shrunk, and nothing starts while any member does not serve reads.
 
 Compacting and disarming are idempotent, so any keeper may do them.
 """
@@ -58,7 +58,7 @@ def disk_needed(in_use: int) -> int:
 
 
 def is_freeing_space(now: Situation) -> bool:
-    """Return whether recovery from NOSPACE is under way, and depends on the sizes in use."""
+    """Return whether recovery from NOSPACE is at the stage of compacting and defragmenting."""
     return now.full and _decide_without_shrinking(now) is None
 
 
@@ -66,7 +66,8 @@ def target_size(quota: int, options: Options) -> int:
     """Return the size to which a full database must shrink to be worth a defragmentation.
 
     bbolt copies the pages that it changes, so a few large writes grow the file by many times their
-    size. With less room than that, the alarm would be back at once.
+    size. The target leaves room for such writes, which would otherwise raise NOSPACE again at
+    once.
     """
     for_copies = min(_COPIES * options.max_request, quota // 4)
     return quota - max(quota // 20, for_copies, _least_room(quota, options))
@@ -109,7 +110,7 @@ def _obstacle_to_planned_defrag(now: Situation) -> State | None:
 
 
 def _defragment(now: Situation, queue: list[Database]) -> Decision:
-    """Defragment this unit's member. A leader first hands over to a member that is done."""
+    """Defragment this unit's member. A raft leader first hands leadership to another member."""
     if now.own.snapshotting:
         return Decision(State.SNAPSHOT)  # etcd would freeze until the snapshot ends
     if now.own.id != now.leader or not now.others:
@@ -131,7 +132,7 @@ def _recover(now: Situation) -> Decision:
 
 
 def _decide_without_shrinking(now: Situation) -> Decision | None:
-    """Return the decision if the databases need not be shrunk, or must not be."""
+    """Return the decision if no compaction or defragmentation is needed or allowed, else None."""
     if not now.options.recover_nospace:
         return Decision(State.DISABLED)
     if now.hold is Hold.RESTORE:
@@ -140,7 +141,7 @@ def _decide_without_shrinking(now: Situation) -> Decision | None:
         return Decision(State.DEGRADED)
     if all(_is_roomy(member, member.size, now.options) for member in now.members):
         return Decision(State.IDLE, Disarm())
-    if now.hold is Hold.RESTART:  # it may be applying a higher quota
+    if now.hold is Hold.RESTART:  # the restart may be applying a higher quota
         return Decision(State.HELD)
     if now.past.recoveries >= RECOVERY_LIMIT and not _is_roomy(now.own, now.own.size, now.options):
         return Decision(State.REPEATED)
@@ -148,7 +149,7 @@ def _decide_without_shrinking(now: Situation) -> Decision | None:
 
 
 def _compact(now: Situation) -> Decision | None:
-    """Compact, or wait for a compaction. Return None when the sizes are ready to be judged."""
+    """Compact, or wait for a compaction. Return None once the sizes in use are up to date."""
     history, past = now.history, now.past
     if _needs_compaction(now):
         archived = history.expired if history.archived is None else history.archived
@@ -161,7 +162,7 @@ def _compact(now: Situation) -> Decision | None:
 
 
 def _needs_compaction(now: Situation) -> bool:
-    """Return whether to discard history. It is spared if half of the quota is free without it."""
+    """Return whether to discard history. It is kept if no member uses over half of its quota."""
     crowded = any(2 * member.in_use > member.quota for member in now.members)
     return crowded and now.history.expired > now.history.compacted
 
@@ -172,14 +173,14 @@ def _awaits_archive(now: Situation) -> bool:
 
 
 def _shrink_files(now: Situation) -> Decision:
-    """Defragment the members in turn and then disarm, unless some member would stay full."""
+    """Defragment the members one at a time, then disarm NOSPACE, unless a member stays full."""
     options = now.options
     queue = [member for member in now.members if _gains_room(member, options)]
     if any(
         m not in queue and m.quota - m.size < _least_room(m.quota, options) for m in now.members
     ):
         if _needs_compaction(now) and now.past.full_for < ARCHIVE_WAIT:
-            return Decision(State.COMPACTING)  # more can go after `COMPACTION_GAP`
+            return Decision(State.COMPACTING)  # compact again after `COMPACTION_GAP`
         return Decision(State.UNARCHIVED if _awaits_archive(now) else State.FULL)
     if not queue:
         return Decision(State.IDLE, Disarm())
@@ -194,7 +195,7 @@ def _shrink_files(now: Situation) -> Decision:
 
 
 def _least_room(quota: int, options: Options) -> int:
-    """Return the room under the quota without which the next writes would raise the alarm."""
+    """Return the bytes that must be free below the quota, or the next writes raise NOSPACE."""
     return max(quota // 100, options.max_request + (1 << 20))
 
 
@@ -203,7 +204,7 @@ def _is_roomy(member: Database, size: int, options: Options) -> bool:
 
 
 def _gains_room(member: Database, options: Options) -> bool:
-    """Return whether a member needs a defragmentation. This is never true right after one."""
+    """Return whether defragmenting would shrink a too-large database file to the target size."""
     return (
         not _is_roomy(member, member.size, options)
         and _is_roomy(member, member.in_use, options)

@@ -1,7 +1,7 @@
 """Work out which history `auto-compaction-retention` no longer protects.
 
 etcd stores no time with a revision. For a retention that is a duration, the keeper therefore notes
-the revision every few seconds. Every error in these notes is on the side of keeping more history.
+the revision every few seconds. Any inaccuracy in these samples keeps more history, never less.
 """
 
 from __future__ import annotations
@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from cluster.maintenance.model import Options
 
-_PRECISION = 0.05  # samples may be this share of their age apart
+_PRECISION = 0.05  # the gap between two samples may be up to this fraction of their age
 
 
 @dataclasses.dataclass(frozen=True)
 class Sample:
-    """The cluster had reached `revision` by the time `at` of the timeline's clock."""
+    """An observation: the cluster had reached `revision` when `Timeline.clock` was `at`."""
 
     at: float
     revision: int
@@ -39,7 +39,7 @@ class Timeline:
     samples: tuple[Sample, ...] = ()
 
     def advance(self, seconds: float, cluster_id: int, revision: int) -> Timeline:
-        """Return the timeline `seconds` later, when the cluster was seen at `revision`."""
+        """Return the timeline `seconds` later, with a new observation of `revision`."""
         if cluster_id != self.cluster_id:
             return Timeline(cluster_id, 0.0, (Sample(0.0, revision),))
         clock = self.clock + seconds

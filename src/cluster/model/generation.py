@@ -62,8 +62,9 @@ class SourceDetail:
         source: the stored name of the kind of snapshot.
         size: size of the snapshot or database in bytes.
         revision: the data's revision before it is restored.
-        high: the revision at which the new store starts. A rollback keeps the failed store's.
-        bump: what earlier charm revisions recorded instead of `high`, relative to `revision`.
+        high: the revision at which the new store starts. A rollback keeps the value of the failed
+            restore.
+        bump: `high` minus `revision`. Older versions of the charm recorded this instead of `high`.
         previous_token: token of the data that last served clients, which is the rollback target.
         previous_number: number of that data's generation.
     """
@@ -151,8 +152,8 @@ class Survivor(SourceDetail):
 
     Attributes:
         unit: the unit's name.
-        ordered: `yes` if an operator confirmed the recovery. Only then may a survivor with a
-            damaged write-ahead log be recovered from its database file alone.
+        ordered: `yes` if an operator confirmed the recovery. Only such a recovery may use the
+            database file alone when the write-ahead log is damaged.
     """
 
     unit: str = ""
@@ -174,7 +175,7 @@ class Rollback(SourceDetail):
 
 @dataclasses.dataclass(frozen=True)
 class Generation:
-    """A committed or proposed generation.
+    """One start of the cluster from some data. It is first proposed, then committed.
 
     Attributes:
         number: 1 for the first, and one more for each later record.
@@ -253,7 +254,7 @@ def _detail_type(source: Source, raw: Mapping[str, str]) -> type[SourceDetail]:
 
 
 def _build(kind: type[_D], values: Mapping[str, Any]) -> _D:
-    """Return a detail of this kind from those of the values that it has fields for."""
+    """Return an instance of `kind`, built from the `values` that match its field names."""
     names = {field.name for field in dataclasses.fields(kind)}
     return kind(**{name: values[name] for name in names & values.keys()})
 

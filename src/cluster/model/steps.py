@@ -26,8 +26,9 @@ class Step:
         needs_etcd: the step cannot run before etcd is installed.
         final: the step cannot be undone. The loop observes and plans again just before it, and
             skips it if it is no longer planned.
-        starts_data: the step activates data that the generation record names. A hook never sees a
-            newer record, so the loop leaves such a step to the next hook once the record is old.
+        starts_data: the step activates data that the generation record names. Juju shows a hook
+            only one version of that record. So once a hook has run for long, the loop leaves such
+            a step to the next hook.
     """
 
     ends_hook: ClassVar[bool] = False
@@ -38,7 +39,7 @@ class Step:
 
 @dataclasses.dataclass(frozen=True)
 class Propose(Step):
-    """Leader: publish a proposal for its founders to prepare. None withdraws it, for `reason`."""
+    """Leader: publish a proposed restore or recovery, or withdraw it if `proposal` is None."""
 
     ends_hook: ClassVar[bool] = True
     needs_etcd: ClassVar[bool] = False
@@ -91,7 +92,8 @@ class Stop(Step):
 
     Attributes:
         last: no other member can take over, because the cluster is shutting down or has lost
-            quorum. etcd is then killed after a moment, as it may never finish a graceful stop.
+            quorum. etcd is then killed after a short wait, because it may never finish a graceful
+            stop.
     """
 
     last: bool = False
@@ -106,7 +108,10 @@ class SetAside(Step):
 
 @dataclasses.dataclass(frozen=True)
 class Adopt(Step):
-    """Rename `prepared/<token>/` to `current/`, which must not exist. It will start on hold."""
+    """Rename `prepared/<token>/` to `current/`, which must not exist.
+
+    etcd will start on this data on hold: it rejects all clients until the `Open` step.
+    """
 
     starts_data: ClassVar[bool] = True
     token: str
@@ -122,7 +127,7 @@ class PutBack(Step):
 
 @dataclasses.dataclass(frozen=True)
 class Bootstrap(Step):
-    """Stamp an empty `current/` and start etcd as an initial member of a new cluster."""
+    """Create an empty `current/` and start etcd as an initial member of a new cluster."""
 
     starts_data: ClassVar[bool] = True
     generation: Generation
@@ -130,7 +135,7 @@ class Bootstrap(Step):
 
 @dataclasses.dataclass(frozen=True)
 class Join(Step):
-    """Stamp an empty `current/` and start etcd as a new member of the existing cluster."""
+    """Create an empty `current/` and start etcd as a new member of the existing cluster."""
 
     starts_data: ClassVar[bool] = True
     generation: Generation
@@ -224,12 +229,12 @@ class YieldLeadership(Step):
 
 @dataclasses.dataclass(frozen=True)
 class Open(Step):
-    """Let clients reach this unit's restored data. This restarts etcd unless it is on hold."""
+    """Let clients reach this unit's restored data. After `EndHold`, this restarts etcd."""
 
 
 @dataclasses.dataclass(frozen=True)
 class EndHold(Step):
-    """Restart an etcd that is on hold so that the units can reach it, but still no client can."""
+    """Restart a restored etcd that rejects everyone, so that it accepts only the charm."""
 
 
 @dataclasses.dataclass(frozen=True)

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 @dataclasses.dataclass(frozen=True, order=True)
 class DiskFacts:
-    """The position of a data directory. The greater of two holds the newer data.
+    """How far a data directory has progressed. Of two instances, the greater has newer data.
 
     Attributes:
         term: last raft term in the log.
@@ -75,7 +75,7 @@ class RestartLock:
 
 @dataclasses.dataclass(frozen=True)
 class Fenced:
-    """The newer generation that caused this unit's etcd to be stopped.
+    """A newer generation that this unit found running, which made it stop its own etcd.
 
     Attributes:
         number: the generation's number, 0 if the data is not fenced.
@@ -141,7 +141,7 @@ class Unit:
         turn_done: number of the last `RestartLock` that it has released.
         registered_peer_url: its peer URL in the last member list that it saw, "" before the first.
         heard: token of the committed generation that it knew when it published this record. If
-            that is an earlier generation, the record says nothing about the current one.
+            that generation has since been replaced, this record is out of date.
         broken: etcd cannot use the data in its `current/`.
         unanswered: it has not reached a quorum for longer than `Policy.quorum_wait`. A unit
             without data does not join until it has cleared this flag in its databag.
@@ -214,7 +214,8 @@ class Alarm:
 UNATTRIBUTED_CORRUPT = Alarm(0, "CORRUPT")
 """The alarm that etcd raises when members' data differs and it cannot tell which is wrong.
 
-Before 3.6 that applies to every follower, because the hash responses carry no member ID.
+Before 3.6, etcd cannot attribute the difference to any follower, because the hash responses carry
+no member ID.
 """
 
 

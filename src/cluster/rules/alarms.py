@@ -19,7 +19,7 @@ DIVERGED = "it differs from the majority"
 
 
 def mark_diverged(etcd: Etcd, units: Iterable[Unit]) -> Etcd:
-    """Return `etcd` with the members marked whose own units report that they have diverged."""
+    """Return `etcd` with `diverged` set on each member whose unit reports diverged data."""
     reported = {u.member_id for u in units if u.fault is Fault.DIVERGED}
     if not reported or etcd.members is None:
         return etcd
@@ -30,7 +30,7 @@ def mark_diverged(etcd: Etcd, units: Iterable[Unit]) -> Etcd:
 
 
 def is_disputed(view: View) -> bool:
-    """Return whether members are known to differ, with no majority to show which is wrong."""
+    """Return whether members hold different data, and no majority shows which copy is right."""
     voters = {member.id for member in queries.voters(view)}
     reported = (u.fault is Fault.DISPUTED and u.member_id in voters for u in view.units)
     return len(voters) > 1 and (view.etcd.disputed or any(reported))
@@ -48,7 +48,8 @@ def compare_members(view: View) -> Steps | None:
 def disarm_leftovers(view: View) -> Steps | None:
     """Disarm the alarms of removed members. etcd keeps them, and they block writes.
 
-    Data restored by an earlier charm revision has such an alarm on purpose until it is confirmed.
+    Alarms are left alone while a restore is unconfirmed. Older versions of the charm put such an
+    alarm into restored data on purpose, to block writes until then.
     """
     if not view.etcd.alarms or view.etcd.members is None:
         return None
@@ -65,7 +66,8 @@ def disarm_leftovers(view: View) -> Steps | None:
 def start_and_arm(view: View) -> Steps:
     """Start an etcd that failed its initial corruption check, and have all members compared.
 
-    This member may be the correct one. The alarm blocks writes until the comparison is done.
+    The check shows only that members differ, so this member's data may be the correct copy. The
+    alarm blocks writes until the comparison is done.
     """
     arm, start = steps.Arm(view_model.UNATTRIBUTED_CORRUPT), steps.Start(compare=False)
     return (start, arm) if view.etcd.members is None else (arm, start)
@@ -74,8 +76,8 @@ def start_and_arm(view: View) -> Steps:
 def corruption_reason(view: View, member: Member) -> str:
     """Return why this unit's data is known to be wrong, or "" if it is not.
 
-    A CORRUPT alarm counts only if a majority of voters has none. A difference counts only if it is
-    a difference from a majority.
+    The data counts as wrong only if a majority is against it: most voters have no CORRUPT alarm
+    while this member has one, or its data differs from that of most voters.
     """
     if member.diverged:
         return DIVERGED

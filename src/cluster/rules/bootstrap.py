@@ -39,10 +39,10 @@ def bootstrap(view: View) -> Steps | None:
 
 
 def bootstrap_again(view: View) -> Steps | None:
-    """Replace a first generation that can never start.
+    """Bootstrap again with the current units, if the first bootstrap can never reach quorum.
 
-    It was never healthy, so nothing is lost. The rule waits for units that have published nothing
-    yet, because one of them may have its data.
+    The first cluster was never healthy, so no data is lost. The rule waits for units that have
+    published nothing yet, because such a unit may have a disk of that cluster.
     """
     if not can_never_start(view) or queries.unreported_units(view):
         return None
@@ -51,7 +51,7 @@ def bootstrap_again(view: View) -> Steps | None:
 
 
 def can_never_start(view: View) -> bool:
-    """Return whether the first generation has too few founders left and no data on any unit."""
+    """Return whether a new cluster has no data and too few initial members left for quorum."""
     generation = view.generation
     if (
         generation is None
@@ -102,7 +102,7 @@ def recover_from_backup(view: View) -> Steps | None:
 
 
 def prefetch_backup(view: View) -> Steps | None:
-    """Any unit: download the backup while the wait that establishes a total loss is running."""
+    """Download the backup early, while the charm waits to be sure that all data is lost."""
     generation = view.generation
     if generation is None or not generation.confirmed or view.proposal is not None:
         return None
@@ -114,7 +114,7 @@ def prefetch_backup(view: View) -> Steps | None:
 
 
 def loss_wait_left(view: View) -> float:
-    """Return the seconds until an automatic recovery may start, or infinity if none is awaited."""
+    """Return the seconds until an automatic recovery may start, or infinity if none is due."""
     generation, policy = view.generation, view.policy
     automatic = policy.recover_quorum_loss or policy.recover_total_loss
     if generation is None or view.etcd.members is not None or not automatic:
@@ -150,7 +150,7 @@ def best_survivor(view: View) -> Unit | None:
 
 
 def _units_with_data(view: View) -> list[Unit]:
-    """Return the live units with data: of the committed generation, if there is one."""
+    """Return the live units that have the current cluster's data, or any data before bootstrap."""
     return [
         u
         for u in queries.alive_units(view)
@@ -160,7 +160,7 @@ def _units_with_data(view: View) -> list[Unit]:
 
 
 def _units_with_unknown_data(view: View) -> list[Unit]:
-    """Return the units that have not reported their data's position, or may have joined since."""
+    """Return the units whose data is unknown: it is unreported, or they may have joined since."""
     token = view.generation.token if view.generation is not None else ""
     return [
         u
@@ -184,7 +184,7 @@ def _from_attached_storage(view: View) -> Steps | None:
 
 
 def _from_best(view: View) -> Steps | None:
-    """Propose the newest disk. An older one lacks writes, so only an operator may choose it."""
+    """Propose a recovery from the newest data. Only an operator may choose older data."""
     chosen = best_survivor(view)
     if chosen is None or (chosen.failure and view.elapsed(RETRY_TIMER) <= view.policy.quorum_wait):
         return None
@@ -223,7 +223,10 @@ def _empty_generation(view: View, founders: tuple[Founder, ...]) -> Generation:
 
 
 def _propose_backup(view: View, detail: SourceDetail) -> Steps | None:
-    """Propose a backup automatically. After a failure, wait: a full disk can last for days."""
+    """Propose an automatic restore of a backup.
+
+    After a failure, wait for `REFETCH_DELAY`, because a cause such as a full disk can last days.
+    """
     if any(u.failure for u in view.units) and view.elapsed(RETRY_TIMER) <= REFETCH_DELAY:
         return None
     return (steps.Propose(_from_backup(view, detail)),)
@@ -237,7 +240,7 @@ def _from_backup(view: View, detail: SourceDetail) -> Generation:
         queries.ready_founders(view),
         detail,
     )
-    # Covers this backup and all others on the remote.
+    # This is the highest revision in any backup on the remote.
     known = revision_bump.highest_known(proposal)
     detail = dataclasses.replace(
         detail, high=revision_bump.first_revision_from_view(view, backups=known)

@@ -31,9 +31,9 @@ def may_join(view: View) -> bool:
 def _needs_to_join(view: View) -> bool:
     """Return whether this unit has no data and must join the running cluster as a learner.
 
-    It waits while its databag says that it reaches no quorum. Other units would combine that with
-    its lack of data and could conclude that all data is lost. The hook must end first to clear the
-    flag.
+    The unit does not join while its databag says that it reaches no quorum. Other units could
+    conclude from that report, and from its lack of data, that all data is lost. The report is
+    withdrawn only when the current hook ends.
     """
     generation = view.generation
     return (
@@ -66,7 +66,7 @@ def describe_release_wait(view: View) -> str:
 
 
 def obtain_release(view: View) -> Steps | None:
-    """Get the members' release, unless this unit has data that needs its current release."""
+    """Fetch the etcd release that the members run, unless local data needs the current one."""
     if (
         not _needs_to_join(view)
         or rollout.blocks_joining(view)

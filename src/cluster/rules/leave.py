@@ -1,4 +1,7 @@
-"""Rules for removing members. A departing unit removes its own; the leader removes orphans."""
+"""Rules for removing members.
+
+A departing unit removes its own member. The Juju leader removes members that have no unit.
+"""
 
 from __future__ import annotations
 
@@ -19,9 +22,9 @@ def leave(view: View) -> Steps | None:
     """Remove this departing unit's member as soon as the others have quorum without it.
 
     Until then the unit stays, however long that takes: it may hold the only copy of acknowledged
-    writes. It also keeps its etcd running, because the others depend on it after a restore or a
-    rollback. If all units are leaving, membership and data stay unchanged, so that the storage can
-    be reused.
+    writes. It also keeps its etcd running, because the other members depend on it after a restore
+    or a rollback. If all units are leaving, membership and data stay unchanged, so that the
+    storage can be reused.
     """
     stop: Steps = (steps.Stop(last=True),) if view.etcd.service is Service.RUNNING else ()
     if not queries.alive_units(view):
@@ -45,7 +48,7 @@ def leave(view: View) -> Steps | None:
     if queries.another_may_be_restarting(view):
         return (_WAIT,)
     if not queries.may_remove(view, member):
-        # This unit may stay the Juju leader while it waits, so it must clear the way for joins.
+        # This unit may still be the Juju leader, so it must remove members that block new joins.
         return remove_orphaned_member(view) or join.remove_stuck_learner(view) or (_WAIT,)
     return (*local_member.transfer_leadership(view, member), steps.RemoveMember(member.id))
 
@@ -60,8 +63,8 @@ def describe_wait(view: View) -> str:
             return ""
         if quorum_loss.majority_removed(view) or quorum_loss.no_unit_sees_quorum(view):
             return (
-                "quorum is lost and this unit may have the newest data. "
-                f"To use another unit's, run {wording.action_command(view, 'recover')}"
+                "quorum is lost and this unit may have the newest data. To recover from another "
+                f"unit's data, run {wording.action_command(view, 'recover')}"
             )
         stopped = ", ".join(u.name for u in view.units if u.name != view.me and not u.started)
         return (
@@ -75,14 +78,14 @@ def describe_wait(view: View) -> str:
     unhealthy = sorted(m.name for m in others if not queries.counts_for_quorum(m))
     if behind and not unhealthy:
         late = wording.join_names(sorted(behind))
-        return f"quorum needs this member until {late} has caught up"
+        return f"this member is needed for quorum until {late} has caught up"
     if not unhealthy:
         application = view.me.rpartition("/")[0]
-        return f"this is the only voter. Run `juju add-unit {application}`"
+        return f"this is the only voting member. Add another with `juju add-unit {application}`"
     missing = queries.quorum(len(others)) - sum(map(queries.counts_for_quorum, others))
     return (
-        f"quorum needs this member. Bring back {missing} of {', '.join(unhealthy)}, "
-        "or force-remove units that are gone for good"
+        f"this member is needed for quorum. Bring back {missing} of {', '.join(unhealthy)}, or "
+        "force-remove permanently lost units"
     )
 
 

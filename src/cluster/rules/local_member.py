@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def set_aside_old_data(view: View) -> Steps | None:
-    """Stop etcd and move its data aside if that is not of the committed generation."""
+    """Stop etcd and move its data aside, if a restore or recovery has replaced that data."""
     generation = view.generation
     if generation is None or view.disk.token in (None, generation.token):
         return None
@@ -60,11 +60,14 @@ def start_generation(view: View) -> Steps | None:
         return (steps.Prepare(generation),)
     if generation.confirmed or _failed(view, generation):
         return None
-    return (steps.Fail(generation.token, "the prepared data is missing from its disk"),)
+    return (steps.Fail(generation.token, "the restored data is missing from the unit's disk"),)
 
 
 def may_bootstrap(view: View, generation: Generation) -> bool:
-    """Return whether the record names this unit as a founder and etcd's member list agrees."""
+    """Return whether this unit may start as an initial member of the generation.
+
+    The generation record must name the unit, and etcd's member list, if there is one, must agree.
+    """
     own = queries.own_unit(view)
     founder = generation.founder(view.me)
     if (
@@ -167,7 +170,10 @@ def replace_bad_data(view: View) -> Steps | None:
 
 
 def transfer_leadership(view: View, member: Member) -> Steps:
-    """Return a step to transfer raft leadership, if the member has it and another can lead."""
+    """Return a step that moves raft leadership away from the member, if it is the leader.
+
+    Return no step if no other voter is healthy.
+    """
     others = [
         m for m in queries.voters(view) if m.id != member.id and queries.counts_for_quorum(m)
     ]
@@ -177,7 +183,7 @@ def transfer_leadership(view: View, member: Member) -> Steps:
 
 
 def _must_prepare_again(view: View, generation: Generation) -> bool:
-    """Return whether this unit must download a committed restore again before it stops etcd."""
+    """Return whether this unit lost a committed restore's data, and must download it again."""
     return (
         generation.source is generation_model.Source.BACKUP
         and not generation.confirmed

@@ -15,11 +15,11 @@
 No client can reach an unconfirmed generation, so a rollback never loses an acknowledged write. A
 confirmed generation is never rolled back. The units' part of step 3 is in `local_member`.
 
-Clients are blocked in one of two ways. A restored member first starts on hold: it rejects everyone
-on its client port, and can be opened without a restart. The leader confirms as soon as the peer
-ports show that all founders have reached a quorum. If that takes too long, something is wrong and
-the charm needs the full picture. Each unit then restarts its member to trust only the units, and
-restarts it once more to open it.
+Clients are blocked in one of two ways. A restored member first starts "on hold": it rejects every
+connection to its client port, and can be opened without a restart. The leader confirms as soon as
+the peer ports show that all founders have reached a quorum. If that takes too long, the charm must
+query etcd to find out why. Each unit then restarts its member so that it accepts only the charm's
+certificates, and later restarts it again to let clients in.
 """
 
 from __future__ import annotations
@@ -50,12 +50,18 @@ def proposal_timer_key(proposal: Generation) -> str:
 
 
 def prepare_timeout(proposal: Generation, policy: Policy) -> float:
-    """Return the seconds that units have to prepare. `backup-bandwidth` limits restores too."""
+    """Return the seconds that units have to prepare a restore.
+
+    This allows for a slow download, because `backup-bandwidth` also limits restores.
+    """
     return policy.prepare_deadline + proposal.detail.size / _SLOWEST_DOWNLOAD
 
 
 def _prepare_timed_out(view: View, proposal: Generation) -> bool:
-    """Return whether preparation timed out, judging by how long the first founder took."""
+    """Return whether preparing the restore has timed out.
+
+    Once one unit is ready, the limit also depends on how long that unit took.
+    """
     waited, limit = (
         view.elapsed(proposal_timer_key(proposal)),
         prepare_timeout(proposal, view.policy),
@@ -72,7 +78,7 @@ def withdraw(view: View) -> Steps | None:
     if proposal is None:
         return None
     if proposal.number != queries.next_number(view):
-        return (steps.Propose(None, "another generation was committed meanwhile"),)
+        return (steps.Propose(None, "another operation replaced the cluster in the meantime"),)
     if proposal.source is generation_model.Source.SURVIVOR and view.etcd.members is not None:
         reason = "the cluster has quorum again, so no recovery is needed"
         return (steps.Propose(None, reason),)
@@ -87,7 +93,7 @@ def withdraw(view: View) -> Steps | None:
     left = tuple(f for f in proposal.founders if _is_still_available(view, f))
     if left != proposal.founders:
         gone = wording.join_names([f.unit for f in proposal.founders if f not in left])
-        reason = f"{gone} left or changed address. Try again"
+        reason = f"{gone} left the application or changed address. Try again"
         return (_drop_founders(view, proposal, left, reason),)
     silent = lagging_founders(view)
     if silent:
@@ -95,7 +101,8 @@ def withdraw(view: View) -> Steps | None:
         names = ", ".join(silent)
         reason = (
             f"{names} did not prepare the data in time. Start the machine, or run "
-            f"{wording.force_remove(silent)} if it is gone for good. Then restore again"
+            f"{wording.force_remove(silent)} if the machine is permanently lost. Then restore "
+            "again"
         )
         return (_drop_founders(view, proposal, left, reason),)
     if _prepare_timed_out(view, proposal):
@@ -129,7 +136,7 @@ def _rollback_target(old: Generation) -> tuple[str, int]:
 
 
 def rollback_token(view: View) -> str:
-    """Return the token of the data that the committed generation replaced, if a unit still has it.
+    """Return the token of the data that the last restore replaced, if a unit still has that data.
 
     Otherwise return "". No rollback is possible then: either the new generation starts, or the
     operator restores again.
@@ -141,7 +148,7 @@ def rollback_token(view: View) -> str:
 
 
 def roll_back(view: View) -> Steps | None:
-    """Leader: return to the data that a failed generation replaced, by committing one more.
+    """Leader: undo a failed restore or recovery by committing a generation with the old data.
 
     If another unit has seen a quorum of the new generation, `confirm` applies instead. A leader
     that is cut off must not undo a restore that works for all other units.
@@ -188,7 +195,7 @@ def _timeout_reason(view: View) -> str:
     names = unreported or staying
     why = "never came up" if unreported else "did not stop serving the old data"
     return (
-        f"timed out because {', '.join(names)} {why}. Wait, or run "
+        f"timed out because {', '.join(names)} {why}. Wait for the machine to come back, or run "
         f"{wording.force_remove(names)}. Then try again"
     )
 
@@ -197,13 +204,12 @@ def confirm(view: View) -> Steps | None:
     """Leader: confirm the generation once it is healthy. After this it cannot be rolled back.
 
     Normally every founder must have started, or every live founder must be a healthy voter. After
-    the timeout a quorum is enough, and missing members join or return in the usual way. If the
-    leader itself sees no quorum by then, another unit's report of one is enough, so that the
-    timeout always ends in a confirmation or a rollback. For a recovery, which has a single
-    founder, such a report is enough at once.
+    the timeout, a quorum is enough, and missing members join or return later. The leader then also
+    accepts another unit's report of a quorum, so that the timeout always ends in a confirmation or
+    a rollback. A recovery has a single founder, so such a report confirms it at once.
 
     Confirmation lets clients in, so it waits until reachable members of earlier generations have
-    stopped. They fence themselves when they see the new generation.
+    stopped. Those members stop by themselves when they see the new generation.
     """
     generation = view.generation
     if generation is None or generation.confirmed:
@@ -226,8 +232,8 @@ def confirm(view: View) -> Steps | None:
 def prepare(view: View) -> Steps | None:
     """Founder: prepare the proposal's data alongside the running cluster's.
 
-    A survivor must stop its etcd for this. It refuses if it is part of a quorum, which the leader
-    may be unable to reach.
+    In a recovery, the surviving unit must stop its etcd first. It refuses if it still reaches a
+    quorum, because the leader that proposed the recovery may merely be cut off.
     """
     proposal = view.proposal
     if proposal is None or not proposal.founder(view.me) or not view.ready:
@@ -239,7 +245,11 @@ def prepare(view: View) -> Steps | None:
         return None
     if proposal.source is generation_model.Source.SURVIVOR:
         if view.etcd.members is not None:
-            return (steps.Fail(proposal.token, "the cluster has quorum as seen from this unit"),)
+            return (
+                steps.Fail(
+                    proposal.token, "this unit still reaches a quorum, so no recovery is needed"
+                ),
+            )
         return (steps.Stop(last=True), steps.Prepare(proposal))
     if direct_switch.has_incompatible_release(view):
         return (steps.Fail(proposal.token, direct_switch.describe_incompatible(view)),)
@@ -284,7 +294,10 @@ def open_to_clients(view: View) -> Steps | None:
 
 
 def hold_time_left(view: View) -> float:
-    """Return the seconds until this unit ends its member's hold, or infinity if there is none."""
+    """Return the seconds until this unit's restored etcd stops rejecting the charm.
+
+    Return infinity if etcd is not on hold. The module's docstring explains the hold.
+    """
     generation = view.generation
     if generation is None or not generation.closed or not view.etcd.held:
         return math.inf
@@ -293,13 +306,13 @@ def hold_time_left(view: View) -> float:
 
 
 def end_hold(view: View) -> Steps | None:
-    """Make a member on hold reachable for the units, if the confirmation is slow to come."""
+    """Let the charm reach a restored member, if the restore is not confirmed in time."""
     current = queries.has_committed_data(view, queries.own_unit(view))
     return (steps.EndHold(),) if current and hold_time_left(view) <= 0 else None
 
 
 def finish(view: View) -> Steps | None:
-    """Delete or move the replaced data, once on each unit, after a restore is confirmed."""
+    """Delete or move the replaced data after a restore is confirmed. Each unit does this once."""
     generation = view.generation
     if (
         generation is None
@@ -335,8 +348,8 @@ def _drop_founders(
 ) -> steps.Propose:
     """Withdraw the proposal after losing a founder, or propose it again with the remaining ones.
 
-    It is proposed again only if the old cluster has no quorum, and the omitted units could not be
-    serving it out of this unit's sight.
+    It is proposed again only if the old cluster has no quorum, and the omitted units are too few
+    to be running the old cluster behind a network partition.
     """
     old = view.generation.token if view.generation is not None else ""
     alone = view.etcd.members is None and not quorum_loss.old_cluster_may_serve(view, old, left)
@@ -359,9 +372,10 @@ def ready_timer_key(proposal: Generation) -> str:
 
 
 def lagging_founders(view: View) -> tuple[str, ...]:
-    """Return the founders presumed dead: unprepared long after the first, with no healthy member.
+    """Return the units that are presumed dead because they have not prepared the restore.
 
-    A founder with a healthy member is only downloading slowly, and gets the full timeout.
+    Such a unit is still not ready long after the first unit was, and has no healthy member. A unit
+    with a healthy member is only downloading slowly, and gets the full timeout.
     """
     proposal = view.proposal
     if proposal is None or not any_prepared(view):

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 def grant_lock(view: View) -> Steps | None:
-    """Leader: grant the restart lock to the next unit, if the last is done and quorum will hold.
+    """Leader: grant the restart lock to the next unit, once it is free and quorum will hold.
 
     The units cannot agree on this among themselves, because each sees the others' databags late.
     """
@@ -55,7 +55,10 @@ def grant_lock(view: View) -> Steps | None:
 
 
 def _moved_out_of_reach(view: View, unit: Unit) -> bool:
-    """Return whether the unit has moved and is unreachable. A leaving unit may need it back."""
+    """Return whether the unit's member is unreachable because its address has changed.
+
+    Such a unit may restart even during a removal, because the leaving unit may need it for quorum.
+    """
     member = queries.member_of(view, unit)
     if member is None or (member.healthy and unit.name != view.me):
         return False
@@ -87,7 +90,7 @@ def another_holds_lock(view: View) -> bool:
 
 
 def restart(view: View) -> Steps | None:
-    """Restart this unit's etcd if it needs to and may. A changed peer URL is registered first."""
+    """Restart this unit's etcd if that is needed and safe. Register a changed peer URL first."""
     if view.disk.token is None or view.disk.broken or not view.ready:
         return None
     own, member = queries.own_unit(view), queries.own_member(view)
@@ -137,9 +140,9 @@ def _should_release_lock(view: View) -> bool:
 def _is_isolated_by_move(view: View, member: Member) -> bool:
     """Return whether this unit's etcd runs at its new address but has no contact with the cluster.
 
-    This happens when the raft leader has moved too: each dials the other's old address. The lock
-    is granted only when the other members are healthy, so the new URL is registered without it.
-    That is safe, because this member takes no part in the cluster yet.
+    This happens when the raft leader has moved too: each member dials the other's old address. The
+    restart lock is granted only when the other members are healthy, so the new URL is registered
+    without the lock. That is safe, because this member takes no part in the cluster yet.
     """
     etcd = view.etcd
     running = etcd.service is Service.RUNNING and not etcd.stale
@@ -147,7 +150,7 @@ def _is_isolated_by_move(view: View, member: Member) -> bool:
 
 
 def _restart_without_quorum(view: View) -> Steps | None:
-    """Restart without the lock if etcd needs it and has no leader. It serves no clients anyway."""
+    """Apply a pending restart without the lock, because etcd has no leader and serves no one."""
     if view.etcd.members is not None or view.etcd.leader is not None or not view.etcd.stale:
         return None
     if view.etcd.service is not Service.RUNNING:

@@ -52,9 +52,9 @@ def can_spare(view: View, member: Member) -> bool:
 def restart_hung(view: View) -> Steps | None:
     """Kill and restart this unit's hung etcd.
 
-    A hung member may still acknowledge raft entries, so the others must be able to spare it.
-    Without a quorum there is no restart lock. The restart then waits until the cluster has served
-    no reads for `Policy.quorum_wait`.
+    A hung member may still acknowledge raft entries, so it is restarted only if the other voters
+    have quorum without it. Without a quorum there is no restart lock. The restart then waits until
+    the cluster has served no reads for `Policy.quorum_wait`.
     """
     own = queries.own_unit(view)
     if not view.ready or not needs_restart(view, own):
@@ -109,7 +109,7 @@ def describe_unit(view: View, unit: Unit) -> str:
     if unit.fault is Fault.SLOW_DISK:
         advice = f"Check the disk of {unit.name}"
     elif unit.fault is Fault.BUSY:
-        advice = "Wait for it"
+        advice = "Wait for it to finish"
     elif unit.hung_restarts >= RESTART_LIMIT:
         advice = (
             f"{unit.hung_restarts} restarts did not help. "
@@ -117,8 +117,8 @@ def describe_unit(view: View, unit: Unit) -> str:
         )
     elif needs_operator(view, unit):
         advice = (
-            "A restart would interrupt quorum. Bring the other members back, or run "
-            f"`juju exec --unit {unit.name} -- systemctl kill -s KILL etcd`"
+            "A restart would cost quorum. Start the other members, or force a restart with `juju "
+            f"exec --unit {unit.name} -- systemctl kill -s KILL etcd`"
         )
     else:
         advice = "The charm will restart it"

@@ -28,7 +28,7 @@ def _member_problems(view: View) -> Iterator[str]:
     for member in members:
         if member.diverged:
             name = wording.member_label(member)
-            yield f"{name} has different data from the majority. Its unit will replace it"
+            yield f"{name} has different data from the majority. The charm will replace its data"
         elif member.corrupt:
             yield f"{wording.member_label(member)} has a CORRUPT alarm"
     for member in members:
@@ -39,16 +39,16 @@ def _member_problems(view: View) -> Iterator[str]:
 def _describe_orphan(view: View, member: Member) -> str:
     if not queries.is_named_after_unit(view, member):
         command = wording.action_command(view, f"member-remove member={member.id:x}")
-        return f"{member.name} belongs to no unit. To remove it, run {command}"
-    headline = f"{member.name} has lost its unit"
+        return f"Member {member.name} belongs to no Juju unit. To remove it, run {command}"
+    headline = f"The unit of member {member.name} was removed"
     if names := [u.name for u in queries.unreported_units(view)]:
         return (
-            f"{headline}. Waiting for {wording.join_names(names)}, which may have its disk. "
-            f"See `juju show-status-log {names[0]}`"
+            f"{headline}. Waiting for {wording.join_names(names)}, which may have that unit's "
+            f"disk. See `juju show-status-log {names[0]}`"
         )
     if queries.may_remove(view, member):
-        return f"{headline}. The charm will remove it"
-    return f"{headline}. Removing it now would cost quorum"
+        return f"{headline}. The charm will remove the member"
+    return f"{headline}. The member stays for now, because removing it would cost quorum"
 
 
 def _describe_unreachable(view: View, member: Member) -> str:
@@ -64,11 +64,14 @@ def _describe_unreachable(view: View, member: Member) -> str:
     stranded = _moved_without_restart(view)
     if stranded and unit is stranded[0]:
         return (
-            f"{headline} at its old address. A restart may interrupt quorum. To restart it, run "
-            f"`juju exec --unit {unit.name} -- systemctl restart etcd`"
+            f"{headline} since its address changed. It needs a restart, which may interrupt "
+            f"quorum. Run `juju exec --unit {unit.name} -- systemctl restart etcd`"
         )
     if unit in stranded:
-        return f"{headline} at its old address. The charm will restart it afterwards"
+        return (
+            f"{headline} since its address changed. The charm will restart it after "
+            f"{stranded[0].name}"
+        )
     return f"{headline}. Start the machine of {unit.name}, or fix the network"
 
 
@@ -93,26 +96,26 @@ def _unit_problems(view: View) -> Iterator[str]:
     units = queries.alive_units(view)
     if cut_off := [u.name for u in units if u.cut_off]:
         yield (
-            f"{wording.join_names(cut_off)} cannot dial other members, which blocks restarts. "
-            "Check for a proxy or a firewall on the peer port"
+            f"{wording.join_names(cut_off)} cannot connect to other members, so rolling restarts "
+            "are paused. Check for a proxy or a firewall on the peer port"
         )
     if missing := [u.name for u in units if queries.member_of(view, u) is None]:
         verb = "has" if len(missing) == 1 else "have"
         yield f"{wording.join_names(missing)} {verb} not joined yet"
     unreported, other = _on_other_generation(view, [u for u in units if u.name not in missing])
     if unreported:
-        verb = "has" if len(unreported) == 1 else "have"
-        yield f"{wording.join_names(unreported)} {verb} not reported the current generation yet"
+        names = wording.join_names(unreported)
+        yield f"Waiting for {names} to confirm the switch to the cluster's current data"
     if other:
         verb = "is" if len(other) == 1 else "are"
-        yield f"{wording.join_names(other)} {verb} not running the current generation"
+        yield f"{wording.join_names(other)} {verb} not using the cluster's current data yet"
 
 
 def _on_other_generation(view: View, members: list[Unit]) -> tuple[list[str], list[str]]:
-    """Sort out the units that do not report the committed generation.
+    """Return the units that do not report the current cluster's data, as two lists of names.
 
-    Returns:
-        Those whose member is healthy, so only their databag is out of date; and the rest.
+    The first list has units whose member is healthy, so only their databag is out of date. The
+    second list has all other such units.
     """
     here = queries.has_committed_data(view, queries.own_unit(view))
     unreported: list[str] = []
@@ -144,4 +147,4 @@ def _nospace_advice(view: View) -> str:
         return f"Run {first}, then {second}, then {last}"
     if all(member.healthy and not member.learner for member in view.etcd.members or ()):
         return "The charm is freeing space"
-    return "The charm frees space while all members are healthy"
+    return "The charm will free space once all members are healthy"

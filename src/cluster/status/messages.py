@@ -20,7 +20,7 @@ from cluster.status import degraded, reasons
 from cluster.upgrade import direct_switch, rollout
 
 CATCHING_UP = "Catching up as a learner"
-"""The hook adds the bytes received and the time left to this message."""
+"""The status of a learner. The hook appends the bytes received and the time left."""
 _PASSES = 6
 """How many times a recovery reads or writes the survivor's database."""
 
@@ -123,7 +123,7 @@ def _check_clock(view: View) -> Status | None:
     now = datetime.datetime.fromtimestamp(view.now, datetime.timezone.utc)
     return State.CLOCK, (
         f"Peer certificates are not valid at this machine's time, {now:%Y-%m-%d %H:%M} UTC. "
-        "Set the clock. The data is unchanged"
+        "Correct the clock. The data is unchanged"
     )
 
 
@@ -131,8 +131,8 @@ def _describe_attached_disks(view: View) -> Status:
     tokens = {queries.token_of(view, u) for u in view.units} - {None}
     if len(tokens) > 1:
         return State.CONFLICT, (
-            "Not started: the disks hold data of different clusters. "
-            f"Choose one with {wording.action_command(view, 'recover unit=UNIT')}"
+            "Not started: the disks hold data of different clusters. Choose which unit's data to "
+            f"use with {wording.action_command(view, 'recover unit=UNIT')}"
         )
     return _describe_survivor_choice(view, "Recovering from the attached disks")
 
@@ -143,7 +143,7 @@ def _describe_survivor_choice(view: View, headline: str) -> Status:
     if waiting:
         return State.RECOVERING, (
             f"{headline}. Waiting for {', '.join(waiting)}. "
-            f"To stop waiting, run {wording.action_command(view, 'recover')}"
+            f"To recover without waiting, run {wording.action_command(view, 'recover')}"
         )
     if best is not None and best.failure is not None:
         command = f"{wording.action_command(view, 'recover unit=UNIT')} to use older data"
@@ -180,13 +180,16 @@ def _check_data(view: View) -> Status | None:
         return _describe_stuck(view)
     certain = member is None or view.disk.broken or alarms.corruption_reason(view, member)
     if certain and (member is None or queries.may_remove(view, member)):
-        return State.CORRUPT, f"{headline}. This unit will move it aside and rejoin"
+        return (
+            State.CORRUPT,
+            f"{headline}. This unit will move the data aside and rejoin the cluster",
+        )
     down = [m for m in queries.voters(view) if m != member and not queries.is_caught_up(view, m)]
     names = ", ".join(wording.member_label(m) for m in down)
     advice = f"Bring back {names}. If that is impossible, run" if down else "Run"
     return State.CORRUPT, (
-        f"{headline}, and the cluster cannot spare this member. "
-        f"{advice} {wording.action_command(view, 'restore backup-id=latest')}"
+        f"{headline}, and this member cannot be replaced safely. {advice} "
+        f"{wording.action_command(view, 'restore backup-id=latest')}"
     )
 
 
@@ -201,9 +204,10 @@ def _check_fenced(view: View) -> Status | None:
         return None
     if not queries.has_committed_data(view, queries.own_unit(view)):
         return None
+    place = f"at {where.removeprefix('https://')}" if where else "elsewhere"
     return State.FENCED, (
-        f"Stopped etcd: newer generation {number} is running{f' at {where}' if where else ''}. "
-        "The data is unchanged. This unit will rejoin"
+        f"Stopped etcd: a restored or recovered cluster runs {place}. "
+        "This unit will join it. The old data is kept"
     )
 
 
@@ -212,7 +216,7 @@ def _check_down(view: View) -> Status | None:
         return None
     return State.DOWN, (
         f"etcd cannot run: {view.etcd.failure}. The data is unchanged. "
-        "Fix the cause, and the charm will start it"
+        "Fix the cause, and the charm will start etcd"
     )
 
 
@@ -244,7 +248,9 @@ def _check_restore(view: View) -> Status | None:
         return State.RESTORING, _sentences("Starting the restored cluster", waiting)
     if generation.source is Source.SURVIVOR:
         unit = generation.founders[0].unit
-        return State.RECOVERING, _sentences(f"Starting from the data of {unit}", waiting)
+        return State.RECOVERING, _sentences(
+            f"Recovering the cluster from the data of {unit}", waiting
+        )
     if generation.source is Source.PREVIOUS:
         reason = generation.rollback_reason
         return (
@@ -255,28 +261,34 @@ def _check_restore(view: View) -> Status | None:
 
 
 def _describe_old_members(view: View, generation: Generation) -> str:
-    """Name the old members that must stop first. A lost machine never reports that it has."""
+    """Return a message that names the old members that must stop before the new cluster opens.
+
+    A lost machine never reports that it has stopped, so the message says how to remove its unit.
+    """
     if view.old_members_serving:
-        return f"Waiting for {', '.join(view.old_members_serving)} to stop"
+        return f"Waiting for {', '.join(view.old_members_serving)} to stop serving the old data"
     names = restore.units_on_old_data(view)
     too_early = view.elapsed(queries.confirm_timer_key(generation)) <= view.policy.quorum_wait
     if not names or too_early or view.etcd.members is not None:
         return ""
     return (
-        f"Waiting for {wording.join_names(names)} to stop. "
-        f"If gone for good, run {wording.force_remove(names)}"
+        f"Waiting for {wording.join_names(names)} to stop serving the old data. If a machine is "
+        f"permanently lost, run {wording.force_remove(names)}"
     )
 
 
 def _describe_survivor_preparation(view: View, proposal: Generation) -> str:
-    """Report a recovery being prepared. Only the operator can decide that the survivor is lost."""
+    """Return the message for a recovery whose data is being prepared on the surviving unit.
+
+    After a timeout it suggests removing that unit. Only the operator can know that it is lost.
+    """
     name = proposal.founders[0].unit
     timeout = view.policy.prepare_lag + _PASSES * proposal.detail.size / queries.DISK_READ_RATE
     if view.elapsed(restore.proposal_timer_key(proposal)) <= timeout:
         return f"Preparing the recovery from {name}"
     return (
-        f"Recovery is waiting for {name}, which has the newest data. Start its machine. "
-        f"If gone for good, run {wording.force_remove([name])}"
+        f"Recovery is waiting for {name}, which has the newest data. Start its machine. If the "
+        f"machine is permanently lost, run {wording.force_remove([name])}"
     )
 
 
@@ -286,15 +298,17 @@ def _check_losses(view: View) -> Status | None:
         return _describe_data_loss(view)
     unreported = _unreported_advice(view)
     if bootstrap.can_never_start(view):
-        headline = "Too few of the initial members remain"
-        return State.FOUNDING, _sentences(headline, unreported or "Bootstrapping again")
+        headline = "The new cluster lost too many units before its first start"
+        return State.FOUNDING, _sentences(
+            headline, unreported or "Starting over with the current units"
+        )
     if not quorum_loss.majority_removed(view):
         return None
     headline = "A majority of members was removed"
     if quorum_loss.may_auto_recover(view):
-        return _describe_survivor_choice(view, headline)
-    advice = unreported or f"Run {wording.action_command(view, 'recover')}"
-    return State.QUORUM_LOST, _sentences(headline, advice)
+        return _describe_survivor_choice(view, f"{headline}. Recovering")
+    advice = unreported or f"To rebuild the cluster, run {wording.action_command(view, 'recover')}"
+    return State.QUORUM_LOST, _sentences(f"{headline}, so quorum is lost", advice)
 
 
 def _describe_data_loss(view: View) -> Status:
@@ -304,8 +318,9 @@ def _describe_data_loss(view: View) -> Status:
     if view.bootstrap_blocker:
         return State.DATA_LOST, f"{headline}, and {view.bootstrap_blocker}"
     return State.DATA_LOST, (
-        f"{headline}. Attach its disk (see `juju storage`), or run "
-        f"{wording.action_command(view, 'restore backup-id=latest')}. With neither, redeploy"
+        f"{headline}. Reattach a data disk (see `juju storage`), or run "
+        f"{wording.action_command(view, 'restore backup-id=latest')}. Without a disk or a backup, "
+        "redeploy"
     )
 
 
@@ -327,7 +342,7 @@ def _reconnect_advice(view: View) -> str:
 
 
 def _check_quorum(view: View) -> Status | None:
-    """Report that no quorum responds. Suggest `recover` only if no unit can reach one."""
+    """Return the status if no quorum responds. It suggests `recover` only as a last resort."""
     generation = view.generation
     if generation is None or view.etcd.members is not None:
         return None
@@ -344,14 +359,17 @@ def _check_quorum(view: View) -> Status | None:
     recover = wording.action_command(view, "recover")
     if moved := quorum_loss.units_with_new_addresses(view):
         known = ", ".join(u.registered_peer_url for u in moved if u.registered_peer_url)
-        advice = f"Give the machines {known} back, or run" if known else "Run"
+        advice = f"Restore the old addresses ({known}), or run" if known else "Run"
         return State.QUORUM_LOST, f"No quorum: all members have new addresses. {advice} {recover}"
     advice = _reconnect_advice(view)
     if not quorum_loss.no_unit_sees_quorum(view):
         return State.QUORUM_LOST, _sentences("No quorum", advice)
     if quorum_loss.disks_form_quorum(view) and advice:
         return State.QUORUM_LOST, f"No quorum. {advice}. As a last resort, run {recover}"
-    return State.QUORUM_LOST, f"No quorum, and no unit can reach one. Run {recover}"
+    return (
+        State.QUORUM_LOST,
+        f"No quorum on any unit. To rebuild the cluster from the surviving data, run {recover}",
+    )
 
 
 def _check_overdue_restore(view: View, generation: Generation) -> Status | None:
@@ -366,7 +384,7 @@ def _check_overdue_restore(view: View, generation: Generation) -> Status | None:
     ]
     why = f" ({'; '.join(failures)})" if failures else ""
     return State.QUORUM_LOST, _sentences(
-        f"The restored cluster has no quorum{why} and cannot roll back",
+        f"The restored cluster has no quorum{why}, and there is no old data to roll back to",
         advice,
         "If that fails, restore again" if advice else "Restore again",
     )
@@ -390,15 +408,14 @@ def _check_consistency(view: View) -> Status | None:
         if down := [wording.member_label(m) for m in queries.voters(view) if not m.healthy]:
             advice = f"Bring back {wording.join_names(down)} to break the tie"
         else:
-            advice = (
-                f"Run {wording.action_command(view, 'health')}, then remove the unit that is wrong"
-            )
+            health = wording.action_command(view, "health")
+            advice = f"Compare them with {health}, then remove the unit with the wrong data"
         return State.DIFFERENT, f"{names} hold different data, and no majority agrees. {advice}"
     if view_model.UNATTRIBUTED_CORRUPT not in view.etcd.alarms:
         return None
     return State.DIFFERENT, (
-        "Members hold different data, so writes are blocked. If this persists, remove the wrong "
-        f"unit or run {wording.action_command(view, 'restore backup-id=latest')}"
+        "Members hold different data, so writes are blocked. If this persists, remove the unit "
+        f"with the wrong data, or run {wording.action_command(view, 'restore backup-id=latest')}"
     )
 
 
@@ -421,7 +438,8 @@ def _check_joining(view: View) -> Status | None:
 def _describe_stuck(view: View) -> Status:
     return State.STUCK, (
         f"Failed to join {queries.own_unit(view).joins} times within an hour. "
-        f"Run `juju remove-unit {view.me}` and `juju add-unit {view.me.rpartition('/')[0]}`"
+        f"To replace this unit, run `juju remove-unit {view.me}` and `juju add-unit "
+        f"{view.me.rpartition('/')[0]}`"
     )
 
 

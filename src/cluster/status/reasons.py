@@ -44,21 +44,21 @@ REASONS: Mapping[str, Reason] = {
         (
             "Waiting to bootstrap the cluster: … of … units ready",
             "Bootstrapping the cluster",
-            "Too few of the initial members remain. …",
+            "The new cluster lost too many units before its first start. …",
         ),
         "The planned units are not all ready, or are starting the cluster for the first time.",
-        "It bootstraps the cluster when all planned units are ready, or after 90 seconds with "
-        "those that are.",
+        "It bootstraps the cluster when all planned units are ready, or after 90 seconds with the "
+        "units that are ready by then.",
         "Wait. If a unit never comes up, run `juju remove-unit --force UNIT`.",
     ),
     "held": Reason(
         "blocked",
         ("Not bootstrapped: …",),
-        "The remote has backups that the charm will not restore automatically, or it cannot be "
-        "read.",
-        "It does not start an empty cluster in the place of one that has backups.",
-        "Follow the message: restore a backup, or fix access to the remote. For an empty cluster, "
-        "set another `cluster-name`.",
+        "The backup remote has backups that the charm will not restore automatically, or the "
+        "remote cannot be read.",
+        "It does not start an empty cluster, because the backups may hold data that you need.",
+        "Follow the message: restore a backup, or fix access to the remote. To start a new, empty "
+        "cluster instead, set `cluster-name` to an unused name.",
     ),
     "joining": Reason(
         "waiting",
@@ -69,7 +69,8 @@ REASONS: Mapping[str, Reason] = {
             "Waiting for … to join first",
             "Waiting for the downgrade to finish before joining",
             "Fetching etcd … from the members",
-            "etcd … cannot join members that run …. Attach a release that they can upgrade to",
+            "etcd … cannot join members that run …. Attach a release that the members can upgrade "
+            "to",
             "Waiting for quorum",
         ),
         "The unit is new, or its data was replaced.",
@@ -88,16 +89,16 @@ REASONS: Mapping[str, Reason] = {
             "Waiting for quorum",
             "… is not responding…",
             "… not joined yet",
-            "… not reported the current generation yet",
-            "… not running the current generation",
+            "Waiting for … to confirm the switch to the cluster's current data",
+            "… not using the cluster's current data yet",
             "The cluster has no raft leader",
-            "… belongs to no unit. …",
-            "… has lost its unit. …",
+            "Member … belongs to no Juju unit. …",
+            "The unit of member … was removed. …",
             "… has a CORRUPT alarm",
             "… has different data from the majority. …",
             "… serves no reads…",
             "… is catching up as a learner",
-            "… cannot dial other members…",
+            "… cannot connect to other members…",
             "NOSPACE on … blocks writes. …",
         ),
         "The cluster is serving, or soon will be, but a member or unit has a problem. Several "
@@ -113,8 +114,8 @@ REASONS: Mapping[str, Reason] = {
         "blocked",
         (
             "Database is full: …. Delete keys…",
-            "Database is full of retained history. …",
-            "Database is full again, too often. …",
+            "Database is full of old revisions …",
+            "Database is full again after repeated clean-ups. …",
             "Database is full. …",
         ),
         "The database has reached its quota, and the charm cannot make room. etcd serves reads "
@@ -162,32 +163,32 @@ REASONS: Mapping[str, Reason] = {
             "No quorum",
             "No quorum. …",
             "No quorum: all members have new addresses. …",
-            "No quorum, and no unit can reach one. …",
-            "The restored cluster has no quorum… and cannot roll back. …",
-            "A majority of members was removed. …",
+            "No quorum on any unit. …",
+            "The restored cluster has no quorum…, and there is no old data to roll back to. …",
+            "A majority of members was removed, so quorum is lost. …",
         ),
         "A majority of the voters is gone or unreachable, so the cluster accepts no writes.",
-        "It waits for them. It recovers automatically only if `recover-quorum-loss` is on and "
-        "their units were removed from Juju.",
-        "Start the machines, or fix the network. Only if machines are gone for good, run "
-        "`juju remove-unit --force UNIT` for each, then `juju run etcd/leader recover`. A "
-        "recovery can lose the newest writes.",
+        "It waits for the missing voters. It recovers automatically only if `recover-quorum-loss` "
+        "is on and the missing units were removed from Juju.",
+        "Start the machines, or fix the network. Only if machines are permanently lost, run `juju "
+        "remove-unit --force UNIT` for each, then `juju run etcd/leader recover`. A recovery can "
+        "lose the newest writes.",
     ),
     "recovering": Reason(
         "maintenance",
         (
             "Preparing the recovery from …",
             "Recovery is waiting for …",
-            "Starting from the data of …",
+            "Recovering the cluster from the data of …",
             "No unit has the cluster's data. Restoring the newest verified backup",
             "Recovering from the attached disks…",
-            "A majority of members was removed",
-            "A majority of members was removed. Waiting for …",
+            "A majority of members was removed. Recovering",
+            "A majority of members was removed. Recovering. Waiting for …",
         ),
         "An operator, `recover-quorum-loss` or `recover-total-loss` has started a recovery, or "
         "the units were deployed with disks that hold data.",
-        "It starts a new generation from the disk with the newest data, and keeps the other "
-        "units' data.",
+        "It starts a new cluster from the disk with the newest data, and keeps the other units' "
+        "data.",
         "If it waits for a machine that is lost, run `juju remove-unit --force UNIT`.",
     ),
     "not-recovered": Reason(
@@ -211,8 +212,8 @@ REASONS: Mapping[str, Reason] = {
         "blocked",
         ("Data is unusable (…)…",),
         "etcd cannot use this unit's data.",
-        "It keeps the data in place until the other members can spare this one. It then moves "
-        "the data aside and rejoins.",
+        "It keeps the data in place until the other members have quorum without this member. It "
+        "then moves the data aside and rejoins.",
         "Start the other machines. If they cannot be brought back, run the action that the "
         "message names: `recover` if a usable database file is left, otherwise `restore`.",
     ),
@@ -224,11 +225,11 @@ REASONS: Mapping[str, Reason] = {
         ),
         "Members hold different data, and it is not known yet which of them is wrong. If etcd "
         "noticed it, a CORRUPT alarm blocks writes.",
-        "If a majority agrees, it replaces the other member, keeps that member's data and disarms "
-        "the alarm. Otherwise it changes nothing and takes no backups.",
+        "If a majority agrees, it replaces the member that differs, keeps that member's old data "
+        "and disarms the alarm. Otherwise it changes nothing and takes no backups.",
         "Start any member that is down. If there is still no majority, compare the members with "
-        "`juju run etcd/leader health`. Then run `juju remove-unit UNIT` for the unit that is "
-        "wrong, or `juju run etcd/leader restore backup-id=latest`.",
+        "`juju run etcd/leader health`. Then run `juju remove-unit UNIT` for the unit with the "
+        "wrong data, or `juju run etcd/leader restore backup-id=latest`.",
     ),
     "hung": Reason(
         "blocked",
@@ -236,8 +237,8 @@ REASONS: Mapping[str, Reason] = {
         "This unit's etcd runs but serves no reads. It was restarted three times within an hour, "
         "or a restart would interrupt quorum. A blocked journald is one cause: etcd waits when it "
         "cannot write its log.",
-        "It restarts etcd when the oldest restart is an hour old and the other members can spare "
-        "this one.",
+        "It restarts etcd again once an hour has passed since the first of those restarts, and "
+        "the other members have quorum without this member.",
         "Start any member that is down. Check journald, the disk and the network of the machine: "
         "`juju ssh UNIT journalctl -u etcd`. To restart etcd now, run `juju exec --unit UNIT -- "
         "systemctl kill -s KILL etcd`.",
@@ -245,7 +246,7 @@ REASONS: Mapping[str, Reason] = {
     "clock": Reason(
         "blocked",
         ("Peer certificates are not valid at this machine's time, …",),
-        "This machine's clock is wrong, or the clocks of all the others are.",
+        "This machine's clock is wrong, or the clocks of all the other machines are wrong.",
         "It changes nothing.",
         "Set the clock: `juju ssh UNIT sudo timedatectl set-ntp true`.",
     ),
@@ -260,9 +261,9 @@ REASONS: Mapping[str, Reason] = {
     ),
     "fenced": Reason(
         "waiting",
-        ("Stopped etcd: newer generation … is running…",),
-        "A restore or recovery has replaced the cluster, and this unit has not received the new "
-        "generation's record from Juju yet.",
+        ("Stopped etcd: a restored or recovered cluster runs …",),
+        "A restore or recovery has replaced the cluster, and Juju has not told this unit about "
+        "the new cluster yet.",
         "It keeps etcd stopped. It rejoins once Juju reports the new cluster.",
     ),
     "stuck": Reason(
@@ -270,7 +271,7 @@ REASONS: Mapping[str, Reason] = {
         ("Failed to join … times within an hour. …",),
         "The unit was added as a learner three times within an hour and is still not a healthy "
         "voter.",
-        "It tries again when the oldest attempt is an hour old.",
+        "It tries again one hour after the first of those attempts.",
         "Replace the unit: run `juju remove-unit UNIT` and `juju add-unit etcd`.",
     ),
     "conflict": Reason(
@@ -317,7 +318,8 @@ REASONS: Mapping[str, Reason] = {
         "blocked",
         ("Rejected a request of …", "Authentication is off, so applications on etcd-client …"),
         "An application on `etcd-client` sent an unusable certificate, or asked for a user or a "
-        "prefix that is not free. Or `authentication` is false while applications are related.",
+        "prefix that is already taken. Or `authentication` is false while applications are "
+        "related.",
         "It reports the reason on the relation. The application keeps any access that it had, and "
         "all other clients are served.",
         "Correct the certificate or the prefix in that application, or remove the relation.",

@@ -1,7 +1,8 @@
-"""Rules that change release without the restart lock: on an empty unit, or for a failed etcd.
+"""Rules that switch a unit's etcd release outside a rolling upgrade.
 
-A founder has only the release that Juju gives it, which may be far from the other units' release.
-A joining unit gets the members' release through `release_transfer` instead.
+They apply to a unit that has no data, or whose etcd has failed, and need no restart lock. An
+initial member of a new cluster has only the release that Juju gives it, which may differ from the
+other units' release. A joining unit gets the members' release through `release_transfer`.
 """
 
 from __future__ import annotations
@@ -20,10 +21,10 @@ if TYPE_CHECKING:
 
 
 def switch_empty_unit(view: View) -> Steps | None:
-    """Switch a unit without data to the attached release, if other units already run that.
+    """Switch a unit without data to the attached release, if other units already run that release.
 
-    During an upgrade it switches only if it cannot join otherwise. If no unit has data, all
-    switch, because new machines have nothing but the attached release.
+    During an upgrade, the unit switches only if it could not join otherwise. If no unit has data,
+    all units switch, because new machines have only the attached release.
     """
     here = view.releases
     if view.disk.token is not None or here.offered in ("", here.active):
@@ -65,10 +66,10 @@ def _only_backups_remain(view: View) -> bool:
 
 
 def patch_failed_member(view: View) -> Steps | None:
-    """Switch a failed etcd to a later patch release, if the restart lock cannot be granted.
+    """Switch a failed etcd to a later patch release, when no rolling upgrade can reach it.
 
-    That is the case without quorum, or when an upgrade waits for this member and it cannot roll
-    back.
+    A rolling upgrade needs the restart lock. The lock is never granted without quorum, or while an
+    upgrade is waiting for this failed member and the member cannot roll back.
     """
     if view.etcd.service is not Service.FAILED or view.disk.token is None:
         return None
@@ -82,11 +83,12 @@ def patch_failed_member(view: View) -> Steps | None:
 
 
 def may_join(view: View, release: str) -> bool:
-    """Return whether the release may run alongside the members, by the rules of an upgrade.
+    """Return whether a unit with this release may join the current members.
 
-    During an upgrade or downgrade the older version is checked too. The cluster version can be the
-    older one before any member runs it, and for a while after the last member did. Also, a unit
-    reports a rollback later than its member does.
+    The release must have the members' minor version, or be a direct upgrade from it. During an
+    upgrade or downgrade, it is also checked against the older of the two versions. etcd's cluster
+    version can be that older version even while no member runs it, and a unit may have rolled back
+    without reporting that yet.
     """
     record = rollout.current_record(view)
     answered = [member.version for member in view.etcd.members or () if member.version]
@@ -111,7 +113,10 @@ def version_conflict(units: Iterable[Unit]) -> str:
         f"{u.name} has etcd {upgrade_record.version_of(u.release)}"
         for u in (reported[0], reported[-1])
     )
-    return f"{low} and {high}, which cannot run together. Attach a release for all, and try again"
+    return (
+        f"{low} and {high}. These versions cannot run together. "
+        "Attach a release as the etcd resource, and try again"
+    )
 
 
 def _is_reachable(to: versions.MinorVersion, runs: versions.Version | None) -> bool:
@@ -129,5 +134,5 @@ def describe_incompatible(view: View) -> str:
     )
     return (
         f"etcd {here} cannot join members that run {others}. "
-        "Attach a release that they can upgrade to"
+        "Attach a release that the members can upgrade to"
     )

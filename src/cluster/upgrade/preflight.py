@@ -1,10 +1,11 @@
 """The checks that must pass before an etcd upgrade or downgrade starts.
 
-Every unit must have staged the same release, or the upgrade would end with mixed versions. The
-release must be reachable in one step: etcd moves one minor version at a time, only from certain
-patch releases, and can downgrade only from 3.6 on. All members must be healthy voters with no
-alarm, because each restart takes one away and later failures must be attributable to the release.
-Finally, no restore, removal, join, CA rotation or rolling restart may be in progress.
+Every unit must have staged (received and unpacked) the same release, or the upgrade would end with
+mixed versions. The release must be reachable in one step: etcd moves one minor version at a time,
+only from certain patch releases, and can downgrade only from 3.6 on. All members must be healthy
+voters with no alarm, because each restart takes a voter down, and a later failure must point to
+the new release. Finally, no restore, removal, join, CA rotation or rolling restart may be in
+progress.
 
 These checks use only the leader's view. Whether the release runs on each unit's data is tested
 afterwards, by the dry run in `rollout`.
@@ -48,8 +49,8 @@ def staged_release(view: View) -> str:
 def run_checks(view: View) -> tuple[Check, ...]:
     """Return the results of all pre-upgrade checks."""
     return (
-        Check("every unit has staged the same release", _staging_problem(view)),
-        Check("etcd supports the step from the running version", _path_problem(view)),
+        Check("every unit has received the same new release", _staging_problem(view)),
+        Check("etcd can switch directly to the new version", _path_problem(view)),
         Check("all members are healthy voters, and no alarm is armed", _health_problem(view)),
         Check("no other change to the cluster is in progress", conflicting_change(view)),
     )
@@ -65,9 +66,9 @@ def _staging_problem(view: View) -> str:
         return ""
     staged = {unit.name: upgrade_record.version_of(unit.staged) for unit in upgrade_units(view)}
     if not any(staged.values()):
-        return "no new release is staged. Attach one with `juju attach-resource`"
+        return "no new etcd release is attached. Attach one with `juju attach-resource`"
     releases = ", ".join(f"{name} {release or 'none'}" for name, release in staged.items())
-    return f"units have staged different releases ({releases}). Wait until they match"
+    return f"units have received different releases ({releases}). Wait until all have the same one"
 
 
 def _path_problem(view: View) -> str:
@@ -108,7 +109,7 @@ def _health_problem(view: View) -> str:
         member.name for member in view.etcd.members or () if not queries.is_caught_up(view, member)
     ]
     if names:
-        return f"unhealthy or catching up: {', '.join(names)}"
+        return f"these members are unhealthy or catching up: {', '.join(names)}"
     return "the cluster is not healthy. See `juju status`"
 
 
@@ -117,8 +118,8 @@ def conflicting_change(view: View, *, newcomers: bool = True) -> str:
 
     Args:
         view: the current view.
-        newcomers: count units that have not joined yet. Pass False during a downgrade, which they
-            must wait for.
+        newcomers: count units that have not joined yet. Pass False during a downgrade, because
+            those units wait for the downgrade to finish.
     """
     if view.proposal is not None or (view.generation and not view.generation.confirmed):
         return "a restore or recovery is in progress. Wait for it to finish"
@@ -134,7 +135,10 @@ def conflicting_change(view: View, *, newcomers: bool = True) -> str:
 
 
 def lowest_release(view: View) -> str:
-    """Return the lowest running release, or "". It is a bare version if only etcd reports it."""
+    """Return the lowest etcd release that the cluster runs, or "" if none is known.
+
+    The result lacks the digest if it comes from a member's status rather than a unit's databag.
+    """
     releases = [u.release for u in view.units if u.release and queries.has_committed_data(view, u)]
     releases += [m.version for m in view.etcd.members or () if m.version]
     return min(

@@ -19,13 +19,16 @@ if TYPE_CHECKING:
 
 
 def is_known_good(view: View, release: str) -> bool:
-    """Return whether the release is not the target of an unfinished or failed upgrade."""
+    """Return True unless the release is the target of an unfinished or failed upgrade."""
     record = rollout.current_record(view)
     return record is None or record.phase is upgrade_record.Phase.FINISHED or record.to != release
 
 
 def members_release(view: View) -> str:
-    """Return the members' release to join with: the lowest, preferring a known good one, or ""."""
+    """Return the release that a joining unit should get from the members, or "" if there is none.
+
+    It has the lowest minor version in use. A release that passes `is_known_good` is preferred.
+    """
     lowest = _lowest_minor(view)
     members = [m for m in view.etcd.members or () if versions.minor_of(m.version) == lowest]
     pairs = [(member, queries.unit_of(view, member)) for member in members]
@@ -70,8 +73,8 @@ def fetch_release(view: View) -> Steps | None:
 def serve_release(view: View) -> Steps | None:
     """Serve this unit's release while another unit requests it.
 
-    Every unit with that release serves it, because the requester cannot know which are reachable
-    or are running hooks.
+    Every unit with that release serves it, because the requester cannot know which units are
+    reachable and running hooks.
     """
     here = view.releases
     requested = any(u.borrows == here.active and u.alive for u in view.units if u.borrows)

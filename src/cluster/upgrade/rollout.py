@@ -2,8 +2,8 @@
 
 An upgrade starts only if all checks in `preflight` pass. Every unit first dry-runs the release on
 a copy of its data. For a downgrade, etcd then converts its data for the older version. After that
-the units switch one at a time under the restart lock, with the raft leader last. Each waits until
-all members have been healthy for `SETTLE_TIME` and run the version that their units report.
+the units switch one at a time under the restart lock, with the raft leader last. Each unit waits
+until all members have been healthy for `SETTLE_TIME` and run the version that their units report.
 
 If the new release fails on a unit, that unit returns to its previous release on the same data
 without waiting for the lock. The other units then roll back, in reverse order.
@@ -46,7 +46,7 @@ def current_record(view: View) -> Upgrade | None:
 
 
 def _was_tried(record: Upgrade | None, release: str) -> bool:
-    """Return whether the last upgrade was to this release, unless a restore interrupted it."""
+    """Return whether the last upgrade was to this release. One ended by a restore is ignored."""
     return record is not None and record.to == release and record.reason != _REPLACED
 
 
@@ -98,8 +98,8 @@ def needs_restart(view: View, unit: Unit) -> bool:
 def due_release(view: View) -> str:
     """Return the release to switch to if this unit restarts now, or "".
 
-    A restart for options never switches the release, because the lock may have been granted while
-    the cluster was unhealthy.
+    A restart that applies new options never switches the release. The restart lock for it may have
+    been granted while the cluster was unhealthy, and an upgrade needs a healthy cluster.
     """
     record = current_record(view)
     if record is None or not record.phase.in_progress or record.paused:
@@ -121,7 +121,7 @@ def due_release(view: View) -> str:
 
 
 def may_get_lock(view: View, unit: Unit) -> bool:
-    """Return whether the unit may get the restart lock. For an upgrade, all must be healthy."""
+    """Return whether the unit may get the restart lock. An upgrade needs all members healthy."""
     return queries.needs_config_restart(view, unit) or preflight.all_healthy(view)
 
 
@@ -131,10 +131,11 @@ def _has_begun(view: View, record: Upgrade) -> bool:
 
 
 def restart_order(view: View, units: list[Unit]) -> list[Unit]:
-    """Sort units for restarts: the raft leader last, and in a rollback the latest to switch first.
+    """Sort units into the order in which they restart during an upgrade.
 
-    Restarts for a new address or options come first, because the cluster may be unhealthy until
-    then.
+    The raft leader restarts last. In a rollback, the unit that was upgraded last restarts first.
+    Units with a new address or new options precede all others, because the cluster may be
+    unhealthy until they have restarted.
     """
     record, lead = current_record(view), view.etcd.leader
     if record is None or not record.phase.in_progress:
@@ -151,7 +152,7 @@ def _settled(view: View) -> bool:
 
 
 def settles_in(view: View) -> float:
-    """Return the seconds until the next unit may restart, or infinity if waiting is not enough."""
+    """Return the seconds left of the pause between two upgrade restarts, or infinity if none."""
     record = current_record(view)
     if record is None or not record.phase.in_progress or not preflight.all_healthy(view):
         return math.inf
@@ -217,7 +218,7 @@ def new_record(view: View) -> Upgrade:
 
 
 def begin(view: View) -> Steps | None:
-    """Start an upgrade that the policy allows automatically. Never retry one or downgrade."""
+    """Start an upgrade if `upgrade-policy` allows it. Retries and downgrades are manual."""
     record, release = current_record(view), preflight.staged_release(view)
     if (
         not release
@@ -250,11 +251,11 @@ def advance(view: View) -> Steps | None:
 
 
 def enable_downgrade(view: View) -> Steps | None:
-    """Have etcd convert every member's data for the older release, before any unit starts that.
+    """Have etcd convert every member's data for the older release, before any unit switches.
 
-    This waits for all members: a missing member's data would not be converted, and this unit may
-    have to repair that member first. It also waits for any other change, because this step ends
-    the hook and would keep the rules after it from running.
+    The rule waits until all members are healthy, because a missing member's data would not be
+    converted. It also waits for other changes to the cluster. Its step ends the hook, so it would
+    keep the later rules from repairing a member or finishing such a change.
     """
     record = current_record(view)
     if record is None or record.phase is not Phase.LOWERING or record.paused:
@@ -265,7 +266,7 @@ def enable_downgrade(view: View) -> Steps | None:
 
 
 def cancel_downgrade(view: View) -> Steps | None:
-    """Cancel a downgrade in etcd that has failed or that came with restored data.
+    """Turn off etcd's downgrade mode, if a failed downgrade or restored data has left it on.
 
     Snapshots carry the downgrade state, and etcd clears it only when all members have downgraded.
     """
@@ -285,7 +286,7 @@ def _wants_downgrade_mode(view: View) -> bool:
 
 
 def blocks_joining(view: View) -> bool:
-    """Return whether a downgrade is enabled. A new member of either version would then exit."""
+    """Return whether etcd's downgrade mode is on, which makes any new member exit at start-up."""
     return _wants_downgrade_mode(view) or any(
         member.downgrading for member in view.etcd.members or ()
     )
@@ -347,8 +348,8 @@ def _is_storage_downgraded(view: View, record: Upgrade) -> bool:
 def _is_storage_upgraded_again(view: View, record: Upgrade) -> bool:
     """Return whether, during a downgrade, a member's data is back in the newer format.
 
-    This happens if the only member downgrades, fails and rolls back: etcd has by then ended the
-    downgrade, because all members had completed it.
+    This happens in a cluster of one. etcd ends its downgrade mode as soon as that member runs the
+    older release. If the member then fails and rolls back, etcd upgrades the data again.
     """
     stores = [versions.minor_of(m.storage_version) for m in view.etcd.members or ()]
     return record.is_downgrade and max(stores, default=(0, 0)) > versions.minor_of(record.to)
@@ -381,7 +382,7 @@ def switch_back(view: View) -> Steps | None:
     """Return to the previous release on the same data if the new one does not start.
 
     This needs no lock, even during a rollback. The lock is granted only when all members are
-    healthy, which this member is not until it has switched back.
+    healthy, and this member stays unhealthy until it has switched back.
     """
     record = current_record(view)
     if record is None or record.phase not in (Phase.ROLLING, Phase.RETURNING):
@@ -408,7 +409,11 @@ def _start_timeout(view: View) -> float:
 
 
 def _is_not_up(view: View) -> bool:
-    """Return whether this member is the one that is not up: the others respond, or need it to."""
+    """Return whether the local etcd runs but does not respond, and is itself the likely cause.
+
+    That is so if the other members have quorum, or if there are at most two voters, which cannot
+    have quorum without this member.
+    """
     running = view.etcd.service is Service.RUNNING and view.etcd.local_id is None
     return running and (view.etcd.members is not None or len(queries.own_unit(view).voters) <= 2)
 
@@ -422,7 +427,7 @@ def describe_progress(view: View) -> str:
     if record is None or not record.phase.in_progress:
         return ""
     units, to = preflight.upgrade_units(view), upgrade_record.version_of(record.to)
-    paused = ", paused until resume-upgrade" if record.paused else ""
+    paused = ", paused until you run resume-upgrade" if record.paused else ""
     if record.phase is Phase.CHECKING:
         done = sum(u.fit == record.number for u in units)
         return f"Testing etcd {to} on copies of the data: {done} of {len(units)} units done"
@@ -450,5 +455,6 @@ def status_notes(view: View) -> list[str]:
         ]
     if release and not (record is not None and record.to == release and record.phase.in_progress):
         command = wording.action_command(view, new_record(view).action)
-        return [f"etcd {upgrade_record.version_of(release)} is staged. For details, run {command}"]
+        version = upgrade_record.version_of(release)
+        return [f"etcd {version} is available but not in use yet. For details, run {command}"]
     return []

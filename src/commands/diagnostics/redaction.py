@@ -2,7 +2,7 @@
 
 etcd logs whole requests, for example the slow ones. Its log is therefore filtered by a list of the
 fields that are known to be safe, so that a field of a future release is left out. In other text,
-whatever a client has sent appears in quotes.
+data from clients always appears in quotes, so quoted text is removed.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
 REDACTED = "[redacted]"
-_MIN_SECRET = 4  # characters; replacing a shorter text everywhere would reveal it
+_MIN_SECRET = 4  # characters; a shorter secret could be guessed from where text is redacted
 _SAFE_FIELD = re.compile(
     r"level|ts|caller|logger|msg|error|reason|took|duration|timeout|stacktrace|path|address"
     r"|from|to|leader|name|signal|remote-addr|server-name|stream-(reader|writer)-type"
@@ -38,12 +38,12 @@ _PRIVATE_KEY = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(-----END [A-Z 
 _URL_PASSWORD = re.compile(r"(?<=://)[^\s/@]+(?=@)")
 _URL_QUERY = re.compile(r"(https?://[^\s?\"']{1,2000}\?)[^\s\"']+")
 _INLINE_OPTIONS = re.compile(r",[a-z0-9_]+=.*")  # of an rclone path, as in `:s3,key=...:bucket`
-_FULL_DATABASE = re.compile(r"(Database is full): .*")  # that status names prefixes
+_FULL_DATABASE = re.compile(r"(Database is full): .*")  # this status lists key prefixes
 _QUOTED = re.compile(r""""(?:[^"\\\n]|\\.)*"?|(?<!\w)b?'(?:[^'\\\n]|\\.)*'?""")
 _SOURCE_LINE = re.compile(r'File "/[\w./-]+\.py", line \d+, in [\w<>]+$')
 _HARMLESS = re.compile(r"|https://[\w.:\[\]-]+|[a-z-]*etcd[a-z-]*[-/]\d+")
 _HOOK_NAME = re.compile(r'(?<= )"([a-z-]+)"(?= hook\b)')  # in the messages of the Juju agent
-_HEX_DUMP = re.compile(r"(?<=\(hex\))[0-9a-f]+")  # bbolt prints keys so when it finds damage
+_HEX_DUMP = re.compile(r"(?<=\(hex\))[0-9a-f]+")  # bbolt's damage reports print keys in hex
 
 
 class Redactor:

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from etcd.client.api import Client
 
 Sections: TypeAlias = "dict[str, Callable[[], str]]"
-"""A function that returns the content of each file, by the file's name in the report."""
+"""Maps the name of each file in the report to a function that returns its content."""
 
 JUJU_LOGS = pathlib.Path("/var/log/juju")
 _MAX_LINES = 20_000  # of each log

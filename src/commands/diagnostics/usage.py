@@ -58,9 +58,12 @@ class Request:
         except InvalidValueError as error:
             raise RequestError(f"Invalid sample {self.sample!r}. {error}") from error
         if seconds > MAX_SAMPLE:
-            raise RequestError(f"The sample {self.sample} is too long. Use at most 10min")
+            raise RequestError(f"The sample period {self.sample} is too long. Use at most 10min")
         if not seconds and self.order() == "writes":
-            raise RequestError("Sorting by writes needs a sample. Leave out the sample of 0")
+            raise RequestError(
+                "Cannot sort by writes with a sample of 0, which measures no writes. Use a sample "
+                "such as 5s"
+            )
         return seconds
 
 
@@ -100,7 +103,10 @@ class _Database:
         return max(self.limits.quota - self.in_use, 0) / self.growth.rate
 
     def seconds_to_quota(self) -> int | None:
-        """Return the earlier of the two forecasts, or None if the quota is not in sight."""
+        """Return the seconds until the quota is reached, by the earlier of the two forecasts.
+
+        Return None if neither forecast reaches the quota within a year.
+        """
         times = (0 if self.is_full else None, self.by_sample().seconds, self.by_trend())
         return min((int(t) for t in times if t is not None and t < _FAR_FUTURE), default=None)
 
@@ -135,7 +141,10 @@ def run(
     rows = [_row(each.label[:_MAX_LABEL], each, database) for each in groups]
     lines = [format_table(_COLUMNS, [*rows, _row("(total)", selected, database)])]
     if truncated:
-        lines.append(f"Only the first {request.top} prefixes are shown. Raise top to see more.")
+        lines.append(
+            f"Only the first {request.top} prefixes are shown. Increase the top parameter to see "
+            "more."
+        )
     outlook = list(_describe_forecast(database))
     lines += [*_describe_database(database), *outlook]
     summary = {
@@ -209,7 +218,7 @@ def _describe_database(database: _Database) -> Iterator[str]:
     if database.status is None or not database.status.leader:
         yield "This unit's member is stopped or has no leader, so its data may be out of date."
     if not found.exact:
-        yield "A compaction ran meanwhile, so the figures are approximate."
+        yield "A compaction ran during the scan, so the figures are approximate."
 
 
 def _describe_forecast(database: _Database) -> Iterator[str]:
@@ -231,7 +240,7 @@ def _describe_forecast(database: _Database) -> Iterator[str]:
             format_duration(database.growth.seconds),
             _describe_time(database.by_trend()),
         )
-        yield f"At the growth of the last {period} ({daily} a day), the quota {when}."
+        yield f"At the growth rate of the last {period} ({daily} a day), the quota {when}."
 
 
 def _describe_time(seconds: float | None, cause: str = "") -> str:

@@ -1,4 +1,4 @@
-"""The step after a restore or a recovery that completes the archive of the replaced cluster."""
+"""Archives the replaced cluster's last changes after a restore or a recovery."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ log = logging.getLogger(__name__)
 
 
 def archive_tail(kept: RetainedData, config_file: pathlib.Path = keeper_files.CONFIG) -> None:
-    """Archive the revisions that only this retained data has, if the archive is enabled.
+    """Upload the revisions in the replaced data that the change archive lacks, if it is on.
 
     If the remote is unreachable, the segments are left for the keeper to upload. Other errors are
     logged and not raised, because they must not hold up the new cluster.
@@ -47,4 +47,6 @@ def archive_tail(kept: RetainedData, config_file: pathlib.Path = keeper_files.CO
             ):
                 outbox.Outbox(outbox.FOLDER).take_all(folder / tail.SEGMENTS)
     except (errors.EtcdError, RemoteError, OSError) as error:
-        log.warning("Cannot archive the last revisions in %s: %s", kept.path, error)
+        log.warning(
+            "Cannot archive the replaced cluster's last revisions from %s: %s", kept.path, error
+        )

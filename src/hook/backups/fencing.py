@@ -76,5 +76,5 @@ def query_generations(node: Node, urls: Iterable[str]) -> dict[str, GenerationId
     try:
         return generation_uri.probe_peers(urls, node.certificates.path("peer"))
     except OSError as error:
-        log.warning("Cannot check the peers for other generations: %s", error)
+        log.warning("Cannot check whether peers still serve replaced data: %s", error)
         return {}

@@ -1,4 +1,4 @@
-"""Checks whether the founders of an unconfirmed generation have started."""
+"""Checks whether all initial members of a restored or recovered cluster have started."""
 
 from __future__ import annotations
 

@@ -44,6 +44,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
+_START_EMPTY = ". To start a new, empty cluster instead, set cluster-name to an unused name"
 CHECKED = files.MEMORY / "remote-checked"
 AUTH_KEY = "authentication"
 """Key in the application's state. Its value is `on` while authentication is enabled."""
@@ -188,8 +189,9 @@ class Backups:
     def remote(self) -> rclone.Remote:
         """Return the configured remote, even if the keeper still uses the previous one.
 
-        Listing and restoring need only read access. And an operator who has just changed the
-        remote does not expect to restore or delete backups on the old one.
+        The new remote need not have passed the write test, because listing and restoring only
+        read. Also, an operator who has just changed the remote does not expect to restore or
+        delete backups on the old one.
 
         Raises:
             BackupError: no usable remote is configured.
@@ -210,8 +212,8 @@ class Backups:
     def remotes_for(self, detail: RemoteBackup) -> tuple[rclone.Remote, rclone.Remote | None]:
         """Return the remote to restore a backup from, and the other remote if there are two.
 
-        The secondary remote comes first only if it alone has the backup. Otherwise the primary
-        does, so that any error describes the primary.
+        The secondary remote comes first only if it has the backup and the primary does not.
+        Otherwise the primary comes first, so that any error describes the primary.
 
         Raises:
             BackupError: no usable remote is configured.
@@ -276,7 +278,7 @@ class Backups:
 
         Args:
             revision: the revision to restore, as in `backup.admin.restore_target`.
-            named: the time or the pin to restore, likewise.
+            named: the time or the pin label to restore, as in the same module.
             cluster_name: another cluster's folder, or "" for this application's.
         """
         found = restore_target.choose(self.build_operations(), revision, named, cluster_name)
@@ -309,8 +311,8 @@ class Backups:
         """Decide how a cluster without any data starts, according to the options.
 
         Returns:
-            The backup to recover from, or None. Then the reason why an empty cluster must not be
-            bootstrapped, or "" if there is no such reason.
+            A pair. The first item is the backup to recover from, or None. The second is the reason
+            why an empty cluster must not be bootstrapped, or "" if it may be.
         """
         settings = self._node.settings
         if not settings.recover_total_loss and not settings.cluster_name:
@@ -322,20 +324,18 @@ class Backups:
             listing = self._listing()
             secondary.check_visible(listing, self.remote(), self.secondary_remote())
         except (operations.BackupError, RemoteError) as error:
-            return None, f"cannot check {self._folder} for backups: {error}"
+            return None, f"the backups in {self._folder} cannot be checked: {error}"
         unread = self._copy.settings is not None and listing.copied is None
         if listing.primary_error or (unread and not listing.manifests):
             why = listing.primary_error or listing.problems[-1]
-            return None, f"cannot check {self._folder} for backups: {why}"
+            return None, f"the backups in {self._folder} cannot be checked: {why}"
         application = self._node.application
-        # An empty cluster never replaces one that has existed.
-        first_cluster = self._node.peers.generation() is None
+        # An empty cluster is an option only if the application has never had a cluster.
+        other = _START_EMPTY if self._node.peers.generation() is None else ""
         if not listing.manifests and listing.unreadable:
-            other = ". For an empty cluster, set a different cluster-name" if first_cluster else ""
             return None, (
-                f"cannot check {self._folder} for backups: the manifest of "
-                f"{max(listing.unreadable)} "
-                f"cannot be read{other}"
+                f"the backups in {self._folder} cannot be checked: the manifest of "
+                f"{max(listing.unreadable)} cannot be read{other}"
             )
         if not listing.manifests:
             return None, ""
@@ -346,14 +346,14 @@ class Backups:
                 ), ""
             except (RemoteError, errors.ArchiveError) as error:
                 return None, (
-                    f"cannot determine the latest data in {self._folder}: {error}. To choose a "
-                    f"backup, run `juju run {application}/leader restore backup-id=ID`"
+                    f"the newest data in the backup folder {self._folder} cannot be determined: "
+                    f"{error}. To choose a backup, run `juju run {application}/leader restore "
+                    "backup-id=ID`"
                 )
         proven = ", none verified by this application" if settings.recover_total_loss else ""
-        other = ". For an empty cluster, set a different cluster-name" if first_cluster else ""
         return None, (
-            f"{self._folder} has {len(listing.manifests)} backups{proven}. To restore the "
-            f"latest, run `juju run {application}/leader restore backup-id=latest`{other}"
+            f"the folder {self._folder} has {len(listing.manifests)} backups{proven}. To restore "
+            f"the latest, run `juju run {application}/leader restore backup-id=latest`{other}"
         )
 
     def _latest_source(self, listing: Listing, proven: Manifest) -> RemoteBackup:
@@ -376,7 +376,7 @@ class Backups:
         return detail
 
     def _keep_auth(self, listing: Listing, detail: RemoteBackup) -> RemoteBackup:
-        """Return the source of an automatic recovery, which must not disable authentication."""
+        """Return `detail`, marked to turn authentication on if the lost cluster had it on."""
         peers = self._node.peers
         restored = peers.restored()
         recorded = archive.Archive(

@@ -1,4 +1,4 @@
-"""Downloads the backup for a recovery from total loss while that loss is still being established.
+"""Downloads the newest backup early, while the charm waits to be sure that all data is lost.
 
 The file is only a cache. The recovery chooses its source again, and uses the file only if its
 SHA-256 matches (`backup.restore.fetch`).
@@ -49,7 +49,7 @@ def download(node: Node, backups: Backups) -> None:
 
 
 def discard(node: Node) -> None:
-    """Delete the download, if there is one, because this unit starts without it."""
+    """Delete any early download, because this unit is starting without restoring it."""
     if ATTEMPTED.exists():
         shutil.rmtree(node.download_dir, ignore_errors=True)
         ATTEMPTED.unlink()

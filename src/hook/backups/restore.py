@@ -274,7 +274,7 @@ def _copy_database(node: Node, path: pathlib.Path, folder: pathlib.Path) -> snap
         return snapshot_file.copy_database(path, folder, node.settings.quota_bytes)
     except unpacker.UnpackError as error:
         if error.reason is unpacker.Reason.TOO_LARGE:
-            check_quota(node, error.size)  # otherwise the disk is too small
+            check_quota(node, error.size)  # raises if the quota, not the disk, is the limit
         raise
 
 
@@ -290,7 +290,7 @@ def check_quota(node: Node, size: int) -> None:
     application = node.application
     enough = math.ceil(size * 1.25 / _GIB) * _GIB
     raise QuotaError(
-        f"the database to restore has {math.ceil(size / 2**20)} MiB and quota-backend-bytes is "
+        f"the database to restore is {math.ceil(size / 2**20)} MiB and quota-backend-bytes is "
         f"{quota >> 20} MiB, so the cluster would accept no writes. Nothing was changed. Run "
         f"`juju config {application} quota-backend-bytes={enough}`, then restore again"
     )
@@ -392,7 +392,7 @@ def build_proposal(
             "no unit has etcd installed yet. Wait for the installation, then try again"
         )
     reported = node.peers.units()
-    # If starting from the disks failed, a restore is the only way out, so allow it. The data on
+    # Attached disks with data block a restore, unless starting from them has failed. The data on
     # the disks is moved aside, not deleted.
     if (
         committed is None
@@ -400,8 +400,8 @@ def build_proposal(
         and not any(u.failure for u in reported)
     ):
         raise errors.DataError(
-            "attached disks hold a cluster's data. Nothing was changed. Wait until the cluster "
-            "has started from them"
+            "cannot restore yet, because the cluster is about to start from the data on the "
+            "attached disks. Nothing was changed. Wait until it has started, then try again"
         )
     if node.peers.proposal() is not None or (committed and _is_pending(node, committed)):
         raise errors.DataError(
@@ -562,8 +562,8 @@ def _open_snapshot(node: Node, proposal: Generation, backups: Backups | None) ->
         path = _fetch(node, detail, directory, backups)
         snapshot.check_version(path, empty=upgrade.no_unit_has_data(node))
         _enable_auth_if_required(detail, path)
-        # The size of a point in time is known only now. After a total loss, a cluster that can
-        # be read is better than none, so the quota only protects existing data.
+        # The size of a point in time is known only now. The quota is checked only if existing data
+        # would be replaced. After a total loss, a read-only cluster is better than none.
         if _has_current_data(node):
             check_quota(node, snapshot.database_size(path))
         yield Source(path, bump)

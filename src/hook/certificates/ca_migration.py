@@ -129,7 +129,7 @@ class CaMigration:
         return f"{self._cluster.name.partition('/')[0]}/leader"
 
     def _policy_input(self) -> Context:
-        """Return the policy's input.
+        """Return the input of the rules in `cluster.ca.migration`.
 
         It includes every unit that has certificates and is not being removed, because clients can
         reach such a unit, or soon will.

@@ -38,9 +38,11 @@ _SHARED = "shared"
 """The record's key for the one certificate that earlier revisions gave to all applications."""
 _STATE = "consumers"
 _PREVIOUS = "consumers-had"
-"""The state key for certificates that were renewed but are still valid. They need a key of their
-own, because a leader of an earlier revision revokes any entry in `_STATE` that is not a relation
-ID."""
+"""The state key for certificates that were renewed but are still valid.
+
+They cannot be stored under `_STATE`. A leader that runs an older version of the charm revokes
+every entry there whose key is not a relation ID.
+"""
 
 
 class _Issued(NamedTuple):
@@ -119,7 +121,7 @@ def publish_cross_model_addresses(node: Node, hosts: Mapping[str, str]) -> None:
 
 
 def _version(me: Unit, told: db.Credentials | None, units: Iterable[Unit]) -> str:
-    """Return etcd's version, or "" if no member has started. This unit may lack etcd so far."""
+    """Return etcd's version, or "" if no member has started. etcd need not be installed here."""
     if me.started:
         return versions.dotted(service.version())
     if told:

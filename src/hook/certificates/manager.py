@@ -61,13 +61,13 @@ def revoke_departed_units(node: Node) -> bool:
     """On the leader, record every unit's certificates and revoke those of removed units.
 
     A unit counts as removed once it is gone from both Juju and the member list, so revocation
-    never cuts off a member. Units report their own serial numbers, so a number that a remaining
-    unit also reports is not revoked.
+    never cuts off a member. A removed unit could have reported another unit's serial number, so a
+    number that a remaining unit also reports is not revoked.
 
     Returns:
-        Whether a unit is being removed. Once it has left the peer relation, Juju sends no further
-        event about it, so a reconcile is scheduled. A unit whose machine is lost never leaves the
-        relation by itself.
+        Whether a unit is being removed. If that unit has already left the peer relation, a
+        reconcile is scheduled, because Juju sends no further event about it. Nothing is scheduled
+        before then, because a unit on a lost machine can stay in the relation forever.
     """
     members = node.state.members
     if members is None:
@@ -112,7 +112,8 @@ class Keyring:
         overlap: the option `authority-overlap`, in seconds.
         applications: whether any application is related on `db` or `cos-agent`.
         key_type: `rsa` or `ec`, for signing requests on the `certificates` relation.
-        pinned: client certificates to trust by themselves, as PEM. See `cluster.access.trust`.
+        pinned: client certificates to trust individually, without their CA, as PEM. See
+            `cluster.access.trust`.
     """
 
     def __init__(
@@ -188,7 +189,8 @@ class Keyring:
     def stage_generation(self) -> None:
         """Sign the certificate for `announce_generation` in advance, without installing it.
 
-        It must not be installed yet, because the old etcd would present it.
+        The old etcd is still running, and would present the certificate as soon as it was
+        installed.
         """
         if record := self._peers.generation():
             self._sign_generation((GenerationId.of(record.number, record.token).uri,))
@@ -264,7 +266,7 @@ class Keyring:
     def _became_due(self, since: float) -> bool:
         """Return whether a certificate became due for renewal after the time `since`.
 
-        A short-lived certificate can do so within `RECHECK_INTERVAL`.
+        A short-lived certificate can become due within `RECHECK_INTERVAL`.
         """
         held = [self._disk.load(name) for name in _NAMES]
         return renewal.next_due([each for each in held if each], since) <= time.time()
@@ -336,7 +338,7 @@ class Keyring:
                 chain.presented, answer.key, answer.ca, self._common_name, sans
             )
         if migration.is_expiring(facts, time.time()):
-            what = "it" if facts.usable_until == facts.not_after else "its CA"
+            what = "the certificate" if facts.usable_until == facts.not_after else "its CA"
             until = time.strftime("%Y-%m-%d %H:%M", time.gmtime(facts.usable_until))
             raise certificate.CertificateError(
                 f"{what} expires at {until} UTC, and no replacement has arrived"
@@ -364,10 +366,10 @@ class Keyring:
         return ""
 
     def _external_cas(self, ours: Authority) -> bytes | None:
-        """Return the external CAs above the server certificate as PEM, or None without one.
+        """Return the external CAs in the server certificate's chain as PEM.
 
-        The bundle on disk also holds the cluster's client CA, possibly one that has since been
-        replaced. That CA is left out.
+        Return None if there is no server certificate. The bundle on disk also holds the cluster's
+        own client CA, or a predecessor of it, which is left out.
         """
         held = self._disk.read("server")
         if held is None:
@@ -409,7 +411,7 @@ class Keyring:
             self._disk.publish("client", client[0], client[1], server_cas)
 
     def _chains_digest(self) -> str:
-        """Return a digest of the CAs that units use and publish, the migration record and pins."""
+        """Return a digest that changes when the CAs or pinned certificates in use change."""
         shown = sorted(self._peers.chains().items())
         published = [self._peers.advertised_cas(name) for name, _ in shown]
         decided = [self._peers.external_cas(), self._peers.overlap(0.0).ended]
@@ -428,8 +430,8 @@ class Keyring:
     def _pending_status(self, answer: certificates.Response, ours: Authority) -> CertificateStatus:
         """Return the status for an external CA that has not provided a usable certificate.
 
-        The current certificate stays in use. Removing the relation is suggested only if there is
-        no valid certificate, because it would discard that certificate.
+        The current certificate stays in use. Removing the relation would discard that certificate,
+        so the status suggests removal only if there is no valid certificate.
         """
         facts, message = self._disk.load("server"), answer.message
         serves = facts is not None and facts.usable_until > time.time()

@@ -78,7 +78,10 @@ def issued_certificates(node: Node) -> tuple[IssuedCertificate, ...]:
 
 
 def record_issued(node: Node) -> None:
-    """On the leader, copy each unit's record of issued certificates, to outlive that unit."""
+    """On the leader, copy the units' lists of issued certificates to the application databag.
+
+    A list then survives the removal of its unit.
+    """
     node.peers.record_client_certificates(issued.to_text(issued_certificates(node)))
 
 
@@ -106,7 +109,7 @@ def certificate_states(node: Node) -> list[tuple[IssuedCertificate, str]]:
     def state(one: IssuedCertificate) -> str:
         if one.serial in revoked_now:
             return "revoked"
-        # A record without a signer is older than any CA rotation.
+        # A record without a signer predates CA rotation, so judge it by its date.
         current = one.signer in marks if one.signer else one.made >= first
         return "believed" if current else "replaced"
 

@@ -1,8 +1,8 @@
-"""The endpoints that clients are given, on every relation and in every archive.
+"""The endpoints that clients are given, on relations and in credential tarballs.
 
-These are the URLs of the voting members, unless the cluster has a stable address. That comes from
-the option `client-address` or from a load balancer. The leader records it once the server
-certificates name it; see `hook.reconcile.load_balancer`.
+These are the URLs of the voting members, unless the cluster has a stable address, which comes from
+the option `client-address` or from a load balancer. The leader records the stable address once the
+server certificates include it; see `hook.reconcile.load_balancer`.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from hook.context.unit import Node
 
 STABLE_URLS = "client-urls"
-"""The key in the application's state that holds the stable address, as URLs between spaces."""
+"""The key in the application's state that holds the stable address, as space-separated URLs."""
 
 
 def client_urls(

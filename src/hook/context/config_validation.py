@@ -24,7 +24,7 @@ def validate_config(config: etcd_config.Config, root: DataRoot, *, usual: bool) 
     Args:
         config: the configuration to check.
         root: the data root, in which the test start gets a temporary folder.
-        usual: the options are ordinary enough that a first start needs no check.
+        usual: the options have their defaults, so a first start needs no check.
 
     Raises:
         errors.EtcdError: the check could not run.
@@ -58,8 +58,8 @@ def _quota_problem(config: etcd_config.Config) -> str:
     if size < config.quota_bytes or etcd_config.quota() <= config.quota_bytes:
         return ""
     return (
-        f"the database already has {size} bytes, so etcd would reject all writes until it is "
-        "compacted and defragmented"
+        f"the database already has {size} bytes, which reaches the new quota, so etcd would "
+        "reject all writes until the database is compacted and defragmented"
     )
 
 

@@ -103,8 +103,7 @@ class EtcdConfigurator:
     ) -> etcd_config.Config:
         node, wanted = self._node, self._node.settings
         # Before `GATEWAY_CERT_SINCE`, etcd's HTTP gateway logs in with the server certificate.
-        # That works
-        # only if the CA of that certificate is trusted for clients.
+        # That works only if the CA of that certificate is trusted for clients.
         server_is_client = wanted.trust_client_authority or not node.external_ca
         version = version or service.version()
         listen = (node.addresses.client_bind, "127.0.0.1")

@@ -2,7 +2,8 @@
 
 The first release trusted client certificates from the CA on the `certificates` relation, and
 named generated client certificates `client`. Later releases do neither. The first release did not
-record its version, so it is recognised by its CAs: it gave both names the same random suffix.
+record its version, so it is recognised by its CAs: the names of its peer CA and client CA end in
+the same random suffix.
 
 The leader records the result once, because a CA rotation replaces that evidence. Until it has
 done so, the other units derive the same result from the same data.
@@ -27,7 +28,7 @@ TRUST_OPTION = "trust-client-authority"
 COMMON_NAME = "operator"
 LEGACY_COMMON_NAME = "client"
 
-# Keys in the application's state. The first is always recorded, the second only where it applies.
+# Keys in the application's state. `_TRUSTED_RELATION` is set only while trust is inherited.
 _DEFAULT_COMMON_NAME = "default-common-name"
 _TRUSTED_RELATION = "inherited-client-trust"
 
@@ -54,8 +55,8 @@ def effective_config(
         changed = cluster.set_state(_TRUSTED_RELATION, str(relation_id) if inherited else "")
         if changed and inherited:
             log.warning(
-                "Clients of the CA on the certificates relation remain trusted after the "
-                "refresh. Set %s=false to end that.",
+                "After the refresh, etcd still trusts every client certificate signed by the CA "
+                "on the certificates relation. To stop trusting them, set %s=false.",
                 TRUST_OPTION,
             )
     return {**config, TRUST_OPTION: True} if inherited else config
@@ -74,8 +75,8 @@ def inherits_client_trust(
     state = cluster.state()
     if _DEFAULT_COMMON_NAME in state:
         return state.get(_TRUSTED_RELATION) == str(relation_id)
-    # A later release records the agreed options once every member has restarted with its
-    # configuration. The trust ended with those restarts, and must not come back.
+    # `AGREED` shows that a later version of the charm has already restarted every member without
+    # the inherited trust. That trust must not be turned on again.
     return config_rollout.AGREED not in state and _is_from_first_release(cluster)
 
 

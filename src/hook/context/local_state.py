@@ -14,8 +14,11 @@ from machine import codec, files
 
 TIMERS_FILE = files.MEMORY / "since.json"
 DATA_CHECK_FILE = files.MEMORY / "data-examined"
-"""Not named `examined`: in that file, earlier revisions recorded data as damaged when they only
-lacked the memory to read it."""
+"""Caches the result of the last check for damaged data.
+
+Older versions of the charm used a file named `examined`. That file is ignored, because they also
+recorded data as damaged when they merely lacked the memory to read it.
+"""
 JOINS_FILE = files.MEMORY / "joins.json"
 STATE_DIR = pathlib.Path("/var/lib/etcd-charm")
 JOIN_WINDOW = 3600  # seconds for which an attempt to join counts
@@ -30,7 +33,10 @@ _VOTERS = codec.Codec(KnownVoters)
 
 
 class LocalState:
-    """One unit's local state. Some is lost at a reboot, and the rest outlives etcd's data."""
+    """One unit's state on its machine, stored apart from etcd's data.
+
+    Timers and caches are lost at a reboot. Counters and the voter list are kept on the root disk.
+    """
 
     def __init__(self, unit: str):
         self._unit = unit
@@ -93,8 +99,9 @@ class LocalState:
     def read_counters(self) -> dict[str, int]:
         """Return the counters `begun`, `turn_done` and `restarted`, as far as they are set.
 
-        `begun` is the last generation started here. `turn_done` is the last restart lock used, and
-        `restarted` the last one under which etcd was really restarted.
+        `begun` is the last generation started here. `turn_done` is the number of the last restart
+        lock that this unit used. `restarted` is the number of the last lock under which etcd was
+        really restarted.
 
         Raises:
             errors.UnreadableError: the file cannot be read now. It must not be treated as empty:

@@ -1,4 +1,4 @@
-"""Passes a hook's progress to `etcd-admin`, which has the charm do restores and recoveries."""
+"""Passes a hook's progress to `etcd-admin`, which waits while the hook does a restore."""
 
 from __future__ import annotations
 

@@ -45,7 +45,8 @@ def reporting(unit: ops.Unit, action_log: Callable[[str], None] | None = None) -
     Args:
         unit: this unit.
         action_log: the log of the running action, or None in a hook. An action does not turn
-            `active` into `maintenance`, because etcd keeps serving and scripts watch for that.
+            `active` into `maintenance`, because etcd keeps serving, and scripts would take
+            `maintenance` for an outage.
     """
     prefix = _StatusPrefix(unit)
 

@@ -61,7 +61,7 @@ _FALLBACKS: Raw = {
 }
 """The defaults of options that may be empty, or missing from an earlier revision's record."""
 _NEED_UNIT = ("archive-retention", "authority-overlap")
-"""Options that delete data or lock clients out if a number of days is read as seconds."""
+"""Durations that need a unit. Days misread as seconds would delete data or lock clients out."""
 
 
 class SettingsError(errors.Error):
@@ -236,8 +236,9 @@ def resolve(raw: Raw, agreed: Raw, refused: Mapping[str, str], application: str)
 def _require_units(raw: Raw, agreed: Raw, application: str) -> tuple[Raw, list[str], list[str]]:
     """Replace dangerous numbers without a unit by the previous value, or else by the default.
 
-    A number of a day or more can only be meant as seconds, and is accepted. A smaller number that
-    is already in use stays in use, so that a refresh does not block the cluster.
+    A number of 86400 (one day in seconds) or more can only mean seconds, and is accepted. A
+    smaller number that is already in use stays in use, so that a refresh does not block the
+    cluster.
 
     Returns:
         The options to parse, the problems that block the unit, and the notices that do not.
@@ -251,13 +252,15 @@ def _require_units(raw: Raw, agreed: Raw, application: str) -> tuple[Raw, list[s
             continue
         previous = _text(agreed, key)
         if durations.whole_number(previous) == number:
-            notices.append(f"{key}={number} means {number} seconds: add a unit, such as s or d")
+            notices.append(
+                f"{key}={number} means {number} seconds: add a unit of time, such as s or d"
+            )
             continue
         usable[key] = previous
         example = f"{number}d" if number <= 365 else f"{number}s"
         problems.append(
-            f"{key}={number} needs a unit. Still using {previous}. "
-            f"Run, for example, `juju config {application} {key}={example}`"
+            f"{key}={number} needs a unit of time. Still using {previous}. Run, for example, "
+            f"`juju config {application} {key}={example}`"
         )
     return usable, problems, notices
 
@@ -415,13 +418,16 @@ def _archive_interval(text: str) -> float:
 
 
 def _retention_notice(raw: Raw, backups: schedule.Schedule) -> str:
-    """Validate `backup-retention`, and return a notice if its age cuts other rules short."""
+    """Validate `backup-retention`. Return a notice if `age=` deletes what other rules keep."""
     retention = _parse(raw, "backup-retention", schedule.Retention.parse)
     rules = retention.rules_overridden_by_age(backups.shortest_gap)
     if not rules:
         return ""
     age = durations.format_seconds(retention.age)
-    return f"age={age} in backup-retention deletes backups that {' '.join(rules)} would keep"
+    return (
+        f"age={age} in backup-retention deletes backups that its rules {' '.join(rules)} would "
+        "keep"
+    )
 
 
 def _check_conflicts(settings: Settings) -> None:
@@ -439,5 +445,6 @@ def _check_conflicts(settings: Settings) -> None:
     if settings.election_ms < 5 * settings.heartbeat_ms:  # etcd would not start
         raise SettingsError(
             f"election-timeout={settings.election_ms} is less than five times "
-            f"heartbeat-interval={settings.heartbeat_ms}. Use at least {5 * settings.heartbeat_ms}"
+            f"heartbeat-interval={settings.heartbeat_ms}. Set election-timeout to at least "
+            f"{5 * settings.heartbeat_ms}"
         )

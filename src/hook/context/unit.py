@@ -143,9 +143,9 @@ class Node:
     def current_admin_tls(self) -> pem_files.TLSFiles:
         """Return the administrator's certificate that the committed generation trusts now.
 
-        That is the `founder` certificate while client access is blocked, unless an operator has
-        opened this unit's etcd by hand. Without this exception, a cluster that is serving clients
-        would look dead and be rolled back.
+        While a restore blocks client access, that is the `founder` certificate. If an operator has
+        opened this unit's etcd by hand, it is the normal client certificate again. Otherwise the
+        charm could not reach a cluster that is serving clients, and would roll it back.
         """
         committed = self.peers.generation()
         closed = committed is not None and committed.closed and not self._is_open(committed.token)
@@ -210,7 +210,7 @@ class Node:
         """
         endpoints = [url for url in self.endpoints() if not others or url != self.local_url]
         if not endpoints:
-            raise errors.UnreachableError("no unit runs a member of the cluster yet")
+            raise errors.UnreachableError("no unit is running an etcd member yet. See juju status")
         with Client(endpoints, self.current_admin_tls()) as open_client:
             yield open_client
 

@@ -62,7 +62,7 @@ class Progress:
     Attributes:
         committed: number of the committed generation, 0 if there is none.
         confirmed: the leader has seen that generation healthy.
-        rolled_back: that generation puts back the data that the one before it had replaced.
+        rolled_back: that generation undoes a failed restore or recovery.
         proposed: number of the proposed generation, 0 if there is none.
         reason: why the last proposal was cancelled or, failing that, rolled back.
     """

@@ -180,8 +180,8 @@ def _existing_etcd_message(me: Owner, found: Owner | None, existing: tuple[str, 
         )
     return (
         f"This machine already has an etcd {whose} ({', '.join(existing)}). Nothing was changed. "
-        f"Use another machine, or move it aside by running `sudo sh -c '{' && '.join(steps)}'` "
-        f"there{restore_advice}"
+        "Use another machine, or move that etcd aside by running `sudo sh -c "
+        f"'{' && '.join(steps)}'` on this machine{restore_advice}"
     )
 
 

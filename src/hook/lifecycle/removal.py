@@ -91,8 +91,8 @@ def cleanup_commands() -> Iterator[list[str]]:
         admin_command.COMMAND.name,
     ]
     yield ["find", str(admin_command.ALIAS.parent), *alias, "-delete"]  # only if it is our link
-    # These commands may be the steps of the clean-up service. systemd drops the remaining steps
-    # when it reloads and finds the service's file gone, so the last step removes that file.
+    # The clean-up service also runs these commands. If systemd reloads and finds that service's
+    # unit file gone, it skips the remaining commands. So that file is removed last.
     own = [str(folder / systemd_unit.ORPHANED_UNIT) for folder in (systemd.SYSTEM_UNITS, _WANTS)]
     yield ["rm", "-rf", *(path for path in map(str, paths_to_remove()) if path not in own)]
     # Keep the ops databases, which running hooks use.

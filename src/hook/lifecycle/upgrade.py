@@ -31,9 +31,8 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 RETENTION = 86400.0  # seconds to keep the previous release and its snapshot
-LOG_SNAPSHOT_WAIT = (
-    30.0  # seconds for etcd to write a raft snapshot, after it has loaded its database
-)
+LOG_SNAPSHOT_WAIT = 30.0
+"""Seconds that etcd gets to write a raft snapshot, after it has loaded its database."""
 SNAPSHOT_NAME = "before-upgrade.db"
 """A verified snapshot from before the last upgrade, in the data root of each unit."""
 DRY_RUN_FOLDER = "rehearsal"
@@ -52,14 +51,15 @@ def observe_releases(node: Node) -> Releases:
 
 
 def no_unit_has_data(node: Node) -> bool:
-    """Return whether no unit has data. Any release can then be installed without an upgrade."""
+    """Return whether no unit has data, in which case any etcd release can be started directly."""
     return not any(unit.token for unit in node.peers.units())
 
 
 def _cluster_version(node: Node) -> str:
-    """Return the cluster version, or "" if it is unknown. An older etcd cannot start or join.
+    """Return etcd's cluster version, or "" if it is unknown.
 
-    The cluster is queried too, because the database of a member that stopped early may be behind.
+    An etcd older than this version can neither start nor join. The running cluster is asked as
+    well as the local database, which may be out of date if its member stopped early.
     """
     found_versions = [inspection.cluster_version(node.root.etcd_dir)]
     with contextlib.suppress(errors.EtcdError), node.client() as online:
@@ -87,8 +87,8 @@ def _run_checks(node: Node, record: Upgrade) -> str:
         free = _make_room(node, need)
         if free < need:
             return (
-                f"the dry run needs {need >> 20} MiB on the data disk, but only {free >> 20} MiB "
-                "are free"
+                f"testing the new release on a copy of the data needs {need >> 20} MiB on the "
+                f"data disk, but only {free >> 20} MiB are free"
             )
         members, begins, sha256 = _take_snapshot(node, online)
         running, to = service.version(), service.version(program)
@@ -101,12 +101,13 @@ def _run_checks(node: Node, record: Upgrade) -> str:
     if info.auth_enabled and running[:2] == (3, 4) < to[:2]:
         return (
             "authentication is enabled, and etcd 3.4 and 3.5 cannot read each other's users. "
-            "Run `etcdctl auth disable` for the duration of the upgrade"
+            "Run `etcdctl auth disable`, upgrade, then enable authentication again"
         )
     if to[:2] > running[:2] and (wrong := dry_run.membership_mismatches(saved, members)):
         return (
-            f"the database disagrees with etcd's member list: it has {'; '.join(wrong)}. First "
-            f"attach the newest patch release of {versions.dotted(running[:2])}, which fixes it"
+            f"the member list stored in the database is wrong: it has {'; '.join(wrong)}. To "
+            "correct the list, first attach the newest patch release of etcd "
+            f"{versions.dotted(running[:2])}"
         )
     config = EtcdConfigurator(node).config_for(to)
     down = to[:2] < running[:2]
@@ -208,8 +209,7 @@ def roll_back_release(node: Node, step: steps.SwitchBack) -> None:
         service.start()
         raise errors.DataError(
             f"cannot roll back to etcd {upgrade_record.version_of(step.release)}, because the "
-            "cluster "
-            f"version is already {agreed}"
+            f"cluster version is already {agreed}"
         )
     switch_release(step.release)
     log.warning("Rolling back to etcd %s: %s", step.release, step.reason)
@@ -232,6 +232,6 @@ def clean_up(node: Node) -> None:
     old, saved = staging.seconds_since_switch() > RETENTION, node.root.path / SNAPSHOT_NAME
     staging.remove_unused(forget=old)
     with contextlib.suppress(FileNotFoundError):
-        # If no unit switched, there is no previous release, so use the snapshot's own age.
+        # An upgrade that never switched releases has no switch time, so use the snapshot's age.
         if old or (not staging.previous() and time.time() - saved.stat().st_mtime > RETENTION):
             saved.unlink()

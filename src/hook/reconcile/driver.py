@@ -126,7 +126,7 @@ class Reconciler:
         except (errors.EtcdError, OSError) as error:
             log.warning("Step %s failed: %s", type(step).__name__, error)
             if node.root.inspect_disk().token is None:
-                self._executor.record_started(last_started)  # Undo: no data was started.
+                self._executor.record_started(last_started)  # Undo, as etcd never started.
             if token := loop.bootstrap_token(step):
                 replay = isinstance(error, restore.ReplayFailedError)
                 node.state.update_me(failure=Failure(token, str(error)), replay_failed=replay)

@@ -63,8 +63,8 @@ class Executor:
     def record_started(self, number: int) -> None:
         """Record that this unit has started the data of a generation.
 
-        The copy on the machine outlives that data, and a hook that is killed before Juju commits
-        the databag.
+        The number is also saved on the machine. That copy survives the loss of the data, and
+        survives if the hook is killed before Juju commits the databag.
         """
         self._node.state.update_me(last_started=number)
         self._node.local_state.update_counters(begun=number)
@@ -94,7 +94,9 @@ class Executor:
         proposal = step.proposal
         founder = proposal.founder(self._node.unit)
         if founder is None:
-            raise errors.DataError(f"{self._node.unit} is not an initial member of this proposal")
+            raise errors.DataError(
+                f"{self._node.unit} does not take part in this restore or recovery"
+            )
         try:
             if proposal.keep:
                 restore.check_retention_dir(self._node, proposal.keep)
@@ -134,7 +136,7 @@ class Executor:
     @do.register
     def _(self, step: steps.Adopt) -> None:
         self._record_generation()
-        # Write the unit first, so that clients stay blocked even after a reboot here.
+        # Write the systemd unit first, so that clients stay blocked if the machine reboots now.
         service.ensure_unit(self._node.root.path)
         self._configurator.configure(compare=False)
         hold.request(step.token)

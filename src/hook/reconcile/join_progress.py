@@ -52,6 +52,6 @@ def _written(path: pathlib.Path) -> int:
 
 
 def add_to_message(node: Node, message: str) -> str:
-    """Return a status message with the figures added, if it says that this unit is catching up."""
+    """Add the bytes received and the time left to a "catching up" status message."""
     found = report(node) if message == CATCHING_UP else None
     return str(found) if found else message

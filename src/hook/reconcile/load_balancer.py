@@ -33,7 +33,7 @@ log = logging.getLogger(__name__)
 # Keys in the application's state.
 _BALANCED = "load-balancer"  # "true" while a load balancer is related
 _DRAINED = "drained"  # the members whose drain requests the leader has handled
-# Free keys of each unit. Lists are separated by spaces.
+# Keys in each unit's peer databag, set with `set_extra`. Lists are separated by spaces.
 _COVERS = "covers"  # see `Backend.covers`
 _DRAINS = "drains"  # see `Backend.drains`
 _ADDRESS = "client-ip"  # only if the client URL has a host name, which haproxy does not accept
@@ -43,7 +43,10 @@ _LEAVING_SINCE = "leaving-since"
 
 
 def is_balanced(node: Node) -> bool:
-    """Return whether a load balancer is related. A departing unit has lost that relation."""
+    """Return whether a load balancer is related.
+
+    This reads the leader's record, because a departing unit no longer sees the relation itself.
+    """
     return _BALANCED in node.peers.state()
 
 
@@ -66,7 +69,8 @@ class LoadBalancer:
     def sans(self) -> frozenset[str]:
         """Return the hosts that the server certificate must name.
 
-        These include an address that is being replaced, for as long as clients are given it.
+        When the address changes, the old address stays in the result while clients are still given
+        it.
         """
         wanted = (*self._node.settings.client_urls, *self._relation_urls())
         return routing.hosts_of((*wanted, *client_endpoints.stable_urls(self._node)))
@@ -110,8 +114,8 @@ class LoadBalancer:
         """If this unit is being removed, have its member drained before it leaves the cluster.
 
         Juju tells the other units nothing until this one is gone, and stores a databag only when
-        the hook ends. So the first hook of the removal asks for the drain and ends. The next one
-        waits for the rest of `routing.REMOVAL_DELAY`, whatever has become of the request.
+        the hook ends. So the first hook of the removal asks for the drain and ends. The next hook
+        waits until `routing.REMOVAL_DELAY` has passed, whether or not the drain has happened.
 
         Args:
             event: the event of this hook, or None in an action.
@@ -126,8 +130,9 @@ class LoadBalancer:
             waited = max(time.monotonic() - since, 0.0)
             time.sleep(max(routing.REMOVAL_DELAY - waited, 0.0))
             return False
-        # Juju runs `cluster-relation-departed` for each remaining peer, so a hook is certain to
-        # follow. After `storage-detaching`, however, the data would be gone by then.
+        # Postpone the removal only if another hook is certain to follow: Juju runs
+        # `cluster-relation-departed` once for each peer. Never postpone it in `storage-detaching`,
+        # because the data would be gone before the next hook.
         departs = isinstance(event, (ops.RelationDepartedEvent, ops.RelationBrokenEvent))
         if not (departs and node.peers.joined() and node.state.me.started):
             return False
@@ -142,8 +147,9 @@ class LoadBalancer:
     def _wants_own_drain(self) -> bool:
         """Return whether this unit's member is about to leave, or runs but serves no reads.
 
-        The leader would see the second case for itself, but nothing else may trigger its hook: a
-        member that has lost its peers still responds to the other keepers.
+        The leader can detect a member that serves no reads, but only in a hook. This request
+        triggers that hook. No keeper would, because a member that has lost its peers still
+        responds to the other keepers.
         """
         node = self._node
         if node.peers.dying and _leaving_since() is not None:
@@ -164,13 +170,16 @@ class LoadBalancer:
         urls, lacking = routing.choose_address(wanted, published, backends, node.state.members)
         node.peers.set_state(client_endpoints.STABLE_URLS, " ".join(urls))
         if lacking:
+            address = ", ".join(sorted(routing.hosts_of(wanted)))
             self.notice = (
-                f"{', '.join(sorted(routing.hosts_of(wanted)))} is not published until it is in "
-                f"the certificate of {', '.join(lacking)}"
+                f"clients will be given the address {address} once it is in the server "
+                f"certificate of {', '.join(lacking)}"
             )
         elif self._relation.related and not self._relation_urls():
             name = self._relation.application
-            self.notice = f"waiting for an address from {name}: see `juju status {name}`"
+            self.notice = (
+                f"waiting for an address from the load balancer {name}: see `juju status {name}`"
+            )
 
     def _publish_pool(self) -> None:
         node, relation = self._node, self._relation

@@ -58,7 +58,7 @@ class Observer:
         """
         node = self._node
         etcd = observe_etcd(node, ready=node.state.ready, moving=node.state.storage is not None)
-        # Read Juju after etcd. Then a member without a unit has really lost that unit.
+        # Read Juju after etcd, so that a new member is never mistaken for one that lost its unit.
         node.peers.refresh_units()
         failure = _diagnose_failure(node, etcd) if etcd.service is Service.FAILED else None
         if failure is not None and not failure.blames_data:
@@ -108,7 +108,10 @@ class Observer:
 
 
 def _founders_started(node: Node, disk: Disk) -> bool:
-    """Return `View.founders_started`. Ask no one while this unit has yet to start its own data."""
+    """Return whether all initial members of a restored cluster have reached a quorum.
+
+    No member is contacted until this unit has started its own restored data.
+    """
     record = node.peers.generation()
     return record is not None and record.token not in disk.prepared and founders.all_started(node)
 
@@ -195,7 +198,7 @@ def _local_fault(membership: responses.Membership, local_id: int | None, stall: 
 
 
 def _installed_version(local: responses.EndpointStatus | None, stale: bool) -> str:
-    """Return the installed etcd version. Unless `stale`, that is the running version."""
+    """Return the installed etcd version. It equals the running one unless a restart is due."""
     if not stale:
         return local.version if local else ""
     try:

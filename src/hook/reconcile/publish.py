@@ -77,8 +77,8 @@ def _running_options(node: Node, etcd: Etcd) -> str:
 def _restarted_under_lock(node: Node) -> bool:
     """Return whether this unit holds the restart lock and has restarted etcd under it.
 
-    An etcd that was not restarted can list a reachable peer as inactive, if that peer's address
-    disappeared and came back.
+    Peer connections are checked only after a restart. Before one, etcd can list a reachable peer
+    as inactive, if that peer's address disappeared and came back.
     """
     turn = node.peers.restart_lock()
     return (

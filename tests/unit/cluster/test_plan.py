@@ -142,7 +142,7 @@ def test_healthy_cluster_needs_no_steps() -> None:
         ((0, 1), "etcd/2 has not joined"),
         ((0,), "etcd/1 and etcd/2 have not joined"),
         ((0, "etcd-1 is dead", 2), "machine of etcd/1"),
-        ((0, 1, 2, "gone"), "will remove it"),
+        ((0, 1, 2, "gone"), "will remove the member"),
         ((0, "etcd-1 is dead", "spared"), "would cost quorum"),
         ((0, 1, 2, "by-hand"), "`juju run etcd/leader member-remove member=6d`"),
         ((0, 1, 2, "learner"), "learner"),
@@ -391,7 +391,7 @@ class TestStarting:
         assert do(v) == []
         found = planner.plan(v)
         assert found.state is planner.State.FENCED
-        assert "https://198.18.0.9:2380" in found.message
+        assert "198.18.0.9:2380" in found.message
 
     def test_fenced_data_starts_after_rollback(self) -> None:
         fenced = Disk(token="one", fenced=Fenced(2, ""))
@@ -850,7 +850,7 @@ class TestLeaving:
         assert planner.plan(told).steps == (steps.RemoveMember(102),)
         heir = changed(v, 3, token="one", member="etcd-2")
         assert do(heir) == []
-        assert "lost its unit" not in planner.plan(heir).message
+        assert "was removed" not in planner.plan(heir).message
 
     def test_replacing_dead_voter_has_no_deadlock(self) -> None:
         """The new unit publishes, then the dead voter is removed, then the new one is added."""
@@ -1488,9 +1488,9 @@ class TestStates:
 
     def test_old_token_is_reported(self) -> None:
         v = changed(view(), 2, token="zero")
-        assert "etcd/2 has not reported" in planner.plan(v).message
+        assert "etcd/2 to confirm" in planner.plan(v).message
         v = dataclasses.replace(v, etcd=etcd(0, 0, 1, member(2, healthy=False)))
-        assert "etcd/2 is not running" in planner.plan(v).message
+        assert "etcd/2 is not using" in planner.plan(v).message
 
     def test_unhealthy_voter_is_polled(self) -> None:
         sick = member(2, healthy=False)
@@ -1581,7 +1581,7 @@ class TestCutOff:
         v = changed(view(1), 1, cut_off=True)
         plan = planner.plan(v)
         assert plan.state is planner.State.DEGRADED
-        assert "etcd/1 cannot dial" in plan.message
+        assert "etcd/1 cannot connect" in plan.message
         assert any(isinstance(step, steps.ScheduleReconcile) for step in plan.steps)
 
 

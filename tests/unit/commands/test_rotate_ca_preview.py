@@ -59,7 +59,7 @@ def unit(folder: pathlib.Path, **known: Any) -> fake_unit.Unit:
 
 def test_peer_rotation_affects_no_clients(tmp_path):
     effects = rotate_ca_preview.describe_rotation(unit(tmp_path), "peer")
-    assert effects["certificates"].startswith("peer, founder on each of 3 units")
+    assert "3 units" in effects["certificates"] and ": peer, founder." in effects["certificates"]
     assert effects["restarts"].startswith("6:")
     assert effects["clients"].startswith("none:")
 
@@ -73,7 +73,7 @@ def test_client_rotation_lists_issued(tmp_path):
     ]
     node = unit(tmp_path, ours=ours, handed=issued.to_text(handed))
     found = rotate_ca_preview.describe_rotation(node, "client")
-    assert found["certificates"].startswith("server, client, gateway on each of 3 units")
+    assert ": server, client, gateway." in found["certificates"]
     first, *people = found["clients"].splitlines()
     assert "24 hours" in first
     assert people == ["operator, 12 days old, serial ab"]

@@ -28,7 +28,7 @@ def test_no_warning_if_safe_or_unknown(layout):
     ("layout", "named"), [("aab", "a"), ("ab", "a or b"), ("abbbc", "b"), ("abcc", "c")]
 )
 def test_warning_names_the_needed_zone(layout, named):
-    assert f"zone {named} (" in zones.warning(*placed(layout))
+    assert f"zone {named} would" in zones.warning(*placed(layout))
 
 
 def test_learner_does_not_count():

@@ -402,7 +402,7 @@ def test_paused_upgrade_grants_no_lock() -> None:
     paused = dataclasses.replace(view.upgrade, paused=True)
     plan = planner.plan(dataclasses.replace(view, upgrade=paused))
     assert not [step for step in plan.steps if isinstance(step, steps.Grant)]
-    assert "paused until resume-upgrade" in plan.message
+    assert "paused until you run resume-upgrade" in plan.message
 
 
 def test_paused_upgrade_still_rolls_back() -> None:
