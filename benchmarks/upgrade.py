@@ -128,7 +128,7 @@ def _change(cluster: Cluster, folder: pathlib.Path, tarball: pathlib.Path, actio
     """Attach a release and switch to it with `action`, while clients write."""
     before = _active_release(cluster)
     releases.attach(cluster, tarball)
-    cluster.says(cluster.leader(), "is staged", timeout=300)
+    cluster.says(cluster.leader(), "is available but not in use", timeout=300)
     credentials = pathlib.Path(tempfile.mkdtemp(dir=folder))
     os.sync()  # Otherwise the attached files would be flushed during the measurement.
     with (

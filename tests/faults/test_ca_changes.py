@@ -104,7 +104,7 @@ def wait_for_issuer(cluster: Cluster, issuer: str) -> None:
 def test_migration_from_own_ca_to_easyrsa(cluster: Cluster):
     with NoRejections(cluster):
         cluster.juju.integrate("etcd:certificates", "easyrsa:client")
-        cluster.says(cluster.leader(), "server certificate is waiting")
+        cluster.says(cluster.leader(), "certificate is not in use yet")
         wait_for_issuer(cluster, "easyrsa test CA")
 
 
@@ -149,7 +149,7 @@ def test_new_root_waits_for_finish_rotation(cluster: Cluster, tmp_path: pathlib.
         before = serials(cluster)
         cluster.juju.run("vault/0", "renew-root")
         cluster.juju.run("vault/0", "sign-again")
-        message = cluster.says(cluster.leader(), "1 client certificate")
+        message = cluster.says(cluster.leader(), "1 issued client bundle")
         assert "`juju run etcd/leader finish-rotation`" in message
         assert serials(cluster) == before
         load.stop()

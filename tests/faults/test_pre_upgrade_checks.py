@@ -47,7 +47,7 @@ def unchanged(cluster: Cluster, tmp_path: pathlib.Path) -> Iterator[None]:
     yield
     (tmp_path / "none.tar.gz").touch()
     releases.attach(cluster, tmp_path / "none.tar.gz")
-    eventually(lambda: "no new release is staged" in gates(cluster), every=3)
+    eventually(lambda: "no new etcd release is attached" in gates(cluster), every=3)
     assert releases.running(cluster) == before
 
 
@@ -75,9 +75,9 @@ def test_package_update_passes_the_same_checks(cluster: Cluster):
         eventually(lambda unit=unit: cluster.serves(unit))
         assert releases.running(cluster) == before
         if number == 0:
-            eventually(lambda: "have staged different releases" in gates(cluster), every=5)
+            eventually(lambda: "have received different releases" in gates(cluster), every=5)
             assert "different releases" in cluster.refusal("upgrade", confirm=True)
-    cluster.says(cluster.leader(), "is staged")
+    cluster.says(cluster.leader(), "is available but not in use")
     upgrade(cluster)
 
 
@@ -106,7 +106,7 @@ def test_damaged_or_foreign_release_is_not_staged(cluster: Cluster, tmp_path: pa
     foreign = {name: each[:18] + s390x + each[20:] for name, each in native.items()}
     releases.attach(cluster, releases.archive(path, foreign))
     cluster.says(cluster.leader(), "does not run on this machine")
-    assert "no new release is staged" in cluster.refusal("upgrade", confirm=True)
+    assert "no new etcd release is attached" in cluster.refusal("upgrade", confirm=True)
 
 
 @pytest.mark.usefixtures("unchanged")
@@ -132,7 +132,9 @@ def test_full_disk_fails_the_dry_run(cluster: Cluster, tmp_path: pathlib.Path):
     cluster.shell("etcd/1", f"fallocate --length $(({free} - 200))M /var/lib/etcd/filler")
     try:
         cluster.run("upgrade", confirm=True)
-        cluster.says(cluster.leader(), "etcd/1: the dry run needs")
+        cluster.says(
+            cluster.leader(), "etcd/1: testing the new release on a copy of the data needs"
+        )
     finally:
         cluster.shell("etcd/1", "rm /var/lib/etcd/filler")
 

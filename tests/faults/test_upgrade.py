@@ -95,7 +95,7 @@ def test_new_build_rolls_out_under_load(cluster: Cluster, tmp_path: pathlib.Path
     assert len(set(releases.running(cluster).values())) == 1
     assert load.longest_gap() < 5
     output = cluster.run("upgrade").results
-    assert "no new release is staged" in output["gates"]
+    assert "no new etcd release is attached" in output["gates"]
 
 
 def linked(cluster: Cluster, unit: str) -> str:

@@ -154,7 +154,7 @@ def test_restore_sets_maintenance_status_at_once(
     after = context.run(context.on.action("restore", params=params), before)
     assert context.action_results is not None
     assert after.unit_status == testing.MaintenanceStatus(
-        "preparing the restore: 0 of 1 units ready"
+        "Preparing the restore: 0 of 1 units ready"
     )
     assert not fast_path.FILE.exists()
 
@@ -191,7 +191,7 @@ def test_recover_fails_if_it_does_not_start(
 
 @pytest.mark.parametrize(
     ("token", "expected"),
-    [("one", "Only etcd/1"), ("", "No unit")],
+    [("one", "may be on etcd/1"), ("", "No unit")],
 )
 def test_recover_names_leaving_unit_with_data(
     context: testing.Context,
@@ -243,7 +243,8 @@ def test_recover_skips_replaced_or_damaged_data(
 
 def test_recover_preview_names_unreported_units():
     disks = {"etcd/0": DiskFacts(2, 90, 40), "etcd/1": DiskFacts(2, 95, 45)}
-    assert "revision 40, 5 behind" in recover_preview.describe_loss("etcd/0", disks, [])
+    message = recover_preview.describe_loss("etcd/0", disks, [])
+    assert "revision 40" in message and "5 more revisions" in message
     message = recover_preview.describe_loss("etcd/1", disks, ["etcd/2", "etcd/3"])
     assert "etcd/2, etcd/3 did not report, and may still serve clients" in message
     assert "run `juju remove-unit --force etcd/2 etcd/3` first" in message

@@ -160,7 +160,7 @@ LOST = Choice(selection.State.READY, remote_settings.from_config("gone:x", _BROK
 def test_failing_remote_blocks_bootstrap():
     detail, held = origin(LOST, recover=True)
     assert detail is None
-    assert "cannot check" in held
+    assert "cannot be checked" in held
 
 
 def test_unmounted_disk_blocks_bootstrap(ready, tmp_path):
@@ -202,7 +202,7 @@ def test_copies_are_used_only_if_primary_is_empty(ready, tmp_path):
     assert (detail.id, held) == (made.id, "")
     for first, copy in ((LOST, ready), (empty, LOST)):  # it may hold a newer backup
         detail, held = origin(first, recover=True, copy=copy)
-        assert detail is None and "cannot check" in held
+        assert detail is None and "cannot be checked" in held
     detail, held = origin(ready, recover=True, copy=LOST)
     assert (detail.id, held) == (made.id, "")
 

@@ -95,4 +95,4 @@ def version_of(folder: pathlib.Path) -> str:
 def stage(cluster: Cluster, release: pathlib.Path, version: str = "") -> None:
     """Attach a release that needs a manual upgrade, and wait until all units have staged it."""
     attach(cluster, release)
-    cluster.says(cluster.leader(), f"{version} is staged", timeout=300)
+    cluster.says(cluster.leader(), f"{version} is available but not in use", timeout=300)

@@ -69,7 +69,7 @@ def test_tarball_restores_by_path(cluster: Cluster, tarball: pathlib.Path):
     unit = cluster.leader()
     cluster.juju.scp(str(tarball), f"{unit}:{ON_UNIT}")
     results = cluster.run("restore", unit, path=ON_UNIT).results
-    assert results["revision"] == str(KEYS + 1) and "no hash" in results["message"]
+    assert results["revision"] == str(KEYS + 1) and "no integrity hash" in results["message"]
     eventually(lambda: moved_keys(cluster, unit) == KEYS, timeout=240)
     cluster.wait_healthy(1)
 

@@ -95,7 +95,7 @@ def test_restore_draws_a_bar_on_a_terminal(cluster: Cluster):
     spawn = f"import pty, sys; sys.exit(bool(pty.spawn({command})))"
     screen = cluster.shell(UNIT, f"python3 -c {shlex.quote(spawn)}")
     assert re.search(rf"\[#*\.*\] Downloading the backup: {FIGURES}", screen)
-    assert "Restored generation 2" in screen
+    assert "Restored the data of revision" in screen and "as generation 2" in screen
     assert re.search("maintenance +Downloading the backup", status_log(cluster, UNIT))
     cluster.wait_healthy(1)
 
@@ -113,7 +113,7 @@ def test_joining_unit_reports_progress(cluster: Cluster):
 
 
 def test_zones_are_listed_with_a_warning(cluster: Cluster):
-    assert "zone a or b" in cluster.says(UNIT, "would cost quorum")
+    assert "zone a or b" in cluster.says(UNIT, "and cost quorum")
     results = cluster.run("member-list", format="json").results
     assert [each["zone"] for each in json.loads(results["members"])] == ["a", "b"]
     table = cluster.shell(UNIT, "etcd-admin member list")

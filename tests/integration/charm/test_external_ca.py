@@ -123,7 +123,7 @@ def test_renewed_root_is_trusted_with_the_old_one(
     # The new unit serves a certificate from the cluster's own CA until clients trust the new root.
     said = {name: unit.workload_status.message for name, unit in cluster.units().items()}
     (added,) = (
-        name for name, message in said.items() if "server certificate is waiting" in message
+        name for name, message in said.items() if "certificate is not in use yet" in message
     )
     shown = issuers(cluster)[added]
     cluster.run("finish-rotation")
@@ -141,7 +141,7 @@ def test_revoked_certificates_keep_serving(cluster: Cluster, tmp_path: pathlib.P
         eventually(lambda: len(load.writes) > before + 100)
         cluster.juju.config("authority", reset="answers")
         cluster.wait_healthy(3)
-        cluster.says(cluster.leader(), "unused CA")
+        cluster.says(cluster.leader(), "is no longer used")
         cluster.run("finish-rotation")
         new = agree(cluster, 2)
     cluster.check(3, load)

@@ -250,9 +250,9 @@ def test_given_a_cluster_when_an_authority_answers_then_shown_after_all_believe_
     said = move(units, Provider("vault"))
     assert units.signers() == ours
     assert all(each.ready and not each.blocked for each in said)
-    assert all("New server certificate is waiting for" in each.message for each in said)
+    assert all("New server certificate is not in use yet" in each.message for each in said)
     said = units.round()
-    assert "related applications to trust its CA" in said[-1].message
+    assert "related applications get one minute" in said[-1].message
     units.settle()
     assert units.signers() == {"vault issuer"}
     assert {each.message for each in units.round()} == {""}
@@ -315,7 +315,7 @@ def test_given_an_authority_when_it_renews_its_root_then_held_back_and_both_are_
     units.settle()
     assert not {disk.load("server").fingerprint for disk in units.disks.values()} & before
     said = units.round()
-    assert "vault issuer, vault root stays in the client bundle until 20" in said[0].message
+    assert "vault issuer, vault root is no longer used" in said[0].message
     assert {each.message for each in said[1:]} == {""}
     units.now += DAY + 1
     units.round()
