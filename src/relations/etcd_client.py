@@ -30,7 +30,10 @@ ENDPOINT = "etcd-client"
 _SECRET_URI = re.compile(r"secret:(//[0-9a-f-]{36}/)?[0-9a-z]{20}")
 _ENCRYPTION = "encryption-secret"
 _DIGESTS = "content-digests"
-"""A key of our own databag, with a digest of each secret. It saves reading the secrets back."""
+"""The key in the charm's databag that holds a hash of each secret's content.
+
+Comparing hashes shows whether a secret needs an update, without a call to Juju to read it.
+"""
 
 
 class EtcdClients:
@@ -97,12 +100,14 @@ class ClientRelation:
         """
         if request.secret:
             if not _SECRET_URI.fullmatch(request.secret):
-                raise InputError("secret-mtls is not the URI of a Juju secret")
+                raise InputError("the field secret-mtls is not the URI of a Juju secret")
             try:
                 content = self._charm.model.get_secret(id=request.secret).get_content(refresh=True)
             except ops.ModelError as error:
                 log.info("Cannot read secret-mtls of relation %d: %s", self.id, error)
-                raise InputError("the secret in secret-mtls is missing or not granted") from error
+                raise InputError(
+                    "the secret with the client certificate is missing, or is not granted to etcd"
+                ) from error
             return content.get("mtls-cert", "").encode(errors="replace")
         inline = request.inline_certificate.encode(errors="replace")
         return inline if not inline or b"-----BEGIN" in inline else self._decrypt(inline)
@@ -114,7 +119,9 @@ class ClientRelation:
             secret = self._charm.model.get_secret(label=self._label("", "encryption"))
             return fernet.Fernet(secret.get_content()["encryption-key"]).decrypt(token)
         except (ops.ModelError, fernet.InvalidToken) as error:
-            raise InputError("mtls-cert is neither PEM nor encrypted with our key") from error
+            raise InputError(
+                "the field mtls-cert is neither PEM nor encrypted with the relation's key"
+            ) from error
 
     def published_urls(self) -> tuple[str, ...]:
         """Return the client URLs in the current answers, or () if there is no answer."""
@@ -151,18 +158,20 @@ class ClientRelation:
                 fields[f"secret-{group}"] = uri
             entries.append(fields)
         bag = schema.encode_answers(entries, v1=schema.is_v1(self._theirs))
-        bag["status"] = schema.encode_status(rejections)
+        bag = schema.add_rejections(bag, rejections, self._ours)
         bag[_DIGESTS] = json.dumps(digests, sort_keys=True) if digests else ""
         bag[_ENCRYPTION] = self._ours.get(_ENCRYPTION) or self._offer_key(answered=bool(entries))
+        return self._write(bag)
+
+    def publish_status(self, rejections: Iterable[Rejection]) -> set[str]:
+        """Replace only the rejections. Return the labels of the secrets that the relation uses."""
+        return self._write(schema.add_rejections(self._ours, rejections, self._ours))
+
+    def _write(self, bag: dict[str, str]) -> set[str]:
+        """Replace the charm's databag, and return the labels of the secrets that it refers to."""
         wanted = dict.fromkeys(self._ours, "") | bag
         if changed := {k: v for k, v in wanted.items() if self._ours.get(k, "") != v}:
             self._ours.update(changed)
-        return {*digests, *([self._label("", "encryption")] if bag[_ENCRYPTION] else [])}
-
-    def publish_status(self, rejections: Iterable[Rejection]) -> set[str]:
-        """Replace the rejections, keep the answers, and return the labels as `publish` does."""
-        if self._ours.get("status", "") != (status := schema.encode_status(rejections)):
-            self._ours["status"] = status
         key = [self._label("", "encryption")] if _ENCRYPTION in self._ours else []
         return {*self._digests(), *key}
 
@@ -175,7 +184,8 @@ class ClientRelation:
     def _offer_key(self, *, answered: bool) -> str:
         """Share a key with an application in another model, and return the secret's URI or "".
 
-        The requirer's library sends its certificate only once it can encrypt it with this key.
+        Across models, the requirer's library puts the client certificate into the databag,
+        encrypted with this key. Until it has the key, the library sends no certificate.
         """
         from cryptography import fernet
 
@@ -187,7 +197,7 @@ class ClientRelation:
     def _is_cross_model(self) -> bool:
         try:
             return self._relation.remote_model.uuid != self._charm.model.uuid
-        except ops.ModelError:  # Juju before 3.6.2 cannot say.
+        except ops.ModelError:  # Juju before 3.6.2 does not report the remote model.
             return db.is_remote_application(self.application)
 
     def _share(self, label: str, content: dict[str, str], uri: str | None = None) -> str:
@@ -203,7 +213,13 @@ class ClientRelation:
         if uri:
             return uri
         uri = secret.id or secret.get_info().id
-        secret.grant(self._relation)
+        try:
+            secret.grant(self._relation)
+        except ops.ModelError as error:
+            # Juju grants nothing on a relation that is being removed. Failing the hook would keep
+            # that removal from finishing. The secret is deleted together with the relation.
+            if "not alive" not in str(error):
+                raise
         return uri
 
     def _label(self, request_id: str, group: str) -> str:

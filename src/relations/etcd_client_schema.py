@@ -37,10 +37,10 @@ class RawRequest:
     Attributes:
         id: its ID, or "" in version 0.
         prefix: the requested prefix.
-        salt: a value that the answer must repeat in version 1.
+        salt: in version 1, a random value that the answer must repeat.
         secret: the URI of the secret with the client certificate, or "".
         inline_certificate: the certificate itself, possibly encrypted, or "". An application in
-            another model sends this, because it cannot share a secret with the offering side.
+            another model uses this field, because Juju does not let it share a secret with etcd.
         secret_fields: the fields of the answer that must be in secrets.
     """
 
@@ -114,6 +114,8 @@ def _parse_v1(text: str) -> list[RawRequest]:
         request_id = _text(fields, "request-id") or derived
         if not _REQUEST_ID.fullmatch(request_id) or request_id in requests:
             raise InputError("each request-id must be unique, with 1 to 64 letters and digits")
+        if request_id == "status":  # That key of `data` holds the rejections that have ended.
+            raise InputError("request-id must not be the word status")
         if len(salt) > _MAX_SALT:
             raise InputError(f"salt must have at most {_MAX_SALT} characters")
         requests[request_id] = RawRequest(
@@ -134,8 +136,9 @@ def split_answer(
 ) -> tuple[dict[str, str], dict[str, dict[str, str]]]:
     """Return an answer's plain fields, and the content of each of its secrets by group.
 
-    `mtls-cert-sha256` is not part of the interface. It changes the user secret when a renewed
-    certificate becomes usable, so that the application gets an event at the right time to switch.
+    The field `mtls-cert-sha256` is this charm's addition to the interface. It names the client
+    certificate that every member accepts. After a renewal, the change of this field gives the
+    application a `secret-changed` event at the right time to switch to the new certificate.
     """
     values = {
         "username": answer.username,
@@ -166,8 +169,8 @@ def split_answer(
 def encode_answers(answers: Sequence[Mapping[str, str]], *, v1: bool) -> dict[str, str]:
     """Return the provider's databag for a relation's answers.
 
-    In version 1, `data` must repeat every answered request. The requirer's library fails its hook
-    for an answer that is missing there.
+    In version 1, the field `data` must repeat every answered request. Otherwise the requirer's
+    library raises an exception, and the requirer's hook fails.
     """
     if not v1:
         return dict(answers[0]) if answers else {}
@@ -192,17 +195,47 @@ def decode_answers(bag: Mapping[str, str]) -> dict[str, dict[str, str]]:
         return {}
 
 
-def encode_status(rejections: Iterable[Rejection]) -> str:
-    """Return the `status` field, or "" without rejections. Requirers keep one entry per code."""
+def add_rejections(
+    bag: Mapping[str, str], rejections: Iterable[Rejection], published: Mapping[str, str]
+) -> dict[str, str]:
+    """Return the provider's databag with the rejections in its `status` field.
+
+    The version 1 library emits `status_resolved` only for a code that is in `data` and not in
+    `status`. So the entry of a rejection that has ended moves to `data`.
+
+    Args:
+        bag: the new databag, with the answers.
+        rejections: the rejections that apply now.
+        published: the databag as the previous hook left it.
+    """
+    entries = _status_entries(rejections)
+    result = {**bag, "status": json.dumps(list(entries.values())) if entries else ""}
+    if "data" in bag:
+        ended = {k: v for k, v in _published_entries(published).items() if k not in entries}
+        data = {k: v for k, v in json.loads(bag["data"]).items() if k != "status"}
+        result["data"] = json.dumps(data | ({"status": ended} if ended else {}), sort_keys=True)
+    return result
+
+
+def _status_entries(rejections: Iterable[Rejection]) -> dict[str, dict[str, Any]]:
+    """Merge the rejections by code, because a requirer keeps only one entry for each code."""
     by_code: dict[int, list[Rejection]] = {}
     for rejection in dict.fromkeys(rejections):
         by_code.setdefault(int(rejection.code), []).append(rejection)
-    entries = [
-        {
+    return {
+        str(code): {
             "code": code,
             "message": "; ".join(each.message for each in group),
             "resolution": group[0].resolution,
         }
         for code, group in sorted(by_code.items())
-    ]
-    return json.dumps(entries) if entries else ""
+    }
+
+
+def _published_entries(bag: Mapping[str, str]) -> dict[str, dict[str, Any]]:
+    """Return the entries of current and ended rejections in the provider's databag, by code."""
+    try:
+        current = {str(entry["code"]): entry for entry in json.loads(bag.get("status", "[]"))}
+        return json.loads(bag.get("data", "{}")).get("status", {}) | current
+    except (ValueError, TypeError, KeyError, AttributeError):
+        return {}

@@ -46,11 +46,12 @@ class Account:
     """A user that the charm maintains.
 
     Attributes:
-        permissions: what its own role allows.
-        admin: it also has the role `root`, and so may do all that it could without authentication.
-        has_password: it can log in with a password. etcd cannot add that to an existing user, so
-            all operator clients get one. The password is discarded unless a client needs it.
-        create: create it if it is missing. Otherwise it is only kept.
+        permissions: the permissions of the role that the charm creates for this user.
+        admin: whether the user also has the role `root`, which allows everything.
+        has_password: whether the user can log in with a password. etcd cannot add a password to a
+            user that was created without one, so the user of every issued certificate gets a
+            password. The charm keeps that password only if a JSON gateway client needs it.
+        create: whether to create a missing user. If false, only an existing user is maintained.
     """
 
     permissions: frozenset[Permission] = frozenset()
@@ -62,20 +63,23 @@ class Account:
 def is_reserved(user: str, application: str) -> bool:
     """Return whether the name belongs to the administrator or to a member's own certificate.
 
-    The JSON gateway of etcd 3.4 connects with the server certificate. A user with that name would
-    lend its permissions to every client of the gateway.
+    The JSON gateway of etcd 3.4 connects with the server certificate. If a user had that
+    certificate's name, every client of the gateway would get the user's permissions.
     """
     member = rf"{re.escape(application)}-\d+(-[0-9a-f]+)?"
     return user == ROOT or re.fullmatch(member, user) is not None
 
 
 def operator_account(clients: Sequence[OperatorClient], *, managed: bool) -> Account:
-    """Return the account for the certificates of one user. A limit wins over full access.
+    """Return the account of a user for whom an operator has issued certificates.
+
+    If any of the certificates is limited to a prefix or to reading, the user is limited too.
 
     Args:
-        clients: the certificates.
-        managed: the charm is in charge of authentication. If an operator turned it on by hand, a
-            certificate without a user may be locked out on purpose, and so gets none.
+        clients: the user's certificates.
+        managed: whether the charm turned authentication on. If an operator did that by hand, the
+            charm creates no user with full access, because the operator may have left it out on
+            purpose.
     """
     permissions = frozenset(
         Permission.for_prefix(client.prefix, read_only=client.read_only)
@@ -89,7 +93,7 @@ def operator_account(clients: Sequence[OperatorClient], *, managed: bool) -> Acc
 def active_clients(
     clients: Iterable[OperatorClient], record: AccessRecord, application: str
 ) -> dict[str, list[OperatorClient]]:
-    """Group operator clients by user, without those whose user is reserved or is a relation's."""
+    """Group the issued certificates by user. Skip reserved users and the users of relations."""
     held = record.relation_users
     grouped: dict[str, list[OperatorClient]] = {}
     for client in clients:
@@ -147,7 +151,7 @@ def plan_changes(
 def plan_account(
     etcd: AuthStore, user: str, account: Account, *, reset_password: bool = False
 ) -> Iterator[Change]:
-    """Yield the changes for one user. Access is taken away before other access is given."""
+    """Yield the changes for one user. Old access is revoked before new access is granted."""
     if etcd.is_foreign(user) or not (account.create or user in etcd.permissions):
         return
     role, held = ROLE_PREFIX + user, etcd.user_roles.get(user, frozenset())

@@ -9,24 +9,47 @@ from __future__ import annotations
 import dataclasses
 from typing import TYPE_CHECKING
 
-from cluster.access import accounts
+from cluster.access import accounts, trust
 from cluster.access.model import DB_USER, Credential, Grant, Refusal, Rejection
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from cluster.access.model import AccessView, ClientCertificate, Request
 
 MAX_PREFIX_BYTES = 512
 MAX_NAME_BYTES = 48_000
-"""The total size of the pinned certificates' names. TLS allows 65,535 bytes for all CA names."""
+"""The limit on the total size of the subject and issuer names of all pinned certificates.
+
+etcd sends these names in every TLS handshake, in a list that can hold at most 65,535 bytes.
+"""
 CHARM_PREFIX = "/etcd-charm/"
 DB_PREFIXES = ("/registry/", "/calico/", "/coreos.com/network/")
-"""Where Kubernetes, Calico and Flannel keep their keys. They do not declare that on `db`."""
-_OTHER_NAME = "Use a certificate with another common name"
-_OTHER_PREFIX = "Request another prefix, such as /APPLICATION/"
+"""The prefixes of Kubernetes, Calico and Flannel. The `db` relation does not carry a prefix."""
+_OTHER_NAME = "Give the application a certificate with another common name"
+_OTHER_PREFIX = "Configure the application with another prefix"
+
+
+def _continuing_grants(view: AccessView) -> Iterator[Grant]:
+    """Yield the recorded grants that an application still asks for.
+
+    Some applications renew a certificate by replacing the whole request, which changes its ID. So
+    a new request takes over the grant of a withdrawn request with the same relation and prefix.
+    The old certificate then keeps working for the overlap, as in any other renewal.
+    """
+    requested = {request.key for request in view.requests}
+    recorded = {grant.key for grant in view.record.grants}
+    new = {(r.relation, r.prefix): r.id for r in view.requests if r.key not in recorded}
+    for grant in view.record.grants:
+        if grant.key in requested or grant.relation in view.unreadable:
+            yield grant
+        elif (successor := new.pop((grant.relation, grant.prefix), None)) is not None:
+            previous = trust.replaced_credentials(grant, view.now)
+            yield Grant(grant.relation, successor, grant.prefix, previous=previous)
 
 
 class Admission:
-    """Judges all requests of one view.
+    """Accepts or rejects each request in an `AccessView`.
 
     Attributes:
         grants: the accepted requests, by `Request.key`.
@@ -36,13 +59,8 @@ class Admission:
 
     def __init__(self, view: AccessView):
         self._view = view
-        requested = {request.key for request in view.requests}
-        self.grants = {
-            grant.key: self._without_foreign_users(grant)
-            for grant in view.record.grants
-            if grant.key in requested or grant.relation in view.unreadable
-        }
-        self.grants = {key: grant for key, grant in self.grants.items() if grant.credentials}
+        grants = map(self._without_foreign_users, _continuing_grants(view))
+        self.grants = {grant.key: grant for grant in grants if grant.credentials}
         self.rejections: dict[tuple[int, str], Rejection] = {}
         self.certificates: dict[str, tuple[ClientCertificate, int]] = {}
         self._holders = {c.user: g.relation for g in self.grants.values() for c in g.credentials}
@@ -54,7 +72,8 @@ class Admission:
     def _without_foreign_users(self, grant: Grant) -> Grant:
         """Drop the credentials whose name now belongs to a user that the charm did not create.
 
-        A restore can bring back such a user, and the application would get its permissions.
+        A restore can bring back such a user. The application would then get that user's
+        permissions.
         """
         etcd = self._view.etcd
         if etcd is None or not any(etcd.is_foreign(each.user) for each in grant.credentials):
@@ -113,9 +132,9 @@ class Admission:
         elif holder is not None:
             reason = "belongs to another application"
         elif view.etcd is not None and view.etcd.is_foreign(user):
-            reason = "belongs to an existing etcd user"
+            reason = "belongs to an etcd user that the charm did not create"
         elif user in self._issued and not certificate.issued_by_operator:
-            reason = "belongs to a certificate that the operator has issued"
+            reason = "belongs to a certificate from generate-client-certificates"
         else:
             return None
         return Rejection(Refusal.USER_TAKEN, f"the common name {user!r} {reason}", _OTHER_NAME)
@@ -138,7 +157,7 @@ class Admission:
                 for other in self.grants.values()
                 if other.relation != request.relation
             ),
-            "the prefix of a certificate that the operator has issued": (
+            "the prefix of a certificate from generate-client-certificates": (
                 client.prefix
                 for client in view.clients
                 if client.prefix and not client.read_only and client.user != certificate.user
@@ -156,7 +175,7 @@ class Admission:
             return None
         return Rejection(
             Refusal.TOO_MANY,
-            "the members cannot trust any more individual certificates",
+            "etcd's list of individually trusted client certificates is full",
             "Use a certificate from generate-client-certificates, or remove another relation",
         )
 
@@ -166,10 +185,10 @@ class Admission:
         return 0 if known else certificate.name_bytes
 
     def _is_name_still_pinned(self, request: Request, certificate: ClientCertificate) -> bool:
-        """Return whether a member may still trust an earlier holder's certificate for this name.
+        """Return whether a member may still trust another relation's certificate for this user.
 
-        The request has to wait for that restart. Otherwise the earlier holder would get access to
-        the new prefix.
+        The request must then wait until the members have restarted without that certificate.
+        Otherwise the application that had the user name before could access the new prefix.
         """
         if self._holders.get(certificate.user) == request.relation:
             return False

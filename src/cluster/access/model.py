@@ -60,9 +60,9 @@ class AuthStore:
     def is_foreign(self, user: str) -> bool:
         """Return whether the user exists and the charm did not create it.
 
-        The charm's role marks its users. That mark is in etcd, so a snapshot includes it. A user
-        without any role counts as marked if the role exists, because the charm may have been
-        interrupted between creating the user and granting the role.
+        The charm recognizes its own users by their role `etcd-charm:USER`, which also survives a
+        restore. A user without any role counts as the charm's if that role exists, because a hook
+        may have been interrupted between creating the user and granting the role.
         """
         if user not in self.users:
             return False
@@ -110,7 +110,7 @@ class Refusal(enum.IntEnum):
 
 
 class Rejection(NamedTuple):
-    """Why a request is rejected, and what to do about it. Both are sentences without a period."""
+    """Why a request is rejected, and what to do about it. Neither text ends in a period."""
 
     code: Refusal
     message: str
@@ -146,7 +146,7 @@ class Request:
         id: the request's ID within the relation. It is "" in version 0 of the interface.
         prefix: the keys that the application asks for.
         certificate: None if the application has not sent one yet, or if it is unusable.
-        rejection: why the request is invalid by itself, or None.
+        rejection: why the certificate is unusable, or None.
     """
 
     relation: int
@@ -157,7 +157,7 @@ class Request:
 
     @property
     def key(self) -> tuple[int, str]:
-        """What identifies the request among all relations."""
+        """The relation ID and request ID, which together identify the request."""
         return self.relation, self.id
 
 
@@ -186,7 +186,7 @@ class Grant:
         prefix: the keys that all of its credentials may read and write.
         current: the credential in the published answer, or None before the first answer.
         pending: a credential that not every member accepts yet.
-        previous: replaced credentials that keep working for the overlap.
+        previous: replaced credentials. They keep working for the time in `authority-overlap`.
     """
 
     relation: int
@@ -209,14 +209,14 @@ class Grant:
 
 @dataclasses.dataclass(frozen=True)
 class Pin:
-    """A client certificate that the members trust by itself, without its CA. This is stored.
+    """A client certificate that the members trust without its CA. This is a stored record.
 
     Attributes:
         user: its common name. No other application may use it for as long as the pin exists.
         relation: the relation that sent it.
         pem: see `ClientCertificate.trust_pem`.
         name_bytes: see `ClientCertificate.name_bytes`.
-        added: the first trust version that includes it, or 0 while it waits for one.
+        added: the first trust version that includes it, or 0 while it is still queued.
         dropped: the first trust version that excludes it again, or 0.
     """
 
@@ -229,11 +229,15 @@ class Pin:
 
     @property
     def listed(self) -> bool:
-        """Whether the current trust version includes it."""
+        """Whether the current trust version includes this certificate."""
         return bool(self.added) and not self.dropped
 
     def may_be_loaded(self, loaded_version: int) -> bool:
-        """Return whether any member may trust it, given the lowest version that members run."""
+        """Return whether any member may trust this certificate.
+
+        Args:
+            loaded_version: the oldest trust version that any member runs with.
+        """
         return self.listed or self.dropped > loaded_version
 
 
@@ -285,7 +289,7 @@ class AccessRecord:
 
     @property
     def relation_users(self) -> dict[str, int]:
-        """The relation that holds each user name, through a grant or a remaining pin."""
+        """The relation ID for each user name that a grant or a pinned certificate uses."""
         pinned = {pin.user: pin.relation for pin in self.trust.pins.values()}
         return pinned | {
             c.user: grant.relation for grant in self.grants for c in grant.credentials

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from cluster.access.model import AccessRecord, AccessView, Rejection
 
 NOTICE = 30.0
-"""Seconds between naming the affected clients and turning authentication on."""
+"""Seconds between the warning about clients that may break and turning authentication on."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -28,7 +28,7 @@ class AccessPlan:
         record: the record to store, and to publish answers from, once all changes are made.
         rejections: the rejected requests, by `Request.key`.
         enables_at: when authentication will be turned on, in Unix seconds, if that is still ahead.
-        recheck_at: when to plan again although no event comes, or None.
+        recheck_at: the Unix time at which to plan again without a Juju event, or None.
     """
 
     changes: tuple[Change, ...]
@@ -41,7 +41,8 @@ class AccessPlan:
 def plan_access(view: AccessView) -> AccessPlan:
     """Return the changes to etcd's users and roles, and the record that describes the result.
 
-    If etcd is unavailable, nothing is granted, but grants whose request is gone still end.
+    While etcd is unavailable, no new request is accepted. A withdrawn request still loses its
+    grant in the record.
     """
     etcd, since = view.etcd, _managed_since(view)
     due = _enable_time(view, since)
@@ -101,8 +102,8 @@ def _managed_since(view: AccessView) -> float:
 def _enable_time(view: AccessView, since: float) -> float | None:
     """Return when to turn authentication on, or None if there is no need.
 
-    The decision is always recorded one hook earlier. If the enabling hook then fails, the next one
-    does not mistake the result for an operator's own work.
+    One hook records the decision, and a later hook turns authentication on. If that later hook
+    fails, the record still shows that the charm turned it on, and not an operator.
     """
     if view.etcd is None or view.etcd.enabled or not view.wants_authentication:
         return None
@@ -112,8 +113,9 @@ def _enable_time(view: AccessView, since: float) -> float | None:
 def _released(view: AccessView, record: AccessRecord) -> dict[str, float]:
     """Return the new value of `AccessRecord.released`.
 
-    An operator can issue a certificate for an application to send on its relation. Without this
-    record, that certificate would get full access when the relation is removed.
+    An application may send a certificate from `generate-client-certificates` on its relation.
+    Such a certificate normally has full access. This record keeps it from getting that access when
+    the relation is removed.
     """
     ended = view.record.relation_users.keys() - record.relation_users.keys()
     released = view.record.released | dict.fromkeys(ended, view.now)

@@ -1,8 +1,9 @@
 """Decides which client certificates the members trust, and when they restart to load them.
 
-An application's CA is never trusted, because it could sign a certificate for any user. Its
-certificate is pinned instead: added by itself to etcd's trusted CAs. etcd reads those only at
-start-up, so changes are queued and released together, as one numbered version.
+An application's CA is never trusted, because it could sign a certificate for any user. Instead,
+the application's own certificate is "pinned": it is added to etcd's file of trusted CAs. etcd
+reads that file only at start-up. So changes to the pins are queued, and then released together as
+one numbered "trust version", which costs one rolling restart.
 """
 
 from __future__ import annotations
@@ -18,15 +19,15 @@ if TYPE_CHECKING:
     from cluster.access.model import AccessView, ClientCertificate
 
 SETTLE = 15.0
-"""Seconds without a further change after which the queue is released."""
+"""The queued changes are released once no further change has come for this many seconds."""
 MAX_DELAY = 300.0
-"""Seconds after which it is released although changes keep coming, or a restart is unfinished."""
+"""The longest that a change stays queued, in seconds, even during a restart or further changes."""
 MAX_PREVIOUS = 2
 """How many replaced certificates of one request keep working."""
 
 
 def expire_previous(view: AccessView, grant: Grant) -> Grant:
-    """Return the grant without the replaced credentials whose overlap has ended."""
+    """Return the grant without credentials that were replaced over `authority-overlap` ago."""
     kept = tuple(c for c in grant.previous if not view.overlap.is_over(c.replaced_at, view.now))
     return dataclasses.replace(grant, previous=kept)
 
@@ -38,13 +39,14 @@ def update_pins(
     *,
     enforced: bool,
 ) -> Trust:
-    """Queue the pins that are needed or no longer needed, and release the queue when it is due.
+    """Queue the certificates to add or drop, and make a new trust version of them when it is due.
 
     Args:
-        view: the input.
+        view: the policy's input.
         grants: the updated grants.
         accepted: see `Admission.certificates`.
-        enforced: authentication is on. No certificate is added to the bundle otherwise.
+        enforced: whether authentication is on. While it is off, no certificate is added, because
+            a trusted certificate could then use every key.
     """
     trust = view.record.trust
     needed = {credential.fingerprint for grant in grants for credential in grant.credentials}
@@ -78,7 +80,7 @@ def update_pins(
 
 
 def release_time(trust: Trust, loaded_version: int) -> float:
-    """Return when the queue becomes a new version, unless it changes again, in Unix seconds."""
+    """Return the Unix time at which the queued changes are released, if no more are queued."""
     latest = trust.first_queued_at + MAX_DELAY
     restarting = loaded_version < trust.version
     return latest if restarting else min(latest, trust.last_queued_at + SETTLE)
@@ -100,9 +102,14 @@ def promote(view: AccessView, trust: Trust, grant: Grant) -> Grant:
     pin = trust.pins.get(grant.pending.fingerprint)
     if pin is not None and not (pin.listed and pin.added <= view.loaded_version):
         return grant
-    previous = [each for each in grant.previous if each.fingerprint != grant.pending.fingerprint]
-    if grant.current is not None:
-        previous.append(Credential(grant.current.user, grant.current.fingerprint, view.now))
-    return dataclasses.replace(
-        grant, current=grant.pending, pending=None, previous=tuple(previous[-MAX_PREVIOUS:])
+    others = tuple(c for c in grant.previous if c.fingerprint != grant.pending.fingerprint)
+    previous = replaced_credentials(dataclasses.replace(grant, previous=others), view.now)
+    return dataclasses.replace(grant, current=grant.pending, pending=None, previous=previous)
+
+
+def replaced_credentials(grant: Grant, now: float) -> tuple[Credential, ...]:
+    """Return the new value of `Grant.previous` when the current credential is replaced."""
+    current = (
+        [Credential(grant.current.user, grant.current.fingerprint, now)] if grant.current else []
     )
+    return (*grant.previous, *current)[-MAX_PREVIOUS:]

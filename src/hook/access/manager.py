@@ -55,8 +55,8 @@ def reconcile(node: Node, endpoint: EtcdClients, *, db_related: bool) -> AccessS
     Raises:
         PeerError: the peer relation or one of the application's secrets cannot be read.
     """
-    # A unit that is being removed has lost relations that the application keeps, and a new unit
-    # may not have seen them all yet. Either would take away access that is still needed.
+    # A unit that is being removed, or a new unit, may not see all of the application's relations.
+    # If it acted, it would delete users that are still needed.
     if not node.state.leads or node.peers.dying or not node.state.me.token:
         return AccessStatus()
     with node.peers.tracking_leadership():
@@ -66,7 +66,8 @@ def reconcile(node: Node, endpoint: EtcdClients, *, db_related: bool) -> AccessS
 def has_unrecorded_clients(node: Node) -> bool:
     """Return whether certificates named `client` may be in use without a record of them.
 
-    The first release issued them, and EasyRSA's global client certificate has that name too.
+    The charm's first release issued certificates with that name and kept no record. EasyRSA's
+    global client certificate has that name too.
     """
     legacy = deployment.default_common_name(node.peers) == DB_USER
     return legacy or (node.settings.trust_client_authority and node.external_ca)
@@ -105,7 +106,7 @@ class _Reconcile:
         if plan.record.trust.version != self._stored.trust.version:
             node.schedule_reconcile_exactly(0)  # Juju sends the leader no event for its own write.
         elif plan.recheck_at is not None:
-            # This replaces the planner's schedule, so it must not be much later.
+            # This replaces any hook that the planner has scheduled, so keep the delay short.
             node.schedule_reconcile(max(plan.recheck_at - time.time(), 1.0), within=_RETRY)
         if plan.enables_at is not None and not self._stored.managed_since:
             log.warning("%s", _announcement(view, plan.enables_at, most=None))
@@ -161,11 +162,13 @@ class _Reconcile:
     def _read_store(self, view: AccessView) -> AuthStore | None:
         """Return etcd's users and roles, or None if they cannot be changed now.
 
-        Every read of them goes through the raft log, so they are read only if they can matter.
+        Each of these reads goes through the raft log. So the result is an empty store, without any
+        read, if authentication is off and the charm needs no user.
         """
         members = self._node.state.members
         minors = {member.version.rpartition(".")[0] for member in members or () if member.version}
-        if members is None or len(minors) > 1:  # Minor versions encode these changes differently.
+        # Wait during an upgrade: etcd's minor versions encode changes to users differently.
+        if members is None or len(minors) > 1:
             return None
         in_use = view.wants_authentication or self._stored.passwords or self._stored.grants
         in_use = in_use or any(client.limited or client.gateway for client in view.clients)
@@ -213,7 +216,9 @@ class _Reconcile:
             auth.apply_changes(client, plan.changes, self._passwords)
         if any(change.operation is Operation.ENABLE for change in plan.changes):
             names = ", ".join(access_plan.affected_users(view)) or "none"
-            log.warning("Turned authentication on. Rejected by the JSON gateway: %s", names)
+            log.warning(
+                "Turned authentication on. Users that the JSON gateway now rejects: %s", names
+            )
 
     def _defer(self, error: errors.EtcdError) -> None:
         log.warning("Cannot update etcd's users, will retry: %s", error)
@@ -268,7 +273,7 @@ class _Reconcile:
         if not rejected:
             return None
         application, first = rejected[0]
-        more = f" and {len(rejected) - 1} more" if len(rejected) > 1 else ""
+        more = f" (and {len(rejected) - 1} more)" if len(rejected) > 1 else ""
         message = f"Rejected a request of {application}{more}: {first.message}. {first.resolution}"
         return Problem(message, reason=REASON)
 
@@ -287,10 +292,10 @@ def _is_trust_changing(stored: AccessRecord, loaded_version: int) -> bool:
 
 
 def _announcement(view: AccessView, enables_at: float, most: int | None = _NAMES_IN_STATUS) -> str:
-    """Return when authentication will be turned on, with at most `most` of the affected users."""
+    """Return the notice that authentication will be turned on. It names at most `most` users."""
     names = access_plan.affected_users(view)
     if not names:
         return "turning authentication on"
     shown = ", ".join(names[:most]) + (", ..." if most and len(names) > most else "")
     at = time.strftime("%H:%M:%S", time.gmtime(enables_at))
-    return f"turning authentication on at {at} UTC. The JSON gateway will then reject: {shown}"
+    return f"turning authentication on at {at} UTC. etcd's JSON gateway will then reject: {shown}"

@@ -51,7 +51,7 @@ def valid_clients(node: Node) -> tuple[OperatorClient, ...]:
     if not operator_clients.issued_certificates(node):
         return ()
     states = operator_clients.certificate_states(node)
-    if not states:  # An empty result would delete every user.
+    if not states:  # Without the CAs, no certificate looks valid, and all users would be deleted.
         raise PeerError("Juju does not find the secret with the cluster's CAs")
     return tuple(
         OperatorClient(each.name, each.made, *each.access)
@@ -78,8 +78,8 @@ def issue(
     store = _read_store(node, required=special)
     if special and store is not None and store.is_foreign(name):
         raise BundleError(
-            f"etcd has a user {name!r} that the charm did not create, and will not change. No "
-            "certificate was issued. Choose another common-name"
+            f"etcd already has a user {name!r}. The charm did not create that user, and so will "
+            "not change it. No certificate was issued. Choose another common-name"
         )
     known = passwords.read_passwords(node.peers) if access.gateway else {}
     in_use = any(client.gateway for client in grouped.get(name, ()))
@@ -90,7 +90,10 @@ def issue(
     if access.gateway:
         passwords.write_passwords(node.peers, known | {name: password})
     if name in stored.relation_users:
-        warning = f"{name} is the user of an etcd-client relation, and has only its prefix"
+        warning = (
+            f"The user {name!r} belongs to an etcd-client relation, so this certificate can use "
+            "only that relation's prefix"
+        )
         return Issued(path, made, warning)
     if store is not None and not accounts.is_reserved(name, node.application):
         clients = [*grouped.get(name, ()), OperatorClient(name, time.time(), *access)]
@@ -104,7 +107,7 @@ def issue(
 def _check_access(
     node: Node, name: str, access: Access, stored: AccessRecord, same_user: list[OperatorClient]
 ) -> None:
-    """Raise BundleError unless this user can have this access. One user has one set of limits."""
+    """Raise BundleError if the user is reserved, or has a certificate with other limits."""
     reserved = name == DB_USER or accounts.is_reserved(name, node.application)
     if access != FULL_ACCESS and (reserved or name in stored.relation_users):
         raise BundleError(
@@ -123,7 +126,10 @@ def _check_access(
 
 
 def _read_store(node: Node, *, required: bool) -> AuthStore | None:
-    """Return etcd's users, or None if a certificate with full access can do without them."""
+    """Return etcd's users.
+
+    Unless `required` is set, return None if authentication is off or etcd does not respond.
+    """
     try:
         with node.client() as client:
             return auth.read_store(client) if required or client.auth_enabled() else None

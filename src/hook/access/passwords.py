@@ -35,7 +35,7 @@ def write_passwords(peers: Peers, passwords: Mapping[str, str]) -> None:
 def fingerprint(password: str, generation_token: str) -> str:
     """Return a value that changes whenever a user's password must be set again.
 
-    That includes every restore, which may bring back an earlier password. The value can be
-    published, because the passwords are random and too long to guess.
+    The value also changes with every restore, which may bring back an earlier password. It is safe
+    to publish, because the passwords are random and too long to guess.
     """
     return hashlib.sha256(f"{generation_token}:{password}".encode()).hexdigest()[:16]

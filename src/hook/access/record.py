@@ -1,4 +1,8 @@
-"""The access record in the peer relation, and each unit's report of the trust version it runs."""
+"""Stores the state of client access in the peer relation.
+
+The leader stores the `AccessRecord`. Each unit reports its trust version: the number of the list
+of trusted client certificates that its etcd has loaded.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,8 @@ def read_record(peers: Peers) -> AccessRecord:
         return msgspec.json.decode(peers.client_access() or "{}", type=AccessRecord)
     except msgspec.DecodeError as error:
         raise PeerError(
-            f"The record of client access cannot be read ({error}). Nothing was changed"
+            f"Cannot read the list of etcd-client users in the peer relation: {error}. "
+            "Nothing was changed"
         ) from error
 
 
@@ -38,11 +43,11 @@ def write_record(peers: Peers, record: AccessRecord) -> None:
 
 
 def report_loaded_version(node: Node, version: int) -> None:
-    """Report a trust version once this unit's etcd runs with it, or will at its next start.
+    """Report this unit's trust version, unless its etcd must first restart to load that version.
 
     Args:
         node: this unit.
-        version: the version whose bundle is in the certificate store.
+        version: the trust version whose certificates are on this unit's disk.
     """
     if _reported(node, node.unit) != version and node.state.ready and not service.needs_restart():
         node.peers.set_extra(_LOADED, str(version))

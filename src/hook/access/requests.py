@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 def certificate_rejection(message: str) -> Rejection:
     """Return the rejection of a request whose certificate is unusable."""
     return Rejection(
-        Refusal.CERTIFICATE, message, "Send a valid client certificate that is not a CA"
+        Refusal.CERTIFICATE, message, "Give the application a valid client certificate"
     )
 
 
@@ -97,7 +97,10 @@ class RequestReader:
 
     @functools.cached_property
     def _ca_subjects(self) -> frozenset[bytes]:
-        """The charm would mistake a pin with a CA's name and public key for that CA."""
+        """The names of the trusted CAs, which no client certificate may have.
+
+        The charm would mistake a client certificate with a CA's name and public key for that CA.
+        """
         return pinning.subjects(self._client_ca.ca + self._lasting_cas)
 
     @functools.cached_property

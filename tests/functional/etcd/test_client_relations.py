@@ -6,6 +6,7 @@ import json
 import subprocess
 
 import access_site
+import ops
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
@@ -125,6 +126,19 @@ def test_certificate_that_go_rejects_is_refused(site):
     assert (site.codes(bad), username(site, good)) == ([Refusal.CERTIFICATE], "good")
     assert site.status.problem.reason == "client-access"
     assert site.users() == {"root", "good"}
+
+
+def test_relation_being_removed_fails_no_hook(site, monkeypatch):
+    def grant(*_, **__):
+        raise ops.ModelError("ERROR relation app:etcd-client etcd:etcd-client is not alive")
+
+    monkeypatch.setattr(ops.Secret, "grant", grant)
+    relation = site.request("/app/", site.certificate("app"))
+    site.settle()
+    site.unrelate(relation)
+    site.hook()
+    assert site.users() == {"root"}
+    assert not [each for each in site.state.secrets if "etcd-client" in (each.label or "")]
 
 
 def request_v1(site, prefixes):

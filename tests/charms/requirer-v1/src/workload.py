@@ -1,0 +1,1 @@
+../../requirer-v0/src/workload.py

@@ -1,0 +1,228 @@
+"""Applications on `etcd-client`, in both versions of the interface. The tests run in order."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import pathlib
+from typing import TYPE_CHECKING
+
+import pytest
+from cluster_under_test import Cluster, eventually
+
+from cluster.access.model import Refusal
+from etcd.client.api import Client
+from minijuju.machines import image
+from minijuju.testing import packing
+from tls import certificate, pem_files
+from tls.ca import Authority, Usage
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+ROOT = pathlib.Path(__file__).parents[3]
+CHARMS = ROOT / "tests" / "charms"
+MACHINES = {"old": "1", "new": "2", "consumer": "0"}
+"""The machine of each application. `old` speaks version 0, and `new` speaks version 1."""
+REQUIRERS = ("old", "new")
+CA = Authority.create("CA of the applications")
+DB_ETCDCTL = """#!/bin/sh
+cd /var/lib/consumer/told
+exec etcdctl --cacert=ca.pem --cert=cert.pem --key=key.pem --endpoints="$MEMBER" "$@"
+"""
+WRITER = """#!/bin/sh
+# Write twice a second, over a new connection. A write fails if no member accepts it.
+cd "/var/lib/$1" && shift
+: > writes
+until [ -e stop ]; do
+    result=failed
+    for member in "$@"; do
+        if MEMBER=$member ./etcdctl --command-timeout=3s put "/${PWD##*/}/load" 1 2> error; then
+            result=written && break
+        fi
+        cat error >> writes
+    done
+    echo $result >> writes
+    sleep 0.5
+done
+rm stop
+"""
+REJECTIONS = ("permission denied", "bad certificate", "unknown certificate", "x509")
+
+
+def new_certificate(name: str) -> dict[str, str]:
+    """Return a requirer's options for a new certificate, from a CA that etcd does not know."""
+    pair = CA.sign(name, (), Usage.CLIENT)
+    return {"certificate": pair.cert.decode(), "key": pair.key.decode()}
+
+
+@pytest.fixture(scope="module")
+def cluster(juju, etcd_charm, pack_charm, on_minijuju, tmp_path_factory) -> Cluster:
+    """Three units with an application on `db`, and two requirers that are not related yet."""
+    juju.deploy(etcd_charm, "etcd", num_units=3)
+    python = "3.12"
+    if on_minijuju:
+        python = (image.ensure() / "usr/bin/python3").readlink().name.removeprefix("python")
+    target = tmp_path_factory.mktemp("library")
+    library = packing.libraries(ROOT / "requirements/charm-data.txt", target, python)
+    for app, name, files in (("old", "v0", packing.vendored()), ("new", "v1", library)):
+        config = {"prefix": f"/{app}/", **new_certificate(app)}
+        charm = pack_charm(CHARMS / f"requirer-{name}", files=files)
+        juju.deploy(charm, app, to=MACHINES[app], config=config)
+    # The consumer's own writer uses the JSON gateway, which authentication is known to break.
+    consumer = pack_charm(
+        CHARMS / "consumer", files={"src/write.py": "import signal\nsignal.pause()"}
+    )
+    juju.deploy(consumer, "consumer", to=MACHINES["consumer"])
+    juju.integrate("consumer:db", "etcd:db")
+    cluster = Cluster(juju).wait_healthy(3)
+    await_status(cluster, "consumer", "active")
+    install(cluster, "consumer", "etcdctl", DB_ETCDCTL)
+    return cluster
+
+
+def install(cluster: Cluster, app: str, name: str, script: str) -> None:
+    path = f"/var/lib/{app}/{name}"
+    cluster.shell(f"{app}/0", f"cat > {path} <<'END'\n{script}END\nchmod +x {path}")
+
+
+def await_status(cluster: Cluster, app: str, current: str, start: str = "") -> None:
+    def reached(status) -> bool:
+        workload = status.apps[app].units[f"{app}/0"].workload_status
+        return workload.current == current and workload.message.startswith(start)
+
+    def failed(status) -> bool:
+        return any(unit.is_error for each in status.apps.values() for unit in each.units.values())
+
+    cluster.juju.wait(reached, error=failed, delay=2, successes=1, timeout=100)
+
+
+def await_in_use(cluster: Cluster, app: str, user: str, options: dict[str, str]) -> None:
+    """Wait until a requirer has switched to the certificate in `options`."""
+    fingerprint = certificate.fingerprint(options["certificate"].encode())
+    await_status(cluster, app, "active", f"{user} {fingerprint[:8]}")
+
+
+def etcdctl(cluster: Cluster, app: str, command: str, member: str = "") -> str:
+    """Run etcdctl with an application's credentials, and return its output or its error."""
+    script = f"MEMBER={member} /var/lib/{app}/etcdctl {command} 2>&1"
+    return cluster.shell(f"{app}/0", script, ok=False).strip()
+
+
+def listed(cluster: Cluster, kind: str) -> set[str]:
+    return set(cluster.etcdctl("etcd/0", f"{kind} list").split())
+
+
+@contextlib.contextmanager
+def no_failed_write(cluster: Cluster, *apps: str) -> Iterator[None]:
+    """Assert that these applications can write throughout the block.
+
+    A member that is restarting may fail a request. No member may reject the credentials.
+    """
+    members = " ".join(cluster.endpoints())
+    for app in apps:
+        install(cluster, app, "writer", WRITER)
+        command = (
+            f"systemd-run --collect --unit=writer-{app} /var/lib/{app}/writer {app} {members}"
+        )
+        cluster.shell(f"{app}/0", command)
+    logs: dict[str, list[str]] = {}
+    try:
+        yield
+    finally:
+        for app in apps:
+            stop = "sleep 2; touch stop; timeout 30 sh -c 'while [ -e stop ]; do sleep 0.2; done'"
+            script = f"cd /var/lib/{app}; {stop}; cat writes"
+            logs[app] = cluster.shell(f"{app}/0", script).splitlines()
+    for app, lines in logs.items():
+        errors = [line for line in lines if line != "written"]
+        print(f"{app}: {lines.count('written')} writes, errors: {errors}")
+        assert lines.count("written") > 5 and "failed" not in errors, errors
+        assert not [line for line in errors if any(words in line for words in REJECTIONS)]
+
+
+def test_first_relation_keeps_existing_clients(cluster, tmp_path):
+    folder = next(cluster.credentials(tmp_path, "alice").rglob("ca.crt")).parent
+    issued = pem_files.TLSFiles(folder / "ca.crt", folder / "client.crt", folder / "client.key")
+    with Client(cluster.endpoints(), issued, 10) as alice:
+        assert not alice.auth_enabled()
+        with no_failed_write(cluster, "consumer"):
+            for app in REQUIRERS:
+                cluster.juju.integrate(f"{app}:etcd-client", "etcd:etcd-client")
+            print(cluster.says(cluster.leader(), "alice, client"))
+            for app in REQUIRERS:
+                await_status(cluster, app, "active", app)
+        assert alice.auth_enabled()
+        alice.put("/anywhere", "from alice")
+    assert cluster.get("/anywhere") == "from alice"
+    assert listed(cluster, "user") == {"root", "alice", "client", "old", "new"}
+    cluster.wait_healthy(3)
+
+
+@pytest.mark.parametrize(("app", "other"), [("old", "new"), ("new", "old")])
+def test_requirer_is_limited_to_its_prefix(cluster, app, other):
+    for member in cluster.endpoints():
+        assert etcdctl(cluster, app, f"put /{app}/key mine", member) == "OK"
+    assert etcdctl(cluster, app, f"get --print-value-only /{app}/key") == "mine"
+    for command in (f"get /{other}/key", f"put /{other}/key theirs", "get --prefix /"):
+        assert "permission denied" in etcdctl(cluster, app, command)
+
+
+def test_bad_requests_are_rejected_in_the_status(cluster):
+    juju = cluster.juju
+    good = {key: juju.config("new")[key] for key in ("certificate", "key")}
+    juju.config("old", {"prefix": "/new/inside/"})
+    await_status(cluster, "old", "blocked", str(int(Refusal.PREFIX)))
+    print(cluster.says(cluster.leader(), "/new/inside/"))
+    assert cluster.units()[cluster.leader()].is_blocked
+    juju.config("new", {"certificate": CA.cert.decode()})
+    await_status(cluster, "new", "blocked", str(int(Refusal.CERTIFICATE)))
+    assert "permission denied" in etcdctl(cluster, "old", "get /new/inside/key")
+    for app in REQUIRERS:
+        assert etcdctl(cluster, app, f"put /{app}/key still") == "OK"
+
+    juju.config("old", {"prefix": "/old/"})
+    juju.config("new", good)
+    for app in REQUIRERS:
+        await_status(cluster, app, "active", app)
+    cluster.wait_healthy(3)
+
+
+def test_renewal_costs_no_failed_request(cluster):
+    users = {"old": "renamed", "new": "new"}
+    renewed = {app: new_certificate(user) for app, user in users.items()}
+    with no_failed_write(cluster, *REQUIRERS):
+        for app, options in renewed.items():
+            cluster.juju.config(app, options)
+        for app, options in renewed.items():
+            await_in_use(cluster, app, users[app], options)
+    for app in REQUIRERS:
+        for member in cluster.endpoints():
+            assert etcdctl(cluster, app, f"put /{app}/key renewed", member) == "OK"
+    cluster.wait_healthy(3)
+
+
+def test_removal_deletes_user_role_and_secrets(cluster):
+    def labels() -> list[str]:
+        secrets = json.loads(cluster.juju.cli("secrets", "--format", "json")).values()
+        ours = (each.get("label", "") for each in secrets if each["owner"] == "etcd")
+        return [label for label in ours if label.startswith("etcd-client.")]
+
+    assert len(labels()) == 4
+    for app in REQUIRERS:
+        assert etcdctl(cluster, app, f"put /{app}/key kept") == "OK"
+        cluster.juju.remove_relation(f"{app}:etcd-client", "etcd:etcd-client")
+    eventually(lambda: listed(cluster, "user") == {"root", "alice", "client"}, 60, every=2)
+    eventually(lambda: not labels(), 30)
+    assert listed(cluster, "role") == {"root", "etcd-charm:alice", "etcd-charm:client"}
+    for app in REQUIRERS:
+        assert "Error" in etcdctl(cluster, app, f"get /{app}/key")
+        assert cluster.get(f"/{app}/key") == "kept"
+    print("The users, roles and secrets are gone")
+    cluster.juju.wait(lambda status: "trusted" not in str(status.apps["etcd"]), delay=2)
+    cluster.wait_healthy(3)
+
+
+def test_no_hook_failed(cluster):
+    lines = cluster.juju.debug_log().splitlines()
+    assert not [line for line in lines if 'hook "' in line and "failed" in line]

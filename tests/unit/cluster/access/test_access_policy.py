@@ -1,0 +1,399 @@
+"""The access policy, run hook after hook against an imitation of etcd's users and roles."""
+
+from __future__ import annotations
+
+import dataclasses
+
+import pytest
+
+from cluster.access import accounts, admission, plan, trust
+from cluster.access.accounts import Change, Operation
+from cluster.access.model import (
+    ROLE_PREFIX,
+    AccessRecord,
+    AccessView,
+    AuthStore,
+    ClientCertificate,
+    OperatorClient,
+    Permission,
+    Refusal,
+    Rejection,
+    Request,
+)
+from cluster.model.overlap import Overlap
+
+OVERLAP = 3600.0
+
+
+class FakeEtcd:
+    """Users and roles. Like etcd, it fails on a change that does not fit its state."""
+
+    def __init__(self):
+        self.enabled = False
+        self.users: dict[str, set[str]] = {}
+        self.roles: dict[str, set[Permission]] = {}
+
+    def apply(self, change: Change) -> None:
+        operation, user, role, permission = change
+        if operation is Operation.ADD_ROLE:
+            assert role not in self.roles
+            self.roles[role] = set()
+        elif operation is Operation.DELETE_ROLE:
+            del self.roles[role]
+            self.users = {name: held - {role} for name, held in self.users.items()}
+        elif operation is Operation.GRANT_PERMISSION:
+            self.roles[role].add(permission)
+        elif operation is Operation.REVOKE_PERMISSION:
+            self.roles[role].remove(permission)
+        elif operation in (Operation.ADD_USER, Operation.ADD_USER_WITH_PASSWORD):
+            assert user not in self.users
+            self.users[user] = set()
+        elif operation is Operation.DELETE_USER:
+            del self.users[user]
+        elif operation is Operation.GRANT_ROLE:
+            assert role == "root" or role in self.roles
+            self.users[user].add(role)
+        elif operation is Operation.REVOKE_ROLE:
+            self.users[user].remove(role)
+        elif operation is Operation.SET_PASSWORD:
+            assert user in self.users
+        else:
+            assert "root" in self.users["root"]
+            self.enabled = operation is Operation.ENABLE
+
+    def read(self) -> AuthStore:
+        permissions = {
+            role.removeprefix(ROLE_PREFIX): frozenset(granted)
+            for role, granted in self.roles.items()
+            if role.startswith(ROLE_PREFIX)
+        }
+        held = {user: frozenset(roles) for user, roles in self.users.items()}
+        return AuthStore(
+            self.enabled, frozenset(self.users), frozenset(self.roles), held, permissions
+        )
+
+    def prefixes(self, user: str) -> set[str]:
+        """Return the prefixes that a user may access. "" stands for the role `root`."""
+        roles = self.users.get(user, set())
+        if "root" in roles:
+            return {""}
+        return {each.key.decode() for role in roles for each in self.roles[role]}
+
+
+class Leader:
+    """Runs the policy as the leader's hooks do. Members restart only when `restart` is called."""
+
+    def __init__(self):
+        self.etcd = FakeEtcd()
+        self.view = AccessView("etcd", 1000.0, overlap=Overlap(OVERLAP))
+
+    @property
+    def record(self) -> AccessRecord:
+        return self.view.record
+
+    def change(self, **fields) -> None:
+        self.view = dataclasses.replace(self.view, **fields)
+
+    def ask(self, *requests: Request) -> None:
+        self.change(requests=requests, related=bool(requests))
+
+    def plan(self) -> plan.AccessPlan:
+        return plan.plan_access(dataclasses.replace(self.view, etcd=self.etcd.read()))
+
+    def hook(self, after: float = 1.0) -> plan.AccessPlan:
+        self.change(now=self.view.now + after)
+        planned = self.plan()
+        for change in planned.changes:
+            self.etcd.apply(change)
+        self.change(record=planned.record)
+        return planned
+
+    def restart(self) -> None:
+        self.change(loaded_version=self.record.trust.version)
+
+    def settle(self) -> plan.AccessPlan:
+        for _ in range(6):
+            planned = self.hook(plan.NOTICE)
+            self.restart()
+        assert not planned.changes and planned.recheck_at is None
+        return planned
+
+    def answered(self) -> dict[int, str]:
+        """Return the fingerprint of the certificate in each relation's answer."""
+        return {g.relation: g.current.fingerprint for g in self.record.grants if g.current}
+
+    def trusted(self) -> set[str]:
+        return {key for key, pin in self.record.trust.pins.items() if pin.listed}
+
+
+def request(relation: int, user: str, prefix: str = "", name: str = "", **fields) -> Request:
+    """Return a request. `name` is its certificate's fingerprint, by default the user's name."""
+    fields = {"trust_pem": "PEM", **fields}
+    certificate = ClientCertificate(user, name or user, **fields)
+    return Request(relation, "", prefix or f"/{user}/", certificate)
+
+
+def codes(planned: plan.AccessPlan) -> dict[int, Refusal]:
+    return {relation: each.code for (relation, _), each in planned.rejections.items()}
+
+
+@pytest.fixture
+def leader() -> Leader:
+    return Leader()
+
+
+@pytest.fixture
+def serving(leader) -> Leader:
+    """A leader that has answered the request of `app` on relation 1."""
+    leader.ask(request(1, "app"))
+    leader.settle()
+    return leader
+
+
+# Turning authentication on
+
+
+def test_default_changes_nothing(leader):
+    leader.change(db_related=True, clients=(OperatorClient("alice"),))
+    leader.settle()
+    assert (leader.etcd.users, leader.record) == ({}, AccessRecord())
+
+
+def test_existing_clients_get_users_before_auth(leader):
+    leader.change(db_related=True, clients=(OperatorClient("alice"),))
+    leader.ask(request(1, "app"))
+    assert leader.hook().enables_at == leader.view.now + plan.NOTICE
+    assert leader.etcd.prefixes("alice") == leader.etcd.prefixes("client") == {""}
+    leader.hook(plan.NOTICE - 1)
+    assert not leader.etcd.enabled
+    leader.hook(1)
+    assert leader.etcd.enabled
+
+
+def test_auth_is_recorded_one_hook_earlier(leader):
+    leader.change(option=True)
+    leader.hook()
+    assert leader.record.managed_since and not leader.etcd.enabled
+    leader.hook(0)
+    assert leader.etcd.enabled
+
+
+def test_auth_stays_on_after_last_relation(serving):
+    serving.ask()
+    serving.settle()
+    assert serving.etcd.enabled and set(serving.etcd.users) == {"root"}
+
+
+def test_option_false_rejects_only_new_requests(serving):
+    serving.change(option=False)
+    serving.ask(request(1, "app"), request(2, "other"))
+    assert codes(serving.settle()) == {2: Refusal.AUTHENTICATION_OFF}
+    assert not serving.etcd.enabled and serving.answered() == {1: "app"}
+
+
+def test_manual_auth_creates_only_needed_users(leader):
+    leader.etcd.enabled, leader.etcd.users["root"] = True, {"root"}
+    clients = (OperatorClient("locked-out"), OperatorClient("limited", prefix="/l/"))
+    leader.change(db_related=True, clients=clients)
+    leader.ask(request(1, "app"))
+    leader.settle()
+    assert set(leader.etcd.users) == {"root", "client", "limited", "app"}
+
+
+# Trust
+
+
+def test_nothing_is_trusted_before_auth_is_on(leader):
+    leader.change(db_related=True)
+    leader.ask(request(1, "app"))
+    while not leader.etcd.enabled:
+        assert not leader.trusted() and not leader.answered()
+        leader.hook(trust.SETTLE)
+
+
+def test_answer_waits_for_every_member(leader):
+    leader.ask(request(1, "app"))
+    for _ in range(5):
+        leader.hook(trust.SETTLE)
+    assert leader.trusted() == {"app"} and not leader.answered()
+    leader.restart()
+    leader.hook()
+    assert leader.answered() == {1: "app"} and leader.etcd.prefixes("app") == {"/app/"}
+
+
+def test_trusted_ca_needs_no_restart(leader):
+    leader.ask(request(1, "app", trust_pem=""))
+    leader.settle()
+    assert (leader.answered(), leader.record.trust.version) == ({1: "app"}, 0)
+
+
+def test_close_requests_share_one_restart(serving):
+    for count in range(2, 6):
+        serving.ask(request(1, "app"), *(request(n, f"app{n}") for n in range(2, count + 1)))
+        serving.hook(trust.SETTLE - 1)
+    serving.settle()
+    assert (len(serving.answered()), serving.record.trust.version) == (5, 2)
+
+
+def test_steady_requests_cannot_delay_forever(serving):
+    began, requests = serving.view.now, [request(1, "app")]
+    while serving.record.trust.version == 1:
+        requests.append(request(len(requests) + 1, f"app{len(requests)}"))
+        serving.ask(*requests)
+        serving.hook(10)
+        assert serving.view.now <= began + trust.MAX_DELAY + 10
+
+
+def test_pins_are_limited_by_handshake_size(leader):
+    size = admission.MAX_NAME_BYTES // 2
+    leader.ask(*(request(n, f"app{n}", name_bytes=size) for n in (1, 2, 3)))
+    assert codes(leader.settle()) == {3: Refusal.TOO_MANY}
+
+
+# Rejections
+
+
+@pytest.mark.parametrize(
+    "user", ["root", "client", "etcd-3", "etcd-3-0a1b", "app", "by-hand", "issued"]
+)
+def test_taken_user_is_rejected(serving, user):
+    serving.etcd.users["by-hand"] = set()
+    serving.change(clients=(OperatorClient("issued"),))
+    serving.ask(request(1, "app"), request(2, user, "/free/", "second"))
+    assert codes(serving.settle()) == {2: Refusal.USER_TAKEN}
+    assert serving.trusted() == {"app"} and "/free/" not in serving.etcd.prefixes(user)
+
+
+@pytest.mark.parametrize(
+    "prefix",
+    ["", "/", "/app", "/app/in/", "/etcd-charm/x", "/registry/", "/w/x", "/a\n", "/" + "x" * 512],
+)
+def test_bad_or_taken_prefix_is_rejected(serving, prefix):
+    serving.change(db_related=True, clients=(OperatorClient("writer", prefix="/w/"),))
+    serving.ask(request(1, "app"), dataclasses.replace(request(2, "other"), prefix=prefix))
+    assert codes(serving.settle()) == {2: Refusal.PREFIX}
+    assert "other" not in serving.etcd.users
+
+
+def test_earlier_grant_wins_over_lower_id(leader):
+    leader.ask(request(2, "app"))
+    leader.settle()
+    leader.ask(request(1, "other", "/app/"), request(2, "app"))
+    assert codes(leader.settle()) == {1: Refusal.PREFIX}
+
+
+def test_bad_renewal_keeps_access(serving):
+    serving.ask(Request(1, "", "/app/", None, Rejection(Refusal.CERTIFICATE, "expired", "Renew")))
+    assert codes(serving.settle()) == {1: Refusal.CERTIFICATE}
+    assert serving.answered() == {1: "app"} and serving.etcd.prefixes("app") == {"/app/"}
+
+
+def test_malformed_databag_keeps_access(serving):
+    serving.change(requests=(), unreadable=frozenset({1}))
+    serving.settle()
+    assert serving.trusted() == {"app"} and serving.etcd.prefixes("app") == {"/app/"}
+
+
+def test_unavailable_etcd_grants_nothing(serving):
+    serving.ask(request(1, "app"), request(2, "other"))
+    planned = plan.plan_access(serving.view)
+    assert (planned.changes, planned.record) == ((), serving.record)
+
+
+# Renewal and removal
+
+
+@pytest.mark.parametrize("request_id", ["", "another"], ids=["updated", "replaced"])
+@pytest.mark.parametrize("user", ["app", "renamed"])
+def test_renewal_keeps_old_certificate_working(serving, user, request_id):
+    serving.ask(dataclasses.replace(request(1, user, "/app/", "renewed"), id=request_id))
+    for _ in range(4):
+        serving.hook(trust.SETTLE)
+        assert "app" in serving.trusted() and serving.etcd.prefixes("app") == {"/app/"}
+        serving.restart()
+    assert serving.answered() == {1: "renewed"}
+    serving.hook(OVERLAP)
+    serving.settle()
+    assert (serving.trusted(), set(serving.etcd.users)) == ({"renewed"}, {"root", user})
+
+
+def test_frequent_renewals_keep_few_pins(serving):
+    for number in range(5):
+        serving.ask(request(1, "app", name=f"renewal{number}"))
+        serving.settle()
+    assert serving.trusted() == {"renewal2", "renewal3", "renewal4"}
+
+
+def test_new_prefix_replaces_the_old_one(serving):
+    serving.ask(request(1, "app", "/moved/"))
+    serving.hook()
+    assert serving.etcd.prefixes("app") == {"/moved/"}
+
+
+def test_removal_deletes_user_before_restart(serving):
+    serving.ask()
+    serving.hook()
+    assert (set(serving.etcd.users), set(serving.etcd.roles)) == ({"root"}, {"root"})
+    serving.settle()
+    assert not serving.record.trust.pins
+
+
+def test_reused_name_waits_for_old_pin_to_go(serving):
+    serving.ask(request(2, "app", "/second/", "second"))
+    for _ in range(4):
+        serving.hook(trust.SETTLE)
+        assert "app" not in serving.etcd.users
+    serving.settle()
+    assert serving.trusted() == {"second"} and serving.etcd.prefixes("app") == {"/second/"}
+
+
+def test_issued_certificate_never_gains_full_access(leader):
+    leader.change(clients=(OperatorClient("app", issued_at=1.0),))
+    leader.ask(request(1, "app", trust_pem="", issued_by_operator=True))
+    leader.settle()
+    assert leader.etcd.prefixes("app") == {"/app/"}
+    leader.ask()
+    leader.settle()
+    assert "app" not in leader.etcd.users
+
+
+# Restores and interrupted hooks
+
+
+def test_restore_gets_users_and_auth_back(serving):
+    serving.etcd = FakeEtcd()
+    serving.settle()
+    assert serving.etcd.enabled and serving.etcd.prefixes("app") == {"/app/"}
+
+
+def test_restored_foreign_user_is_not_shared(serving):
+    serving.etcd.users["app"] = {"root"}
+    assert codes(serving.settle()) == {1: Refusal.USER_TAKEN}
+    assert not serving.trusted() and serving.etcd.users["app"] == {"root"}
+
+
+def test_interrupted_changes_are_completed():
+    def prepared() -> Leader:
+        leader = Leader()
+        leader.ask(request(1, "gone"), request(2, "moved"))
+        leader.settle()
+        leader.change(db_related=True)
+        leader.ask(request(2, "moved", "/elsewhere/"), request(3, "added"))
+        return leader
+
+    whole = prepared()
+    changes = whole.plan().changes
+    whole.settle()
+    assert len(changes) > 10
+    for done in range(len(changes) + 1):
+        leader = prepared()
+        for change in changes[:done]:
+            leader.etcd.apply(change)
+        leader.settle()
+        assert leader.etcd.read() == whole.etcd.read()
+
+
+def test_limited_certificate_limits_its_user():
+    clients = [OperatorClient("app"), OperatorClient("app", prefix="/app/", read_only=True)]
+    account = accounts.operator_account(clients, managed=True)
+    assert not account.admin and account.permissions == {Permission(b"/app/", b"/app0", 0)}
