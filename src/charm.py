@@ -16,6 +16,12 @@ if __name__ == "__main__":
         "hooks/leader-settings-changed",
     ):
         sys.exit()
+    # `etcd-client` uses only application databags, so the charm ignores changes of remote units.
+    if os.environ.get("JUJU_REMOTE_UNIT") and os.environ.get("JUJU_DISPATCH_PATH") in (
+        "hooks/etcd-client-relation-joined",
+        "hooks/etcd-client-relation-changed",
+    ):
+        sys.exit()
 
     gc.disable()  # Importing creates no garbage, so a collection would only cost time.
     from hook import early_open, prepare_wait

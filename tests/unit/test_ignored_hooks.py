@@ -25,6 +25,17 @@ def test_ignored_hook_exits_before_imports(path: str):
     assert completed.returncode == 0
 
 
+@pytest.mark.parametrize(("unit", "ignored"), [("app/0", True), ("", False)])
+def test_etcd_client_ignores_only_unit_changes(unit: str, ignored: bool):
+    completed = subprocess.run(
+        [sys.executable, "-S", str(SRC / "charm.py")],
+        env={"JUJU_DISPATCH_PATH": "hooks/etcd-client-relation-changed", "JUJU_REMOTE_UNIT": unit},
+        capture_output=True,
+        check=False,
+    )
+    assert (completed.returncode == 0) is ignored
+
+
 def test_ignored_hooks_have_no_observer():
     context = charm_context.context()
     with context(context.on.start(), testing.State()) as manager:
