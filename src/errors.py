@@ -44,7 +44,7 @@ class RefusedError(EtcdError):
 
 
 class UnhealthyError(RefusedError):
-    """etcd's strict reconfiguration check failed: a member is down, or connected for under 5 s."""
+    """etcd rejected a membership change: a member is down, or has been connected for under 5 s."""
 
 
 class NotInSyncError(RefusedError):

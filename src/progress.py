@@ -6,8 +6,9 @@ This works like `logging`. Code that does the work names its phase, and need not
         current.update(received)
 
 A front end, such as an action or `etcd-admin`, wraps the whole operation in `reporting`. A thread
-then polls the current phase. So an update is only an assignment, a child process can be followed
-by the size of its output file, and an operation that ends before the first poll reports nothing.
+then polls the current phase. Polling has three benefits: an update is only an assignment, a child
+process can be followed by the size of its output file, and an operation that ends before the first
+poll reports nothing.
 """
 
 from __future__ import annotations
@@ -171,9 +172,10 @@ def file_phase(
 
 @contextlib.contextmanager
 def relay(source: Callable[[], Report | None]) -> Generator[None]:
-    """Report what `source` returns until the block exits, such as another process's progress.
+    """Report the progress that `source` returns, until the block exits.
 
-    While it returns None, the outer phase is reported.
+    This can pass on another process's progress. While `source` returns None, the outer phase is
+    reported.
     """
     with _sources_lock:
         _sources.append(source)
@@ -217,7 +219,10 @@ def _poll(show: Callable[[Report], None], interval: float, stop: threading.Event
 
 
 def throttle(show: Callable[[Report], None], seconds: float) -> Callable[[Report], None]:
-    """Return a function that passes on the first report of a phase, and then one per `seconds`."""
+    """Return a wrapper of `show` that limits how often a phase is reported.
+
+    It passes on the first report of each phase, and then at most one report every `seconds`.
+    """
     name, due = "", 0.0
 
     def throttled(report: Report) -> None:

@@ -28,7 +28,8 @@ class Status:
         pending: the number of segments waiting for upload.
         gap: a message about the most recent gap in the archive, or "".
         gap_at: when that gap occurred.
-        wanted: the archiver needs a backup taken after this time to cover what it missed, or 0.
+        wanted: when the archiver last asked for a new backup, or 0. It asks after a gap, and after
+            a change to users or roles, which only a backup can hold.
         error: why archiving is stuck, or "".
     """
 
@@ -59,7 +60,7 @@ class Status:
         return bool(self.at) and abs(now - self.at) < _STALE_AFTER
 
     def lag(self, now: float) -> float:
-        """Return the seconds of changes that a total loss would cost now."""
+        """Return how many seconds of changes would be lost if every unit were lost now."""
         return max(now - self.waiting_since, 0.0) if self.waiting_since else 0.0
 
     def problem_message(self, now: float) -> str:

@@ -35,8 +35,11 @@ if TYPE_CHECKING:
 
 
 LOCK = pathlib.Path("/run/etcd-charm/member.lock")
-"""Only root can write to its directory, so no other user can hold the lock or redirect it."""
-_TRIES = 5  # snapshots to take from a follower that lags behind the leader
+"""The lock file for `member_lock`.
+
+Only root can write to its directory, so no other user can hold the lock or redirect it.
+"""
+_TRIES = 5  # maximum number of snapshots to take while a follower lags behind the leader
 _PROGRESS_INTERVAL = 5.0  # seconds between progress messages
 _PREFIX = "etcd-backup-"
 
@@ -99,7 +102,10 @@ def snapshot_lock(wait: float = 0.0) -> Generator[None]:
 
 
 def local_member_lock(name: str) -> Callable[[Member], contextlib.AbstractContextManager[bool]]:
-    """Return a function that takes `member_lock` for the member `name`, and no lock for others."""
+    """Return a function that takes `member_lock` if its argument is the member `name`.
+
+    For any other member, the function takes no lock and reports success.
+    """
 
     def lock(member: Member) -> contextlib.AbstractContextManager[bool]:
         return member_lock() if member.name == name else contextlib.nullcontext(True)
@@ -133,9 +139,9 @@ def create_backup(
         client: a client of the cluster.
         cluster: the endpoints and certificates for the child process that takes the snapshot.
         catalog: the destination.
-        workdir: on a disk with room for the snapshot and its compressed copy. Nothing is left in
-            it.
-        about: recorded in the manifest.
+        workdir: a directory on a disk with room for the snapshot and its compressed copy. No files
+            are left in it.
+        about: the unit and the generation to record in the manifest.
         pace: as for `worker.snapshot`.
         say: called with a progress message every few seconds.
         lock: the file for `member_lock`.
@@ -191,7 +197,7 @@ def create_backup(
             stored_sha256=found.sha256,
             compression=method,
             keys=0,
-            # A member can have any name, and a manifest with an unprintable one would be rejected.
+            # etcd allows any member name, but unprintable characters make a manifest invalid.
             members=tuple(untrusted.printable(member.name, 256) for member in members),
             taken_by=about.unit,
             taken_at=taken_at,
@@ -208,9 +214,10 @@ def create_backup(
 
 @contextlib.contextmanager
 def work_directory(workdir: pathlib.Path) -> Generator[pathlib.Path]:
-    """Yield a temporary directory in `workdir`, after removing those of killed processes.
+    """Yield a new temporary directory in `workdir`, which is created if necessary.
 
-    Each directory is locked while it is in use. `workdir` is created if necessary.
+    Directories that killed processes left behind are removed first. Each directory is locked while
+    it is in use, so it is not mistaken for such a leftover.
     """
     workdir.mkdir(mode=0o700, parents=True, exist_ok=True)
     with contextlib.ExitStack() as stack:
@@ -294,23 +301,31 @@ def _snapshot(
             return download, facts
         time.sleep(1.0)
     raise errors.UnreachableError(
-        f"the member chosen for the backup is still behind the cluster's revision {committed}"
+        "no backup was taken: the member that provides the snapshot has not caught up with the "
+        f"cluster's revision {committed}"
     )
 
 
 def _without_free_pages(
     snapshot: responses.Download, say: Callable[[str], None] | None
 ) -> responses.Download:
-    """Return a copy of the snapshot without free pages, or the original if the copy differs."""
+    """Return a copy of the snapshot without free pages.
+
+    Return the original snapshot if the copy fails, or if its data differs from the original's.
+    """
     live = snapshot.path.with_name("live.db")
     try:
         size, sha256 = bbolt_compact.copy_live_pages(snapshot.path, live)
         if etcd_snapshot.check_pages(live) != etcd_snapshot.check_pages(snapshot.path):
-            raise errors.BadHashError("the copy without them has a different checksum")
+            raise errors.BadHashError(
+                "the data in the copy has a different checksum than the original"
+            )
     except (FormatError, errors.EtcdError) as error:
         live.unlink(missing_ok=True)
         if say:
-            say(f"Keeping the database's free pages in the backup: {error}")
+            say(
+                f"Could not remove the database's free pages, so the backup includes them: {error}"
+            )
         return snapshot
     snapshot.path.unlink()
     return dataclasses.replace(snapshot, path=live, size=size, sha256=sha256)

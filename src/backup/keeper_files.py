@@ -24,20 +24,32 @@ if TYPE_CHECKING:
 
 CONFIG = pathlib.Path("/etc/etcd/keeper.json")
 AUTH_CHANGED = files.MEMORY / "auth-changed"
-"""Created by the keeper when authentication is enabled or disabled; removed by the next hook."""
+"""A flag file that tells the charm that authentication was enabled or disabled.
+
+The keeper creates it, and the next hook removes it.
+"""
 AUTH_RECORDED = files.MEMORY / "auth-recorded"
-"""Exists on the leader while the peer relation says that authentication is enabled."""
+"""A flag file that exists on the Juju leader while authentication is recorded as enabled.
+
+That record is in the peer relation.
+"""
 REMOTE = pathlib.Path("/etc/etcd/remote.json")
 KEYS = pathlib.Path("/etc/etcd/backup-keys.json")
 """The application's signing keys for manifests."""
 CHOSEN = pathlib.Path("/etc/etcd/remote-chosen.json")
-"""The remote for operator commands. It exists only while the keeper uses the previous one."""
+"""The settings of a newly configured remote, for the operator's commands.
+
+This file exists only while the keeper still uses the previous remote.
+"""
 COPY = pathlib.Path("/etc/etcd/remote-copy.json")
 """The secondary remote. It exists only while `backup-copy-remote` is set."""
 REASON = files.MEMORY / "reason"
 """The reason key of this unit's status, written by the charm."""
 STATUS = pathlib.Path("/var/lib/etcd-keeper/status.json")
-NO_REMOTE = "there is no remote for backups. Relate s3-credentials, or set backup-remote"
+NO_REMOTE = (
+    "there is no remote for backups. Integrate the s3-credentials endpoint with an S3 provider, "
+    "or set the backup-remote option"
+)
 METRICS_HOST = "127.0.0.1"  # where the keeper serves metrics, over TLS
 METRICS_PATH = "/metrics"
 _VERIFICATION_OVERDUE = 2 * 86400.0  # seconds after which the daily verification counts as overdue
@@ -151,7 +163,7 @@ class Config:
         try:
             return _CONFIG.read_json(text)
         except InputError as error:
-            raise ValueError(f"the keeper's configuration is invalid: {error}") from error
+            raise ValueError(f"the configuration of etcd-keeper is invalid: {error}") from error
 
     @classmethod
     def read(cls, path: pathlib.Path = CONFIG) -> Config:
@@ -263,8 +275,8 @@ class Status:
         window_since: the start of the period in which any point in time can be restored. Set only
             on the unit that archives.
         archive_proven_at: the time up to which the archive is verified.
-        archive_since: the last time at which there was no backup to verify the archive against; 0
-            without an archive.
+        archive_since: the last time at which the archive needed no verification, because there was
+            no backup to compare it with. 0 if there is no archive.
         next_at: when the next backup is due.
         unchanged_at: when a backup was last skipped because nothing had changed.
         failures: the number of consecutive failed attempts.
@@ -275,7 +287,7 @@ class Status:
         foreign: why this application may not write to the folder, or "".
         stays: why the store does not delete expired backups, or "".
         overdue: the number of expired backups that still exist.
-        overdue_at: since when that number has been above zero without falling.
+        overdue_at: since when `overdue` has been above zero without decreasing.
         hindered: why the last verification was inconclusive, or "". The backup may be good.
         full: etcd rejects writes, so backups are taken without an election.
         usurper: the quoted value that a client wrote to the election key.
@@ -340,7 +352,10 @@ class Status:
 
     @property
     def worst_case(self) -> float:
-        """The most seconds of writes that a total loss can cost: the interval plus one backup."""
+        """The most seconds of writes that are lost if every unit is lost.
+
+        This is the backup interval plus the time that one backup takes.
+        """
         return self.interval + self.newest_seconds
 
     def problem_message(self, now: float) -> str:
@@ -374,7 +389,10 @@ class Status:
         if self.role == "off":
             return "Backups are off"
         if not self.newest and self.role == "candidate" and self.holder:
-            return f"{self.holder} takes the backups. This unit has not seen one on the remote yet"
+            return (
+                f"{self.holder} is elected to take the backups. This unit has not seen a backup "
+                "on the remote yet"
+            )
         if not self.newest:
             return "No backup yet" + (f": {self.error}" if self.error else "")
         text = f"Newest backup {_age(now, self.newest_at)} old"
@@ -393,15 +411,26 @@ class Status:
         if self.foreign:
             yield self.foreign
         if self.full:
-            yield "an alarm blocks writes to etcd, so backups continue without electing a unit"
+            yield (
+                "an alarm blocks writes to etcd, so no unit can be elected to take backups. "
+                "Backups continue without an election"
+            )
         if self.hindered:
-            yield f"the last verification could not finish: {self.hindered}"
+            yield f"the last backup verification could not finish: {self.hindered}"
         if self.stays or (self.overdue and now - self.overdue_at > self.interval + _OVERDUE):
-            why = self.stays or "the store has locked them, or denies permission to delete them"
-            yield f"{self.overdue} backups are past backup-retention, but not deleted: {why}"
+            why = self.stays or (
+                "the storage service has either locked them or denied permission to delete them"
+            )
+            yield (
+                f"{self.overdue} backups are older than backup-retention allows, but have not "
+                f"been deleted: {why}"
+            )
         if self.copy_error:
             newest = f"{_age(now, self.copied_at)} old" if self.copied_at else "none"
-            yield f"backups are not copied (newest copy {newest}): {self.copy_error}"
+            yield (
+                f"backups are not being copied to the secondary remote (newest copy: {newest}): "
+                f"{self.copy_error}"
+            )
         if self.unsealed:
             yield (
                 f"{self.unsealed} of {self.count} backups are not signed by this application, "
@@ -410,16 +439,16 @@ class Status:
         if self.usurper and now - self.usurped_at < _TAKEOVER_REPORTED:
             ago = _age(now, self.usurped_at)
             yield (
-                f"a client wrote {self.usurper} to the backup election key, and the keeper took "
-                f"the key back {ago} ago"
+                f"an etcd client wrote {self.usurper} to the key that the charm uses to elect its "
+                f"backup unit. The charm reclaimed the key {ago} ago"
             )
 
 
 def unresponsive_message(now: float) -> str:
-    """Return a message if backups are configured but the keeper has not reported them, else "".
+    """Return a message if backups are configured but the keeper reports nothing, or else "".
 
-    Without this check, a keeper that never started or whose status is unreadable would look like
-    disabled backups.
+    Without this check, a keeper that never started, or whose status file is unreadable, would look
+    the same as backups that are turned off.
     """
     with contextlib.suppress(OSError, ValueError):
         late = now - CONFIG.stat().st_mtime > _RELOAD_TIMEOUT
@@ -447,13 +476,16 @@ def read_keys(path: pathlib.Path = KEYS) -> Keys:
 
 
 def _age(now: float, at: float) -> str:
-    """Format an age, to be followed by "old" or "ago". A future time is called a clock error."""
+    """Format an age, which the caller follows with "old" or "ago".
+
+    For a time in the future, the text says that a clock is wrong.
+    """
     if at > now + schedule.MAX_CLOCK_SKEW:
         return f"{listing.format_duration(at - now)} in the future (a clock is wrong), not"
     return listing.format_duration(max(now - at, 0.0))
 
 
-# There may be a problem for each object on a remote.
+# The item limit is high because every object on a remote may have its own problem message.
 _MESSAGE = codec.Form(sanitize=True, max_items=100_000)
 _DATES = codec.Form(minimum=-1e12)  # an external CA may be valid from the year 1
 _CONFIG = codec.Codec(

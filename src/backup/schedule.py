@@ -22,8 +22,9 @@ MIN_INTERVAL = 10.0  # shortest interval; a backup could hardly finish in less
 MAX_CLOCK_SKEW = 60.0  # clock difference between machines that is tolerated
 MAX_UNCHANGED_AGE = 86400.0  # age at which a backup is replaced even if no key has changed
 _JITTER = 0.1  # share of the interval by which a backup may start early; it never starts late
-# Bytes per second that have little effect on etcd's writes. Uploads are slower, because they come
-# in bursts and load two machines. While a snapshot is read, etcd cannot reuse its pages.
+# Rates, in bytes per second, that have little effect on etcd's writes. The snapshot is read
+# faster, because etcd cannot reuse its pages during the read. Transfers are slower, because they
+# come in bursts and put load on two machines.
 _READ, _MOVED = 16 << 20, 4 << 20
 _SHARE = 0.25  # share of the interval that a backup may take
 _RETRY = (15.0, 900.0)  # delay after the first failure, and the longest delay
@@ -107,9 +108,10 @@ def rate_limits(size: int, every: float) -> RateLimits:
 def next_backup_time(last: float | None, every: float, seed: str, cron: str = "") -> float | None:
     """Return when the next backup is due, or None if backups are off.
 
-    The first backup is due at once. With a fixed interval, later backups fall in the last tenth
-    of the interval, so that clusters which share a remote do not all upload together. Every unit
-    computes the same time. With cron, runs that were missed are made up by a single backup.
+    The first backup is due at once. With a fixed interval, each later backup is due at a
+    pseudo-random time in the last tenth of the interval, so that clusters that share a remote do
+    not all upload together. Every unit computes the same time. With a cron expression, a single
+    backup makes up for all missed runs.
 
     Args:
         last: when a backup was last taken or skipped as unchanged. None if there is no backup.
@@ -141,7 +143,7 @@ def next_retry_time(failed: float, failures: int, every: float) -> float:
 
 
 def latest_past_time(times: Iterable[float], now: float) -> float | None:
-    """Return the latest of the times, ignoring 0 (never) and the future. None if none is left."""
+    """Return the latest of the times, or None. Times that are 0 or in the future are ignored."""
     return max((at for at in times if 0 < at <= now + MAX_CLOCK_SKEW), default=None)
 
 
@@ -150,8 +152,8 @@ def can_skip_backup(
 ) -> bool:
     """Return whether a scheduled backup can be skipped because nothing was written.
 
-    Users and members change without a new revision, so a backup is taken at least once a day.
-    A backup that is dated in the future does not count.
+    Changes to users and members create no new revision, so a backup is still taken at least once a
+    day. A backup is also taken if the newest backup is dated in the future.
 
     Args:
         before: the cluster ID and revision of the newest backup, or None if there is no backup.
@@ -194,7 +196,8 @@ class Retention:
 
     Attributes:
         last: keep this many of the newest backups.
-        hourly: keep the newest backup of each of the last so many hours that have a backup.
+        hourly: keep the newest backup of each hour, for this many of the latest hours that have a
+            backup.
         daily: the same for days, in UTC.
         weekly: the same for ISO weeks.
         monthly: the same for calendar months.
@@ -228,10 +231,11 @@ class Retention:
             name = "last" if name == "count" else name
             if name not in _RULES or not equals:
                 raise ScheduleError(
-                    f"{quote(rule)} is not a rule. Use NAME=VALUE with {', '.join(_RULES)}"
+                    f"{quote(rule)} is not a retention rule. Write NAME=VALUE, where NAME is one "
+                    f"of {', '.join(_RULES)}"
                 )
             if name in rules:
-                raise ScheduleError(f"{name} is given twice. Keep only one")
+                raise ScheduleError(f"The rule {name} is given twice. Keep only one")
             rules[name] = value
         age = _parse_age(rules.pop("age", "0"))
         return cls(age=age, **{name: _parse_count(name, value) for name, value in rules.items()})
@@ -293,7 +297,8 @@ def _parse_count(name: str, text: str) -> int:
 
 def _parse_age(text: str) -> float:
     try:
-        # `age=6m` more likely means months, and reading it as minutes would delete the backups.
+        # Reject `age=6m` as ambiguous. It probably means months, and reading it as minutes would
+        # delete almost all backups.
         return durations.parse(text, bare_unit=durations.DAY, months_in="mM")
     except InvalidValueError as error:
         raise ScheduleError(f"Cannot read the age. {error}") from error

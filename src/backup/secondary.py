@@ -36,7 +36,11 @@ class ArchiveDiff(NamedTuple):
 
     @property
     def next_batches(self) -> tuple[tuple[archive.Segment, ...], ...]:
-        """The next batch of missing segments for each cluster, so that none waits for another."""
+        """The next batch of missing segments for each cluster.
+
+        Every cluster gets a batch, so that a large backlog in one cluster does not delay the
+        others.
+        """
         found: list[tuple[archive.Segment, ...]] = []
         for _, segments in itertools.groupby(self.missing, key=lambda segment: segment.cluster_id):
             batch = tuple(itertools.islice(segments, _BATCH_SEGMENTS))
@@ -65,7 +69,10 @@ def read(first: Catalog, copy: Catalog | None) -> Listing:
             copied = copy.read()
         except RemoteError:
             raise error from None
-        problem = f"only copies are listed: {error}"
+        problem = (
+            "the primary remote cannot be read, so only copies on the secondary remote are "
+            f"listed: {error}"
+        )
         problems = (problem, *copied.problems)
         return dataclasses.replace(
             merge_listings(Listing(()), copied), problems=problems, primary_error=str(error)
@@ -73,7 +80,7 @@ def read(first: Catalog, copy: Catalog | None) -> Listing:
     try:
         return merge_listings(found, copy.read())
     except RemoteError as error:
-        problem = f"cannot tell which backups have a copy: {error}"
+        problem = f"cannot tell which backups have a copy on the secondary remote: {error}"
         return dataclasses.replace(found, problems=(*found.problems, problem))
 
 
@@ -120,8 +127,8 @@ def backups_to_copy(
         copy: the listing of the secondary remote.
         retention: the rule for both remotes.
         now: seconds since the epoch.
-        signed: the application has signing keys. Only authentic backups are copied then, because
-            the copy gets a new signature.
+        signed: the application has signing keys. In that case only signed backups are copied,
+            because copying would give an unsigned backup a valid signature.
     """
     trusted = first.authentic if signed else {manifest.id for manifest in first.manifests}
     verified = {m.id for m in first.manifests if m.proven_at is not None and m.id in trusted}
@@ -153,7 +160,7 @@ def diff_archives(
     gone, sizes = set(old), {segment: segment.size for segment in copy}
 
     def lacks(segment: archive.Segment) -> bool:
-        """Return whether the copy is missing, or was left incomplete by a unit that died."""
+        """Return whether a segment's copy is missing, or incomplete after a failed upload."""
         size = sizes.get(segment)
         return size is None or (size != segment.size and -1 not in (size, segment.size))
 

@@ -31,7 +31,7 @@ _ETCD_DIRECTORY = "etcd"  # the subdirectory in which the unprivileged user work
 _REMOVE_TIMEOUT = 300.0  # seconds
 _POLL_INTERVAL = 1.0  # seconds between memory checks
 _POLL_TIMEOUT = 5.0  # seconds
-_PASSES = 8  # how often a snapshot is read or written while it is restored, opened and hashed
+_PASSES = 8  # times that a verification reads or writes the whole snapshot; used for the timeout
 
 
 @dataclasses.dataclass(frozen=True)
@@ -117,8 +117,8 @@ def verify_snapshot(
             revision = snapshot.revision(path)
             if manifest is not None and revision != manifest.revision:
                 raise VerificationError(
-                    f"{path.name} restores to revision {revision}, not to {manifest.revision} as "
-                    "its manifest says"
+                    f"{path.name} restores to revision {revision}, but its manifest says that it "
+                    f"has revision {manifest.revision}"
                 )
             left = max(1.0, limits.seconds - (time.monotonic() - started))
             with progress.phase("Comparing hashes"):
@@ -130,8 +130,9 @@ def verify_snapshot(
                 matched = expected.hash == found.hash
             if matched is False:
                 raise VerificationError(
-                    f"{path.name} does not match the cluster: its hash at revision {revision} is "
-                    f"{found.hash:08x}, the cluster's is {expected.hash if expected else 0:08x}"
+                    f"{path.name} does not match the cluster's data: its hash at revision "
+                    f"{revision} is {found.hash:08x}, but the cluster's hash is "
+                    f"{expected.hash if expected else 0:08x}"
                 )
             memory = monitor.check(force=True)  # a short run may finish before the second poll
         return Verification(
@@ -202,13 +203,14 @@ class _LimitMonitor:
             self._peak = max(self._peak, _allocated(self._process.pid))
         if self._peak > self._limits.memory:
             raise InconclusiveError(
-                f"the verification was stopped because it used more than "
-                f"{self._limits.memory >> 20} MiB of memory. The backup may be good"
+                "the verification was stopped because it used more than "
+                f"{self._limits.memory >> 20} MiB of memory. This does not mean that the backup "
+                "is damaged"
             )
         if time.monotonic() - self._began > self._limits.seconds:
             raise InconclusiveError(
-                f"the verification was stopped because it took more than "
-                f"{self._limits.seconds:.0f} s. The backup may be good"
+                "the verification was stopped because it took more than "
+                f"{self._limits.seconds:.0f} s. This does not mean that the backup is damaged"
             )
         return self._peak
 
@@ -244,7 +246,9 @@ def _temporary_etcd(
             kind = InconclusiveError if error.machine else VerificationError
             raise kind(f"etcd does not start from the restored backup: {error}") from error
         except errors.UnreachableError as error:
-            raise InconclusiveError(f"the temporary etcd does not respond: {error}") from error
+            raise InconclusiveError(
+                f"the temporary etcd that was started from the backup does not respond: {error}"
+            ) from error
         finally:
             member.stop(signal.SIGKILL)
 

@@ -41,11 +41,10 @@ if TYPE_CHECKING:
     """Called with a new child process. Killing its process group stops all of its work."""
 
 _SNAPSHOT_TIMEOUT = 3600.0  # seconds for the whole stream
-_MIN_DOWNLOAD_RATE = (
-    1e5  # bytes per second; the slowest download that a background verification allows for
-)
+_MIN_DOWNLOAD_RATE = 1e5  # bytes per second; the slowest download that the timeouts allow for
 _GRACE = 60.0  # seconds after its own timeout at which a child is killed
-# Give memory that gRPC's threads free back to the kernel at once. This cuts the peak by a fifth.
+# Make malloc return freed memory to the kernel at once. With gRPC's threads, this cuts the child's
+# peak memory by a fifth.
 _MALLOC_SETTINGS = {"MALLOC_ARENA_MAX": "1", "MALLOC_TRIM_THRESHOLD_": "131072"}
 _NICE = 9  # added to the keeper's niceness for background verifications
 _STRIDE = 64 * 1024  # bytes of a rate-limited snapshot between two pauses
@@ -216,7 +215,10 @@ def _child(
         process.stdout.close()
     if not result or "done" in result:
         how = f"was killed by signal {-process.returncode}" if process.returncode < 0 else "failed"
-        return {"error": f"the worker process {how}. It will be tried again", "hindered": True}
+        return {
+            "error": f"the backup worker process {how}. The operation will be tried again",
+            "hindered": True,
+        }
     return result
 
 
@@ -279,8 +281,9 @@ def _roll_forward(request: dict[str, Any], directory: pathlib.Path) -> dict[str,
     path = fetch.fetch(source, directory, remote, keys=config.signing_keys()).path
     if not kv_hash.matches_hash(path, target.revision, target.hash_compacted, target.hash):
         raise VerificationError(
-            f"replaying the archive from {base.id} does not reproduce {target.id}. Restore one "
-            "of these backups, not a point in time between them"
+            f"replaying the archive from backup {base.id} does not reproduce backup {target.id}. "
+            "Do not restore a point in time between these two backups. Restore one of the backups "
+            "instead"
         )
     return {"revision": target.revision}
 
@@ -299,10 +302,10 @@ def _progress_sender(send: Callable[[dict[str, Any]], None]) -> Callable[[int], 
 
 
 def _rate_limited(progress: Callable[[int], None], pace: float) -> Callable[[int], None]:
-    """Wrap a progress callback so that its short pauses limit a stream to `pace` bytes per second.
+    """Wrap a progress callback so that it sleeps to limit a stream to `pace` bytes per second.
 
-    etcd uses a whole core while it sends a snapshot, so time lost in a stall is not made up with a
-    burst.
+    If the stream stalls, it does not speed up afterwards to catch up, because etcd uses a whole
+    CPU core while it sends a snapshot at full speed.
     """
     began, counted = time.monotonic(), 0
 

@@ -1,8 +1,11 @@
-"""Stops this unit's etcd if a newer generation has replaced its data, or its unit was removed.
+"""Stops this unit's etcd if the cluster was restored without it, or its unit was removed.
+
+This is called fencing. A restore or a recovery starts a new generation of the cluster, and a
+member of an older generation must not keep serving its outdated data.
 
 A unit that is removed with `--force` can leave its machine, etcd and keeper running, and no hook
-runs there again. So the keeper checks for itself. While any member is disconnected, it asks every
-peer that it has ever known which generation that peer serves (`tls.generation_uri`).
+runs there again. So the keeper does the check itself. While any member is disconnected, the keeper
+asks every peer that it has ever known which generation that peer serves (`tls.generation_uri`).
 
 Fencing deletes nothing. It writes a file next to the data that keeps systemd from starting etcd.
 """
@@ -136,10 +139,17 @@ class FenceGuard:
             try:
                 pause = self.check()
             except (OSError, ValueError, errors.EtcdError) as error:
-                log.warning("cannot check for a newer generation: %s", error)
+                log.warning(
+                    "Cannot check whether the cluster was restored or recovered without this "
+                    "unit: %s",
+                    error,
+                )
                 pause = DEGRADED_INTERVAL
             except Exception:  # the guard must outlive any error
-                log.exception("unexpected error while checking for a newer generation")
+                log.exception(
+                    "Unexpected error while checking whether the cluster was restored or "
+                    "recovered without this unit"
+                )
                 pause = DEGRADED_INTERVAL
             if pause <= 0:
                 stop.set()
@@ -183,8 +193,9 @@ class FenceGuard:
     def _own_generation(self, stamp: Stamp) -> GenerationId:
         """Return the generation that this unit serves.
 
-        After a rollback, old data is served under a higher generation number than its stamp has.
-        That number is in the peer certificate.
+        This is normally the generation in the data's stamp. But after a restore is rolled back,
+        the old data is served under a higher generation number, which is read from the peer
+        certificate.
         """
         own = GenerationId.of(stamp.generation, stamp.token)
         with contextlib.suppress(OSError, ValueError, KeyError, TypeError):
@@ -212,9 +223,19 @@ class FenceGuard:
         except FileNotFoundError:
             return  # the charm has stopped etcd and is installing another generation's data
         except (OSError, ValueError) as error:
-            log.warning("cannot mark the data in %s as fenced: %s", root.current, error)
-        why = f"{where} serves the newer generation {number}" if where else "this unit was removed"
-        log.warning("stopping etcd: %s", why)
+            log.warning(
+                "Cannot write the file that keeps etcd from restarting on the outdated data in "
+                "%s: %s",
+                root.current,
+                error,
+            )
+        why = "this unit was removed"
+        if where:
+            why = (
+                "the cluster was restored or recovered without this unit "
+                f"({where} serves the newer generation {number})"
+            )
+        log.warning("Stopping etcd: %s", why)
         self._stop_etcd()
 
     @staticmethod

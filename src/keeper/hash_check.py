@@ -1,7 +1,7 @@
-"""Compare the hash of this unit's member with the others, and print the verdict.
+"""Compare the data hash of this unit's member with the other members', and print the verdict.
 
 This runs as a child of the keeper, which kills it if it takes too long. The output is a `Fault`
-value or `unknown`, and the seconds that hashing took.
+value or `unknown`, followed by the seconds that hashing took.
 """
 
 from __future__ import annotations

@@ -43,10 +43,10 @@ if TYPE_CHECKING:
 log = logging.getLogger("etcd-keeper")
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
-_ETCD_TIMEOUT = 3.0  # seconds per request to etcd; all three fit in Prometheus's 10 s timeout
+_ETCD_TIMEOUT = 3.0  # seconds per request; a scrape's three requests fit in Prometheus's 10 s
 _SCRAPER_TIMEOUT = 10.0  # seconds that a scraper has to send its request
 _POLL = 5.0  # seconds between the server's checks for a shutdown
-_MAX_THREADS = 32  # in the whole keeper, which uses about ten for other work
+_MAX_THREADS = 32  # limit for the whole keeper process, which uses about ten for other work
 _DAY = 86400
 _MAX_ERROR_LENGTH = 200  # characters of an error message that go into a label
 _VERSION = re.compile(r'^etcd_server_version\{server_version="([^"]+)"\} 1$', re.MULTILINE)
@@ -391,9 +391,9 @@ class Exporter:
         try:
             self._server = _Server(port, self)
         except OSError as error:
-            self._log_once(f"cannot serve metrics on {address}: {error.strerror}")
+            self._log_once(f"Cannot serve metrics on {address}: {error.strerror}")
             return
-        self._log_once(f"serving metrics on https://{address}{keeper_files.METRICS_PATH}")
+        self._log_once(f"Serving metrics on https://{address}{keeper_files.METRICS_PATH}")
         poll = {"poll_interval": _POLL}
         threading.Thread(target=self._server.serve_forever, kwargs=poll, daemon=True).start()
 
@@ -454,7 +454,10 @@ class _Server(socketserver.ThreadingTCPServer):
         self.exporter = exporter
 
     def verify_request(self, request: Any, client_address: Any) -> bool:
-        """Limit connections: any local user can connect, and backups need threads too."""
+        """Reject a connection if too many threads are running.
+
+        Any local user can connect, and must not be able to use up the threads that backups need.
+        """
         return threading.active_count() < _MAX_THREADS
 
     def finish_request(self, request: Any, client_address: Any) -> None:
@@ -466,7 +469,7 @@ class _Server(socketserver.ThreadingTCPServer):
 
     def handle_error(self, request: Any, client_address: Any) -> None:
         """Log a failed connection at debug level only, because the scraper reports it."""
-        log.debug("a scraper's connection failed", exc_info=True)
+        log.debug("A scraper's connection failed", exc_info=True)
 
 
 class _Handler(http.server.BaseHTTPRequestHandler):

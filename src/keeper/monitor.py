@@ -68,7 +68,7 @@ class Reachability:
 class ClusterMonitor:
     """Polls the members, and triggers a hook when two polls in a row find the same change.
 
-    A single poll may only have caught an election or a restart.
+    One poll is not enough, because it may have caught a brief election or restart.
     """
 
     def __init__(
@@ -101,7 +101,7 @@ class ClusterMonitor:
             try:
                 pause = self.poll()
             except Exception:  # noqa: PERF203 - the monitor must outlive any error
-                log.exception("unexpected error while polling the members")
+                log.exception("Unexpected error while polling the members")
                 pause = _POLL_INTERVAL
 
     @property
@@ -146,7 +146,10 @@ class ClusterMonitor:
         self._reported, self._reported_at, self._rechecked_at = found.problems, now, now
 
     def _recheck_due(self, now: float) -> bool:
-        """Return whether the leader should check again if an unreachable unit was removed."""
+        """Return whether to trigger another hook on the Juju leader while a unit is unreachable.
+
+        That hook checks whether the unit has been force-removed, which Juju may not announce.
+        """
         if self._reported_at is None or self._rechecked_at is None:
             return False
         return (

@@ -85,7 +85,7 @@ def main() -> int:
             exporter.apply_config()
             # 0 means that the charm was removed, which the fence guard handles.
             if _code_ctime() not in (started_with, 0):
-                log.info("the charm was refreshed; exiting so that systemd starts the new code")
+                log.info("The charm was refreshed; exiting so that systemd starts the new code")
                 return 0
     finally:
         keeper.close()

@@ -23,7 +23,7 @@ _NO_PROGRAM = 203  # systemd's exit code for a missing executable (systemd.exec)
 _REMOVAL_GRACE = 3  # seconds for which the unit's directory must be missing to count as removed
 _FIRST_UNPRIVILEGED_PORT = 1024
 _HOMES = ("/home", "/root", "/run/user")
-_BASE_MEMORY = 384 << 20  # bytes for everything, backups included, except a verification's etcd
+_BASE_MEMORY = 384 << 20  # bytes for the keeper and its children, except a temporary etcd
 
 
 def install(charm_dir: pathlib.Path) -> None:
@@ -107,7 +107,10 @@ def _read_settings(path: pathlib.Path) -> Settings | None:
 
 
 def shell_test_absent(path: pathlib.Path) -> str:
-    """Return a shell test that a path does not exist. `! test -e` would pass on any error."""
+    """Return a shell test that passes only if a path does not exist.
+
+    `! test -e` is not used, because it would also pass on any other error.
+    """
     return f"LC_ALL=C stat {path} 2>&1 | grep -q No.such.file"
 
 

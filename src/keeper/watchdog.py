@@ -32,11 +32,11 @@ log = logging.getLogger("etcd-keeper")
 
 _DEADLINE = 2.0  # seconds for a status request, and for a read
 _INTERVAL = 4.0  # seconds between two reads
-_STALLED_INTERVAL = 2.0  # the same while reads fail
+_STALLED_INTERVAL = 2.0  # seconds between two reads while reads fail
 _WINDOW = 60.0  # seconds of samples on which a diagnosis is based
 _WAKE_GAP = 15.0  # seconds between two hooks, so that a flapping member cannot starve Juju events
 _REVISION_INTERVAL = 15.0  # seconds between two comparisons of revisions
-_HASH_INTERVAL = 600.0  # least seconds between two comparisons of hashes
+_HASH_INTERVAL = 600.0  # minimum seconds between two comparisons of hashes
 _HASH_COST = 1000  # the interval is at least this many times as long as the hashing took
 _RECHECK = 10  # while a fault is reported, hashes are compared this many times as often
 
@@ -48,7 +48,7 @@ def run(check: Callable[[], float], stop: threading.Event) -> None:
         try:
             pause = check()
         except Exception:  # noqa: PERF203 - the watchdog must outlive any error
-            log.exception("The watchdog failed")
+            log.exception("Unexpected error while checking the health of this unit's member")
             pause = _REVISION_INTERVAL
 
 
@@ -66,7 +66,7 @@ class _Notifier:
         with contextlib.suppress(errors.EtcdError):
             self._wake()
             self._fault, self._at = fault, time.monotonic()
-            log.warning("Fault of this unit's member: %s", fault.value)
+            log.warning("The fault state of this unit's etcd member is now: %s", fault.value)
 
 
 def _read_config(path: pathlib.Path) -> keeper_files.Config | None:
@@ -114,9 +114,9 @@ class StallWatchdog:
 
 
 def _sample_if_stalled(config: keeper_files.Config) -> stall.Sample | None:
-    """Return a sample of this unit's member if it lets a request time out, otherwise None.
+    """Return a sample of this unit's member if a request to it times out, otherwise None.
 
-    A learner serves no reads, and neither does a member without a leader. They are not stalled.
+    A learner and a member without a leader never serve reads, so they do not count as stalled.
     """
     with Client([config.local], config.tls, _DEADLINE) as online:
         began = time.monotonic()
@@ -192,7 +192,7 @@ class DataWatchdog:
         try:
             verdict, seconds = processes.check_output(command, timeout).split()
         except errors.ToolError as error:
-            log.warning("The hashes of the members were not compared: %s", error.output or error)
+            log.warning("Cannot compare the members' data hashes: %s", error.output or error)
             return None
         self._hash_interval = max(_HASH_INTERVAL, _HASH_COST * float(seconds))
         return next((fault for fault in Fault if fault.value == verdict), None)

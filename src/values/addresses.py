@@ -33,7 +33,7 @@ def parse(text: str, default_port: int) -> tuple[str, ...]:
     words = (word.strip("\"'") for word in re.split(r"[\s,]+", text))
     urls = {parse_entry(word, default_port) for word in words if word not in ("", "-")}
     if len(urls) > MAX_ENTRIES:
-        raise InvalidValueError(f"It has {len(urls)} addresses. Use at most {MAX_ENTRIES}")
+        raise InvalidValueError(f"The list has {len(urls)} addresses. Use at most {MAX_ENTRIES}")
     return tuple(sorted(urls))
 
 

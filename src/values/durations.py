@@ -9,7 +9,7 @@ from values.invalid import AmbiguousValueError, InvalidValueError
 MINUTE, HOUR, DAY = 60, 3600, 86400
 WEEK, MONTH, YEAR = 7 * DAY, 30 * DAY, 365 * DAY
 MAX_SECONDS = 10**15
-"""Longer durations are reduced to this many seconds, which every stored record can hold."""
+"""The longest duration, in seconds. Longer values are capped, so that they can be stored."""
 
 _UNITS = {
     name: seconds
@@ -44,8 +44,8 @@ def parse(text: str, *, bare_unit: int | None = None, months_in: str = "M") -> f
     Args:
         text: numbers with units, such as `1h 30min`, or a period, such as `daily` or `@daily`.
         bare_unit: the unit of a whole number that has none, in seconds. None requires a unit.
-        months_in: the letters, out of `m` and `M`, that could mean months in this context.
-            A duration that uses such a letter as its only unit is rejected.
+        months_in: which of the letters `m` and `M` could mean months in this context. A duration
+            whose only unit is such a letter is rejected as ambiguous.
 
     Raises:
         AmbiguousValueError: the unit is missing, or could be minutes or months.

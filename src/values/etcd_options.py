@@ -5,8 +5,8 @@ renderer all read this table. To add an option, add a field here, an entry in `c
 line in `templates/etcd.conf.yaml.j2`.
 
 Units of different charm revisions compare fingerprints of these options, and any change to the
-rendered file restarts etcd. So keep the order of the fields, and never rewrite a spelling that
-etcd itself understands.
+rendered file restarts etcd. So keep the order of the fields. For the same reason, pass a value on
+exactly as the operator typed it if etcd understands that spelling.
 """
 
 from __future__ import annotations
@@ -39,8 +39,9 @@ class Option:
         choices: each canonical word, with its aliases.
         normalize: validates a text, given all other options, and returns its canonical spelling.
         convert: turns the canonical spelling into the value of the field.
-        switch: it is a boolean that is off by default. While it is off, it is left out of the
-            fingerprint and the file, which then equal those of a revision without the option.
+        switch: the option is a boolean that is off by default. While it is off, it is left out of
+            the fingerprint and the file. Both then stay the same as in a charm revision without
+            the option.
     """
 
     name: str
@@ -117,7 +118,8 @@ class EtcdOptions:
             convert=lambda text: int(durations.parse(text)),
         ),
     )
-    # No higher level: etcd reports a removed member and diverged data only as warnings.
+    # Levels above `warn` are not offered. The charm reads etcd's log, in which a removed member
+    # and diverged data appear only as warnings.
     log_level: str = _field(
         "info", Option("log-level", choices={"debug": (), "info": (), "warn": ("warning",)})
     )

@@ -14,10 +14,13 @@ if TYPE_CHECKING:
 def parse(text: str, names: Mapping[int, str]) -> int:
     """Return the ID of the member that the text refers to.
 
-    A name or a hexadecimal ID, spelled as `member-list` prints it, takes precedence. Otherwise
-    the text may be a unit name, a name in other letter case, a hexadecimal ID in upper case or
-    with leading zeros, or a decimal ID as `etcdctl -w json` prints it. Juju and jq round large
-    numbers to 53 bits, so a decimal ID also matches after that rounding.
+    An exact match of a name or a hexadecimal ID, as `member-list` prints them, takes precedence.
+    Otherwise the text may be:
+
+    - a unit name, or a member name in different letter case;
+    - a hexadecimal ID in upper case or with leading zeros;
+    - a decimal ID, as `etcdctl -w json` prints it. Juju and jq round large numbers to 53 bits, so
+      a rounded ID matches too.
 
     Args:
         text: the operator's input.
@@ -43,6 +46,6 @@ def parse(text: str, names: Mapping[int, str]) -> int:
         return found.pop()
     if found:
         ids = " or ".join(f"0x{member:x}" for member in sorted(found))
-        raise AmbiguousValueError(f"It fits several members. Write {ids}")
+        raise AmbiguousValueError(f"It matches several members. Give one of these IDs: {ids}")
     known = ", ".join(f"{name or 'unstarted'} ({member:x})" for member, name in names.items())
     raise InvalidValueError(f"The members are {known}")

@@ -29,7 +29,7 @@ def parse(text: str) -> tuple[str, ...]:
     words = (word.strip("[]\"'") for word in re.split(r"[\s,]+", text))
     entries = tuple(dict.fromkeys(_parse_entry(word) for word in words if word not in ("", "-")))
     if len(entries) > MAX_ENTRIES:
-        raise InvalidValueError(f"It has {len(entries)} entries. Use at most {MAX_ENTRIES}")
+        raise InvalidValueError(f"The list has {len(entries)} entries. Use at most {MAX_ENTRIES}")
     return entries
 
 
@@ -56,7 +56,8 @@ def _is_address(text: str) -> bool:
         ipaddress.ip_address(text)
     except ValueError:
         return False
-    # A certificate cannot hold the zone of fe80::1%eth0, so every hook would issue it again.
+    # Reject an IPv6 zone, as in fe80::1%eth0. A certificate cannot hold it, so the certificate
+    # would never match the option, and every hook would issue a new one.
     return "%" not in text
 
 

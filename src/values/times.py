@@ -168,7 +168,8 @@ def _take_zone(words: list[str]) -> tuple[datetime.timezone | None, list[str]]:
             minutes.add(int(_ZONES[name] * 60))
         elif not offsets:
             raise AmbiguousValueError(
-                f"{name.upper()} names several time zones. Write {_AMBIGUOUS_ZONES[name]}"
+                f"{name.upper()} is the abbreviation of several time zones. Write an offset "
+                f"instead: {_AMBIGUOUS_ZONES[name]}"
             )
     if len(minutes) > 1:
         raise AmbiguousValueError("It names two different time zones. Keep only one")
@@ -201,7 +202,8 @@ def _parse_named_month(words: list[str], today: datetime.date) -> datetime.date:
     years = [int(word) for word in words if re.fullmatch("[0-9]{4}", word)]
     if len(months) != 1 or len(days) != 1 or len(years) > 1 or len(words) != 2 + len(years):
         raise InvalidValueError(_EXAMPLES)
-    # A date a little ahead is more likely a mistake than a date almost a year ago.
+    # Assume last year only if the date would be over six months ahead. A date that is only a
+    # little ahead is more likely a typing error.
     last_year = months[0] - today.month > 6
     return datetime.date(years[0] if years else today.year - last_year, months[0], days[0])
 

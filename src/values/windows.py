@@ -52,7 +52,9 @@ def parse(text: str) -> Window:
         return Window(days)
     start, end = _parse_time(match[2], match[3]), _parse_time(match[4], match[5])
     if start == end:
-        raise InvalidValueError("The window opens and closes at the same time. Use two times")
+        raise InvalidValueError(
+            "The window opens and closes at the same time. Use two different times"
+        )
     minutes = (end - start) % _MINUTES_PER_DAY or _MINUTES_PER_DAY
     return Window(days, start % _MINUTES_PER_DAY, minutes)
 

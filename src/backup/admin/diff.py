@@ -78,13 +78,16 @@ def read_target(
         RemoteError: the backup or a segment cannot be downloaded, or is damaged.
     """
     with serve_target(backups, target) as client:
-        # Read at that revision, because leases expire in the temporary etcd too.
+        # Read at the target revision, because the temporary etcd deletes keys as leases expire.
         yield client.iter_prefix(prefix, target.way.revision)
 
 
 @contextlib.contextmanager
 def serve_target(backups: operations.Operations, target: RestoreTarget) -> Generator[Client]:
-    """Yield a client of a temporary etcd with a target's data. It raises as `read_target` does."""
+    """Yield a client of a temporary etcd that holds the data of a restore target.
+
+    This raises the same exceptions as `read_target`.
+    """
     base, segments = target.way.base, archive.chain_digest(target.way.segments)
     place = (backups.folder, base.id, base.sha256, base.size)
     with create.work_directory(backups.workdir) as folder:
@@ -103,7 +106,7 @@ def read_file(
 
     Args:
         path: a snapshot in any form that `restore` accepts. It needs no hash.
-        workdir: on a disk with room for two copies of the database.
+        workdir: a directory on a disk with room for two copies of the database.
         prefix: only keys that start with this are read.
 
     Raises:
@@ -192,7 +195,7 @@ def create_private(path: str) -> Generator[TextIO]:
             with os.fdopen(os.open(target.name, flags, 0o600, dir_fd=parent), "w") as file:
                 yield file
     except OSError as error:
-        raise operations.BackupError(f"{path} cannot be written: {error.strerror}") from error
+        raise operations.BackupError(f"Cannot write {path}: {error.strerror}") from error
 
 
 def _encode_value(found: responses.KeyValue | None) -> str | None:

@@ -49,7 +49,7 @@ class Operations:
         remote: the root of the primary remote, which several clusters may share.
         folder: this cluster's folder.
         about: this unit and its generation, or None if there is no cluster.
-        workdir: on a disk with room for a snapshot.
+        workdir: a directory on a disk with room for a snapshot.
         cluster: etcd's endpoints and the client certificate.
         retention: the `backup-retention` option.
         keys: the application's signing keys.
@@ -146,7 +146,7 @@ class Operations:
         return secondary.read(self._catalog(cluster_name), copy)
 
     def _undeleted_copies(self, listing: Listing) -> frozenset[str]:
-        """Return the IDs of expired copies that the keeper has had enough time to delete."""
+        """Return the IDs of expired backups that the secondary remote should no longer have."""
         current = listing.without({m.id for m in listing.manifests} - (listing.copied or set()))
         now = time.time()
         if current.newest is None or now - current.time_of(current.newest) < _PRUNING_TIME:
@@ -164,8 +164,9 @@ class Operations:
         if not doomed:
             return ()
         return (
-            f"{len(doomed)} backups are past backup-retention, but not deleted: the store has "
-            "locked them, or denies permission to delete them",
+            f"{len(doomed)} backups are older than backup-retention allows, but have not been "
+            "deleted. The storage service has either locked them or denied permission to delete "
+            "them",
         )
 
     def _check_write_access(self, listing: Listing, cluster_id: int) -> None:
@@ -214,8 +215,9 @@ class Operations:
         protected.
 
         Returns:
-            The backup; the revisions that can no longer be restored, or ""; and why its copy could
-            not be deleted, or "". A copy that cannot be deleted is not an error.
+            The deleted backup, the revisions that can no longer be restored, and the reason why
+            the copy on the secondary remote could not be deleted. Each string is "" if it does not
+            apply. Failing to delete the copy raises no error.
 
         Raises:
             BackupError: there is no such backup, or it is protected.
@@ -240,8 +242,8 @@ class Operations:
         lost = known.revisions_lost_without(manifest)
         if lost and manifest.id in found.archive_bases:
             raise BackupError(
-                f"{manifest.id} was not deleted: the change archive needs it to restore "
-                f"revisions {lost}. Shorten archive-retention to release it"
+                f"{manifest.id} was not deleted: the change archive needs it to restore revisions "
+                f"{lost}. To allow the deletion, shorten the archive-retention option"
             )
         if manifest.id not in found.secondary_only:
             self._catalog().delete(manifest)
@@ -351,10 +353,10 @@ _COLUMNS = (
 )  # fmt: skip
 _OPTIONAL_COLUMNS = ("COPY", "PINNED")  # shown only if some backup has a value
 _UNSIGNED_NOTE = (
-    "not authentic: this application did not sign the manifest, so its contents, including the "
-    "verification time, cannot be trusted. An earlier charm revision or another application "
-    "wrote it, or it was modified. restore and verify-backup accept such a backup, but "
-    "recover-total-loss does not use it"
+    "not authentic: the backup's manifest has no valid signature from this application, so its "
+    "contents, including the verification time, cannot be trusted. Either an earlier charm "
+    "revision or another application wrote the manifest, or it was modified later. The restore "
+    "and verify-backup actions accept such a backup, but recover-total-loss does not use it"
 )
 
 

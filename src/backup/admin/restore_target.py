@@ -47,7 +47,7 @@ class RestoreTarget:
         when = ""
         if self.at is not None:
             at = manifest.format_time(self.at)
-            when = f", the newest at {at} (within {self.uncertainty:.1f} s)"
+            when = f", which was the newest revision at {at} (within {self.uncertainty:.1f} s)"
         users = "".join(f"; {remark}" for remark in self.auth.remarks(self.way.base))
         return (
             f"revision {self.way.revision}{when}; {self.later_revisions} later revisions are left "
@@ -169,7 +169,7 @@ def parse_point(revision: int, time_text: str) -> float | None:
     """
     with _as_backup_error():
         if bool(revision) == bool(time_text):
-            raise RecoveryPointError("give either a time or a revision")
+            raise RecoveryPointError("give either a time or a revision, but not both")
         return pitr_history.parse_time(time_text, time.time()) if time_text else None
 
 

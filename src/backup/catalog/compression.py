@@ -77,7 +77,7 @@ def copy(path: pathlib.Path, target: pathlib.Path, limit: int, *, sha256: bool =
                 hashed.update(block)
             size += output.write(block)
             if size > limit:
-                raise OSError(errno.EFBIG, "it is larger than expected", str(path))
+                raise OSError(errno.EFBIG, "the file is larger than expected", str(path))
     return Digest(size, hashed.hexdigest() if sha256 else "")
 
 
@@ -137,7 +137,7 @@ def decompress(source: pathlib.Path, target: pathlib.Path, compression: str, lim
         if size > limit:
             raise RemoteError(
                 error_map.Kind.CORRUPT,
-                f"{source.name} expands to more than the expected {limit} bytes",
+                f"{source.name} decompresses to more than the expected {limit} bytes",
             )
         hashed.update(block)
         file.write(block)
@@ -180,7 +180,10 @@ def _pipe_through(
         process.stdout.close()
     if code < 0:  # usually the OOM killer, so the file may be intact
         raise RemoteError(
-            error_map.Kind.OTHER, f"{source.name}: {tool} was killed by signal {-code}"
+            error_map.Kind.OTHER,
+            f"cannot process {source.name}: {tool} was killed by signal {-code}",
         )
     if code:
-        raise RemoteError(error_map.Kind.CORRUPT, f"{source.name} is damaged: {tool} rejects it")
+        raise RemoteError(
+            error_map.Kind.CORRUPT, f"{source.name} is damaged: {tool} cannot process it"
+        )

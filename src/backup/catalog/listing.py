@@ -104,10 +104,10 @@ class Listing:
         return dataclasses.replace(self, manifests=kept, authentic=self.authentic - frozenset(ids))
 
     def expired_ids(self, retention: schedule.Retention, now: float) -> frozenset[str]:
-        """Return the IDs of the backups that retention would delete.
+        """Return the IDs of the backups that the retention policy would delete.
 
         Args:
-            retention: the rule.
+            retention: the retention policy.
             now: seconds since the epoch. The store's time is used if it is earlier, so that a fast
                 clock on this unit cannot expire backups.
         """
@@ -122,8 +122,10 @@ class Listing:
     def highest_revision(self) -> int:
         """The highest revision that any backup records, or 0 if there are no backups.
 
-        If some backups are authentic, only they count. The newest of them covers all earlier
-        revisions, and a forged manifest could exhaust the remaining revision numbers.
+        If this application signed some of the backups, the unsigned backups are ignored. A forged
+        manifest could claim a revision so high that no revision numbers would be left after a
+        restore. Ignoring them is safe, because the newest signed backup covers all earlier
+        revisions.
         """
         ours = [m for m in self.manifests if m.id in self.authentic]
         return max((max(m.high, m.revision) for m in ours or self.manifests), default=0)
@@ -135,7 +137,10 @@ class Listing:
 
     @property
     def newest_verified(self) -> Manifest | None:
-        """The newest verified backup with a valid signature. An unsigned claim could be forged."""
+        """The newest verified backup with a valid signature.
+
+        Unsigned manifests are ignored, because their verification time could be forged.
+        """
         mine = (m for m in self.manifests if m.id in self.authentic)
         return next((m for m in mine if m.proven_at is not None), None)
 
@@ -146,7 +151,7 @@ class Listing:
 
     @property
     def protected_backup(self) -> Manifest | None:
-        """The backup that is never deleted: the newest verified one, preferably authentic."""
+        """The newest verified backup, which is never deleted. Signed backups are preferred."""
         unsigned = (m for m in self.manifests if m.proven_at is not None)
         return self.newest_verified or next(unsigned, None)
 
@@ -154,9 +159,10 @@ class Listing:
 def select(listing: Listing, wanted: str) -> Manifest:
     """Return the backup that an operator names.
 
-    `wanted` is `latest`, `proven`, an ID, a prefix of an ID, or its last six digits. If this
-    application has verified no backup, `proven` selects the newest one whose manifest claims to be
-    verified, because the operator may choose to trust it.
+    `wanted` is `latest`, `proven` (the newest verified backup), an ID, the start of an ID, or the
+    last six digits of an ID. If this application has not verified any backup, `proven` selects the
+    newest backup whose unsigned manifest says that it was verified. The operator may choose to
+    trust that manifest.
 
     Raises:
         LookupError: no backup matches, or several do.
@@ -166,9 +172,9 @@ def select(listing: Listing, wanted: str) -> Manifest:
         raise LookupError("no backup was specified. Give an ID from list-backups, or latest")
     if listing.primary_error and wanted in ("latest", "proven"):
         raise LookupError(
-            f"cannot tell which backup is {wanted}: {listing.primary_error}. Run list-backups to "
-            "see "
-            "the copies on the secondary remote, and give the ID of one"
+            f"cannot tell which backup {wanted!r} refers to: {listing.primary_error}. Run "
+            "list-backups to see the backups on the secondary remote, and choose a backup by its "
+            "ID"
         )
     if not newest_first:
         raise LookupError("there is no backup on the remote")
@@ -184,7 +190,7 @@ def select(listing: Listing, wanted: str) -> Manifest:
     if not found:
         raise LookupError(f"there is no backup {wanted!r}. Run list-backups to see the IDs")
     if len(found) > 1:
-        raise LookupError(f"{wanted!r} matches {len(found)} backups. Give more of the ID")
+        raise LookupError(f"{wanted!r} matches {len(found)} backups. Give the full backup ID")
     return found[0]
 
 
@@ -220,7 +226,9 @@ def build_listing(
     for name in sorted(objects):
         match = _match_name(name)
         if not match:
-            problems.append(f"{untrusted.printable(name, 80)} is not part of a backup: ignored")
+            problems.append(
+                f"{untrusted.printable(name, 80)} is not part of a backup, and is ignored"
+            )
         elif match[2] == ".json":
             try:
                 found.append(_complete_manifest(name, objects, texts))
@@ -228,7 +236,8 @@ def build_listing(
                 problems.append(f"{match[1]} cannot be used: {error}")
                 unread += [match[1]] if isinstance(error, _UnreadableError) else []
     problems += (
-        f"{each} is pinned, but incomplete. Its files are kept until you run unpin-backup"
+        f"backup {each} is incomplete, but it is pinned, so its files are kept until you run "
+        "unpin-backup"
         for each in sorted(pins.keys() - {manifest.id for manifest in found})
     )
     ids = {name[: -len(".json")] for name in objects if name.endswith(".json")} | pins.keys()
@@ -245,15 +254,18 @@ def build_listing(
         else:
             problems.append(f"{name} has no manifest yet: its upload is in progress or failed")
     problems += (
-        f"{m.id} is in the storage class {objects[m.file].archive_class}. Retrieve {m.file} in "
-        "the store before you restore or verify it"
+        f"backup {m.id} is in the storage class {objects[m.file].archive_class}, which cannot be "
+        f"read directly. Retrieve {m.file} with your storage provider before you restore or "
+        "verify the backup"
         for m in found
         if objects[m.file].archive_class
     )
     times = {m.id: backup_manifest.plausible_time(m, objects[m.file].modified) for m in found}
     problems += filter(None, (_time_problem(m, times[m.id], now) for m in found))
     if len(problems) > _MAX_PROBLEMS:
-        problems[_MAX_PROBLEMS:] = [f"{len(problems) - _MAX_PROBLEMS} more objects have problems"]
+        problems[_MAX_PROBLEMS:] = [
+            f"{len(problems) - _MAX_PROBLEMS} more objects on the remote have problems"
+        ]
     return Listing(
         sort_newest_first(found, times, now),
         tuple(problems),
@@ -278,14 +290,13 @@ def _time_problem(manifest: Manifest, at: float, now: float) -> str:
     if at != manifest.taken_at:
         ahead = format_duration(manifest.taken_at - at)
         return (
-            f"{manifest.id} is dated {ahead} after its upload, so the clock of "
-            f"{manifest.taken_by} was wrong. The store's time is used instead"
+            f"backup {manifest.id} is dated {ahead} after its upload, so the clock of "
+            f"{manifest.taken_by} was wrong. The upload time is used as the time of the backup"
         )
     if at > now + schedule.MAX_CLOCK_SKEW:
         return (
             f"{manifest.id} is dated {format_duration(at - now)} in the future. Check the clocks "
-            "of this "
-            f"unit and of {manifest.taken_by}"
+            f"of this unit and of {manifest.taken_by}"
         )
     return ""
 
@@ -365,7 +376,8 @@ def _complete_manifest(
         raise ValueError(f"its snapshot {manifest.file} is missing")
     if stored.size not in (manifest.stored_size, -1):
         raise ValueError(
-            f"{manifest.file} has {stored.size} bytes instead of {manifest.stored_size}"
+            f"its snapshot {manifest.file} has {stored.size} bytes instead of "
+            f"{manifest.stored_size}"
         )
     return manifest
 

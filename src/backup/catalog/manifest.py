@@ -40,9 +40,9 @@ class Manifest:
         etcd_version: the version of the member that it was taken from.
         storage_version: the database's schema version; "" before etcd 3.6.
         size: bytes of the uncompressed snapshot.
-        sha256: of the uncompressed snapshot.
+        sha256: the SHA-256 of the uncompressed snapshot.
         stored_size: bytes of the object on the remote.
-        stored_sha256: of the object on the remote.
+        stored_sha256: the SHA-256 of the object on the remote.
         compression: "", `zstd` or `gzip`.
         keys: the number of live keys, or 0 if they were not counted.
         members: the members' names.
@@ -55,7 +55,8 @@ class Manifest:
         carries: what it holds in addition to keys: `authentication`, `alarms`, both, or "".
         high: the highest revision that the application knew of, at least `revision`. 0 in
             manifests of earlier charm revisions.
-        full_size: bytes that etcd streamed, if free pages were to be omitted; otherwise 0.
+        full_size: the snapshot's size in bytes before its free pages were removed, or 0 if
+            removing them was not requested.
         archive_proven_at: when replaying the archive from the previous backup last reproduced this
             backup exactly, or None.
         compacted: the oldest revision that the snapshot holds completely, or 0 if it is unknown.
@@ -131,7 +132,8 @@ class Manifest:
             raise ValueError(f"its format is {named}, but this charm reads only format {FORMAT}")
         took = values.get("duration")
         if isinstance(took, (int, float)) and not 0 <= took <= MAX_DURATION:
-            values["duration"] = 0.0  # earlier charm revisions stored this after a clock change
+            # Earlier charm revisions stored an impossible duration after a clock change.
+            values["duration"] = 0.0
         manifest = _MANIFEST.read(values)
         if problem := _problem(manifest):
             raise ValueError(problem)
@@ -182,6 +184,10 @@ def format_time(seconds: float) -> str:
 
 
 def plausible_time(manifest: Manifest, stored: float) -> float:
-    """Return when a backup was taken, or its upload time `stored` if the manifest's is later."""
+    """Return when a backup was taken, correcting for a fast clock on the unit that took it.
+
+    A backup cannot be newer than its upload. If the manifest claims that it is, return the upload
+    time `stored`.
+    """
     late = stored and manifest.taken_at > stored + schedule.MAX_CLOCK_SKEW
     return stored if late else manifest.taken_at

@@ -128,14 +128,15 @@ class Catalog:
         try:
             self._snapshots.put(file, manifest.file, progress=progress)
             took = manifest.duration or time.time() - manifest.taken_at
-            # Otherwise the clock was changed meanwhile.
+            # A duration outside this range means that the clock was changed during the backup.
             known = 0 <= took <= backup_manifest.MAX_DURATION
             done = dataclasses.replace(manifest, duration=took if known else 0.0)
             sent.insert(0, f"{manifest.id}.json")
             self.write_manifest(done)
         except RemoteError:
-            # Delete the snapshot only if no manifest refers to it. Ours may have been stored
-            # despite the error, or another unit may have copied the same backup meanwhile.
+            # Clean up, but never delete a snapshot and leave its manifest. Our manifest may have
+            # been stored despite the error, so delete it first. If we sent no manifest but one
+            # exists, another unit has copied the same backup, so delete nothing.
             with contextlib.suppress(RemoteError):
                 if len(sent) > 1 or not self._snapshots.find(f"{manifest.id}.json"):
                     for name in sent:
@@ -214,7 +215,7 @@ class Catalog:
     def update_manifest(self, manifest: Manifest, *, sign: bool = True) -> None:
         """Overwrite a manifest after a verification, unless the backup was deleted meanwhile.
 
-        A manifest without a snapshot would never be cleaned up.
+        Writing the manifest of a deleted backup would leave a file that is never cleaned up.
 
         Raises:
             RemoteError: the upload failed, or the backup no longer exists.
@@ -274,14 +275,14 @@ class Catalog:
     def delete_all(self, backups: Sequence[Manifest], authentic: Collection[str]) -> set[str]:
         """Delete many backups with four runs of rclone. Return the IDs of those deleted.
 
-        Pinned backups are kept, even if they are pinned during this call. So are backups whose
-        manifest the store refuses to delete; `delete` reports the reason. A snapshot that the
-        store refuses to delete becomes a leftover.
+        A pinned backup is kept, even if it is pinned during this call. A backup is also kept if
+        the store refuses to delete its manifest; call `delete` to learn why. If the store refuses
+        to delete only the snapshot, that file is cleaned up later by `delete_leftovers`.
 
         Args:
             backups: the backups to delete.
-            authentic: `Listing.authentic`. A manifest that has to be put back is signed only if it
-                was signed before.
+            authentic: the IDs of the signed backups. If a backup is pinned during this call, its
+                manifest is written again, and is signed only if its ID is in this set.
 
         Raises:
             RemoteError: some backups or their snapshots still exist.

@@ -59,7 +59,7 @@ class Keys:
         return " ".join(key.name for key in self.keys)
 
     def rotated(self, now: float) -> Keys:
-        """Return these keys, with a new one added if there is none or the newest is a year old."""
+        """Return these keys, adding a new key if there is none or the newest is a year old."""
         if self.keys and now - self.keys[0].made_at < _ROTATION_AGE:
             return self
         made = Key(secrets.token_hex(4), secrets.token_hex(_KEY_BYTES), float(int(now)))
@@ -98,9 +98,9 @@ class Keys:
         return any(hmac.compare_digest(_hmac(key, kind, named), signature) for key in matching)
 
     def short_signature(self, kind: str, document: Mapping[str, Any], now: float) -> str:
-        """Return the key's name and a signature that fit in a file name, or "" without keys.
+        """Return the key's name and a shortened signature, for use in a file name.
 
-        The arguments are as for `sign`.
+        Return "" if there are no keys. The arguments are as for `sign`.
         """
         if not self.keys:
             return ""

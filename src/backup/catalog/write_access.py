@@ -48,9 +48,10 @@ class Claimant:
             return ""
         whose = listing.owner.description if listing.owner else "another cluster"
         return (
-            f"the folder {folder} on the remote belongs to {whose}. Nothing is written or deleted "
-            "there. Set another cluster-name. If the owner is permanently gone, run `juju run "
-            f"{self.application}/leader create-backup take-over=true`"
+            f"the folder {folder} on the remote belongs to {whose}, so this application does not "
+            "write or delete backups there. To use another folder, set the cluster-name option. "
+            f"If the owner is permanently gone, run `juju run {self.application}/leader "
+            "create-backup take-over=true`"
         )
 
     def _owns(self, listing: Listing, folder: str, own_ids: set[str]) -> bool:

@@ -31,11 +31,18 @@ log = logging.getLogger(__name__)
 FOLDER = "archive"
 SIGNATURE_KIND = "segment"  # the kind of object, which is part of what is signed
 NEWEST_LISTED = 150_000
-"""Covers `recovery_points.MAX_SEGMENTS`, the segments back to their base, and a margin."""
+"""How many of the newest segments a listing keeps.
+
+This covers `recovery_points.MAX_SEGMENTS`, the older segments that connect those to their base
+backup, and a margin.
+"""
 OLDEST_LISTED = 10_000
-"""More segments than are written between two rounds of pruning."""
-_BATCH = 1000  # segments deleted at once: for more, rclone would list the folder into memory
-_LARGEST = 512 << 20  # bytes; the archiver stops at 16 MiB, but one write can be 256 MiB
+"""How many of the oldest segments a listing keeps, so that they can be pruned.
+
+This is more than the archiver writes between two rounds of pruning.
+"""
+_BATCH = 1000  # segments per delete; with more, rclone would load the folder's whole listing
+_LARGEST = 512 << 20  # bytes per segment; usually under 16 MiB, but one write can be 256 MiB
 _BROKEN = (error_map.Kind.LOST, error_map.Kind.CORRUPT, error_map.Kind.OTHER)
 _NAME = re.compile(
     r"([0-9a-f]{1,16})/([0-9]{16})-([0-9]{16})-([0-9]{13})-([0-9]{13})-([0-9a-f]{32})-([0-9a-f-]*)"
@@ -163,15 +170,19 @@ class Archive:
             try:
                 found |= _list_segments(self._copy, subfolder).segments()
             except RemoteError as error:
-                log.warning("cannot list the archive on the secondary remote: %s", error)
+                log.warning("Cannot list the archive on the secondary remote: %s", error)
         return trusted_segments([found[name] for name in sorted(found)], self._keys)
 
     def is_intact(self, segment: Segment, path: pathlib.Path) -> bool:
         """Download a segment to the new file `path`, and return whether its checksum matches.
 
-        On an encrypted remote, a truncated file looks like a dropped connection. So a segment also
-        counts as damaged if its download fails twice while the remote passes a check in between. A
-        segment in an archive storage class cannot be checked, and is assumed to be intact.
+        On an encrypted remote, a truncated file causes the same error as a dropped connection. To
+        tell them apart, a failed download is followed by a test of the remote and a second
+        attempt. If the remote works and the second attempt fails too, the segment counts as
+        damaged.
+
+        A segment in an archive storage class, such as Glacier, cannot be read and is assumed to be
+        intact.
 
         Raises:
             RemoteError: the remote fails, so the segment's state is unknown.
@@ -287,10 +298,13 @@ class Archive:
 def trusted_segments(segments: Sequence[Segment], keys: Keys | None) -> tuple[Segment, ...]:
     """Filter out segments that may be forged.
 
-    Anyone with write access to the remote could add segments that extend or alter the history. So
-    for a cluster that this application has archived, only its signed segments are trusted. Another
-    cluster's segments are trusted only if they start before this application's, because that
-    cluster was then a predecessor. If no segment is signed by this application, all are trusted.
+    Anyone with write access to the remote could add segments that extend or alter the history.
+    These rules apply:
+
+    - For a cluster that this application has archived, only its signed segments are trusted.
+    - Another cluster's segments are trusted only if they start before this application's first
+      segment, because that cluster was then a predecessor.
+    - If this application has signed no segment, all segments are trusted.
 
     Args:
         segments: all segments of one or more clusters.
@@ -315,11 +329,11 @@ def chain_digest(segments: Iterable[Segment]) -> str:
 
 
 class _BoundedListing:
-    """The segments of a listing of any length, in bounded memory.
+    """Collects the segments of an archive listing, using a bounded amount of memory.
 
-    If the store refuses deletes, the archive grows without limit. Only the newest segments are
-    kept here, for restores, and the oldest ones, for pruning: where objects are locked, the
-    oldest become deletable first. Callers see the segments in between as a gap.
+    If the store refuses deletes, the archive grows without limit. This class then keeps only the
+    newest segments, which restores need, and the oldest segments, which pruning needs because
+    their locks expire first. Callers see the segments in between as a gap.
     """
 
     def __init__(self, subfolder: str) -> None:
@@ -330,7 +344,7 @@ class _BoundedListing:
         self.skipped = 0
 
     def add(self, entry: lsjson.Entry) -> None:
-        """Add an object. An oversized one is ignored: it could fill the disk of its reader."""
+        """Add an object from the listing. Ignore oversized segments, which could fill the disk."""
         name = self._prefix + entry.name
         self._store_clock = max(self._store_clock, entry.modified)
         if entry.size <= _LARGEST and (segment := Segment.parse(name, entry.size, entry.modified)):
@@ -364,8 +378,9 @@ def _list_segments(remote: rclone.Remote, subfolder: str) -> _BoundedListing:
     remote.scan(subfolder, listed.add)
     if listed.skipped:
         log.warning(
-            "%s has more than %d segments, so older ones are ignored. Allow deletes there, or "
-            "expire old segments with a lifecycle rule.",
+            "The change archive in %s has more than %d segments, so older segments are ignored. "
+            "Allow the charm to delete objects there, or expire old segments with a lifecycle "
+            "rule.",
             remote.location,
             NEWEST_LISTED + OLDEST_LISTED,
         )

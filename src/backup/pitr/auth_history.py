@@ -25,7 +25,10 @@ if TYPE_CHECKING:
 
 
 AUTHENTICATION = "authentication"
-"""The word in the `carries` field of a manifest or a generation record."""
+"""The value in a `carries` field that means that authentication is enabled.
+
+Manifests and generation records have this field.
+"""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -43,10 +46,11 @@ class AuthTarget:
     uncertain: bool = False
 
     def mismatch(self, base: Manifest) -> tuple[bool, bool, int, bool]:
-        """Return a sort key by which the backup with the best-matching users comes first.
+        """Return a sort key that puts first the backup whose users best match this target.
 
-        Earlier users are preferred to later ones. The exception is a backup without any users
-        when authentication must be enabled, because it would lock out every client.
+        A backup with users from before the target is preferred to a backup with users from after
+        it. But if authentication must be enabled, a backup without any users comes last, because
+        it would lock out every client.
         """
         if not self.revision:
             return False, False, 0, False
@@ -63,18 +67,21 @@ class AuthTarget:
         held, remarks = state_of(base), list[str]()
         if self.uncertain:
             remarks.append(
-                "users, roles or authentication changed close to that point, and it is unknown "
-                "whether before or after it"
+                "users, roles or authentication changed close to the recovery point, and it is "
+                "unknown whether the change came before or after it"
             )
         differs = self.revision and held.revision not in (0, self.revision)
         if differs or self.uncertain:
             later = 0 < self.revision < held.revision
             which = "later" if later else "earlier"
-            remarks.append(f"the {which} users and roles of that backup are restored: check them")
+            remarks.append(
+                f"users and roles are restored from the backup, which has their {which} state, so "
+                "check them after the restore"
+            )
         if self.enabled and not held.enabled:
             remarks.append(
-                "authentication is disabled in that backup, but will be enabled; if the backup "
-                "has no user root, root is created without a password"
+                "authentication is disabled in the backup, but will be enabled in the restored "
+                "cluster. If the backup has no root user, root is created without a password"
             )
         return remarks
 
@@ -123,7 +130,7 @@ def target_at(
     readings = _readings(backups, headers)
     before, after = _bracket(readings, revision, at)
     flags = [state.enabled for state in (before, after) if state]
-    # Older segments record one auth revision, at their end, and no flag.
+    # Older segments record only the auth revision at their end, and not whether auth was enabled.
     readings += [
         segment.AuthReading(h.ended, h.last, h.auth_revision, False, h.last, h.ended)
         for h in headers

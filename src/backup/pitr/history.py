@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 _AT_ONCE = 50  # segments downloaded at a time
-_MAX_UNCERTAINTY = 120.0  # seconds between the two readings around a time in a gap
+_MAX_UNCERTAINTY = 120.0  # seconds between the polls before and after a time in an archive gap
 _VALUE = 5  # field of mvccpb.KeyValue
 
 
@@ -130,10 +130,11 @@ class HistoryReader:
         return RecoveryPoint(revision, held.cluster_id, max(until - since, 0.0))
 
     def point_in_gap(self, time: float) -> RecoveryPoint | None:
-        """Return the last revision that the archiver polled before a Unix time in a gap, if any.
+        """Return the revision at a Unix time that falls in a gap of the archive, if it is known.
 
-        An archiver that skips revisions puts its polls into the first segment after the gap. The
-        archive cannot rebuild such a revision, but the cluster may still have it.
+        The archiver polls the cluster's revision regularly. After a gap, it stores the polls from
+        the gap in the next segment. This returns the last revision that was polled before `time`.
+        The archive cannot rebuild that revision, but the running cluster may still have it.
         """
         following = min(
             (s for s in self.points.segments if s.began > time),
@@ -153,7 +154,7 @@ class HistoryReader:
         return None
 
     def drop_if_damaged(self, moment: RecoveryPoint) -> None:
-        """Drop the segment that holds a recovery point from `found` if it is damaged.
+        """Remove the segment that holds a recovery point from `points` if it is damaged.
 
         The revision may still be restorable from a later backup.
         """
@@ -204,7 +205,10 @@ class HistoryReader:
         return tuple(collections.deque(changes, maxlen=count))
 
     def iter_key_history(self, key: bytes, since: float) -> Iterator[KeyHistory]:
-        """Yield a key's history in the newest timeline, backwards to the Unix time `since`."""
+        """Yield the changes to a key in the newest cluster, newest first.
+
+        Segments that ended before the Unix time `since` are not read.
+        """
         own = next(reversed(self.points.timelines.values()), list[archive.Segment]())
         left = (s for s in reversed(own) if s.ended >= since and s.first <= s.last)
         oldest = math.inf  # the first revision read so far; segments may overlap

@@ -88,7 +88,9 @@ def _enable_auth(path: pathlib.Path) -> None:
     try:
         auth.enable(path)
     except ValueError as error:
-        raise errors.ArchiveError(f"{path.name} is damaged: {error}") from error
+        raise errors.ArchiveError(
+            f"cannot enable authentication, because {path.name} is damaged: {error}"
+        ) from error
 
 
 def _planned_segments(
@@ -98,7 +100,10 @@ def _planned_segments(
     until: int,
     digest: str,
 ) -> tuple[archive.Segment, ...]:
-    """Return the segments that match `digest`, selected either with the keys or without."""
+    """Return the chain of segments that the restore was planned with, identified by `digest`.
+
+    The plan may have used only trusted segments or all segments, so both selections are tried.
+    """
     for candidates in (archive.trusted_segments(every, keys), every):
         found = recovery_points.segment_chain(candidates, after, until)
         if archive.chain_digest(found) == digest:
@@ -118,8 +123,9 @@ def _archived_ttls(
 ) -> dict[int, int]:
     """Return the archived TTLs of leases that no longer existed when the backup was taken.
 
-    A TTL is in the header of the segment that put a key with that lease. If many leases appeared
-    at once, it may be in the next segment.
+    A lease's TTL is normally in the header of the segment that wrote a key with that lease. If
+    many leases appeared at once, the TTL may be in the following segment, so that segment is read
+    too.
     """
     revisions = sorted(puts.values())
     every = archive.trusted_segments(recorded.list_segments(cluster_id), keys)
@@ -182,6 +188,7 @@ def _check_hash(
     nearest = max(known, key=lambda hashed: hashed.revision)
     if not kv_hash.matches_hash(path, nearest.revision, nearest.compact_revision, nearest.hash):
         raise errors.ArchiveError(
-            f"the rebuilt data does not match the cluster's hash at revision {nearest.revision}. "
-            "Restore a backup, or an earlier point in time"
+            "the data rebuilt from the archive does not match the hash that the cluster had at "
+            f"revision {nearest.revision}. Restore a plain backup or an earlier point in time "
+            "instead"
         )

@@ -29,8 +29,11 @@ if TYPE_CHECKING:
 
 
 MAX_SEGMENTS = 120_000
-"""The most segments that an archive keeps. A listing has room for a few more hours' worth."""
-_MAX_CHAIN = 20_000  # segments after a base backup beyond which another backup is kept as a base
+"""The maximum number of segments that an archive keeps.
+
+`archive.NEWEST_LISTED` is higher, so a listing still works if pruning is a few hours late.
+"""
+_MAX_CHAIN = 20_000  # maximum segments between two backups that are kept as replay bases
 _REPLAY_COST = 4  # time to replay a byte of changes, relative to restoring a byte of snapshot
 
 
@@ -56,9 +59,9 @@ class RebuildPlan:
     def description(self) -> str:
         """The plan, described for the operator."""
         if self.segments:
-            return f"{self.base.id}, rolled forward through {len(self.segments)} segments"
+            return f"{self.base.id}, plus the changes in {len(self.segments)} archive segments"
         if self.base.revision > self.revision:
-            return f"{self.base.id}, truncated from revision {self.base.revision}"
+            return f"{self.base.id}, rolled back from revision {self.base.revision}"
         return self.base.id
 
     @property
@@ -145,7 +148,7 @@ class RecoveryPoints:
         cluster_id: int | None = None,
         auth: auth_history.AuthTarget | None = None,
     ) -> RebuildPlan:
-        """Return the cheapest plan for a revision, preferring backups signed by us.
+        """Return the cheapest plan to rebuild a revision, preferring signed backups.
 
         Args:
             revision: the revision to rebuild.
@@ -165,7 +168,11 @@ class RecoveryPoints:
         raise RecoveryPointError(f"revision {revision} cannot be restored: {self.summary}")
 
     def _plans(self, revision: int, cluster_id: int) -> list[RebuildPlan]:
-        """Return plans from the previous backup and from the next backup of each auth state."""
+        """Return the candidate plans for rebuilding a revision.
+
+        One plan rolls the previous backup forward. The other plans truncate a later backup: the
+        nearest one for each distinct auth state.
+        """
         later: dict[tuple[int, bool], RebuildPlan] = {}
         for base in itertools.chain(*self._candidates(cluster_id)):
             if base.oldest_revision <= revision <= base.revision:
@@ -175,7 +182,10 @@ class RecoveryPoints:
         return [*plans, forward] if forward else plans
 
     def plan_roll_forward(self, revision: int, cluster_id: int) -> RebuildPlan | None:
-        """Return the plan from the last backup before a revision, or None if there is a gap."""
+        """Return a plan that replays the archive onto the last backup before a revision.
+
+        Return None if the archive has a gap between that backup and the revision.
+        """
         for bases in self._candidates(cluster_id):
             for base in [base for base in bases if base.revision < revision][-1:]:
                 way = segment_chain(self.timelines.get(cluster_id, ()), base.revision, revision)
@@ -201,7 +211,7 @@ class RecoveryPoints:
             if at <= found.ended or later or any(self.listing.time_of(m) >= at for m in same):
                 return found
         raise RecoveryPointError(
-            f"the archive does not cover {manifest.format_time(at)} "
+            f"the change archive does not cover {manifest.format_time(at)} "
             f"({self.summary}){self._suggestion(at)}"
         )
 
@@ -279,9 +289,9 @@ class RecoveryPoints:
         )
 
     def plan_pruning(self, since: float) -> tuple[frozenset[str], tuple[archive.Segment, ...]]:
-        """Work out what is needed to keep every recovery point since a Unix time.
+        """Work out which backups and segments keep everything since a Unix time restorable.
 
-        Beyond `MAX_SEGMENTS`, the oldest segments expire regardless of their age.
+        If there are more than `MAX_SEGMENTS` segments, the oldest expire regardless of their age.
 
         Returns:
             The IDs of the backups to keep, and the segments that can be deleted.
@@ -299,7 +309,7 @@ class RecoveryPoints:
         return frozenset(bases), tuple(s for s in self.segments if s not in kept)
 
     def restorable_since(self, without: Iterable[archive.Segment] = ()) -> float:
-        """Return the Unix time since which there is no gap, or 0 if nothing can be restored.
+        """Return the Unix time since which every point in time can be restored, or 0 if none can.
 
         Args:
             without: segments to ignore, because they are about to be deleted.
@@ -350,9 +360,10 @@ class RecoveryPoints:
         ), ()
 
     def _intermediate_bases(self, base: Manifest, way: Iterable[archive.Segment]) -> Iterator[str]:
-        """Yield the IDs of backups along a long chain of segments, to keep as future bases.
+        """Yield the IDs of backups to keep at intervals along a long chain of segments.
 
-        If retention deleted them all, every segment since the first base would be needed forever.
+        Each of these backups can later replace `base` as the start of the chain. If retention
+        deleted them all, no segment after `base` could ever be pruned.
         """
         starts = [segment.first for segment in way]
         signed, every = self._candidates(base.cluster_id)
@@ -392,8 +403,8 @@ class RecoveryPoints:
         return (
             *gaps,
             f"gap: revisions {last.last + 1} to {resumed.first - 1}, "
-            f"{manifest.format_time(last.ended)} to {manifest.format_time(resumed.began)}: later "
-            "revisions can be restored after the next backup",
+            f"{manifest.format_time(last.ended)} to {manifest.format_time(resumed.began)}. "
+            "Revisions after this gap can be restored once the next backup has been taken",
         )
 
     def trusted_backups(self, cluster_id: int) -> list[Manifest]:

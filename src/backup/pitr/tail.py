@@ -40,9 +40,9 @@ log = logging.getLogger(__name__)
 
 SEGMENTS = "segments"
 """The folder, inside the working folder, in which the new segments are written."""
-_BLIND = 20_000  # revisions to keep if the remote cannot say where the archive ends
+_BLIND = 20_000  # how many recent revisions to save if the end of the archive is unknown
 _SEGMENT_SIZE = 16 << 20  # bytes of a segment, uncompressed
-_TOTAL_SIZE = 1 << 30  # bytes of all segments, uncompressed: a hook writes and uploads them
+_TOTAL_SIZE = 1 << 30  # uncompressed bytes of all segments; limited because a hook does this work
 _TOMBSTONE = b"t"
 _MAX_DEPTH = 40  # levels of a bbolt tree
 
@@ -99,7 +99,11 @@ def archive_missing_revisions(
             try:
                 end, reachable = _find_end(catalog, recorded, cluster_id, folder), True
             except RemoteError as error:
-                log.warning("the end of the archive is unknown: %s", error)
+                log.warning(
+                    "Cannot find out where the archive ends, so the most recent revisions are "
+                    "saved for a later upload: %s",
+                    error,
+                )
                 after = max(bbolt.compacted_revision(file), bbolt.revision(file) - _BLIND)
                 end, reachable = _End(after, stopped), False
             if end.revision >= bbolt.revision(file):
@@ -121,8 +125,8 @@ def _find_end(
     """Return where a cluster's restorable history ends.
 
     Raises:
-        RemoteError: the remote cannot be read, or shows no backup of the cluster,
-            as a disk that is not mounted does.
+        RemoteError: the remote cannot be read, or has no backup of the cluster. An unmounted disk,
+            for example, looks like an empty remote.
     """
     listing = catalog.read()
     found = RecoveryPoints(listing, recorded.list_segments(cluster_id))
@@ -148,8 +152,8 @@ def _check_continues(file: bbolt.File, end: _End) -> None:
     compacted = bbolt.compacted_revision(file)
     if end.revision < compacted:
         raise errors.ArchiveError(
-            f"the archive ends at revision {end.revision}, but etcd compacted the history before "
-            f"revision {compacted}"
+            f"the archive ends at revision {end.revision}, but etcd has compacted its history up "
+            f"to revision {compacted}, so the revisions in between cannot be archived"
         )
     if end.rows and end.revision > compacted:
         same = itertools.takewhile(lambda row: row[0] == end.revision, _rows(file, end.revision))
@@ -183,7 +187,12 @@ def _write(
     last, began, total = end.revision, min(end.at, stopped), 0
     while last < newest:
         if total > _TOTAL_SIZE:
-            log.warning("revisions %d to %d are too large to be archived now", last + 1, newest)
+            log.warning(
+                "Revisions %d to %d of the replaced cluster were not archived: the size limit "
+                "for one attempt was reached",
+                last + 1,
+                newest,
+            )
             return
         writer = segment.Writer(folder / "next", header.cluster_id, last)
         try:
@@ -211,7 +220,7 @@ def _fill(writer: segment.Writer, responses: Iterator[bytes], at: int) -> list[i
         if writer.size >= _SEGMENT_SIZE:
             break
     if not writer.size:
-        raise errors.GapError(f"the database lacks revision {writer.last + 1}")
+        raise errors.GapError(f"the database does not contain revision {writer.last + 1}")
     return sorted(leases)[: segment.MAX_LEASES]
 
 
@@ -229,7 +238,7 @@ def _rows(file: bbolt.File, first: int) -> Iterator[tuple[int, bool, bytes]]:
     """Yield (revision, deleted, row) for each change from revision `first` on."""
     start, bucket = replay.ROW_KEY.pack(first, b"_", 0), file.bucket(b"key")
     if bucket is None:
-        raise FormatError("there is no bucket key")
+        raise FormatError("the database has no bucket named key")
     for key, row in _items_from(file, bucket, start, _MAX_DEPTH):
         yield int.from_bytes(key[:8], "big"), key[replay.ROW_KEY.size :] == _TOMBSTONE, row
 
@@ -242,7 +251,7 @@ def _items_from(
         yield from ((key, value) for _, key, value in bbolt.read_leaf(page) if key >= start)
         return
     if not depth:
-        raise FormatError("the tree is too deep")
+        raise FormatError("the database's page tree is too deep")
     children = bbolt.read_branch(page)
     first = max(sum(key <= start for key, _ in children) - 1, 0)
     yield from _items_from(file, file.page(children[first][1]), start, depth - 1)
@@ -258,8 +267,13 @@ def _upload(
         try:
             recorded.remote.put(folder / each.name, each.name)
         except RemoteError as error:
-            log.warning("revisions from %d on wait for the remote: %s", each.first, error)
+            log.warning(
+                "Cannot upload the replaced cluster's changes from revision %d onwards. They are "
+                "kept for a later upload: %s",
+                each.first,
+                error,
+            )
             return False
         (folder / each.name).unlink()
-        log.info("archived revisions %d to %d of the replaced cluster", each.first, each.last)
+        log.info("Archived revisions %d to %d of the replaced cluster", each.first, each.last)
     return True

@@ -32,9 +32,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 _START_TIMEOUT = 60.0  # seconds; rclone starts slowly on a busy machine
-_RESTART_DELAY = (
-    600.0  # minimum seconds between two starts, because a failing daemon saves nothing
-)
+_RESTART_DELAY = 600.0  # minimum seconds between two starts of the daemon
 _LOOPBACK = "127.0.0.1"
 _JSON = {"Content-Type": "application/json"}
 
@@ -136,10 +134,11 @@ class Daemon(Process):
 
 
 class Uploader:
-    """Uploads many small files from one directory to a remote.
+    """Uploads many small files from one directory to a remote, through an rclone daemon.
 
-    The first file is sent by a separate rclone process. So is any file that the daemon fails to
-    send, which also yields a useful error message. No daemon is used for a local folder.
+    A one-off rclone process sends the first file, and any file that the daemon fails to send.
+    Unlike the daemon, that process gives a useful error message. No daemon is used if the remote
+    is a local folder.
     """
 
     def __init__(self, remote: rclone.Remote) -> None:
@@ -156,7 +155,10 @@ class Uploader:
         if self._daemon and self._daemon.folder == local.parent:
             if self._daemon.upload(local.name, name):
                 return
-            log.info("The rclone daemon failed to upload %s. Retrying without it", name)
+            log.info(
+                "The rclone daemon failed to upload %s. Retrying with a separate rclone process",
+                name,
+            )
         self.close()
         self._remote.put(local, name)
         if not self._remote.settings.local_folders and time.monotonic() >= self._next_start:
@@ -167,7 +169,10 @@ class Uploader:
         try:
             self._daemon = Daemon(self._remote.settings, folder)
         except (RemoteError, OSError) as error:
-            log.warning("Starting a separate rclone for each upload: %s", error)
+            log.warning(
+                "Cannot start the rclone daemon, so each upload starts its own rclone process: %s",
+                error,
+            )
 
     def close(self) -> None:
         """Stop the daemon if it is running."""

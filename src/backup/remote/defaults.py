@@ -1,7 +1,8 @@
-"""Options that the charm adds to the remotes of an rclone configuration, unless they are set.
+"""Default options that the charm adds to each remote in an rclone configuration.
 
-They are added to the text, section by section, each time rclone starts. Environment variables
-would be simpler, but rclone lets them override the operator's configuration.
+The defaults are inserted into the configuration text each time rclone starts, except where the
+operator has set the option. Environment variables would be simpler, but they would override the
+operator's configuration.
 """
 
 from __future__ import annotations

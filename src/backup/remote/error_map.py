@@ -73,11 +73,13 @@ def ignore_protected() -> Generator[None]:
     except RemoteError as error:
         if not error.protected:
             raise
-        log.info("Leaving an object in place: %s", error)
+        log.info(
+            "The remote refused to delete or overwrite an object, so the object stays: %s", error
+        )
 
 
 def _http(codes: str) -> str:
-    """Return a pattern for these HTTP status codes that skips names like `/srv/backups-503`."""
+    """Return a pattern that matches these HTTP status codes, but not in `/srv/backups-503`."""
     return rf"(?<![\w./-])({codes})(?![\w/-]|\.\w)"
 
 

@@ -10,7 +10,8 @@ from typing import Any, cast
 from machine import untrusted
 
 _MAX_ENTRIES = 500_000
-# Those of S3 and of Azure. Google's ARCHIVE and S3's GLACIER_IR can be read directly.
+# The archive storage classes of S3 and Azure. Google's ARCHIVE and S3's GLACIER_IR are not listed,
+# because their objects can be read directly.
 _ARCHIVE_CLASSES = ("GLACIER", "DEEP_ARCHIVE", "Archive")
 
 
@@ -22,8 +23,9 @@ class Entry:
         name: relative to the listed folder.
         size: in bytes.
         modified: seconds since the epoch by the remote's clock, or 0 if it is unknown.
-        archive_class: its storage class, if that is one whose objects must be retrieved in the
-            store before they can be read; otherwise "". A retrieved object keeps its class.
+        archive_class: its storage class if that is an archive class, such as Glacier; otherwise
+            "". Such an object must be retrieved before it can be read, and keeps its class
+            afterwards.
     """
 
     name: str
@@ -36,7 +38,7 @@ def read(raw: bytes, largest: int) -> tuple[Entry, ...]:
     """Return the objects in a listing of at most `largest` bytes, sorted by name.
 
     Raises:
-        OutsideError: the listing is malformed or too large.
+        untrusted.InputError: the listing is malformed or too large.
     """
     found = filter(None, map(_entry, untrusted.json_list(raw, _MAX_ENTRIES, largest)))
     return tuple(sorted(found, key=lambda entry: entry.name))
@@ -46,7 +48,7 @@ def read_line(line: bytes) -> Entry | None:
     """Return the object on one line of a listing, or None for a line without one.
 
     Raises:
-        outside.OutsideError: the line is not valid JSON.
+        untrusted.InputError: the line is not valid JSON.
     """
     text = line.strip(b"[], \r")
     return _entry(untrusted.json_value(text)) if text else None

@@ -1,4 +1,4 @@
-"""The spellings of `backup-remote`: equivalent ones are normalised, and URLs get advice."""
+"""Normalise the value of `backup-remote`, and explain what to write instead of a URL."""
 
 from __future__ import annotations
 
@@ -24,8 +24,9 @@ _URL = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*)://(.*)")
 def normalise(path: str, remote_type: str) -> str:
     """Return the path that rclone is given for a spelling of `backup-remote`.
 
-    Repeated slashes are collapsed. rclone 1.60 does so when it writes an object, while later
-    versions keep them in its key, so only the collapsed form finds the same backups with both.
+    Repeated slashes are collapsed. rclone 1.60 collapses them when it writes an object, but later
+    versions keep them in the object's key. With the collapsed path, all versions find the same
+    backups.
 
     `NAME:s3://bucket/path` becomes `NAME:bucket/path`, but only for a remote with buckets. On any
     other remote, `s3:` is a valid name for a folder, which may already hold backups.
@@ -73,8 +74,7 @@ def url_problem(path: str, remotes: Mapping[str, str]) -> str:
     if wanted_type is None or re.search("[@?]", rest):
         return (
             "backup-remote cannot be a URL. Write NAME:FOLDER, and put the server and its "
-            "credentials "
-            "in a section [NAME] of rclone-config"
+            "credentials in a section [NAME] of rclone-config"
         )
     if fitting := [each for each, kind in remotes.items() if kind == wanted_type]:
         name = fitting[0]

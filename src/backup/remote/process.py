@@ -236,8 +236,7 @@ class Process:
                     raise RemoteError(
                         error_map.Kind.LOST,
                         f"{self.location} transferred no data for {STALL_TIMEOUT:.0f} s, so the "
-                        "transfer was "
-                        "aborted",
+                        "transfer was aborted",
                     )
 
     @contextlib.contextmanager
@@ -272,7 +271,7 @@ class Process:
 
     @functools.cached_property
     def _runs_unprivileged(self) -> bool:
-        """Whether rclone needs no local folder or file, and so can run as an unprivileged user."""
+        """Whether rclone can run as an unprivileged user, because it needs no local files."""
         return not self.settings.local_folders and not self.settings.local_files
 
     def _to_error(self, code: int, stderr: str, *, listed: bool = False) -> RemoteError:
@@ -282,9 +281,10 @@ class Process:
             if version and version < _GOOGLE_S3_SINCE:
                 return RemoteError(
                     error_map.Kind.TOOL,
-                    f"Google's S3 API needs rclone 1.63, and this unit has {version[0]}."
-                    f"{version[1]}. Set backup-remote to a remote of rclone's native type `google "
-                    "cloud storage` instead, with a service account in rclone-config",
+                    "Google's S3 API needs rclone 1.63 or later, but this unit has rclone "
+                    f"{version[0]}.{version[1]}. In rclone-config, define a remote of type "
+                    "`google cloud storage` with a service account, and point backup-remote at "
+                    "that remote",
                 )
         return error_map.to_error(self.location, code, stderr, self.settings.config, listed=listed)
 

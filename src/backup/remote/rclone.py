@@ -6,8 +6,8 @@ in a log. Unless the remote needs local files, rclone runs as an unprivileged us
 (`processes.WORKER`), and reaches our files only through inherited descriptors. Memory use does not
 depend on the size of an object, except in `get_bytes` and `list`.
 
-rclone's MD5 comparison is disabled, because the ETag of a store with server-side encryption is not
-an MD5. The charm checks its own SHA-256 instead.
+rclone's MD5 comparison is disabled, because a store with server-side encryption does not use the
+MD5 as its ETag. The charm checks its own SHA-256 instead.
 
 This works with rclone 1.60 and later.
 """
@@ -41,7 +41,7 @@ _MAX_OVERSIZED = 5  # oversized objects after which `mirror` fails
 _ATTEMPTS = 4  # consecutive download attempts without progress
 _MIN_PROGRESS = 1 << 20  # bytes that an attempt must download to count as progress
 _BULK_TIMEOUT = 1800.0  # seconds for a command that makes many small requests
-_MAX_NAME_PREFIX = 80  # characters kept in a temporary name; `crypt` doubles the length
+_MAX_NAME_PREFIX = 80  # characters kept in a temporary name; rclone's `crypt` doubles that
 _NO_MD5 = ("--ignore-checksum",)  # rclone still compares sizes
 UPLOAD_OPTIONS = ("--no-check-dest", "--copy-links", *_NO_MD5)
 """Options for every upload. Object names are unique, so the destination need not be checked."""
@@ -76,8 +76,8 @@ class Remote(Process):
         """Test the remote by writing, reading and deleting a small object.
 
         Returns:
-            The reason if the store refuses deletes, otherwise "". Such a store can still hold
-            backups.
+            The error message if the store refuses deletes, otherwise "". Such a store can still
+            hold backups.
 
         Raises:
             RemoteError: the remote is not usable.
@@ -86,7 +86,8 @@ class Remote(Process):
         try:
             self._write_and_read_probe(name)
         except RemoteError as error:
-            # Do not wait for the same failure again. A later check removes what stays behind.
+            # Remove the test object, unless the remote is unreachable and this would only time out
+            # again. A later check removes old test objects.
             if error.kind not in _NO_ACCESS:
                 with contextlib.suppress(RemoteError):
                     # This form of delete works without permission to read the object.
@@ -120,15 +121,15 @@ class Remote(Process):
             message = f"{self.location} accepts uploads, but reading them back fails: {error}"
             if error.kind is error_map.Kind.ARCHIVED:
                 message = (
-                    f"{self.location} puts new objects in an archive storage class, so backups "
-                    "could "
-                    "not be read back. Choose a class such as STANDARD"
+                    f"{self.location} puts new objects in an archive storage class, from which "
+                    "backups could not be read back. Choose a storage class such as STANDARD"
                 )
             raise RemoteError(error.kind, message) from error
         if back != content:
             raise RemoteError(
                 error_map.Kind.CORRUPT,
-                f"{self.location} returned different data than was uploaded",
+                f"{self.location} failed a test: the data that was read back differs from the "
+                "data that was uploaded",
             )
 
     def put(
@@ -139,8 +140,8 @@ class Remote(Process):
     ) -> None:
         """Upload a file. The upload fails after 300 s without progress.
 
-        A store with object lock rejects an upload if an earlier attempt succeeded but its response
-        was lost. That counts as success if the stored object has the right size.
+        If an attempt succeeds but its response is lost, a store with object lock rejects the
+        retry. That rejection counts as success if the stored object has the right size.
 
         Args:
             local: the file. It is made world-readable, so its directory must be private.
@@ -241,10 +242,10 @@ class Remote(Process):
         self._download(name, download)
 
     def _download(self, name: str, download: Callable[[Sequence[str]], bool]) -> None:
-        """Download an object by its path, or through a listing if that returns no data.
+        """Download an object by its path. If that returns no data, try again through a listing.
 
-        rclone sends HEAD to learn whether a path is an object. If HEAD fails for any reason, it
-        treats the path as an empty folder, and `cat` succeeds without output.
+        rclone sends a HEAD request to learn whether a path is an object. If that request fails for
+        any reason, rclone treats the path as an empty folder, and `cat` succeeds without output.
 
         Args:
             name: the object.
@@ -317,9 +318,9 @@ class Remote(Process):
         return self._list(["--recursive", self._path(prefix)])
 
     def find(self, name: str) -> lsjson.Entry | None:
-        """Return an object's entry, or None if a listing of its folder does not contain it.
+        """Return an object's entry from a listing of its folder, or None if it is not listed.
 
-        A listing is slower than HEAD, but rclone reports a failed HEAD as "no such object".
+        A HEAD request would be faster, but rclone reports any failure of it as "no such object".
 
         Raises:
             RemoteError: the folder cannot be listed, so the object may exist.
@@ -337,7 +338,7 @@ class Remote(Process):
         count, deadline = 0, time.monotonic() + _BULK_TIMEOUT
 
         def progress() -> int:
-            """Return a number that changes while entries arrive, until the deadline."""
+            """Return the number of entries so far, which resets the timeout until the deadline."""
             return count if time.monotonic() < deadline else -1
 
         def on_line(line: bytes) -> None:
@@ -403,21 +404,24 @@ class Remote(Process):
                 raise
             if self.settings.local_folders:
                 raise RemoteError(
-                    error.kind, f"{self.location} does not exist. Mount it, or create the folder"
+                    error.kind,
+                    f"the backup folder {self.location} does not exist. Mount its disk, or "
+                    "create the folder",
                 ) from error
             self.check()
         else:
             if not listed.strip() and "undecryptable" in logs[0]:
                 raise RemoteError(
                     error_map.Kind.CONFIG,
-                    f"the password in rclone-config does not decrypt the names in {self.location}",
+                    "the password in rclone-config cannot decrypt the file names in "
+                    f"{self.location}. Check the password",
                 )
 
     def mirror(self, pattern: str, local: pathlib.Path, largest: int) -> None:
         """Copy the new and changed small objects of this folder to a local directory.
 
-        Objects that cannot be read are skipped, unless the failure affects all of them. The
-        timeout restarts with each object, because a folder may hold years of manifests.
+        An object that cannot be read is skipped, but a failure that affects all objects raises an
+        error. The timeout restarts with each object, because a folder may hold years of manifests.
 
         Args:
             pattern: the names to copy, such as `*.json`. Subfolders are not searched.
@@ -446,14 +450,15 @@ class Remote(Process):
             oversized.append(too_large)
         raise RemoteError(
             error_map.Kind.CORRUPT,
-            f"{self.location} sent more data than its listing declared for several objects",
+            f"the download was aborted: {self.location} sent more data than its listing declared "
+            "for several objects",
         )
 
     def get_all(self, names: Sequence[str], local: pathlib.Path, largest: int) -> None:
         """Download the named objects of this folder in parallel. See `mirror` for the arguments.
 
-        The download times out only when no data arrives. Files that are already in `local` may be
-        larger than `largest`.
+        The download times out only when no data arrives. If `local` already holds a file of more
+        than `largest` bytes, the size limit is raised to that file's size.
 
         Raises:
             RemoteError: the download failed.
@@ -518,8 +523,7 @@ class Remote(Process):
                 raise RemoteError(
                     error.kind,
                     f"cannot read {self.location}: this unit's disk is full, or the remote's "
-                    "quota "
-                    "is used up",
+                    "quota is used up",
                 ) from error
             # Ignore failures that affect only some of the objects.
             some = error.kind in (error_map.Kind.NOT_FOUND, error_map.Kind.CORRUPT)
@@ -540,7 +544,8 @@ class Remote(Process):
                 raise
             if self.find(name) is None:
                 return False
-            self._run(["delete", *self._select(name)])  # it exists, and only its HEAD failed
+            # The object exists, so only rclone's HEAD request failed. Delete it through a listing.
+            self._run(["delete", *self._select(name)])
         return True
 
     def delete_all(self, names: Sequence[str]) -> None:
@@ -607,8 +612,9 @@ def _check_sizes(folder: pathlib.Path, largest: int) -> int:
 def _named_on_stdin(names: Sequence[str]) -> list[str]:
     """Return the arguments that limit rclone to the objects named on its standard input.
 
-    By default rclone lists their whole folder into memory, and an archive that cannot be pruned
-    may have millions of segments. For many names, a listing still takes fewer requests.
+    For a few names, rclone is told to request each object directly. By default it would load the
+    whole folder listing into memory, and an archive that cannot be pruned may have millions of
+    segments. For many names, the listing is used because it takes fewer requests.
     """
     by_name = ["--no-traverse", "--checkers", "8"] if len(names) <= _MAX_BY_NAME else []
     return ["--files-from-raw", "-", *by_name]

@@ -76,9 +76,13 @@ def choose_copy(first: Choice, second: Choice) -> Choice:
     sentence = f"{second.message[:1].lower()}{second.message[1:]}"
     sentence = sentence.replace("backup-remote", "backup-copy-remote")
     if second.settings and first.settings == second.settings:
-        sentence = "backup-copy-remote is the same as the primary remote. Set it to another one"
+        sentence = (
+            "backup-copy-remote is the same as the primary remote. Set it to a different remote"
+        )
     if first.state is State.OFF:
-        sentence = "there are no backups to copy. Set backup-remote, or relate s3-credentials"
+        sentence = (
+            "no primary remote is configured. Set backup-remote, or integrate s3-credentials"
+        )
     if not sentence:
         return second
     unread = second.state is State.UNREADABLE and first.state is not State.OFF
@@ -99,8 +103,8 @@ def _select(
     if related.state is not State.OFF:
         return Choice(
             State.INVALID,
-            message="Two places for backups: reset backup-remote, or remove the s3-credentials "
-            "relation",
+            message="Backups have two conflicting destinations: reset backup-remote, or remove "
+            "the s3-credentials relation",
         )
     if config == "":
         return Choice(

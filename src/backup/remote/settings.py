@@ -19,13 +19,12 @@ _KMS_KEY = re.compile(r"[A-Za-z0-9:/_.+=@-]{1,2048}")
 _FILE_OPTION = re.compile(
     r"file|path|socket|cert|ccache|command|credentials$|^ssh$", re.IGNORECASE
 )
-"""Matches options that name a file or program. A secret key may also start with a slash."""
-ENVIRONMENT_PREFIXES = (
-    "AWS_",
-    "AZURE_",
-    "GOOGLE_",
-    "OS_",
-)  # of the variables that rclone's backends read
+"""Matches the names of options whose value is a path to a file or program.
+
+The value alone is not enough to tell, because a secret key may also start with a slash.
+"""
+# Prefixes of the environment variables that rclone's backends read.
+ENVIRONMENT_PREFIXES = ("AWS_", "AZURE_", "GOOGLE_", "OS_")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -59,7 +58,8 @@ class Settings:
         Raises:
             RemoteError: of kind CONFIG.
         """
-        # Here rather than in `from_config`, because earlier revisions stored paths as typed.
+        # Normalise here rather than in `from_config`, so that it also applies to stored settings:
+        # earlier charm revisions stored the path exactly as the operator typed it.
         if len(self.config) <= _MAX_CONFIG:
             object.__setattr__(self, "path", paths.normalise(self.path, self.type))
         problem = _problem(self)
@@ -195,13 +195,14 @@ def from_s3(s3: S3) -> Settings:
     if s3.uri_style not in ("", "path", "host"):
         raise RemoteError(
             error_map.Kind.CONFIG,
-            f"the s3 relation's uri style must be path or host, not {s3.uri_style!r}",
+            f"the s3 relation's URI style must be path or host, not {s3.uri_style!r}",
         )
     if problem := encryption_problem(s3.encryption, s3.kms_key):
         raise RemoteError(error_map.Kind.CONFIG, problem)
     amazon = not s3.endpoint or "amazonaws.com" in s3.endpoint
     google = "googleapis.com" in s3.endpoint
-    # Other stores use these names for classes that can be read, so there `Remote.check` decides.
+    # Check this only for AWS. Other stores use the same names for classes that can be read
+    # directly, so `Remote.check` tests those stores instead.
     if amazon and s3.storage_class.upper() in _AWS_ARCHIVE_CLASSES:
         raise RemoteError(
             error_map.Kind.CONFIG,
@@ -212,7 +213,7 @@ def from_s3(s3: S3) -> Settings:
     aws_path_style = amazon and s3.uri_style == "path"
     options = {
         "type": "s3",
-        # Google rewrites a header that rclone signs unless the provider is GCS.
+        # Unless the provider is GCS, rclone signs a header that Google rewrites, so requests fail.
         "provider": "GCS" if google else "AWS" if amazon and not aws_path_style else "Other",
         "list_version": "2" if aws_path_style else "",
         "v2_auth": "true" if s3.signature_v2 else "",
@@ -257,9 +258,12 @@ def encryption_problem(encryption: str, kms_key: str) -> str:
         kms_key: the key's ID or ARN, or "".
     """
     if encryption and encryption not in _ENCRYPTIONS:
-        return f"the encryption {encryption[:40]!r} is not one of {', '.join(_ENCRYPTIONS)}"
+        return (
+            f"the server-side encryption must be one of {', '.join(_ENCRYPTIONS)}, not "
+            f"{encryption[:40]!r}"
+        )
     if kms_key and encryption != "aws:kms":
-        return "a KMS key requires the encryption aws:kms"
+        return "a KMS key can be used only if the server-side encryption is aws:kms"
     if kms_key and not _KMS_KEY.fullmatch(kms_key):
         return "the KMS key contains invalid characters"
     return ""
@@ -309,7 +313,9 @@ def _problem(settings: Settings) -> str:
     if len(config) > _MAX_CONFIG:
         return f"rclone-config is longer than {_MAX_CONFIG} characters. Remove unused remotes"
     if "RCLONE_ENCRYPT_V0" in config:
-        return "rclone-config is encrypted. Provide it as plain text; the Juju secret protects it"
+        return (
+            "rclone-config is encrypted. Provide it as plain text, which is safe in a Juju secret"
+        )
     if re.search(r'[\x00-\x1f\x7f]|^["`]|%\(', path) or path != path.strip():
         return "backup-remote contains invalid characters"
     if settings.bandwidth and not re.fullmatch(
@@ -338,7 +344,7 @@ def _path_problem(settings: Settings) -> str:
         return problem
     name, colon, below = path.partition(":")
     if not colon or not name:
-        return f"backup-remote {path!r} is not of the form name:path"
+        return f"backup-remote {path!r} must have the form name:path, or be an absolute path"
     if "," in name:
         return "backup-remote must not contain rclone options. Put them in rclone-config"
     if remotes is None:

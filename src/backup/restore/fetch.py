@@ -62,7 +62,7 @@ class Stored:
     Attributes:
         folder: the folder of the cluster that it was taken from.
         id: the backup's ID.
-        sha256: of the uncompressed snapshot.
+        sha256: the SHA-256 of the uncompressed snapshot.
         size: bytes of the uncompressed snapshot.
     """
 
@@ -84,8 +84,8 @@ class PointInTime(Stored):
     Attributes:
         revision: the revision to build.
         segments: the digest of the segments to replay, or "" if the backup is truncated instead.
-        carries: as in `Snapshot`. If it has `authentication`, that is enabled in the snapshot even
-            if the backup has it disabled.
+        carries: what the snapshot holds in addition to keys. If this includes `authentication`,
+            authentication is enabled in the snapshot even if it is disabled in the backup.
     """
 
     revision: int
@@ -198,7 +198,8 @@ def _fetch_file(source: File, directory: pathlib.Path) -> Fetched:
 def _fetch_shared(source: Shared, directory: pathlib.Path, tls: TLS | None) -> Fetched:
     if tls is None:
         raise RemoteError(
-            error_map.Kind.CONFIG, "this unit has no peer certificate to fetch the snapshot"
+            error_map.Kind.CONFIG,
+            "cannot fetch the snapshot from another unit: this unit has no peer certificate",
         )
     cert, key, ca = tls
     target = directory / _FILE
@@ -224,7 +225,8 @@ def _fetch_stored(
     if source.sha256 and manifest.sha256 != source.sha256:
         raise RemoteError(
             error_map.Kind.CORRUPT,
-            f"backup {source.id} changed on the remote after it was chosen",
+            f"backup {source.id} was modified on the remote after it was selected, so it is not "
+            "used",
         )
     target = directory / _FILE
     if _is_downloaded(target, manifest):

@@ -24,15 +24,15 @@ from etcd.server import config as etcd_config
 _INPUT = 0  # the descriptor of the file to serve
 _CHUNK = 1 << 20
 _IDLE_TIMEOUT = 120.0  # seconds without data after which a connection is closed
-_HANDSHAKE_TIMEOUT = 10.0  # the same, during the TLS handshake
+_HANDSHAKE_TIMEOUT = 10.0  # seconds without data after which a TLS handshake is aborted
 _MAX_HANDSHAKES = 32  # concurrent handshakes; systemd limits the server to 64 threads
 
 
 class _Server(socketserver.ThreadingTCPServer):
     """A server that does each TLS handshake in its own thread, so that none blocks another.
 
-    It does not extend `http.server.HTTPServer`, which resolves its own name before it listens. If
-    DNS does not respond, the other units would abort the restore in the meantime.
+    This does not extend `http.server.HTTPServer`, because that class looks up its own host name
+    before it listens. If DNS were down, the delay would make the other units abort the restore.
     """
 
     allow_reuse_address = True
@@ -63,9 +63,9 @@ class _Server(socketserver.ThreadingTCPServer):
             print(f"{client_address[0]}: {error}", file=sys.stderr)
 
     def _handshake(self, connection: ssl.SSLSocket) -> None:
-        """Do the TLS handshake. If too many are pending, drop the oldest.
+        """Do the TLS handshake. If too many handshakes are pending, drop the oldest.
 
-        A real peer completes its handshake at once, so idle connections cannot lock it out.
+        A real peer completes its handshake quickly, so idle connections cannot lock it out.
         """
         self._handshaking.append(connection)
         if len(self._handshaking) > _MAX_HANDSHAKES:

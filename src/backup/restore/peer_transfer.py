@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 SHARE_UNIT = "etcd-share.service"
 RELEASE_UNIT = "etcd-loan.service"
-NAME = "snapshot.db"  # used for any file, because earlier charm revisions request only this name
+NAME = "snapshot.db"  # every file is served under this name, which earlier charm revisions expect
 _SYSTEMD_TIMEOUT = 30.0  # seconds
 PORTS = range(20000, 30000)  # below Linux's ephemeral ports
 
@@ -159,7 +159,7 @@ def fetch(
     base, _, name = url.rpartition("/")
     if not re.fullmatch(r"https://[A-Za-z0-9_.:\[\]-]{1,300}", base) or name != NAME:
         raise RemoteError(
-            error_map.Kind.CONFIG, f"{url} is not the URL of a file shared by a peer"
+            error_map.Kind.CONFIG, f"{url} is not the URL of a file shared by another unit"
         )
     try:
         trusted = ca.read_text()

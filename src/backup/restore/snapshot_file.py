@@ -1,7 +1,8 @@
-"""Turn the file or folder that an operator names into a private copy of the database in it.
+"""Make a private copy of the etcd database in the file or folder that an operator names.
 
-A plain file is copied. Everything else goes to `backup.unpacker`, which runs without privileges.
-This module opens the input, because often only root can, and reads just its first bytes.
+A plain database file is copied. Archives, compressed files and folders are passed to `unpacker`,
+which runs without privileges. This module opens the input for it, because often only root can, but
+reads just the first bytes.
 """
 
 from __future__ import annotations
@@ -115,7 +116,7 @@ def _error_of(result: dict[str, Any], limits: unpacker.Limits) -> UnpackError:
     reason, size = Reason(result["reason"]), int(result["size"])
     message = untrusted.printable(str(result["message"]))
     if reason is Reason.TOO_LARGE and size > limits.room:
-        message += f", and the disk of etcd's data can spare {limits.room >> 20} MiB"
+        message += f", but only {limits.room >> 20} MiB are available on etcd's data disk"
     return UnpackError(reason, message, size)
 
 
@@ -157,7 +158,8 @@ def _run_unpacker(
     except InputError as error:
         raise UnpackError(
             Reason.FAILED,
-            f"{path} was not unpacked: the unpacker exited with {process.returncode}",
+            f"{path} was not unpacked: the unpacking process exited with code "
+            f"{process.returncode}",
         ) from error
 
 
@@ -201,8 +203,8 @@ class _Inputs:
                 names = unpacker.list_names([each for each, _ in self.files])
                 raise UnpackError(
                     Reason.SEVERAL,
-                    f"{self._path} holds too many databases or archives to search: {names}. "
-                    "Give the path of the one that you want",
+                    f"{self._path} holds too many databases or archives to search: {names}. Give "
+                    "the path of the file that you want",
                 )
 
     def _list(self, folder: int, depth: int) -> list[str]:
@@ -213,8 +215,9 @@ class _Inputs:
                 if self._entries > unpacker.MAX_ENTRIES or depth > _MAX_FOLDER_DEPTH:
                     raise UnpackError(
                         Reason.LIMIT,
-                        f"{self._path} has more than {unpacker.MAX_ENTRIES} entries or "
-                        f"{_MAX_FOLDER_DEPTH} levels. Give the path of the snapshot in it",
+                        f"{self._path} is too large to search: it has more than "
+                        f"{unpacker.MAX_ENTRIES} entries or {_MAX_FOLDER_DEPTH} levels of "
+                        "folders. Give the path of the snapshot file",
                     )
                 names.append(entry.name)
         return sorted(names)

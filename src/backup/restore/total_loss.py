@@ -52,10 +52,11 @@ def last_restore_source(
     verified: Manifest,
     folder: str,
 ) -> RemoteBackup | None:
-    """Return the source of the last restore if no backup was verified after it, otherwise None.
+    """Return the backup that the last restore used, if recovery must use that backup again.
 
-    In that case the newest verified backup holds the data that the operator undid with the
-    restore, so recovery must not use it. This also applies if a recovery followed the restore.
+    That is the case if no backup has been verified since the restore. The newest verified backup
+    then holds the data that the operator rolled back with the restore. This also applies if a
+    recovery followed the restore. In all other cases, return None.
 
     Args:
         record: the generation of the last restore, or else the committed generation.
@@ -77,8 +78,9 @@ def last_restore_source(
         name = detail.id if isinstance(detail, RemoteBackup) else "a file"
         raise RemoteError(
             error_map.Kind.NOT_FOUND,
-            f"the source of the last restore ({name}) is gone, and {verified.id} "
-            "holds the data that the restore undid",
+            f"the source of the last restore ({name}) is no longer available. The newest "
+            f"verified backup, {verified.id}, is not used because it holds the data that the "
+            "restore rolled back",
         )
     check_no_newer_backup(listing, detail.high)
     high = max(detail.high, listing.highest_revision)
@@ -119,7 +121,7 @@ def with_authentication(detail: RemoteBackup) -> RemoteBackup:
 
 
 def check_no_newer_backup(listing: Listing, revision: int) -> None:
-    """Reject recovery from `revision` if a backup with an unreadable manifest is newer.
+    """Reject a recovery to `revision` if a newer backup exists but has an unreadable manifest.
 
     Raises:
         RemoteError: there is such a backup.
@@ -127,5 +129,6 @@ def check_no_newer_backup(listing: Listing, revision: int) -> None:
     newer = [each for each in listing.unreadable if int(each.split("-")[2][1:]) > revision]
     if newer:
         raise RemoteError(
-            error_map.Kind.OTHER, f"the manifest of the newer backup {max(newer)} cannot be read"
+            error_map.Kind.OTHER,
+            f"a newer backup exists, {max(newer)}, but its manifest cannot be read",
         )

@@ -1,12 +1,12 @@
 """Find the etcd database in a compressed file or an archive, and write it to a directory.
 
-This module runs as a child process of `backup.snapshot_file` and drops root's privileges before it
-reads any input. Formats are recognised by content. Names in an archive are used only in messages:
-no path from an archive is created, and no link is followed.
+This module runs as a child process of `snapshot_file` and drops root's privileges before it reads
+any input. Formats are recognised by content. Names in an archive are used only in messages: no
+path from an archive is created, and no link is followed.
 
-Every byte that a decompressor or an archive yields counts against one budget. A database raises
-the budget by the size that its header declares, so a bomb is rejected early while a large, mostly
-empty database is not.
+To stop decompression bombs, every unpacked byte counts against one budget. When a database is
+found, the budget grows by the size that its header declares. So a bomb is rejected early, but a
+large, mostly empty database is accepted.
 """
 
 from __future__ import annotations
@@ -179,7 +179,7 @@ def extract(
         for name, descriptor in sources:
             search.scan_file(descriptor, name)
     except UnpackError:
-        if len(search.databases) < 2:  # otherwise the list is the more useful answer
+        if len(search.databases) < 2:  # with several databases, `result` raises a better error
             raise
     return search.result()
 
@@ -223,7 +223,10 @@ class _Reader:
 
 
 class _ZipSource(io.BufferedReader):
-    """A file that rejects very large reads, because `zipfile` loads its directory in one."""
+    """A zip file that rejects very large reads, to limit memory use.
+
+    `zipfile` loads the archive's whole directory with a single read.
+    """
 
     def read(self, size: int | None = -1, /) -> bytes:
         if size is not None and size > _MAX_ZIP_DIRECTORY:
@@ -263,8 +266,8 @@ class _Search:
         if len(self.databases) > 1:
             raise UnpackError(
                 Reason.SEVERAL,
-                f"{self._label} holds several etcd databases: {list_names(self.databases)}. "
-                "Give the path of the one that you want; extract it first if it is in an archive",
+                f"{self._label} holds several etcd databases: {list_names(self.databases)}. Give "
+                "the path of the database that you want. If it is in an archive, extract it first",
             )
         if self.has_wal and (not self.databases or _is_unused(self._directory / DATABASE)):
             raise UnpackError(
@@ -275,7 +278,7 @@ class _Search:
             )
         if not self.databases:
             names = [name for name in self._other_files if name]
-            seen = f", only {list_names(names)}" if names else ""
+            seen = f". It holds only {list_names(names)}" if names else ""
             links = " (links are not followed)" if self._skipped_links else ""
             raise UnpackError(
                 Reason.NO_DATABASE, f"{self._label} holds no etcd database{seen}{links}"
@@ -334,7 +337,7 @@ class _Search:
         """Reject encryption, and the methods for which `zipfile` does not bound its output."""
         encrypted = member.flag_bits & 1
         if encrypted or member.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED):
-            what = "is encrypted" if encrypted else "uses a zip method other than deflate"
+            what = "is encrypted" if encrypted else "uses a zip compression other than deflate"
             raise UnpackError(
                 Reason.UNSUPPORTED, f"{self._label} {what}. Extract the snapshot yourself first"
             )
@@ -348,7 +351,7 @@ class _Search:
         self._discard(path)
 
     def _take_database(self, reader: _Reader, name: str, depth: int) -> None:
-        if len(self.databases) > 1:  # the result is a list of names by now
+        if len(self.databases) > 1:  # the search has failed, so only collect names for the error
             self.databases.append(name)
             return
         _, _, page_size, _, _, _, _, pages, _, _ = bbolt.META.unpack_from(
@@ -356,9 +359,9 @@ class _Search:
         )
         size = page_size * pages
         if size > self._limits.database:
-            message = f"{self._describe(name)} declares a database of {size >> 20} MiB"
+            message = f"{self._describe(name)} declares a database size of {size >> 20} MiB"
             raise UnpackError(Reason.TOO_LARGE, message, size)
-        # Each enclosing format may yield the same bytes once more.
+        # The database's bytes are counted once more for each archive or compression around it.
         credit = size * (depth + 1)
         self._budget += credit
         path = self._directory / "candidate.db"
@@ -383,7 +386,7 @@ class _Search:
                 self._room -= len(block)
                 with self._writing():
                     if self._room < 0:
-                        raise OSError(0, f"only {self._limits.room >> 20} MiB can be spared")
+                        raise OSError(0, f"only {self._limits.room >> 20} MiB are available")
                     file.write(block)
                     file.flush()
 
@@ -412,7 +415,7 @@ class _Search:
     def _over_limit(self, why: str) -> UnpackError:
         return UnpackError(
             Reason.LIMIT,
-            f"{self._label} was not unpacked: {why}. If you trust it, extract the snapshot "
+            f"{self._label} was not unpacked: {why}. If you trust the file, extract the snapshot "
             "yourself first",
         )
 
@@ -439,15 +442,16 @@ class _Search:
         except OSError as error:
             raise UnpackError(
                 Reason.NO_ROOM,
-                f"{self._label} cannot be unpacked on the disk of etcd's data: {error.strerror}. "
-                "Free some space and try again",
+                f"{self._label} cannot be unpacked on etcd's data disk: {error.strerror}. Free "
+                "some space and try again",
             ) from error
 
 
 def _is_foreign(path: pathlib.Path) -> bool:
-    """Return whether a bolt file is readable and lacks etcd's v3 store.
+    """Return whether a bolt database belongs to a program other than etcd.
 
-    A damaged file counts as etcd's, so that verification reports the damage.
+    That is the case if the file is readable but has no etcd v3 store. A damaged file is treated as
+    etcd's, so that verification reports the damage.
     """
     try:
         with bbolt.File(path) as file:
@@ -505,7 +509,7 @@ class _Zstd:
             if self._input_error is not None:
                 raise self._input_error
             if self._process.wait(_ZSTD_EXIT):
-                raise ValueError("zstd rejects it")
+                raise ValueError("zstd cannot decompress it")
         return block
 
     def close(self) -> None:

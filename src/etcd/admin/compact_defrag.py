@@ -68,14 +68,16 @@ def compact(client: Client, revision: int = 0, physical: bool = True) -> int:
     newest = client.revision()
     if not 0 <= revision <= newest:
         raise membership.OperatorError(
-            f"Nothing was compacted. The latest revision is {newest}. Choose one up to that"
+            f"Nothing was compacted. The latest revision is {newest}. Choose a revision no higher "
+            "than that"
         )
     chosen = revision or newest
     try:
         client.compact(chosen, physical)
     except errors.CompactedError as error:
         raise membership.OperatorError(
-            f"Nothing was compacted. Revision {chosen} is already compacted. Choose a later one"
+            f"Nothing was compacted. Revision {chosen} is already compacted. Choose a later "
+            "revision"
         ) from error
     return chosen
 
@@ -119,11 +121,13 @@ def compacted_revision(page: str) -> int:
 
 @contextlib.contextmanager
 def cluster_lock(client: Client, wait: float = 0.0) -> Generator[bool]:
-    """Keep other defragmentations from starting, and yield whether the lock was acquired.
+    """Take the cluster-wide defragmentation lock, and yield whether it was acquired.
 
-    The lock is a lease with a fixed ID, so it adds no key and no revision. It is not renewed: it
-    only has to last until the member stops serving, which every other caller checks for. It cannot
-    be acquired while an alarm is active.
+    The lock is a lease with a fixed ID, so it adds no key and no revision. It cannot be acquired
+    while an alarm is active.
+
+    The lease is not renewed. It only has to last until the defragmentation starts and the member
+    stops serving. From then on, other callers see an unhealthy member and do not start.
 
     Args:
         client: a client of the cluster.
@@ -142,7 +146,8 @@ def cluster_lock(client: Client, wait: float = 0.0) -> Generator[bool]:
     try:
         yield acquired
     finally:
-        if acquired and time.monotonic() < expires:  # afterwards it may be another's lock
+        # Once the lease has expired, another process may hold the lock.
+        if acquired and time.monotonic() < expires:
             with contextlib.suppress(errors.EtcdError):
                 client.revoke(_LOCK_LEASE)
 
@@ -184,7 +189,8 @@ def defragment(
         membership.OperatorError: a check failed. The message names the members that are done.
         errors.EtcdError: etcd rejected a request, or did not respond.
     """
-    with cluster_lock(client, _LOCK_WAIT):  # without the lock, the health checks have to do
+    # If the lock is not acquired, continue anyway and rely on the health checks.
+    with cluster_lock(client, _LOCK_WAIT):
         members = _require_healthy_members(client, ())
         leader = client.leader()
         chosen = [membership.find(members, which)] if which else members
@@ -200,12 +206,15 @@ def defragment(
                     _abort(f"a snapshot of {member.name} is being taken", done)
                 found = _defragment_member(client, member, done)
             done.append(found)
-            say(f"Defragmented {member.name} from {found.before} to {found.after} bytes")
+            say(
+                f"Defragmented {member.name}: its database went from {found.before} to "
+                f"{found.after} bytes"
+            )
     return tuple(done)
 
 
 def _check_free_space(client: Client, member: Member, free: int) -> None:
-    """Raise unless the disk has space for the copy that etcd writes before it deletes the file."""
+    """Raise unless the disk has space for the database copy that a defragmentation writes."""
     status = client.status(member.client_urls[0])
     needed = policy.disk_needed(status.db_in_use or status.db_size)
     if free < needed:

@@ -1,9 +1,11 @@
 """Takes a member out of the load balancer from outside a hook, such as for a defragmentation.
 
-Only a hook on the Juju leader can change the load balancer's list. So a process leaves a request
-in a file and triggers a hook, which passes the request to the leader through the peer relation. A
-later hook writes the leader's answer to another file. A request is valid while its process holds a
-lock on the file, so it cannot outlive a process that is killed.
+Only a hook on the Juju leader can change the load balancer's list of members. So a process writes
+a request to a file and triggers a hook, which passes the request to the leader through the peer
+relation. A later hook writes the leader's answer to another file.
+
+A request is valid only while its process holds a lock on the file. So if the process is killed,
+the request ends too.
 """
 
 from __future__ import annotations
@@ -60,7 +62,7 @@ def drained(member: str) -> Generator[None]:
 
 
 def has_requests() -> bool:
-    """Return whether a hook must pass on a request, or withdraw one that has ended."""
+    """Return whether there are drain requests that a hook must pass on or withdraw."""
     return any(files.MEMORY.glob(f"{_REQUEST}*"))
 
 
@@ -81,7 +83,8 @@ def collect_requests() -> list[str]:
 def record_answer(members: Iterable[str] | None) -> None:
     """In a hook, record the members that the leader has drained. None means no load balancer."""
     path = files.MEMORY / _ANSWER
-    with contextlib.suppress(OSError):  # Requests then time out, or are not made.
+    # If the file cannot be written, drain requests time out or are not made at all.
+    with contextlib.suppress(OSError):
         if members is None:
             path.unlink(missing_ok=True)
         else:
@@ -90,7 +93,10 @@ def record_answer(members: Iterable[str] | None) -> None:
 
 @contextlib.contextmanager
 def _open_request(member: str) -> Generator[IO[str]]:
-    """Create a locked request. It gets its name last, so that no hook sees it unlocked."""
+    """Create a request file, and hold a lock on it.
+
+    The file gets its final name only after it is locked, because a hook deletes unlocked requests.
+    """
     descriptor, name = tempfile.mkstemp(dir=files.MEMORY, prefix=f".{_REQUEST}")
     with open(descriptor, "w") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
@@ -112,7 +118,11 @@ def _await_answer(member: str) -> None:
             time.sleep(routing.DRAIN_DELAY)
             return
         time.sleep(_POLL_INTERVAL)
-    log.warning("%s may still be in the load balancer: the Juju leader did not answer", member)
+    log.warning(
+        "%s may still receive connections from the load balancer: the Juju leader did not "
+        "confirm its removal in time",
+        member,
+    )
 
 
 def _trigger_hook() -> None:

@@ -66,7 +66,9 @@ def parse_domain(text: str) -> str:
     """
     names = sans.parse(text)
     if len(names) > 1 or any(addresses.is_ip(name) or set(name) & set("*{") for name in names):
-        raise InvalidValueError(f"{quote(text)} is not a domain. Use one such as example.com")
+        raise InvalidValueError(
+            f"{quote(text)} is not a DNS domain. Give a single domain, such as example.com"
+        )
     return "".join(names)
 
 
@@ -117,5 +119,8 @@ def _zone(endpoints: Endpoints, domain: str) -> str:
         services.append(f"{_SERVICE}{suffix} {_TTL} IN SRV 0 0 {parts.port} {target}")
     if hosts:
         name = f"{'etcd' if endpoints.stable else '{unit}'}.{domain or 'DOMAIN'}"
-        hosts.append(f"; Clients verify these names. Add {name} to certificate-extra-sans.")
+        hosts.append(
+            f"; Clients check these names against the server certificate. Add {name} to "
+            "certificate-extra-sans."
+        )
     return "\n".join(dict.fromkeys((*services, *hosts)))

@@ -24,10 +24,10 @@ _KEY = re.compile(r"[a-z]([a-z0-9-]*[a-z0-9])?")
 
 
 def result_key_labels(names: Sequence[str]) -> list[str]:
-    """Return a unique label for each name that is valid in an action's result key.
+    """Return a unique label for each name, for use in an action's result keys.
 
-    Members that were added by hand can have any name. An invalid or repeated name is replaced by
-    its position, as in `number-2`.
+    Members that were added by hand can have any name, but Juju restricts result keys. An invalid
+    or repeated name is replaced by its position, as in `number-2`.
     """
     found: list[str] = []
     for number, name in enumerate(names):

@@ -28,13 +28,14 @@ def identify_corrupt_members(client: Client) -> tuple[Member, ...]:
     result is empty if all members agree.
 
     Raises:
-        UndecidedError: no majority agrees, or the responding members agree but one is missing.
+        UndecidedError: no majority of members agrees; or all members that responded agree, but a
+            member did not respond.
         errors.EtcdError: etcd does not respond.
     """
     voters = [m for m in client.members().members if not m.learner]
     urls = {m.id: m.client_urls[0] for m in voters if m.client_urls}
-    # A member that has served a linearizable read has applied everything up to the alarm. Any
-    # difference after that is divergence, in the revision as much as in the hash.
+    # A member that has served a linearizable read has applied every entry up to the alarm. After
+    # that, a different revision or a different hash means that the member has diverged.
     caught_up = client.read_revisions(urls, _CATCH_UP)
     hashes: dict[int, responses.HashKV] = {}
     for member_id in caught_up:
@@ -42,7 +43,7 @@ def identify_corrupt_members(client: Client) -> tuple[Member, ...]:
             hashes[member_id] = _hash(client, urls[member_id])
     unresponsive = [m.name or f"{m.id:x}" for m in voters if m.id not in hashes]
     if view.UNATTRIBUTED_CORRUPT not in client.alarms():
-        return ()  # It was disarmed meanwhile, so writes may explain a difference.
+        return ()  # The alarm was disarmed meanwhile, so new writes may explain a difference.
     counted = collections.Counter(hashes.values())
     right, agree = counted.most_common(1)[0] if counted else (None, 0)
     if agree <= len(voters) // 2:
@@ -52,7 +53,10 @@ def identify_corrupt_members(client: Client) -> tuple[Member, ...]:
         )
     wrong = tuple(m for m in voters if m.id in hashes and hashes[m.id] != right)
     if unresponsive and not wrong:
-        raise UndecidedError(f"{', '.join(unresponsive)} did not report the hash of its keys")
+        raise UndecidedError(
+            f"Cannot identify the corrupt member, because {', '.join(unresponsive)} did not "
+            "report the hash of its keys"
+        )
     for member in wrong:
         client.arm(Alarm(member.id, view.UNATTRIBUTED_CORRUPT.kind))
     client.disarm(view.UNATTRIBUTED_CORRUPT)

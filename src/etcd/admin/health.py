@@ -21,8 +21,11 @@ if TYPE_CHECKING:
 
 
 HASH_LIMIT = 256 << 20
-"""Bytes of the largest database that `check_health` hashes. A member applies no writes while it
-hashes, and monitoring may call `health` often. The keeper hashes larger databases less often."""
+"""The size in bytes of the largest database that `check_health` hashes.
+
+A member applies no writes while it hashes, and monitoring may call `health` often. Larger
+databases are hashed only by the keeper's periodic check.
+"""
 _OUTAGES = ("quorum-lost", "different", "corrupt", "hung", "down")
 """Status reasons that cannot be true of a healthy cluster."""
 _SERVING = ("", "healthy", "backups", "configuration", "packages")
@@ -102,7 +105,7 @@ class Health:
         if (compared := self.comparison) and compared.conflicts:
             names = wording.join_names(sorted(self.member_name(id_) for id_ in compared.diverged))
             yield (
-                f"the data of {names} differs from the majority's: {compared.describe()}"
+                f"the data of {names} differs from that of the majority: {compared.describe()}"
                 if names
                 else f"members hold different data, and no majority agrees: {compared.describe()}"
             )
@@ -360,7 +363,9 @@ def check_health(
     reported = fault_reports.read(fault_reports.DATA)
     own = next((m for m in members if m.id == reported.member_id), None)
     if own is not None and not (comparison and (comparison.conflicts or comparison.hashes)):
-        problem = problem or f"the data of {own.name} differed in the last hash comparison"
+        problem = problem or (
+            f"the data of {own.name} differed from the other members' in the last hash comparison"
+        )
     stalled = {m.id for m in members if m.stalled}
     diverged = comparison.diverged if comparison else frozenset[int]()
     return Health(
@@ -417,7 +422,7 @@ def _endpoint_health(
 
 
 def _diagnose(client: Client, endpoint: str, older: stall.Sample) -> str:
-    """Return why a member has served no read since the sample was taken."""
+    """Return the reason why a member has served no read since the sample `older` was taken."""
     (probe,) = client.statuses([endpoint])
     newer = stall.take_sample(client, endpoint, probe.status)
     return f"it serves no reads: {_STALLS[stall.diagnose(older, newer, newer.at - older.at)]}"

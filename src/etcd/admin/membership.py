@@ -33,7 +33,7 @@ def find(members: Sequence[Member], which: str) -> Member:
 
 
 def remove(client: Client, which: str, units: Iterable[Unit]) -> Member:
-    """Remove a member, unless it belongs to a unit or the others would lose quorum.
+    """Remove a member, unless it belongs to a unit or removing it would lose quorum.
 
     Args:
         client: a client of the cluster.
@@ -58,7 +58,7 @@ def remove(client: Client, which: str, units: Iterable[Unit]) -> Member:
     if not member.learner and healthy < needed:
         raise OperatorError(
             f"{member.name or which} was not removed. Quorum would need {needed} healthy voting "
-            f"members, and only {healthy} would remain. Bring an unhealthy member back first"
+            f"members, and only {healthy} would remain. Repair an unhealthy member first"
         )
     client.remove(member.id)
     return member

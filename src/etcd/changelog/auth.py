@@ -1,9 +1,9 @@
 """The state of etcd's authentication, and how to enable it in a snapshot file.
 
 Users, roles and the enabled flag are not part of the key space: changing them creates no revision
-and no watch event. etcd counts changes of users and roles in a separate *auth revision*.
-`auth disable` increments that counter, but `auth enable` does not. The pair of counter and flag
-therefore identifies a state, and it only ever grows.
+and no watch event. etcd counts changes of users and roles in a separate *auth revision*. `auth
+disable` increments that counter, but `auth enable` does not. So the pair (counter, flag)
+identifies a state, and a later state always compares greater.
 """
 
 from __future__ import annotations
@@ -45,10 +45,11 @@ def read_state(file: bbolt.File) -> AuthState:
 
 
 def differs(client: Client, state: AuthState) -> bool:
-    """Return whether a running cluster has left the given state.
+    """Return whether the auth state of a running cluster has changed since `state`.
 
-    Users and roles are compared only while authentication is enabled. They have no effect
-    otherwise, and reading the auth revision adds an entry to the raft log.
+    Users and roles are compared only while authentication is enabled. When it is disabled they
+    have no effect, so the check is not worth the raft log entry that reading the auth revision
+    adds.
 
     Raises:
         errors.EtcdError: etcd does not respond.

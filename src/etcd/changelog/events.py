@@ -4,8 +4,9 @@ A revision is one write: a put, a range delete, a transaction, or the expiry of 
 keys. A watch of all keys without fragmentation delivers each revision within one `WatchResponse`,
 with its changes in database order (etcd 3.4 to 3.7, `server/storage/mvcc/watcher_group.go`).
 
-One transaction can both put and delete a key. etcd's check against that misses open-ended ranges,
-and deletions in a later nested transaction (`checkIntervals` in `v3rpc/key.go`).
+A revision may change the same key twice, because one transaction can both put and delete a key.
+etcd normally rejects that, but its check misses open-ended ranges and deletions in a later nested
+transaction (`checkIntervals` in `v3rpc/key.go`).
 """
 
 from __future__ import annotations
@@ -19,9 +20,12 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 SPLIT_SIZE = 4 << 20
-"""Bytes at which a watch response is split, at the next boundary between two revisions."""
+"""The size in bytes at which a watch response is split. Revisions are never split."""
 MAX_REVISION_SIZE = 64 << 20
-"""Bytes of events in one revision that the archiver accepts: about a million deleted keys."""
+"""The most bytes of events that the archiver accepts for one revision.
+
+This is enough for the deletion of about a million keys.
+"""
 _TAG_AND_LENGTH = 20  # bytes of two variable-length integers, at most
 _HEADER, _CANCELED, _FRAGMENT, _EVENTS = 1, 4, 7, 11  # fields of WatchResponse
 _EVENT = b"\x5a"  # the encoded tag of `events`, the last field of WatchResponse
@@ -83,7 +87,7 @@ class ContinuityChecker:
         try:
             return self._decode(message)
         except (ValueError, IndexError) as error:
-            raise errors.ArchiveError("a recorded change is malformed") from error
+            raise errors.ArchiveError("an archived change is malformed") from error
 
     def _decode(self, message: bytes) -> list[Change]:
         events: list[bytes] = []
@@ -93,11 +97,13 @@ class ContinuityChecker:
             elif field == _HEADER and isinstance(value, bytes):
                 if not value.startswith(self._cluster):
                     raise errors.ArchiveError(
-                        f"a recorded change belongs to cluster {protowire.get_int(value, 1):x}, "
-                        f"not to {self.cluster_id:x}"
+                        f"an archived change belongs to cluster {protowire.get_int(value, 1):x}, "
+                        f"not to cluster {self.cluster_id:x}"
                     )
             elif field == _FRAGMENT and value:
-                raise errors.GapError(f"a revision after {self.last} was recorded in fragments")
+                raise errors.GapError(
+                    f"a revision after {self.last} arrived in fragments, so it may be incomplete"
+                )
             elif field == _CANCELED and value:
                 raise errors.GapError(f"etcd cancelled the watch after revision {self.last}")
         found: list[Change] = []
@@ -107,7 +113,8 @@ class ContinuityChecker:
             if change.revision != last or not rows:
                 if change.revision != last + 1:
                     raise errors.GapError(
-                        f"revision {last + 1} is missing: {change.revision} follows {last}"
+                        f"revision {last + 1} is missing: revision {change.revision} directly "
+                        f"follows {last}"
                     )
                 last += 1
                 rows.clear()
@@ -263,7 +270,8 @@ def key_of(row: bytes) -> bytes:
 def lease_of(row: bytes) -> int:
     """Return the lease ID of a serialized `mvccpb.KeyValue`, or 0 if it has none.
 
-    The lease is the last field. Few rows have one, so the last bytes are checked before decoding.
+    Few rows have a lease, and it is the last field. So, for speed, a row is decoded only if its
+    last bytes look like that field.
 
     Raises:
         ValueError: the row is malformed.

@@ -57,7 +57,10 @@ def _hash(file: bbolt.File, end: bytes, kept: bytes, newest: dict[int, int]) -> 
 
 
 def _latest_rows(file: bbolt.File, end: bytes) -> dict[int, int]:
-    """Map each live key to its latest row before `end`. Both are Python hashes, to save memory."""
+    """Return a map from each live key to its latest row before `end`.
+
+    To save memory, the map holds the Python `hash()` of each key and row key, not the bytes.
+    """
     found: dict[int, int] = {}
     for key, value in file.items(file.bucket(b"key")):
         if key >= end:

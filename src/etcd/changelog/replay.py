@@ -132,12 +132,13 @@ def _check(file: bbolt.File, revision: int) -> int:
     if unknown or not _STORAGE.fullmatch(storage):
         what = (unknown[0] if unknown else storage).decode(errors="replace")
         raise errors.ArchiveError(
-            f"the snapshot is from an unsupported etcd version (found {what}). "
-            "Restore the backup itself instead of a point in time"
+            "the snapshot is from an etcd version whose format is not supported for point-in-time "
+            f"recovery (found {what}). Restore the backup itself instead of a point in time"
         )
     if revision < (compacted := bbolt.compacted_revision(file)):
         raise errors.ArchiveError(
-            f"revision {revision} is not in the snapshot, which was compacted at {compacted}"
+            f"revision {revision} is not in the snapshot, which was compacted at revision "
+            f"{compacted}"
         )
     return bbolt.revision(file)
 
@@ -145,7 +146,7 @@ def _check(file: bbolt.File, revision: int) -> int:
 def _finalize(path: pathlib.Path, leased: Leased, leases: Leases) -> None:
     """Add missing leases, clear the alarms, check the file's structure and append its hash.
 
-    A key whose lease has no record would never expire.
+    The leases are added because a key would never expire if its lease had no record.
     """
     with bbolt_writer.edit(path) as change:
         granted = {

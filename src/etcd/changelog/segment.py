@@ -38,11 +38,16 @@ if TYPE_CHECKING:
 FORMAT = 1
 MAX_HEADER_SIZE = 4 << 20  # bytes
 MAX_MESSAGE_SIZE = 256 << 20
-"""Maximum bytes of a `WatchResponse`. Deleting millions of keys can be a single revision."""
+"""The maximum size in bytes of a `WatchResponse`.
+
+The limit is high because the deletion of millions of keys can be a single revision.
+"""
 MAX_LEASES = 100_000  # in a header
 _BLOCK = 1 << 20
 _RECORD = struct.Struct(">IQ")
-_LEVEL = 1  # halves the size at 100 MB/s; level 6 is three times slower and saves a tenth more
+# gzip level 1 halves the size at 100 MB/s. Level 6 is three times slower, and saves only a tenth
+# more.
+_LEVEL = 1
 _BUFFER = 64 << 10  # bytes that are compressed at once
 
 
@@ -84,7 +89,9 @@ class AuthReading(NamedTuple):
 
 @dataclasses.dataclass(frozen=True)
 class Header:
-    """A segment's metadata. `Writer.finish` sets `cluster_id` and the fields from `first` on.
+    """A segment's metadata.
+
+    `Writer.finish` fills in `cluster_id`, `first`, `last`, `began`, `ended` and `size`.
 
     Attributes:
         cluster_id: hexadecimal in JSON, as `etcdctl` prints it.
@@ -289,13 +296,18 @@ def read(path: pathlib.Path, sha256: str = "") -> Iterator[Record]:
                 length, at = _RECORD.unpack(_read_exactly(unpacked, _RECORD.size))
                 left -= _RECORD.size + length
                 if length > MAX_MESSAGE_SIZE or left < 0:
-                    raise errors.ArchiveError("a record is longer than the segment")
+                    raise errors.ArchiveError(
+                        "the archive segment is damaged: a record extends beyond its end"
+                    )
                 yield Record(at, chain.decode_next(_read_exactly(unpacked, length)))
             if unpacked.read(1):  # this also verifies gzip's checksum
-                raise errors.ArchiveError("the segment is longer than its header says")
+                raise errors.ArchiveError(
+                    "the archive segment is damaged: it is longer than its header says"
+                )
             if chain.last != header.last:
                 raise errors.GapError(
-                    f"the segment ends at revision {chain.last}, not at {header.last}"
+                    f"the archive segment ends at revision {chain.last}, but its header says "
+                    f"{header.last}"
                 )
 
 
@@ -322,7 +334,8 @@ def iter_changes(
             header = read_header(file)
         if header.cluster_id != cluster_id:
             raise errors.ArchiveError(
-                f"{path.name} belongs to cluster {header.cluster_id:x}, not to {cluster_id:x}"
+                f"{path.name} belongs to cluster {header.cluster_id:x}, not to cluster "
+                f"{cluster_id:x}"
             )
         if header.first > last + 1:
             break
@@ -332,7 +345,9 @@ def iter_changes(
                     yield change
         last = max(last, header.last)
     if last < until:
-        raise errors.GapError(f"cannot reach revision {until}: no segment has revision {last + 1}")
+        raise errors.GapError(
+            f"cannot reach revision {until}: no archive segment has revision {last + 1}"
+        )
 
 
 def _read_header(file: BinaryIO) -> Header:
@@ -361,9 +376,9 @@ def _decompress(file: BinaryIO) -> Generator[BinaryIO]:
         with gzip.GzipFile(fileobj=file) as raw, io.BufferedReader(raw, _BLOCK) as unpacked:  # type: ignore[arg-type]
             yield unpacked
     except InputError as error:
-        raise errors.ArchiveError(f"cannot read a segment: {error}") from error
+        raise errors.ArchiveError(f"cannot read an archive segment: {error}") from error
     except (EOFError, zlib.error, gzip.BadGzipFile) as error:
-        raise errors.ArchiveError("a segment is damaged or truncated") from error
+        raise errors.ArchiveError("an archive segment is damaged or truncated") from error
 
 
 def _sha256(file: BinaryIO) -> str:

@@ -1,8 +1,8 @@
 """Watch all keys on one member, and yield etcd's responses as raw bytes.
 
-This module speaks gRPC over HTTP/2 itself (see gRPC's PROTOCOL-HTTP2.md). The gRPC library wakes
-threads for every response, which costs three times as much as all other processing of it. Here,
-responses wait in the socket and are read in batches.
+This module speaks gRPC over HTTP/2 itself (see gRPC's PROTOCOL-HTTP2.md), to save CPU time. The
+gRPC library wakes threads for every response, which costs three times as much as all the other
+processing of that response. Here, responses wait in the socket and are read in batches.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 _PROBE_INTERVAL = 1.0  # seconds between two progress requests
 _TIMEOUT = 10.0  # seconds without a response after which the watch fails
-_CATCH_UP_TIMEOUT = 60.0  # the same while the member collects earlier revisions, perhaps huge ones
+_CATCH_UP_TIMEOUT = 60.0  # seconds without a response while the member reads earlier revisions
 _WINDOW = 16 << 20  # bytes that the member may send ahead; the kernel buffers what it can
 _BATCH_SIZE = 256 << 10  # bytes read from the socket in one batch
 _MAX_RECORD = 16 << 10  # maximum bytes of a TLS record, and so of one read
@@ -60,17 +60,18 @@ _WATCH_EMPTY_RANGE = bytes_field(
 class WatchStream:
     """A watch of all keys on one member. Iterate over it once, in one thread.
 
-    The watch fails if the member loses its leader or stops responding. A hung member still answers
-    HTTP/2 pings, so the watch sends progress requests instead.
+    The watch fails if the member loses its leader or stops responding. To detect a hung member,
+    the watch regularly sends a probe. The probe is normally a progress request, because a hung
+    member still answers HTTP/2 pings.
 
     Recent etcd releases ignore progress requests until the watch's first revision exists
     (`progressIfSync`). Until then, the probe is a request to watch an empty range. etcd rejects
-    it, and the rejection carries the current revision.
+    that request, and the rejection carries the current revision.
 
     Attributes:
         waited: seconds spent waiting for the last response, 0 if it had already arrived.
-        catching_up: set by the caller while the member owes it earlier revisions. The member may
-            be silent until it has read them all, and a new watch would only start that again.
+        catching_up: the caller sets this while the member still has to send earlier revisions. It
+            lengthens the timeout, because the member may send nothing until it has read them all.
     """
 
     def __init__(self, source: str, tls: pem_files.TLSFiles, start: int) -> None:
@@ -120,7 +121,10 @@ class WatchStream:
         self._open.close()
 
     def _filter_probe(self, response: bytes) -> bytes | None:
-        """Return a response unchanged, but turn a rejected probe into a progress report or None.
+        """Return a response, translating etcd's rejection of an empty-range probe.
+
+        Before the watch's first revision exists, the rejection becomes a progress report.
+        Afterwards it is dropped, and None is returned. Other responses are returned unchanged.
 
         Raises:
             errors.ArchiveError: the response is malformed.
@@ -138,7 +142,8 @@ class WatchStream:
         self._creates_answered += bool(created)
         if not created or self._creates_answered == 1:
             return response
-        # After the first write, a rejection could overtake events and report false progress.
+        # Once events are being sent, a rejection could arrive before earlier events, so its
+        # revision must not be reported as progress.
         return bytes_field(_HEADER, header) if self._before_start else None
 
     def _connect(self) -> ssl.SSLSocket:
@@ -185,8 +190,8 @@ class WatchStream:
     def _receive(self, sock: ssl.SSLSocket) -> Iterator[bytes]:
         """Yield the bytes of the responses as they arrive, and send probes when they are due.
 
-        Only time spent waiting here counts towards the timeout, so a slow caller does not cause
-        it.
+        Only the time spent waiting for the socket counts towards the timeout, so a slow caller
+        cannot cause a timeout.
 
         Raises:
             errors.EtcdError: the member ended the call.
@@ -268,11 +273,11 @@ def _read_record(sock: ssl.SSLSocket) -> bytes:
 
 
 def merge_data_frames(received: bytearray) -> Iterator[bytes]:
-    """Remove the complete frames from the start of a buffer, and yield them with DATA merged.
+    """Remove the complete HTTP/2 frames from the start of a buffer, and yield them.
 
-    etcd sends each response in its own frame, and h2 takes longer to handle a frame than the
-    archiver takes to handle a response. Consecutive DATA frames without flags are equivalent to a
-    single frame.
+    Consecutive DATA frames without flags are merged into one frame, which is equivalent and
+    faster: etcd sends each response in its own frame, and h2 takes longer to handle a frame than
+    the archiver takes to handle a response.
     """
     at, data = 0, bytearray()
     while len(received) - at >= _FRAME.size:
@@ -298,8 +303,8 @@ def merge_data_frames(received: bytearray) -> Iterator[bytes]:
 class ResponseReader:
     """Extracts watch responses from the bytes of a gRPC stream, in bounded memory.
 
-    etcd sends a watcher that is behind up to 1000 revisions in one response, whatever their size.
-    A response above `events.SPLIT_SIZE` bytes is therefore split while it arrives.
+    When a watcher is behind, etcd sends up to 1000 revisions in one response, whatever their size.
+    A response of more than `events.SPLIT_SIZE` bytes is therefore split while it arrives.
     """
 
     def __init__(self) -> None:

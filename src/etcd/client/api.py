@@ -35,7 +35,7 @@ _AUTH_REVISION_METRIC = re.compile(
     r"^etcd_debugging_auth_revision (\d+(?:\.\d+e\+\d\d)?)$", re.MULTILINE
 )
 
-# Fields that are newer than `etcd3`.
+# Protobuf fields that the `etcd3` library is too old to know.
 _MEMBER_LIST_LINEARIZABLE = protowire.int_field(1, 1)
 _MEMBER_ADD_AS_LEARNER = protowire.int_field(2, 1)
 _MEMBER_PROMOTE_ID = 1
@@ -54,7 +54,8 @@ class Client:
         timeout: the default seconds for a request.
     """
 
-    # Selects the request that `auth_enabled` sends. Shared, because most clients are short-lived.
+    # The last result of `auth_enabled`, which decides which request it sends next. This is a class
+    # variable because most clients are short-lived.
     _auth_was_enabled: ClassVar[bool] = False
 
     def __init__(self, endpoints: Sequence[str], tls: TLSFiles, timeout: float = 5.0) -> None:
@@ -82,7 +83,7 @@ class Client:
         self.transport.close()
 
     def avoid(self, endpoint: str) -> None:
-        """Try a different endpoint before this one, if there is any."""
+        """Make later requests try another endpoint first, if the client has another."""
         others = (url for url in self.endpoints if url != normalize_url(endpoint))
         self.transport.preferred = next(others, self.transport.preferred)
 
@@ -104,7 +105,10 @@ class Client:
         return bulk.iter_prefix(self.transport, _bytes(prefix), revision)
 
     def count(self, revision: int = 0, prefix: str = "") -> int:
-        """Return the number of keys with a prefix at a revision (0 for now). etcd visits each."""
+        """Return the number of keys with a prefix at a revision (0 for the latest).
+
+        etcd visits every key to count it.
+        """
         start, end = _bytes(prefix) or b"\0", bulk.prefix_end(_bytes(prefix))
         return self._range(key=start, range_end=end, count_only=True, revision=revision).count
 
@@ -293,8 +297,8 @@ class Client:
     def _catch_up(self, endpoint: str, timeout: float) -> Any:
         """Wait until a member has caught up with the leader, by doing a linearizable read.
 
-        Return the response's header, or None if etcd rejected the read. That still counts, because
-        etcd checks permissions and alarms only after it has caught up.
+        Return the response's header, or None if etcd rejected the read. A rejected read also shows
+        that the member has caught up, because etcd checks permissions and alarms only afterwards.
         """
         try:
             return self._linearizable_read(endpoint, timeout)
@@ -336,7 +340,8 @@ class Client:
             request = messages().MemberListRequest()
             if linearizable:
                 request.MergeFromString(_MEMBER_LIST_LINEARIZABLE)
-                # etcd 3.4 ignores that field and returns its local state, so update that first.
+                # etcd 3.4 ignores that field and returns its local state. So first wait until the
+                # member has caught up with the leader.
                 began = time.monotonic()
                 self._catch_up(url, timeout)
                 timeout = time_left(began, timeout)
@@ -348,8 +353,9 @@ class Client:
     def observe(self, local: responses.EndpointStatus | None = None) -> responses.Membership:
         """Return the linearizable member list with each member's health, and the alarms.
 
-        Members are probed in parallel at their own client URLs, within half the timeout. Each
-        voter then has the same time to serve a linearizable read, and the revisions are compared.
+        All members are probed in parallel at their own client URLs, and have half the timeout to
+        respond. Each voter then has another half of the timeout to serve a linearizable read, and
+        the revisions from those reads are compared.
 
         Args:
             local: a member's status that the caller has just read. That member is not probed.
@@ -471,9 +477,9 @@ class Client:
             member_id: the member to change.
             peer_urls: its new URLs.
             deadline: see `add_learner`.
-            vacated: any other voter that is registered with these URLs is known to have moved.
-                It gets a placeholder URL until its own update. This lets two members swap
-                addresses, although etcd requires peer URLs to be unique.
+            vacated: if another voter is registered with these URLs, it is known to have moved.
+                That voter then gets a placeholder URL until its own URLs are updated. This lets
+                two members swap addresses, although etcd requires peer URLs to be unique.
 
         Raises:
             errors.LearnerError: the member is a learner. etcd before 3.5.31 and 3.6.12 would
@@ -558,7 +564,7 @@ class Client:
         return moved
 
     def _find_endpoint(self, member_id: int) -> str:
-        """Return the endpoint of this client that a member serves, or else its client URL."""
+        """Return a member's URL: one of this client's endpoints, or else its own client URL."""
         for probe in self.statuses():
             if probe.status and probe.status.member_id == member_id:
                 return probe.endpoint
@@ -605,7 +611,10 @@ class Client:
         self.transport.call("Maintenance/Downgrade", request)
 
     def defragment(self, endpoint: str, timeout: float = 600.0) -> None:
-        """Defragment one member. It serves nothing meanwhile. A timeout does not stop it."""
+        """Defragment one member, which serves no requests until it has finished.
+
+        If this request times out, the defragmentation still continues.
+        """
         request = messages().DefragmentRequest()
         self.transport.send(endpoint, "Maintenance/Defragment", request, timeout)
 
@@ -645,7 +654,9 @@ class Client:
         try:
             return hash_at(revision)
         except errors.CompactedError:
-            latest = hash_at(0)  # etcd 3.4 also rejects the very revision that it compacted to.
+            # etcd 3.4 also rejects the exact revision that it compacted to, so try the latest
+            # revision in case it is the requested one.
+            latest = hash_at(0)
             if latest.revision != revision:
                 raise
             return latest
@@ -696,9 +707,10 @@ class Client:
     def auth_enabled(self) -> bool:
         """Return whether authentication is enabled.
 
-        etcd reveals this when it rejects an empty login. AuthStatus would be the obvious request,
-        but etcd 3.4 lacks it, and it adds an entry to the raft log. It is used only once
-        authentication is known to be enabled, because etcd then logs each rejected login.
+        This normally sends an empty login, because etcd's rejection shows whether authentication
+        is enabled. The AuthStatus request would be simpler, but etcd 3.4 lacks it, and it adds an
+        entry to the raft log. AuthStatus is used only once authentication is known to be enabled,
+        because etcd then logs each rejected login.
         """
         status = self._auth_status() if Client._auth_was_enabled else None
         if status is not None:
@@ -719,7 +731,10 @@ class Client:
         return protowire.get_int(self._auth_status() or b"", _AUTH_STATUS_REVISION)
 
     def auth_revision_from_metrics(self) -> int:
-        """Return the auth revision from the metrics, which costs etcd more, or 0 if absent."""
+        """Return the auth revision from etcd's metrics, or 0 if the metric is absent.
+
+        This puts more load on etcd than `auth_revision` does.
+        """
         page = self.transport.failover(
             lambda url, timeout: self.transport.get_page(url, "/metrics", timeout)
         )
@@ -755,7 +770,10 @@ def _require_member(membership: responses.Membership, member_id: int) -> Member:
 
 
 def _with_status(member: Member, status: responses.EndpointStatus | None) -> Member:
-    """Return a member with the details from its status, unless another member responded."""
+    """Return a member with the details from its status.
+
+    Return the member unchanged if there is no status, or if the status is from a different member.
+    """
     if status is None or status.member_id != member.id:
         return member
     return dataclasses.replace(

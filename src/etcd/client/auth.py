@@ -31,7 +31,7 @@ def new_password() -> str:
 
 
 def read_store(client: Client) -> AuthStore:
-    """Return the names of all users and roles, and the details of the charm's own.
+    """Return the names of all users and roles, with details for those that the charm manages.
 
     Raises:
         errors.EtcdError: etcd does not respond.
@@ -63,7 +63,9 @@ def apply_changes(client: Client, changes: Iterable[Change], passwords: Mapping[
         errors.EtcdError: etcd rejected a change or does not respond.
     """
     for change in changes:
-        log.info("etcd access: %s %s", change.operation.value, _describe(change))
+        log.info(
+            "Changing etcd's access control: %s %s", change.operation.value, _describe(change)
+        )
         method, fields = _request(change, passwords.get(change.user) or new_password())
         _call(client, method, *fields)
 

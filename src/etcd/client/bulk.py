@@ -95,7 +95,7 @@ def iter_prefix(
 
 
 def iter_directories(transport: Transport, prefix: bytes, revision: int) -> Iterator[bytes]:
-    """Yield each `PREFIX + NAME + "/"` that some key starts with, at one request for each."""
+    """Yield each `PREFIX + NAME + "/"` that some key starts with. Each takes one request."""
     start, end = prefix, prefix_end(prefix)
     while found := _read_page(transport, start, end, 1, revision, keys_only=True).entries:
         name, slash, _ = found[0].key[len(prefix) :].partition(b"/")
@@ -161,7 +161,7 @@ def _read_page(
         request += bytes_field(_RANGE_END, end)
     request += int_field(_LIMIT, limit)
     request += int_field(_REVISION, revision) + int_field(_KEYS_ONLY, keys_only)
-    # The values may be far larger than those of the previous page.
+    # Use a generous timeout: the values may be far larger than those of the previous page.
     response = _call(transport, "KV/Range", request, min(limit, 8) * _LARGEST_VALUE)
     entries: list[KeyValue] = []
     numbers: dict[int, int] = {}

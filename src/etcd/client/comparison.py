@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
 
-_EXTRA_ROUNDS = 3  # of reads, after a round that showed a conflict
+_EXTRA_ROUNDS = 3  # further rounds of reads after a round that showed a conflict
 
 Pair = frozenset[int]
 """Two member IDs."""

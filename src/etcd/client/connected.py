@@ -1,8 +1,8 @@
-"""Find out to which peers a member has opened connections of its own.
+"""Find out which peers a member has opened outgoing connections to.
 
 A member whose outgoing connections are blocked by a proxy or a firewall still looks healthy,
-because the others connect to it. etcd counts a peer as active only while its own stream to that
-peer is open (`peerStatus` in rafthttp).
+because the other members connect to it. But etcd's metrics count a peer as active only while the
+member's own stream to that peer is open (`peerStatus` in rafthttp).
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ import re
 from etcd.client import https
 from tls.pem_files import TLSFiles
 
-# The gauge is a count. A member that joined a running cluster has a second, temporary transport
-# to each peer (`remote` in rafthttp), and reports 2 for a peer once it has used both.
+# Accept any value above 0. A member that joined a running cluster has a second, temporary
+# transport to each peer (`remote` in rafthttp), and reports 2 once it has used both.
 _ACTIVE = re.compile(
     r'^etcd_network_active_peers\{[^}]*Remote="([0-9a-f]{1,16})"[^}]*\} [1-9][0-9]*$', re.MULTILINE
 )

@@ -20,8 +20,9 @@ log = logging.getLogger(__name__)
 class Election:
     """One candidate in an election. The winner holds a key that is attached to its lease.
 
-    Any etcd client with write access can forge the key. It is therefore valid only if it has a
-    lease and names a candidate. If it names this candidate, it must have this candidate's lease.
+    Any etcd client with write access can forge the key. So the key counts as valid only if it has
+    a lease and its value is the name of a candidate. If that name is this candidate's, the lease
+    must be this candidate's too.
 
     Attributes:
         usurper: the quoted value of the last forged key that this candidate replaced or removed.
@@ -82,7 +83,11 @@ class Election:
         if found is None or (found.lease and _name(found) == self._name):
             return
         self.usurper = repr(_name(found)[:40])
-        log.warning("Another etcd client wrote %s to the election key %s", self.usurper, self._key)
+        log.warning(
+            "An etcd client other than the charm wrote %s to the charm's election key %s",
+            self.usurper,
+            self._key,
+        )
 
     def set_client(self, client: Client) -> None:
         """Use another client from now on, without giving up the key."""

@@ -13,7 +13,8 @@ if TYPE_CHECKING:
 # etcd's text (rpctypes/error.go, 3.4 to 3.7), the exception to raise, and our message.
 _REJECTIONS: tuple[tuple[str, type[errors.RefusedError], str], ...] = (
     ("unhealthy cluster", errors.UnhealthyError,
-     "etcd rejected the membership change: a member is down, or the last one was under 5 s ago"),
+     "etcd rejected the membership change: a member is down, or the last change was under "
+     "5 s ago"),
     ("not enough started members", errors.UnhealthyError,
      "etcd rejected the membership change: too few started members would remain for quorum"),
     ("in sync with leader", errors.NotInSyncError,
@@ -24,18 +25,21 @@ _REJECTIONS: tuple[tuple[str, type[errors.RefusedError], str], ...] = (
     ("member not found", errors.NoSuchMemberError, "the cluster has no such member"),
     ("not supported for learner", errors.LearnerError, "a learner cannot serve this request"),
     ("permission denied", errors.RefusedError,
-     "authentication is enabled, and this client lacks the permission"),
+     "authentication is enabled, and this client lacks permission for the request"),
     ("user name is empty", errors.RefusedError,
      "authentication is enabled, and this client has no user name"),
     ("invalid auth token", errors.RefusedError,
      "authentication is enabled, and this client's token is invalid"),
     ("database space exceeded", errors.NoSpaceError,
-     "the database has reached its quota. `juju status` says whether the charm can free space"),
-    ("corrupt cluster", errors.CorruptError, "a CORRUPT alarm is active"),
+     "the database has reached its quota. Run `juju status` to see whether the charm can free "
+     "space"),
+    ("corrupt cluster", errors.CorruptError,
+     "etcd rejects requests because a CORRUPT alarm is active"),
     ("has been compacted", errors.CompactedError, "the revision has been compacted"),
 )  # fmt: skip
 
-# etcd's text when it runs but cannot reach consensus, and whether it may still apply the request.
+# etcd's error texts when it runs but cannot reach consensus. The flag says whether etcd may still
+# apply the request.
 _NO_QUORUM = (
     ("no leader", False),
     ("leader changed", True),
@@ -53,9 +57,9 @@ _CONNECTION_FAILURES = (
     ("Network is unreachable", "network is unreachable"),
     ("Hostname Verification", "its certificate is for a different name"),
     ("CERTIFICATE_VERIFY_FAILED", "its certificate is not trusted"),
-    ("BAD_CERTIFICATE", "it does not trust our client certificate"),
+    ("BAD_CERTIFICATE", "it does not trust this unit's client certificate"),
     ("CERTIFICATE_REQUIRED", "it requires a client certificate"),
-    ("UNKNOWN_CA", "it does not trust our client certificate"),
+    ("UNKNOWN_CA", "it does not trust this unit's client certificate"),
     ("WRONG_VERSION_NUMBER", "it does not use TLS"),
     ("andshake", "the TLS handshake failed"),
     ("DNS resolution failed", "its name cannot be resolved"),

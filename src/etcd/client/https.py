@@ -23,9 +23,11 @@ def context(ca: pathlib.Path, cert: pathlib.Path, key: pathlib.Path) -> ssl.SSLC
         OSError: a file is missing or invalid.
     """
     result = ssl.create_default_context(cafile=str(ca))
-    # Python 3.13 and later require extensions that some CAs omit. etcd does not.
+    # Python 3.13 and later require certificate extensions that some CAs omit. etcd does not
+    # require them, so turn that check off.
     result.verify_flags &= ~ssl.VERIFY_X509_STRICT
-    # Earlier versions require the root above an intermediate CA. Vault's charm does not send it.
+    # Trust an intermediate CA without its root, because Vault's charm does not send the root.
+    # Python before 3.13 would require the root.
     result.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     result.load_cert_chain(str(cert), str(key))
     return result

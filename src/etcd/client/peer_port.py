@@ -23,9 +23,9 @@ _MAX_RESPONSE = 1 << 20  # bytes
 def has_started(peer_url: str, generation: GenerationId, tls: TLSFiles) -> bool:
     """Return whether a member of `generation` runs at `peer_url` and has been part of a quorum.
 
-    A restored member lists no client URLs. It registers its own through raft when it starts, so
-    they appear in its member list only after a quorum has committed that entry and the member has
-    applied it.
+    This checks whether the member's own entry in its member list has client URLs. A restored
+    member starts without them, and registers them through raft. So they appear only after a quorum
+    has committed that entry and the member has applied it.
 
     Args:
         peer_url: the member's peer URL.

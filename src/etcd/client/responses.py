@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 ALARM_TYPES = {"NOSPACE": 1, "CORRUPT": 2}
 """The values of etcd's `AlarmType` enum."""
 
-# Numbers of the fields that are newer than `etcd3`.
+# Numbers of the protobuf fields that the `etcd3` library is too old to know.
 _MEMBER_IS_LEARNER = 5
 _STATUS_APPLIED_INDEX = 7
 _STATUS_ERRORS = 8

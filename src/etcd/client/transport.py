@@ -109,8 +109,9 @@ class Transport:
     def _check_connection(self, endpoint: str, timeout: float) -> float:
         """Check that an endpoint responds, and return the seconds that are left of `timeout`.
 
-        gRPC reports a connection attempt that times out like a request that times out. Checking
-        first lets a request that cannot be repeated fail over from a machine that is down.
+        gRPC reports a connection timeout and a request timeout in the same way, so after either
+        one the request may have been applied. With this check first, a request that must not be
+        repeated can still fail over from a machine that is down.
         """
         began = time.monotonic()
         try:

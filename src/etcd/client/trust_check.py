@@ -21,7 +21,7 @@ def can_load(pem: bytes, etcdctl: pathlib.Path, endpoint: str, tls: TLSFiles) ->
     """Return whether `etcdctl` still reaches a member with `pem` added to its trusted CAs.
 
     Raises:
-        errors.ToolError: it does not reach the member without `pem` either.
+        errors.ToolError: `etcdctl` cannot reach the member even without `pem`.
     """
     trusted = tls.ca.read_bytes()
 

@@ -30,8 +30,8 @@ def has_data(data_dir: pathlib.Path) -> bool:
 def is_untouched(data_dir: pathlib.Path) -> bool:
     """Return whether etcd has not yet stored anything in a data directory.
 
-    An empty database does not count, because etcd creates one before it tries to join. A directory
-    that cannot be listed is assumed to hold data.
+    A directory with only an empty database counts as untouched, because etcd creates that file
+    before it tries to join. A directory that cannot be listed is assumed to hold data.
     """
     unread: list[OSError] = []
     walk = os.walk(data_dir, onerror=unread.append)
@@ -130,7 +130,10 @@ def _revision(database: pathlib.Path) -> int:
 
 
 def _read_error(what: str, error: Exception) -> errors.EtcdError:
-    """Return the error for a failed read. It blames the data unless resources were short."""
+    """Return the error for a failed read.
+
+    This is `UnreadableError` if the machine was short of resources, and otherwise `DataError`.
+    """
     transient = isinstance(error, OSError) and error.errno in _TRANSIENT_ERRNOS
     return (errors.UnreadableError if transient else errors.DataError)(
         f"{what} cannot be read: {error}"

@@ -23,7 +23,10 @@ OWNER_ONLY = 0o700
 
 
 def reclaim_all(folder: pathlib.Path, root: int, owner: str | None) -> bool:
-    """Reclaim `prepared/` or `kept/` and the data in it; return whether anything changed."""
+    """Make root the owner of `prepared/` or `kept/` and of the data directories in it.
+
+    Return whether anything changed.
+    """
     details = lstat(folder.name, root)
     if details is None:
         return False
@@ -42,11 +45,11 @@ def reclaim_all(folder: pathlib.Path, root: int, owner: str | None) -> bool:
 
 
 def reclaim(path: pathlib.Path, parent: int, owner: str | None) -> bool:
-    """Make root the owner of stamped data, except its `etcd/`; return whether anything changed.
+    """Make root the owner of a data directory, except for its `etcd/` subdirectory.
 
-    Files are rewritten, because the previous owner may still have them open. A file that is
-    temporarily unreadable only gets a new owner: it may be the stamp, and data without a stamp
-    belongs to no generation.
+    Return whether anything changed. Each file is rewritten, because the previous owner may still
+    have it open. A file that is temporarily unreadable only gets a new owner and is not removed.
+    It may be the stamp, without which the data could not be matched to a cluster generation.
     """
     with files.open_directory(path.name, parent) as descriptor:
         if not set_owner_and_mode(descriptor, GROUP_TRAVERSE, owner):
@@ -76,9 +79,10 @@ def reclaim(path: pathlib.Path, parent: int, owner: str | None) -> bool:
 
 
 def set_owner_and_mode(descriptor: int, mode: int, owner: str | None) -> bool:
-    """Give an open directory this process's user and `mode`; return whether that changed it.
+    """Make this process's user the owner of an open directory, and set its mode.
 
-    With `GROUP_TRAVERSE`, its group becomes that of `owner`.
+    Return whether anything changed. With the mode `GROUP_TRAVERSE`, the directory also gets the
+    group of the user `owner`.
     """
     details = os.fstat(descriptor)
     uid, gid = os.geteuid(), files.owner_ids(owner)[1] if mode == GROUP_TRAVERSE else -1

@@ -1,4 +1,4 @@
-"""Retained data, which was moved aside: its metadata, and copying it to another directory."""
+"""Describe and copy retained data: old etcd data that was moved aside and not deleted."""
 
 from __future__ import annotations
 

@@ -39,7 +39,7 @@ WORK_DIRS = ("fetched", "backup", "trial")
 def locate_data(
     machine: pathlib.Path, storage: pathlib.Path | None
 ) -> tuple[pathlib.Path, pathlib.Path | None]:
-    """Return the data root in use, and the storage that the data must still move to, if any.
+    """Return the data root in use, and the storage that the data must still move to, or None.
 
     Args:
         machine: the data root on the machine's own disk.
@@ -71,8 +71,8 @@ class DataRoot:
     def ensure(self) -> bool:
         """Create the root and its directories; return whether anything changed.
 
-        This also removes unfinished `.part` directories. Only one is built at a time, so any that
-        exists was left by a crash.
+        This also removes unfinished `.part` directories. The charm builds only one such directory
+        at a time, so any that exists now was left by a crash.
         """
         changed = self.reclaim_ownership()
         for folder in (self.path, self.prepared_dir, self.kept_dir):
@@ -90,18 +90,21 @@ class DataRoot:
                 files.remove(leftover)
 
     def remove_leftovers(self) -> None:
-        """Remove files left by killed hooks. No restore or configuration check may be running."""
+        """Remove files left by killed hooks.
+
+        Do not call this while a restore or a configuration check is running.
+        """
         with contextlib.suppress(OSError):
             self._remove_unfinished()
             for name in ("fetched", "trial"):
                 files.remove(self.path / name)
 
     def reclaim_ownership(self) -> bool:
-        """Make root the owner of all but the `etcd/` directories; return whether that changed any.
+        """Make root the owner of everything except the `etcd/` directories.
 
-        Earlier charm revisions gave the whole data root to the etcd user, and the distribution's
-        package does so whenever it is configured. Files that this user may have added are not
-        trusted.
+        Return whether anything changed. Earlier charm revisions gave the whole data root to the
+        etcd user, and the distribution's package does so whenever it is configured. Files that the
+        etcd user may have added are not trusted.
 
         Raises:
             errors.DataError: `current` is a link or is not a directory.
@@ -151,8 +154,8 @@ class DataRoot:
     def fence(self, token: str, fence: Fence) -> bool:
         """Prevent systemd from starting etcd on the current data, if it belongs to `token`.
 
-        The stamp is read and the fence file is written through one directory descriptor, so a
-        concurrent rename cannot cause other data to be fenced.
+        One directory descriptor is used both to read the stamp and to write the fence file. So if
+        the directory is renamed meanwhile, the fence cannot end up on different data.
 
         Returns:
             False if the current data belongs to another generation.
@@ -179,7 +182,7 @@ class DataRoot:
             os.close(folder)
 
     def read_fence(self) -> Fence | None:
-        """Return the fence on the current data, or None if it is not fenced."""
+        """Return why etcd is barred from starting on the current data, or None if it is not."""
         path = self.current / data_stamp.FENCE_FILE
         try:
             return Fence.from_json(path.read_text())
@@ -190,7 +193,10 @@ class DataRoot:
             return Fence(stamp.generation + 1, "", "")  # assume the next generation
 
     def unfence(self) -> None:
-        """Remove the fence. Only a newer generation record may allow the data to run again."""
+        """Remove the fence file, so that etcd can start on the current data again.
+
+        Call this only if a newer generation record says that this data is valid.
+        """
         (self.current / data_stamp.FENCE_FILE).unlink(missing_ok=True)
 
     def create_current(self, stamp: Stamp, *, closed: bool = False) -> pathlib.Path:
@@ -260,8 +266,9 @@ class DataRoot:
         free, needed = other.free_bytes(), self.used_bytes()
         if free < needed:
             raise errors.TargetError(
-                f"{other.path} has {free // 2**20} MiB free, but the data needs "
-                f"{needed // 2**20 + 1} MiB. It stays in {self.path}. Attach a larger storage"
+                f"{other.path} has {free // 2**20} MiB free, but etcd's data needs "
+                f"{needed // 2**20 + 1} MiB. The data stays in {self.path}. Attach a larger "
+                "storage volume"
             )
 
     def delete_current(self) -> None:
@@ -281,8 +288,8 @@ class DataRoot:
     def begin_prepare(self, stamp: Stamp) -> pathlib.Path:
         """Create and return a stamped directory to restore into, with client access blocked.
 
-        Its `etcd/` does not exist yet, as the restore tool requires. Follow with `finish_prepare`
-        or `discard_prepared`.
+        Its `etcd/` subdirectory does not exist yet, as the restore tool requires. Afterwards, call
+        `finish_prepare` or `discard_prepared`.
         """
         part = self._create_stamped(self._part(stamp.token), stamp, closed=True)
         (part / inspection.ETCD_DIR).rmdir()
@@ -342,9 +349,10 @@ class DataRoot:
         return self._make_current(self.prepared_dir / token, token)
 
     def reinstate_retained(self, token: str) -> bool:
-        """Make the newest retained data of `token` current; return False if it already is.
+        """Make the newest retained data of the generation `token` the current data.
 
-        Client access is unblocked, because a rollback is never rolled back itself.
+        Return False if that data is already current. This rolls back a restore. Client access is
+        unblocked at once, because a rollback is final and so cannot lose the clients' writes.
 
         Raises:
             errors.DataError: other data is current, or no such data was retained.
@@ -361,7 +369,9 @@ class DataRoot:
     def delete_retained(self, kept: RetainedData) -> None:
         """Delete retained data permanently."""
         if kept.path.parent != self.kept_dir:
-            raise errors.DataError(f"{kept.path} is not retained data of {self.path}")
+            raise errors.DataError(
+                f"{kept.path} is not one of the retained data directories in {self.path}"
+            )
         self.reclaim_ownership()
         files.remove(kept.path)
         files.fsync(self.kept_dir)
@@ -398,7 +408,7 @@ class DataRoot:
         return files.used_bytes(self.current) if files.is_folder(self.current) else 0
 
     def inspect_disk(self, broken: str = "", facts: bool = False) -> Disk:
-        """Return the planner's view of this root.
+        """Return the state of this data root, in the form that the planner reads.
 
         Args:
             broken: why etcd cannot use the current data, or "" if no problem is known.
@@ -446,7 +456,9 @@ class DataRoot:
             return False
         self._check_no_current()
         if source is None or not source.is_dir():
-            raise errors.DataError(f"There is no data for generation token {token[:8]}")
+            raise errors.DataError(
+                f"This unit has no etcd data for the cluster generation with token {token[:8]}"
+            )
         files.rename(source, self.current)
         (self.current / retained.METADATA_FILE).unlink(missing_ok=True)
         return True

@@ -1,4 +1,8 @@
-"""The stamp, which names a data directory's generation, and the fence file that disables it."""
+"""The two marker files of a data directory.
+
+The stamp says which cluster generation the data belongs to. The fence file prevents etcd from
+starting on the data.
+"""
 
 from __future__ import annotations
 
@@ -84,4 +88,7 @@ def read_stamp(folder: pathlib.Path) -> Stamp:
             raise errors.UnreadableError(
                 f"Cannot read {folder / STAMP_FILE}: {error.strerror}. The data is unchanged"
             ) from error
-        raise errors.DataError(f"the data in {folder} has no readable stamp") from error
+        raise errors.DataError(
+            f"the data in {folder} has no valid stamp.json, the file that says which cluster it "
+            "belongs to"
+        ) from error

@@ -42,7 +42,8 @@ def compare_hashes(
         client: a client of the cluster.
         base: the comparison of revisions, with the members' versions and sizes.
         leader: the raft leader's member ID. It is hashed last.
-        subject: stop as soon as a majority agrees with this member. None hashes all members.
+        subject: a member ID. Hashing stops as soon as a majority agrees with that member. With
+            None, all members are hashed.
     """
     first = _hash_members(client, base, leader, subject)
     conflicts = _hash_conflicts(first)
@@ -68,10 +69,11 @@ def _hash_members(
 
 
 def _hash_conflicts(comparison: Comparison) -> frozenset[Pair]:
-    """Return the pairs whose hashes differ although they are comparable.
+    """Return the pairs of members whose hashes are comparable but differ.
 
-    Hashes are comparable for the same compaction and the same etcd version. Patch releases have
-    changed which deleted keys a hash covers.
+    Two hashes are comparable if the members have the same compact revision and the same etcd
+    version. The version matters because patch releases have changed which deleted keys a hash
+    covers.
     """
     versions = {member.id: member.version for member in comparison.voters}
     return frozenset(
@@ -108,7 +110,8 @@ def majority_hash(
     """Return the hash that a backup at `revision` must have, or None if no member can provide it.
 
     Members are hashed until a majority agrees, so that a diverged member cannot vouch for its own
-    backup. If they differ without a majority, the result contradicts the local member's hash.
+    backup. If the hashes differ and there is no majority, return a hash that differs from the
+    local member's, so that a backup of the local member fails verification.
 
     Args:
         client: a client of the cluster.

@@ -29,7 +29,8 @@ class Report:
 
     Attributes:
         fault: what is wrong.
-        member_id: the member whose data differs. A member that replaces it has another ID.
+        member_id: the ID of the member whose data differs. The report does not apply to a
+            replacement member, which has a new ID.
         pid: the etcd process that is stalled.
         at: when the stall was last seen, in monotonic seconds.
     """
@@ -73,7 +74,7 @@ def current_stall() -> Fault:
     if report.pid != ready_pid():
         return Fault.NONE
 
-    # The keeper's sandbox hides etcd's threads, so this part of the diagnosis is made here.
+    # Check for a disk wait here and not in the keeper, whose sandbox hides etcd's threads.
     if report.fault is Fault.HUNG and stall.waits_for_disk(report.pid):
         return Fault.SLOW_DISK
     return report.fault

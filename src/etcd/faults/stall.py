@@ -1,7 +1,8 @@
 """Diagnose a member that runs but serves no linearizable read.
 
-A restart helps only a member that is hung. It harms one that waits for its disk, catches up,
-receives a snapshot or is being defragmented. Samples of its progress and metrics tell them apart.
+A restart helps only if the member is hung. It does harm if the member is waiting for its disk,
+catching up, receiving a snapshot or being defragmented. This module tells these cases apart by
+sampling the member's progress and metrics.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ class Sample:
     Attributes:
         at: monotonic seconds.
         applied: its applied raft index, or 0 if it did not report its status.
-        size: bytes of its database, or 0 likewise.
+        size: bytes of its database, or 0 if it did not report its status.
         syncs: total seconds and count of WAL syncs, and of database commits. Empty if the member
             did not serve its metrics.
         receiving: it is receiving a snapshot from the raft leader.

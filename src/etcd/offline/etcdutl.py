@@ -10,7 +10,7 @@ from cluster.analysis import queries
 from etcd.server import service
 from machine import processes
 
-_PASSES = 4  # a restore reads and writes the file, then reads the copy for its hash and its keys
+_PASSES = 4  # times that a restore reads or writes the whole database; used for the timeout
 
 
 def program() -> list[str]:

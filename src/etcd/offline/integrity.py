@@ -1,7 +1,8 @@
 """Check a data directory for damage without running etcd.
 
-etcd's log is not enough to condemn data: it can contain text that clients sent, and an error can
-have a temporary cause. Data counts as unusable only if these checks find the damage too.
+An error in etcd's log is not enough to declare data unusable: the log can contain text that
+clients sent, and an error can have a temporary cause. Data counts as unusable only if these checks
+find the damage too.
 """
 
 from __future__ import annotations
@@ -51,7 +52,8 @@ def confirm_failure(
             return False
         return listed is not None and written is not None and written[0] not in listed
     with contextlib.suppress(OSError):
-        if failure.retrying:  # etcd has the files open: only the end of its log can be compared
+        # etcd is running and has the files open, so only check the WAL's last index.
+        if failure.retrying:
             with contextlib.suppress(ValueError):
                 return wal.last_entry(data_dir)[1] == failure.last_index
             return False
@@ -67,7 +69,7 @@ def confirm_failure(
 
 
 def as_unconfirmed(failure: Failure, check_error: str = "") -> Failure:
-    """Return a copy of the failure that no longer blames the data.
+    """Return a copy of the failure that no longer counts as a problem with the data.
 
     Args:
         failure: the failure that could not be confirmed.
@@ -164,8 +166,9 @@ def _first_needed_file(logs: list[pathlib.Path], index: int) -> int | None:
 
 
 def _checksums_match(path: pathlib.Path, until: float) -> bool:
-    """Return whether the checksums of a WAL file match. Records not reached by `until` pass.
+    """Return whether the checksums of a WAL file match.
 
+    Checking stops at the monotonic time `until`, and the remaining records are assumed to be good.
     A partly written last record is not damage, because etcd truncates it.
     """
     crc, end = 0, 0

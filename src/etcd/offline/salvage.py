@@ -107,7 +107,9 @@ def _single_member_cluster(folder: pathlib.Path, timeout: float) -> Generator[Cl
 
     def check_deadline() -> None:
         if time.monotonic() > until:
-            raise errors.DataError(f"etcd did not start on a copy of the data in {timeout:.0f} s")
+            raise errors.DataError(
+                f"etcd did not start on a copy of the data within {timeout:.0f} s"
+            )
 
     config = temporary.make_config("salvage", folder)
     try:

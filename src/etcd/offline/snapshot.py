@@ -31,9 +31,9 @@ if TYPE_CHECKING:
 _CHUNK = 1024 * 1024
 SLOW_DISK = queries.DISK_READ_RATE  # the disk speed that timeouts assume, in bytes per second
 _INCOMPLETE_DATABASE = (
-    "{path} has no trailing hash and is not a complete etcd database. It is damaged, or was "
-    "copied while etcd was writing. Nothing was changed. Restore a snapshot (`juju run "
-    "etcd/leader snapshot` takes one), or a copy made while etcd was stopped"
+    "{path} has no trailing hash, and is not a complete etcd database. The file is damaged, "
+    "or was copied while etcd was writing. Nothing was changed. Restore a snapshot instead (`juju "
+    "run etcd/leader snapshot` takes one), or a copy that was made while etcd was stopped"
 )
 
 
@@ -109,11 +109,14 @@ def verify(
         pages = file.meta.size
         if details.st_size < pages:
             raise errors.SnapshotError(
-                f"{path} is truncated: it has {details.st_size} bytes of at least {pages}"
+                f"{path} is truncated: it has {details.st_size} bytes, but should have at least "
+                f"{pages}"
             )
         hashed = details.st_size % snapshot_stream.SNAPSHOT_BLOCK == snapshot_stream.SNAPSHOT_HASH
         if not hashed and details.st_size % snapshot_stream.SNAPSHOT_BLOCK:
-            raise errors.SnapshotError(f"{path} is truncated: it ends within its hash")
+            raise errors.SnapshotError(
+                f"{path} is truncated: the SHA-256 at its end is incomplete"
+            )
         sha256 = sha256 or _hash(path, details.st_size, hashed)
         facts = _facts_of(path, file) if hashed else _facts_without_hash(path, file)
     _check_version(path, facts, binary_version, empty)
@@ -125,8 +128,9 @@ def verify(
         raise errors.BadHashError(_INCOMPLETE_DATABASE.format(path=path)) from error
     if not hashed and not allow_missing_hash:
         raise errors.BadHashError(
-            f"{path} has no trailing hash. It is truncated, or is a copy of a member's database. "
-            "To restore it anyway, add `allow-missing-hash=true`"
+            f"{path} has no trailing hash, which every etcd snapshot ends with. The file is "
+            "either truncated or a copy of a member's database file. To restore it anyway, add "
+            "`allow-missing-hash=true`"
         )
     return SnapshotInfo(
         path=path,
@@ -410,7 +414,7 @@ def _status(path: pathlib.Path) -> dict[str, Any]:
 
 
 def refuse_full(folder: pathlib.Path, needed: int) -> None:
-    """Refuse what does not fit.
+    """Raise an error if a folder's disk has fewer than `needed` bytes free.
 
     Raises:
         errors.TargetError: the folder cannot be used, or has less than `needed` bytes free.

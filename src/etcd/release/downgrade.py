@@ -1,8 +1,8 @@
 """Downgrade etcd's storage version, so that the previous minor release can read the data.
 
 A member downgrades its storage only after a raft snapshot covers every entry that the newer
-version wrote. etcd takes one every `snapshot-count` entries, so this module generates entries to
-move an idle cluster along.
+version wrote. etcd takes a raft snapshot every `snapshot-count` entries, so this module generates
+entries to make even an idle cluster take one.
 """
 
 from __future__ import annotations
@@ -75,8 +75,8 @@ def cancel(online: Client) -> None:
 def _is_downgraded(online: Client, version: str) -> bool:
     """Return whether the cluster version and every member's storage version are downgraded.
 
-    Check both: storage versions lag the cluster version by a few seconds, so low ones may be about
-    to rise.
+    Both are checked because storage versions follow the cluster version with a delay of a few
+    seconds. If the cluster version is still high, a low storage version may be about to rise.
     """
     wanted = versions.minor_of(version)
     if versions.minor_of(online.cluster_version()) != wanted:

@@ -62,7 +62,8 @@ def find_problem(
         folder: a temporary directory on a disk with space for the data. It is created and removed.
         present: the configuration of the installed etcd, if that must convert the copy first. See
             `needs_raft_snapshot` and the `downgrade` module.
-        earlier_raft_snapshot: the result of `raft_snapshot` from before `snapshot_file` was taken.
+        earlier_raft_snapshot: the result of calling `raft_snapshot` before `snapshot_file` was
+            taken.
 
     Raises:
         errors.EtcdError: the dry run could not finish, for a reason unrelated to the release.
@@ -91,8 +92,9 @@ def find_problem(
 def needs_raft_snapshot(runs: tuple[int, ...], to: tuple[int, ...]) -> bool:
     """Return whether an upgrade needs a new raft snapshot first, so that it skips old WAL entries.
 
-    etcd 3.7 crashes on entries that 3.5 wrote (seen with 3.7.3). They are replayed until the next
-    raft snapshot, which 3.6 takes after `snapshot-count` entries.
+    etcd 3.7 crashes on WAL entries that 3.5 wrote (seen with 3.7.3). etcd replays all entries
+    since the last raft snapshot when it starts, and 3.6 takes a new snapshot only after
+    `snapshot-count` entries.
     """
     return runs[:2] == (3, 6) and to[:2] == (3, 7)
 
@@ -111,7 +113,8 @@ def _raft_snapshots(data_dir: pathlib.Path) -> list[pathlib.Path]:
 def raft_snapshot(data_dir: pathlib.Path) -> tuple[str, bytes]:
     """Return the name and contents of the newest raft snapshot; both are empty if there is none.
 
-    etcd keeps only five, so a busy member may delete this one while a large database is copied.
+    The contents are read now because etcd keeps only five raft snapshots. A busy member may delete
+    this file while a large database is being copied.
 
     Raises:
         errors.DataError: the file is too large to be a raft snapshot.
@@ -129,9 +132,10 @@ def raft_snapshot(data_dir: pathlib.Path) -> tuple[str, bytes]:
 def membership_mismatches(snapshot_file: pathlib.Path, members: Iterable[Member]) -> list[str]:
     """Describe each difference between the members in a snapshot and etcd's member list.
 
-    etcd 3.6 trusts the database, so after an upgrade it would fail to start or dial removed
-    members. etcd 3.5.1 to 3.5.19 leave promoted members recorded as learners (etcd#19557), and
-    releases before 3.5.26 keep some removed members.
+    etcd 3.6 takes the membership from the database. With such a difference, it would fail to start
+    after an upgrade, or would connect to removed members. etcd 3.5.1 to 3.5.19 leave promoted
+    members recorded as learners (etcd#19557), and releases before 3.5.26 keep some removed
+    members.
     """
     listed = {member.id: member for member in members}
     with bbolt.File(snapshot_file) as file:
@@ -182,7 +186,7 @@ def _copy(
         if name and int(name[17:33], 16) <= applied
     }
     for name in older & names:
-        with contextlib.suppress(FileNotFoundError):  # etcd keeps five
+        with contextlib.suppress(FileNotFoundError):  # etcd may have just deleted it
             _copy_sparse(data_dir / "member" / "snap" / name, member / "snap" / name)
     if (
         earlier_raft_snapshot[0] in older
@@ -199,7 +203,10 @@ def _copy(
     logs = wal.log_files(target)
     since = int(newest_snapshot(target)[17:33] or "0", 16)
     if (names and not older) or (logs and int(logs[0].name[17:33], 16) > since):
-        raise errors.DataError("The member took too many writes while its database was copied")
+        raise errors.DataError(
+            "Cannot make a consistent copy of the data: the member received too many writes "
+            "during the copy"
+        )
     _truncate_wal(logs, applied)
 
 

@@ -41,7 +41,7 @@ def install(release: pathlib.Path | None, waits: int = apt.LOCK_TIMEOUT) -> bool
         waits: as for `apt.install`.
     """
     with contextlib.suppress(OSError):  # a full disk is reported by the steps below
-        libraries.exclude_from_needrestart()  # first: apt runs needrestart
+        libraries.exclude_from_needrestart()  # do this first, because apt runs needrestart
     try:
         users.ensure_user(processes.WORKER, _NO_HOME)
         install_etcd(release, waits)
@@ -56,7 +56,8 @@ def install(release: pathlib.Path | None, waits: int = apt.LOCK_TIMEOUT) -> bool
 
 def record_failure(why: str) -> None:
     """Record why etcd cannot be installed. The charm retries on `update-status` and at boot."""
-    users.ensure_user(service.USER, service.DATA_ROOT)  # hooks create its TLS keys meanwhile
+    # Create the user anyway, because hooks write TLS keys that it must own.
+    users.ensure_user(service.USER, service.DATA_ROOT)
     mark_pending()
     files.ensure_dir(_PROBLEM.parent)
     files.write(_PROBLEM, why)
@@ -69,7 +70,8 @@ def begin_install(release: pathlib.Path | None, charm_dir: pathlib.Path) -> None
         release: as for `install`.
         charm_dir: the charm's directory.
     """
-    users.ensure_user(service.USER, service.DATA_ROOT)  # hooks create its TLS keys meanwhile
+    # Create the user now, because hooks write TLS keys that it must own during the installation.
+    users.ensure_user(service.USER, service.DATA_ROOT)
     mark_pending()
     try:
         processes.check_output(

@@ -1,4 +1,4 @@
-"""The etcd releases on this machine: the active, the staged and the previous one.
+"""Manage the etcd releases on this machine: the active, the staged and the previous release.
 
 Each release has its own directory, named after its version and the digest of its `etcd` binary.
 Symbolic links mark the three roles. The service runs the release that the `etcd` link points to.
@@ -31,9 +31,12 @@ COMMANDS = pathlib.Path("/usr/local/bin")
 PACKAGED = pathlib.Path("/usr/bin")
 _PROGRAMS = ("etcd", "etcdctl", "etcdutl")
 _RESOURCE_DIGEST = "release.sha256"
-"""Holds the digest of the resource that a release came from. Packaged releases lack this file."""
+"""The file that holds the digest of the Juju resource that a release came from.
+
+A release from the distribution's package has no such file.
+"""
 _PACKAGE_STATE = "package.seen"
-"""Holds the sizes and mtimes that the package's binaries had when they were last staged."""
+"""The file that records the sizes and mtimes of the package's binaries when they were staged."""
 _DIGEST_LENGTH = 12  # characters of the digest in a release name
 _FOLDER = re.compile(r"etcd-\d+\.\d+\.\d+-[0-9a-f]+")
 _PARTIAL_PREFIX = ".etcd-release-"  # prefix of the directories in which releases are assembled
@@ -80,7 +83,8 @@ def preserve_active() -> None:
     release = _preserve_binaries(old or PACKAGED)
     files.replace_symlink(link, folder(release))
     link_commands()
-    # Without the digest file, an operator created the link and owns its target.
+    # Delete the old directory only if the charm created it, as the digest file shows. Otherwise an
+    # operator created the link and owns its target.
     if old is not None and (old / _RESOURCE_DIGEST).exists():
         shutil.rmtree(old, ignore_errors=True)
 
@@ -95,7 +99,8 @@ def stage_packaged() -> str:
 def package_changed() -> bool:
     """Return whether the package's binaries changed since they were staged and dpkg has finished.
 
-    The server and the tools are separate packages, which dpkg unpacks one after the other.
+    Waiting for dpkg matters because the server and the tools are separate packages, which it
+    unpacks one after the other.
     """
     by_resource = (_staged_link() / _RESOURCE_DIGEST).exists()
     changed = not by_resource and (PACKAGED / "etcd").exists() and not _is_packaged(_staged_link())
@@ -218,7 +223,8 @@ def _linked_release(link: pathlib.Path) -> str:
     """Return the name of the release that a link points to, or "" if there is no link.
 
     Raises:
-        errors.UnreadableError: the link cannot be read. Returning "" would delete its release.
+        errors.UnreadableError: the link cannot be read. If "" were returned instead, the release
+            would look unused and be deleted.
     """
     try:
         return pathlib.Path(os.readlink(link)).name.removeprefix("etcd-")
@@ -229,7 +235,11 @@ def _linked_release(link: pathlib.Path) -> str:
 
 
 def _folders() -> Iterator[pathlib.Path]:
-    """Yield the charm's release directories. Earlier revisions' are recognised by their marker."""
+    """Yield the release directories that the charm created.
+
+    Directories from earlier charm revisions have other names, and are recognised by their digest
+    file.
+    """
     for path in service.INSTALLED.parent.glob("etcd-*"):
         if _FOLDER.fullmatch(path.name) or (path / _RESOURCE_DIGEST).exists():
             yield path

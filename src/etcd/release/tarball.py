@@ -118,7 +118,8 @@ def check_binaries(folder: pathlib.Path) -> tuple[int, int, int]:
     """Check that the binaries in `folder` run here and share one version; return that version.
 
     Raises:
-        errors.InstallError: they do not, or a required binary is missing.
+        errors.InstallError: a binary does not run, the versions differ, or a required binary is
+            missing.
     """
     paths = {name: folder / name for name in _PROGRAMS if (folder / name).exists()}
     _check_architectures({name: _elf_machine(path) for name, path in paths.items()})
@@ -195,7 +196,7 @@ def _check_sums(found: dict[str, str], sums: dict[str, str] | None) -> None:
     ]
     if wrong:
         raise errors.InstallError(
-            f"SHA256SUMS in the etcd resource has a wrong or missing checksum for "
+            "SHA256SUMS in the etcd resource has a wrong or missing checksum for "
             f"{' and '.join(wrong)}. Nothing was changed"
         )
 
@@ -203,8 +204,8 @@ def _check_sums(found: dict[str, str], sums: dict[str, str] | None) -> None:
 class _Bounded(io.BufferedReader):
     """A reader that limits the size of each read and the total size.
 
-    `tarfile` reads a header whole, however long the archive says it is, and a huge header of zeros
-    compresses to almost nothing.
+    Without a limit, a small malicious archive could exhaust memory. `tarfile` reads each header in
+    one piece, whatever its declared size, and a huge header of zeros compresses to almost nothing.
     """
 
     def read(self, size: int | None = -1, /) -> bytes:

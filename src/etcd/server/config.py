@@ -155,7 +155,8 @@ def render(config: Config, force_new_cluster: bool = False) -> str:
 def unsupported_reason(config: Config) -> str:
     """Return why this etcd version cannot apply the configuration, or "" if it can.
 
-    A test start would not show this, because old versions ignore unknown options in the file.
+    A test start would not reveal the problem, because old versions of etcd ignore unknown options
+    in the file.
     """
     version = config.version
     first = TLS_1_3_FROM.get(version[:2], TLS_1_3_FROM[3, 5])
@@ -163,7 +164,10 @@ def unsupported_reason(config: Config) -> str:
         return ""
     here = ".".join(map(str, version))
     needed = ".".join(map(str, first))
-    return f"requiring {config.tls_min_version} needs etcd {needed} or later, and this is {here}"
+    return (
+        f"a minimum TLS version of {config.tls_min_version} needs etcd {needed} or later, but "
+        f"this unit has etcd {here}"
+    )
 
 
 def ensure_config(config: Config) -> bool:
@@ -201,9 +205,10 @@ def strip_startup_options(text: str) -> str:
 
 
 def closed_to_clients(config: Config) -> Config:
-    """Return a configuration that blocks clients, by trusting only the peer CA on their port.
+    """Return a configuration that blocks clients, by trusting only the peer CA on the client port.
 
-    The client port presents the peer certificate, which the JSON gateway also connects with.
+    The client port then presents the peer certificate. The JSON gateway uses the same certificate
+    to connect.
     """
     return dataclasses.replace(config, server_tls=config.peer_tls, gateway_tls=None, gateway=True)
 

@@ -37,7 +37,7 @@ _BIND_TIMEOUT = 20.0  # seconds
 _POLL = 0.1  # seconds
 _MAX_LOG_BYTES = 1 << 20  # bytes
 _REQUIRED_BYTES = 256 << 20  # bytes; etcd preallocates two WAL files
-_MAX_ELECTION_MS = 1000  # a lone member waits one election timeout before it becomes leader
+_MAX_ELECTION_MS = 1000  # keeps the test short: a lone member waits this long to become leader
 _SENDER = struct.Struct("3i")  # unix(7): process, user, group
 _SYSTEMD = pathlib.Path("/run/systemd/system")
 _SKIPPED_DIRECTIVES = (
@@ -207,9 +207,9 @@ def _await_ready(notify: socket.socket, process: subprocess.Popen[bytes], user: 
         elif process.poll() is not None:
             return False
     raise errors.ToolError(
-        f"etcd did not become ready within {READY_TIMEOUT:.0f} s in a check of its new "
-        "configuration. "
-        "The previous configuration stays in use. The charm will retry"
+        "Cannot check etcd's new configuration: a test instance of etcd did not become ready "
+        f"within {READY_TIMEOUT:.0f} s. The previous configuration stays in use. The charm will "
+        "retry"
     )
 
 
@@ -228,8 +228,11 @@ _UNRELATED_FAILURES = (
     FailureKind.CERTIFICATE,
     FailureKind.ADDRESS,
 )
-"""Failures that the options cannot cause. The real addresses were checked separately, so an
-address error here means that another program took the temporary loopback port."""
+"""Failures of the test instance that the configuration cannot have caused.
+
+This includes address errors. The real addresses are checked separately, so such an error means
+that another program took the temporary loopback port.
+"""
 
 
 def _rejection_reason(lines: Sequence[str], code: int) -> str:

@@ -37,13 +37,13 @@ class Failure:
     """The cause of an etcd exit, with a message for the operator.
 
     Attributes:
-        differing_members: how many members had a different hash in etcd's start-up check. One is
-            enough to make etcd exit, so this does not show which side is wrong.
+        differing_members: how many other members had a different hash in etcd's start-up check. A
+            single difference makes etcd exit, so the exit does not show which member is wrong.
         last_index: the last index in the WAL, if etcd exited because the raft leader reported a
             higher commit index.
         retrying: systemd has already started etcd again. That attempt has the data open and may
-            succeed, so the failure is reported but does not condemn the data, unless `last_index`
-            is set.
+            succeed. So the failure is reported, but the data is not considered unusable unless
+            `last_index` is set.
     """
 
     kind: FailureKind
@@ -73,10 +73,10 @@ class Failure:
 
 
 _REASONS: tuple[tuple[str, FailureKind, str], ...] = (
-    # These come first: their errors quote URLs that other parties chose.
+    # Match these first, because their errors quote URLs that could match a later pattern.
     (r"member count is unequal|unmatched member while checking PeerURLs|"
      r"error validating peerURLs|couldn't find local name|has different advertised",
-     FailureKind.MISMATCH, "the initial cluster differs from the member list"),
+     FailureKind.MISMATCH, "its initial-cluster setting differs from the cluster's member list"),
     (r"permanently removed from the cluster", FailureKind.REMOVED,
      "the cluster removed this member"),
     (r"no space left on device", FailureKind.DISK_FULL, "the disk is full"),
@@ -155,8 +155,8 @@ _PLAIN_ERROR = re.compile(r"[0-9-]{10} [0-9:.]+ [CE] \| (?:[a-z/]+: )?(.+)")
 def parse_last_error(lines: Sequence[str]) -> Failure | None:
     """Return the last error that etcd logged at any level.
 
-    If etcd cannot read a file, it logs only a warning before it exits. Use this only for an etcd
-    that no client can reach, because clients can influence warnings.
+    This is needed because etcd logs only a warning before it exits if it cannot read a file. Use
+    this only for an etcd that no client can reach, because clients can influence warnings.
     """
     for line in reversed(lines):
         entry = _parse_entry(line)
@@ -220,12 +220,13 @@ def _printable(text: str) -> str:
 def read_last_failure() -> Failure | None:
     """Return why etcd last exited, or None if the journal does not show it.
 
-    Reading a large journal on a slow disk can time out. The result is then None too, and the charm
-    starts etcd again.
+    The result is also None if reading the journal times out, as it can for a large journal on a
+    slow disk. The charm then starts etcd again.
 
-    If etcd blamed its data and systemd is already starting it again, wait briefly for the outcome.
-    Each crash triggers a hook, which takes about as long to begin as systemd takes to restart
-    etcd, so without the wait every hook could find an attempt in progress and decide nothing.
+    If etcd reported damaged data and systemd is already restarting it, this waits briefly for the
+    outcome. Each crash triggers a hook, which takes about as long to begin as systemd takes to
+    restart etcd. Without the wait, every hook could find a restart in progress and never reach a
+    decision.
     """
     found = _read_journal()
     if found is None or found.blames_data or not found.retrying:

@@ -1,15 +1,18 @@
-"""Hold back all clients of a restored member, and let them in later without a restart.
+"""Block all clients of a restored member, and let them in later without a restart.
 
-A member on hold runs with its normal configuration, except that the CRL of its client port is a
-path that does not exist yet. etcd reads that file for every new connection, and rejects the
-connection if it cannot. Creating the path as a link to the real CRL lets clients in at once. This
-needs no firewall and no privileges in the kernel, so it also works in unprivileged containers.
+A member that is blocked in this way is "on hold". It runs with its normal configuration, except
+that the CRL of its client port is a path that does not exist yet. etcd reads that file for every
+new connection, and rejects the connection if it cannot. Creating the path as a link to the real
+CRL lets clients in at once. This needs no firewall and no kernel privileges, so it also works in
+unprivileged containers.
 
-The hold rejects the charm too, so it is kept short (`cluster.rules.restore.end_hold`).
+The hold blocks the charm's own requests too, so it is kept short
+(`cluster.rules.restore.end_hold`).
 
-The systemd unit decides at every start. Data with the `closed` marker starts on hold if `REQUEST`
-exists, and otherwise with the configuration that trusts only the units. `REQUEST` is in memory, so
-a reboot leads to the second case. Clients are blocked in both.
+If the data has the `closed` marker, the systemd unit chooses at every start how to block clients.
+If the file `REQUEST` exists, etcd starts on hold. Otherwise it starts with a configuration that
+trusts only the units' certificates. `REQUEST` is kept in memory, so after a reboot the second
+method is used.
 """
 
 from __future__ import annotations
@@ -29,7 +32,10 @@ CRL_LINK = pathlib.Path("/run/etcd/clients.crl")
 
 
 def request(token: str) -> None:
-    """Make the unconfirmed data with this token start on hold, if there is a CRL to link to."""
+    """Ask for etcd to start with clients on hold, on the restored data with this token.
+
+    This does nothing if the unit has no CRL, because the hold is released by linking to the CRL.
+    """
     if etcd_config.CRL.exists():
         files.ensure_dir(REQUEST.parent)
         files.write(REQUEST, token)
@@ -64,7 +70,8 @@ def is_active() -> bool:
 
 def release() -> None:
     """Let clients reach the running etcd."""
-    with contextlib.suppress(FileNotFoundError, FileExistsError):  # it exited, or is released
+    # Ignore the errors that mean that etcd has exited, or that the hold was already released.
+    with contextlib.suppress(FileNotFoundError, FileExistsError):
         CRL_LINK.symlink_to(etcd_config.CRL)
 
 

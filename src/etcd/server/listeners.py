@@ -1,7 +1,8 @@
-"""Where the running etcd listens, which differs from its configuration until it restarts.
+"""Find the addresses that the running etcd listens on.
 
-The systemd unit records the URLs at each start. An etcd that was started by the first release of
-the charm has no such record, so its sockets are read from the kernel instead.
+They can differ from the configured addresses until etcd restarts. The systemd unit records the
+URLs at each start. An etcd that was started by the first release of the charm has no such record,
+so its sockets are read from the kernel instead.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ def urls() -> frozenset[str]:
 
 def client_port() -> int | None:
     """Return the client port of the running etcd, or else the configured one, or else None."""
-    # The charm has always made etcd listen on loopback for clients, and never for peers.
+    # A loopback socket is the client port: the charm never makes etcd listen there for peers.
     ports = [port for host, port in _unrecorded_sockets() if host == _LOOPBACK]
     return ports[0] if len(ports) == 1 else etcd_config.client_port()
 

@@ -32,7 +32,10 @@ UNIT_DIR = pathlib.Path(__file__).resolve().parents[4]
 """The Juju unit's directory. It disappears when the unit is removed, even by force."""
 DATA_ROOT = pathlib.Path("/var/lib/etcd")
 KILL_GRACE_SECONDS = 0.4
-"""Seconds that etcd gets to exit when all members stop. It saves its database every 0.1 s."""
+"""Seconds that etcd gets to exit before it is killed, when all members are stopping.
+
+etcd saves its database every 0.1 s, so this is enough for the last writes.
+"""
 STOP_SECONDS = 120  # above etcd's longest request timeout: 5 s plus two elections of 50 s
 _STARTING = ("condition", "start-pre", "start")  # systemd's substates before etcd is ready
 
@@ -48,8 +51,9 @@ def blocks_clients() -> bool:
 def open_to_clients(root: DataRoot, wait: float = 0.0) -> bool:
     """Unblock client access, and return whether it was blocked.
 
-    A running etcd is restarted, unless it began on hold. If the charm later rolls the restore
-    back, the writes of those clients are lost.
+    A running etcd is restarted, unless it was started on hold (see `hold`), which needs no
+    restart. If the charm later rolls the restore back, the writes that clients have made since
+    this call are lost.
 
     Args:
         root: this unit's data root.
@@ -144,9 +148,9 @@ def stop(*, last: bool = False) -> bool:
     If it is the raft leader, etcd first tries to transfer leadership.
 
     Args:
-        last: no other member can take over. A leader would look for one until its request timeout,
-            so kill etcd after `KILL_GRACE_SECONDS`. That is safe, because every acknowledged write
-            is in the WAL.
+        last: no other member can take over leadership. A leader would keep trying until its
+            request timeout, so etcd is killed after `KILL_GRACE_SECONDS`. That is safe, because
+            every acknowledged write is in the WAL.
     """
     changed = state() in (Service.RUNNING, Service.FAILED)
     if changed and last:
@@ -171,8 +175,8 @@ def _await_no_process(wait: float) -> bool:
 def force_stop() -> None:
     """Stop etcd at once, and kill it directly if `systemctl` fails.
 
-    Older versions of systemd require more privileges than the caller may have. The conditions in
-    the unit file then prevent a restart.
+    `systemctl` can fail because older versions of systemd require more privileges than the caller
+    has. After a direct kill, the conditions in the unit file keep systemd from restarting etcd.
     """
     try:
         stop(last=True)
@@ -315,7 +319,11 @@ def _fingerprint() -> str:
 
 
 def _properties(*names: str) -> dict[str, str]:
-    """Return systemd properties of the service. A failure raises, so it never reads as stopped."""
+    """Return systemd properties of the service.
+
+    If `systemctl` fails, this raises an error, so that the failure is not mistaken for a stopped
+    service.
+    """
     properties = _systemctl("show", UNIT, f"--property={','.join(names)}").stdout
     return dict(line.split("=", 1) for line in properties.splitlines() if "=" in line)
 

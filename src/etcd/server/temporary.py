@@ -192,7 +192,7 @@ def start(
     program = program or service.binary("etcd")
     command = [str(program), "--config-file", str(alias / configuration.name)]
     if folder is not None:
-        # Be the OOM killer's first choice. Only the process itself is allowed to set this.
+        # Make the OOM killer choose this process first. Only the process itself may set its score.
         script = 'echo 1000 >/proc/self/oom_score_adj; exec "$@"'
         command = ["/bin/sh", "-c", script, "sh", *command]
     environment = service.environment()
@@ -245,7 +245,7 @@ def run_on_copy(
 def _rebase_paths(
     config: etcd_config.Config, directory: pathlib.Path, alias: pathlib.Path
 ) -> etcd_config.Config:
-    """Return the configuration for a process that reaches `folder` under the path `alias`."""
+    """Return the configuration for a process that reaches `directory` under the path `alias`."""
     if alias == directory.absolute():
         return config
     tls = pem_files.TLSFiles(

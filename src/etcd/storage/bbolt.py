@@ -62,7 +62,7 @@ class FormatError(ValueError):
 def _unpack(form: struct.Struct, data: mmap.mmap | bytes, at: int) -> tuple[Any, ...]:
     """Unpack a structure at an offset; raise FormatError if it lies outside the data."""
     if not 0 <= at <= len(data) - form.size:
-        raise FormatError("the file ends before one of its pages")
+        raise FormatError("the database file ends in the middle of a page")
     return form.unpack_from(data, at)
 
 
@@ -146,7 +146,7 @@ class File:
             if is_leaf(page):
                 return next(((key, value) for _, key, value in reversed(read_leaf(page))), None)
             page = next((self.page(child) for _, child in reversed(read_branch(page))), None)
-        raise FormatError("the tree is too deep")
+        raise FormatError("the database's page tree is too deep")
 
     def items(self, bucket: bytes | None) -> Iterator[tuple[bytes, bytes]]:
         """Yield a bucket's keys and values in key order."""
@@ -167,13 +167,13 @@ class File:
         """
         size = self.meta.page_size
         if not 0 < number < self.meta.pages:
-            raise FormatError(f"page {number} is outside the file")
+            raise FormatError(f"database page {number} is outside the file")
         _, kind, _, overflow = _unpack(PAGE, self._map, number * size)
         if kind not in (BRANCH, LEAF):
             raise FormatError(f"unexpected page type {kind:#x}")
         end = (number + overflow + 1) * size
         if end > min(self.meta.size, len(self)):
-            raise FormatError("a page is longer than the file")
+            raise FormatError("a database page extends beyond the end of the file")
         return self._map[number * size : end]
 
     def _leaves(self, page: bytes, left: Iterator[int], depth: int) -> Iterator[bytes]:
@@ -182,7 +182,7 @@ class File:
             return
         for _, child in read_branch(page):
             if depth > _MAX_DEPTH or next(left, None) is None:  # more pages than the file has
-                raise FormatError("the tree is too deep or refers to a page twice")
+                raise FormatError("the database's page tree is too deep or refers to a page twice")
             yield from self._leaves(self.page(child), left, depth + 1)
 
     def _find(self, page: bytes, wanted: bytes) -> Element | None:
@@ -194,7 +194,7 @@ class File:
                 return None
             chosen = bisect.bisect_right([key for key, _ in children], wanted)
             page = self.page(children[max(chosen - 1, 0)][1])
-        raise FormatError("the tree is too deep")
+        raise FormatError("the database's page tree is too deep")
 
     def _read_meta(self) -> Meta:
         found: list[Meta] = []

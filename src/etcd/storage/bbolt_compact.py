@@ -87,7 +87,7 @@ class _Copy:
     def _tree(self, number: int, depth: int) -> int:
         """Copy a page and all its descendants; return its new page number."""
         if depth > _MAX_DEPTH:
-            raise FormatError("the tree is too deep")
+            raise FormatError("the database's page tree is too deep")
         page = self._read(number)
         if bbolt.is_leaf(page):
             return self._write(page)

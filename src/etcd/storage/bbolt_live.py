@@ -1,12 +1,12 @@
 """Read the rows of a running etcd's database, without a request to etcd and without a lock.
 
-bbolt never overwrites a page that its current meta page refers to. So pages are consistent if the
-meta page is the same before and after they were copied. Otherwise the copy is discarded and made
+bbolt never overwrites a page that its current meta page refers to. So copied pages are consistent
+if the meta page is the same before and after the copy. Otherwise the copy is discarded and made
 again. etcd commits up to ten times a second, or more often when keys are deleted, so pages are
 copied in small batches.
 
 Rows are ordered by revision and never change, so each batch continues after the last row of the
-previous one. That also holds when the file has grown or a defragmentation has replaced it.
+previous batch. This still works if the file has grown, or if a defragmentation has replaced it.
 """
 
 from __future__ import annotations
@@ -45,7 +45,9 @@ class Row(NamedTuple):
 
 
 def read(path: pathlib.Path, extract: Callable[[bbolt.File], _T]) -> _T:
-    """Return what `extract` finds in a consistent state of the file. It may be called again.
+    """Call `extract` on a consistent state of the file, and return its result.
+
+    If the file changes during the call, `extract` is called again.
 
     Raises:
         FormatError: the file is damaged.
@@ -62,7 +64,7 @@ def read(path: pathlib.Path, extract: Callable[[bbolt.File], _T]) -> _T:
             else:
                 if _is_current(path, file):
                     return found
-    raise TimeoutError("it changes too quickly")
+    raise TimeoutError("the database changes too quickly to be read consistently")
 
 
 def _is_current(path: pathlib.Path, file: bbolt.File) -> bool:
@@ -111,7 +113,7 @@ def _iter_leaves(file: bbolt.File, page: bytes, after: bytes, depth: int) -> Ite
         return
     children = bbolt.read_branch(page)
     if depth > _MAX_DEPTH or not children:
-        raise FormatError("the tree is too deep or has an empty branch")
+        raise FormatError("the database's page tree is too deep or has an empty branch")
     start = max(bisect.bisect_right(children, after, key=lambda child: child[0]) - 1, 0)
     for _, number in children[start:]:
         yield from _iter_leaves(file, file.page(number), after, depth + 1)

@@ -70,7 +70,7 @@ class Editor:
         """
         page = self.file.bucket(name)
         if page is None:
-            raise FormatError(f"there is no bucket {name.decode()}")
+            raise FormatError(f"the database has no bucket named {name.decode()}")
         self._trees[name] = Tree(self, page, before)
         return self._trees[name]
 
@@ -120,10 +120,11 @@ def write_metas(
 
 
 class Tree:
-    """A bucket that is extended at its right edge. It holds one page per level in memory.
+    """A bucket's B+tree that is extended at its right edge, where its last keys are.
 
-    For each level, it holds the children to the left of the edge. Every level has at least one, so
-    every branch has at least two children once the edge is written.
+    Only one page per level is held in memory. For each branch level, this keeps the children to
+    the left of the edge. Every level has at least one such child, so every branch has at least two
+    children once the edge is written.
     """
 
     def __init__(self, editor: Editor, root: bytes | None = None, before: bytes = _LAST) -> None:
@@ -164,7 +165,7 @@ class Tree:
             pass
 
     def _rebalance(self) -> bool:
-        """Fix one level that has nothing left of the edge; return False if there is none."""
+        """Fix a level that has no entry to the left of the edge. Return whether there was one."""
         levels, file = self._levels, self._editor.file
         if not levels[-1]:  # a root with one child: the child is the root
             levels.pop()
@@ -255,9 +256,10 @@ def append_hash(path: pathlib.Path) -> tuple[int, str]:
 def bump_revision(path: pathlib.Path, amount: int) -> int:
     """Raise the revision of a restored database, and mark all earlier revisions compacted.
 
-    For older tools, this does what `etcdutl snapshot restore --bump-revision --mark-compacted`
-    does: it writes an empty row at the new revision and sets `scheduledCompactRev`. etcd must not
-    have the file open. After a failure, the caller must discard the file.
+    This replaces `etcdutl snapshot restore --bump-revision --mark-compacted` on older etcd
+    releases, which lack those options. It writes an empty row at the new revision and sets
+    `scheduledCompactRev`. etcd must not have the file open. After a failure, the caller must
+    discard the file.
 
     Args:
         path: `member/snap/db` of a restored data directory.

@@ -103,9 +103,10 @@ def member_ids(data_dir: pathlib.Path) -> tuple[int, int] | None:
 
 
 def last_entry(data_dir: pathlib.Path) -> tuple[int, int]:
-    """Return the term and index of the last entry, or of a later snapshot record.
+    """Return the term and index of the WAL's last entry, or of a later snapshot record.
 
-    An entry that a new leader rewrote supersedes the higher entries written before it.
+    This is the entry that was written last, which may not have the highest index: a new leader can
+    overwrite earlier entries.
     """
     snapshot_position = (0, 0)
     for log in reversed(log_files(data_dir)):  # the newest file may have only a snapshot record
@@ -126,10 +127,12 @@ def last_entry(data_dir: pathlib.Path) -> tuple[int, int]:
 def commit_tail(data_dir: pathlib.Path) -> int:
     """Mark every entry in the WAL as committed; return how many were not marked before.
 
-    A member learns that an entry is committed after writing it, and records that only with its
-    next write. If it is killed in between, its WAL ends with an acknowledged entry that
-    `--force-new-cluster` would discard. Entries that were never acknowledged become committed too,
-    so use this only on a copy of the data.
+    A member first writes an entry, then learns that it is committed, and records that fact only
+    with its next write. If it is killed in between, its WAL ends with an acknowledged entry that
+    `--force-new-cluster` would discard.
+
+    Use this only on a copy of the data, because entries that were never acknowledged become
+    committed too.
 
     Raises:
         ValueError: the WAL is missing or has no hard state.

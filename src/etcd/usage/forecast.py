@@ -30,8 +30,8 @@ class Limits:
     def history_seconds(self, revision_rate: float) -> float | None:
         """Return the most seconds of history that etcd keeps, or None if it never compacts.
 
-        etcd compacts only now and then, so it keeps more than the retention: up to one more
-        period, but at most an hour more, or five minutes more in revision mode.
+        etcd compacts only at intervals, so it keeps more than the retention. In periodic mode the
+        extra is one retention period, but at most an hour. In revision mode it is five minutes.
 
         Args:
             revision_rate: new revisions per second.
@@ -49,7 +49,7 @@ class Forecast:
 
     Attributes:
         seconds: the time left, or None if the quota is never reached.
-        by_history: history fills the database, rather than the current versions of its keys.
+        by_history: the database is filled mainly by old versions of keys, not by current ones.
     """
 
     seconds: float | None

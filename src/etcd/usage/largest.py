@@ -1,6 +1,6 @@
-"""Find the prefixes whose keys take the most space, for a short message.
+"""Find the key prefixes that take the most space, to name them in a short message.
 
-This reads the keys through etcd's API, because the keeper may not open etcd's files.
+This reads the keys through etcd's API, because the keeper is not allowed to open etcd's files.
 """
 
 from __future__ import annotations
@@ -19,8 +19,9 @@ _MAX_PARTS = 3  # slash-separated parts in a prefix
 def find(client: Client, top: int = 3) -> tuple[list[PrefixUsage], int]:
     """Return the largest prefixes, largest first, and the bytes of all keys. History is ignored.
 
-    The depth is chosen for each prefix. `/registry/` is replaced by its largest parts if they make
-    up most of it, but `/sessions/` stays as it is if it consists of many small parts.
+    The depth is chosen separately for each prefix. For example, `/registry/` is replaced by its
+    largest sub-prefixes if they make up most of its size. But `/sessions/` is not split if it
+    consists of many small sub-prefixes.
 
     This reads every key and value once, a page at a time. It works under a NOSPACE alarm.
 

@@ -1,8 +1,8 @@
 """Measure what fills a member's database, by reading its file.
 
-etcd gets no request for this. So it works under any alarm, without quorum, and while etcd is
-stopped. etcd's API could not do it anyway: it shows history only through a watch, which makes the
-member load all remaining history into memory for every thousand revisions that it sends.
+No request is sent to etcd, so this works under any alarm, without quorum, and while etcd is
+stopped. etcd's API would be too costly in any case. It shows history only through a watch, and for
+every thousand revisions that it sends, the member loads all remaining history into memory.
 """
 
 from __future__ import annotations
@@ -93,12 +93,15 @@ def _fill(sizes: Tally, path: pathlib.Path, sample: float) -> Scan:
                 sizes.add(rows, sampled=True)
     except FileNotFoundError as error:
         raise errors.DataError(
-            "This unit has no etcd database yet. Use a unit that is a member of the cluster"
+            "This unit has no etcd database yet. Run the command on a unit that is a member of "
+            "the cluster"
         ) from error
     except OSError as error:
         raise errors.UnreadableError(f"Cannot read {path}: {error.strerror or error}") from error
     except (ValueError, IndexError) as error:
-        raise errors.DataError(f"{path} is damaged: {error}. Use another unit") from error
+        raise errors.DataError(
+            f"{path} is damaged: {error}. Run the command on another unit"
+        ) from error
     exact = exact and last.compacted <= first.revision
     revision = last.revision if sample else first.revision
     revisions = revision - first.revision

@@ -63,14 +63,14 @@ ORDERS = {
 
 @dataclasses.dataclass(frozen=True)
 class PrefixUsage:
-    """What a group of keys takes up. Sizes count keys and values, but not bbolt's overhead.
+    """The space that a group of keys takes. Sizes count keys and values, but no bbolt overhead.
 
     Attributes:
         prefix: what the keys start with. Keys of a longer prefix may form groups of their own.
         keys: the number of keys that exist.
         live_bytes: the size of their current versions.
         old_versions: the number of overwritten versions and deletions that are still stored.
-        history_bytes: the size of those. A compaction frees it.
+        history_bytes: the size of those old versions. A compaction frees this space.
         leased_keys: the number of keys that are attached to a lease.
         leases: the number of different leases that they are attached to.
         writes: the number of puts and deletes during the sample.
@@ -103,9 +103,9 @@ class PrefixUsage:
 def group_of(key: bytes, prefix: bytes, depth: int) -> bytes:
     """Return the prefix under which a key is counted.
 
-    That is `prefix` and up to `depth` further parts of the key, each ending in a slash. The key's
-    last part is never included. If there is no such part, the key's next word is used, so that
-    `user:1` and `user:2` are counted together.
+    That is `prefix` plus up to `depth` further parts of the key, each ending in a slash. The key's
+    last part is not included. If the key has no further slash, its next word is used instead, so
+    that `user:1` and `user:2` are both counted under `user:`.
     """
     start = end = len(prefix) + (key[len(prefix) : len(prefix) + 1] == b"/")
     for _ in range(depth):
@@ -172,7 +172,8 @@ def create() -> Generator[Tally]:
             yield Tally(database)
     except sqlite3.Error as error:
         raise errors.UnreadableError(
-            f"Cannot add up the keys: {error}. Free some space in /var/tmp, and try again"
+            f"Cannot add up the sizes of the keys: {error}. Free some space in /var/tmp, and try "
+            "again"
         ) from error
 
 

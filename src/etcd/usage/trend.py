@@ -1,7 +1,7 @@
 """Record the size of the database over the last day, and estimate its growth from that.
 
-A sample of a few seconds shows a runaway client at once, but knows nothing of nightly jobs or of
-clients that compact. The keeper therefore records the bytes in use every ten minutes.
+A sample of a few seconds reveals a runaway client at once, but it misses nightly jobs and
+compactions by clients. The keeper therefore also records the bytes in use every ten minutes.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ def estimate(cluster_id: int, now: float, path: pathlib.Path = FILE) -> Trend | 
 
 
 def _read(cluster_id: int, now: float, path: pathlib.Path) -> list[tuple[int, int]]:
-    """Return the time and the size of each recent measurement. A damaged file holds none."""
+    """Return the time and the size of each recent measurement, or [] if the file is damaged."""
     with contextlib.suppress(OSError, ValueError):
         lines = [map(int, line.split()) for line in path.read_text().splitlines()]
         return [

@@ -1,4 +1,4 @@
-"""Entry point of the archiver. Keepers of earlier revisions also start it by this name."""
+"""Entry point of the archiver. Keepers of earlier charm revisions also start it by this name."""
 
 import sys
 

@@ -1,8 +1,12 @@
-"""Uploads segments that no archiver on this unit is responsible for.
+"""Uploads archive segments that are left on this unit with no archiver to upload them.
 
-There are two sources. An archiver leaves its spool behind when another unit takes over. And the
-charm leaves the last segments of a replaced cluster here when the remote is unreachable
-(`backup.pitr.tail`). Both may be the only copy of their revisions, so every keeper uploads them.
+Such segments have two sources:
+
+- An archiver leaves its spool behind when another unit takes over.
+- After a restore, the charm puts the replaced cluster's last segments here if the remote is
+  unreachable (`backup.pitr.tail`).
+
+These segments may be the only copy of their revisions, so every keeper uploads its own.
 """
 
 from __future__ import annotations
@@ -67,5 +71,7 @@ class Outbox:
                 self._folder, archive.Archive(config.root(), config.folder).remote
             ).upload_waiting()
         except (RemoteError, OSError) as error:
-            log.warning("segments in %s were not uploaded yet: %s", self._folder, error)
+            log.warning(
+                "Cannot upload the archive segments in %s, and will retry: %s", self._folder, error
+            )
             self._retry_at = time.monotonic() + _RETRY

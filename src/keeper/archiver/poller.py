@@ -66,7 +66,8 @@ class Poller:
             try:
                 self.poll()
             except errors.EtcdError as error:
-                log.info("%s", error)  # the watch fails too, and reports the error
+                # Only log this: the watch fails too, and reports the error in the status.
+                log.info("The archiver cannot poll etcd: %s", error)
             time.sleep(max(POLL_INTERVAL - (time.monotonic() - began), POLL_INTERVAL / 10))
 
     def poll(self) -> None:
@@ -87,7 +88,9 @@ class Poller:
         self.fetch_lease_ttls(self._client)
         if time.monotonic() - self._hashed_at >= _HASH_INTERVAL:
             follower, before = self._follower(), self._hashed_at
-            self._hashed_at = time.monotonic()  # do not retry a timeout: hashes would overlap
+            # Set this first, so that a request that times out is not retried: etcd may still be
+            # computing that hash.
+            self._hashed_at = time.monotonic()
             try:
                 hashed = self._client.hash_kv(follower, head)
             except errors.RefusedError:
@@ -110,7 +113,8 @@ class Poller:
         if not revision:  # etcd 3.4 reports it only in its metrics, which are costly to fetch
             self._scraped_at = time.monotonic()
             revision = client.auth_revision_from_metrics()
-        # Disabling authentication increments the auth revision.
+        # Disabling authentication increments the auth revision. So if it was enabled and the
+        # revision is unchanged, it is still enabled, and etcd need not be asked.
         still_enabled = revision > 0 and self.auth == (revision, True)
         state = auth.AuthState(revision, still_enabled or bool(client.auth_enabled()))
         reading = AuthReading(asked, head, *state, client.revision(), time.time_ns())
@@ -124,10 +128,10 @@ class Poller:
             self.auth = max(state, self.auth) if revision and self.auth else state
 
     def take_auth(self, last: int) -> tuple[AuthReading, ...]:
-        """Return the readings for a segment that ends at revision `last`.
+        """Return the auth readings for a segment that ends at revision `last`.
 
-        The latest reading that precedes the next revision stays for the next segment, and so do
-        all later readings.
+        Some readings are also kept for the next segment: the last reading from before revision
+        `last + 1`, and all later readings.
         """
         with self._lock:
             readings = tuple(self._readings)
@@ -136,15 +140,15 @@ class Poller:
         return readings
 
     def _follower(self) -> str:
-        """Return the endpoint to hash on: a follower if possible, as hashing blocks its writes."""
+        """Return the endpoint to hash. A follower is preferred, because hashing blocks writes."""
         answers = [probe.status for probe in self._client.statuses() if probe.status]
         voters = [member for member in answers if not member.learner]
         if not voters:
-            raise errors.UnreachableError("no member responds")
+            raise errors.UnreachableError("no voting member responds")
         return next((m for m in voters if m.member_id != m.leader), voters[0]).endpoint
 
     def track_lease(self, lease: int) -> None:
-        """Have the TTL of a key's lease recorded in the segment's header. 0 means no lease."""
+        """Arrange for a lease's TTL to be recorded in the segment's header. 0 means no lease."""
         if not lease:
             return
         with self._lock:
@@ -185,7 +189,7 @@ class Poller:
         return missed is not None and time.time_ns() - max(missed.answered, since) > _MAX_LAG * 1e9
 
     def take_header_data(self, received: int) -> HeaderData:
-        """Remove and return the polled revisions and hashes up to `received`, and lease TTLs."""
+        """Remove and return the polled data for a segment that ends at revision `received`."""
         with self._lock:
             moments = tuple(m for m in self._samples if m.revision <= received)
             self._samples = [m for m in self._samples if m.revision > received]

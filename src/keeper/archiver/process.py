@@ -4,14 +4,14 @@ It watches all keys from the last archived revision and writes the events to seg
 (`etcd.changelog.segment`) in a local spool, from which they are uploaded. When another unit takes
 over, its archiver continues from the last segment on the remote.
 
-The archiver is a child process of the elected unit's keeper. That way changes never wait for a
-backup to finish.
+The archiver runs on the unit that is elected to take backups. It is a separate child process of
+the keeper, so that changes never wait for a backup to finish.
 
-The watch cannot continue if etcd has compacted the next revision. It should not continue if it is
-far behind, because catching up costs etcd more than a snapshot. In both cases the archiver skips
-to the newest revision and asks for a backup. The history in that backup fills the gap, unless it
-was compacted. The segment after a gap still has the revisions that were polled during the gap, so
-`undelete` can translate a time in the gap and read that revision from the cluster.
+The archiver skips to the newest revision in two cases: if etcd has compacted the next revision, or
+if the watch is so far behind that catching up would cost etcd more than a snapshot. It then asks
+for a backup, whose history fills the gap unless it was compacted. The segment after a gap holds
+the revisions that were polled during the gap. With these, `undelete` can convert a time in the gap
+to a revision, and read that revision from the cluster.
 """
 
 from __future__ import annotations
@@ -49,16 +49,15 @@ if TYPE_CHECKING:
 log = logging.getLogger("etcd-archiver")
 
 MAX_LAG_REVISIONS = 20_000  # above this lag, catching up costs etcd more than a snapshot
-_HUGE_REVISION = (
-    10_000  # changes from which the time to receive one revision does not count as lag
-)
+_HUGE_REVISION = 10_000  # changes in one revision; time spent receiving it does not count as lag
 _SEGMENT_SIZE = 16 << 20  # uncompressed bytes at which a segment is finished
 _IDLE_INTERVAL = 60.0  # seconds after which an empty segment records that nothing was written
 _BACKLOG_INTERVAL = 60.0  # seconds per segment while uploads are behind
-_BLOCKED_READ = 0.001  # a read that took longer, in seconds, found the stream's buffer empty
-_BATCH_DELAY = 0.1  # seconds to let changes accumulate: a wake-up costs more than a change
+_BLOCKED_READ = 0.001  # seconds; a read that takes longer had to wait for new data
+_BATCH_DELAY = 0.1  # seconds to let changes accumulate, which saves the CPU cost of wake-ups
 _DRAIN = 6.0  # seconds for the last segment to be written and uploaded before the process exits
 _RETRY = (1.0, 30.0)  # seconds between attempts: initial and maximum backoff
+_NO_SPACE = "this unit has no disk space for more archive segments"
 _ERRORS = (errors.EtcdError, RemoteError, OSError)
 
 
@@ -109,7 +108,7 @@ class Archiver:
         # Key 0 is the open segment.
         self._arrivals: dict[int, float] = {}
         self._auth = auth.AuthState(base[2], base[4])
-        self._header_due = False  # the next header has news, so write it even without changes
+        self._header_due = False  # write the next segment for its header, even without changes
         self._error = ""
         self._stopping = threading.Event()
         self._final = 0  # the cluster's revision when the stop was noticed
@@ -128,7 +127,7 @@ class Archiver:
             try:
                 self._watch(self._choose_start(), endpoint)
             except _ERRORS as error:
-                log.warning("%s", error)
+                log.warning("Archiving was interrupted, and will be retried: %s", error)
                 self._behind = self._behind or isinstance(error, OversizedError)
                 self._update_status(error=str(error))
             wait = (
@@ -153,10 +152,10 @@ class Archiver:
             time.sleep(_BATCH_DELAY / 2)
 
     def _choose_start(self) -> int:
-        """Return the revision after which to watch, once the spool has room.
+        """Wait until the spool has room, and return the revision after which to watch.
 
-        This is the last archived revision if possible, then the newest backup's revision, and as a
-        last resort the cluster's current revision.
+        This is the last archived revision if possible. The second choice is the newest backup's
+        revision, and the last resort is the cluster's current revision.
 
         Raises:
             errors.EtcdError: etcd does not respond.
@@ -164,9 +163,7 @@ class Archiver:
         """
         while self._spool.is_full():
             self._catch_up = (0, 0)
-            self._update_status(
-                error="" if self._spool.error else "no disk space for more archive segments"
-            )
+            self._update_status(error="" if self._spool.error else _NO_SPACE)
             time.sleep(_RETRY[0])
         known = (self._last, self._until) if self._last else self._archive_end()
         self._head = self._client.revision()
@@ -180,7 +177,7 @@ class Archiver:
                 return last
         now = time.time()
         gap = f"revisions {max(known[0], self._base[0]) + 1} to {self._head} were not archived"
-        log.warning("%s", gap)
+        log.warning("The change archive has a gap: %s. Requesting a backup to cover it", gap)
         self._last, self._until, self._previous, self._behind = self._head, now, "", False
         self._header_due = True
         self._update_status(gap=gap, gap_at=now, wanted=now)
@@ -190,9 +187,11 @@ class Archiver:
         """Return the last revision and the end time of the archive, including the spool.
 
         A unit that died during an upload may have left a truncated segment on a file-based remote.
-        So the last segment is checked. If it is damaged, it is deleted and archived again. Earlier
-        segments are never deleted: if they all looked damaged, the connection would be the likely
-        cause. A segment that is still in the spool is not checked, because it may be uploading.
+        So the last segment is checked, and if it is damaged, it is deleted and archived again.
+        Earlier segments are never deleted: if several segments looked damaged, a bad connection
+        would be the likelier cause. A segment that is still in the spool is not checked, because
+        its upload may be in progress.
+
         Segments that this application did not sign are ignored, because continuing after them
         could skip changes.
         """
@@ -211,7 +210,11 @@ class Archiver:
             finally:
                 shutil.rmtree(folder, ignore_errors=True)
             if not whole:
-                log.warning("deleting the archive's damaged last segment, %s", found[0].name)
+                log.warning(
+                    "The archive's last segment, %s, is damaged. Deleting it, and archiving its "
+                    "changes again",
+                    found[0].name,
+                )
                 self._remote.delete([found.pop(0)])
         found = [*found[:1], *waiting]
         return max(((s.last, s.ended) for s in found if s.cluster_id == own), default=(0, 0.0))
@@ -258,7 +261,10 @@ class Archiver:
             self._unwritten = False
 
     def _drained(self, writer: Writer) -> bool:
-        """After `drain`, finish the segment once it has every change; return whether it has."""
+        """Return whether the archiver may stop: `drain` was called and every change is written.
+
+        Once the open segment has every change up to the stop, this also finishes that segment.
+        """
         if not self._stopping.is_set():
             return False
         self._final = self._final or self._client.revision()
@@ -279,15 +285,19 @@ class Archiver:
     def _check_not_compacted(self) -> None:
         """Raise `errors.GapError` if etcd compacted revisions while the watch was catching up.
 
-        etcd may leave out the deletions of a revision that it compacts during that time.
+        If etcd compacts a revision during that time, it may omit that revision's deletions from
+        the watch, so the received changes cannot be trusted.
         """
         if not self._client.has_revision(self._last):
-            raise errors.GapError(f"revision {self._last + 1} was compacted before it was read")
+            raise errors.GapError(
+                f"etcd compacted revision {self._last + 1} before it could be archived"
+            )
 
     def _open_segment(self, after: int) -> Writer:
         self._began = time.monotonic()
         self._arrivals.pop(0, None)
-        self._until = min(self._until, time.time())  # in case the previous clock was ahead
+        # The previous segment's end time may come from a clock that was ahead.
+        self._until = min(self._until, time.time())
         return Writer(self._spool.folder / "next", self._here.cluster_id, after)
 
     def _add_response(self, writer: Writer, message: bytes) -> bool:
@@ -315,7 +325,8 @@ class Archiver:
         with contextlib.suppress(errors.EtcdError):
             # Put each lease's TTL in the same segment as its key.
             self._poller.fetch_lease_ttls(self._client)
-            # A write must not reach the remote without the auth state that protected it.
+            # Read the auth state now. Otherwise a restore could bring back these writes without
+            # the authentication that protected them.
             self._poller.read_auth(self._client, writer.last)
         self._check_auth()
         self._header_due = False
@@ -360,7 +371,7 @@ class Archiver:
         since = max(self._catch_up[1], self._huge_at)
         if behind > MAX_LAG_REVISIONS or self._poller.is_lagging(received, since):
             self._behind = True
-            raise errors.GapError(f"the archiver's watch is {behind} revisions behind")
+            raise errors.GapError(f"the archiver has fallen {behind} revisions behind the cluster")
         self._check_auth()
         self._update_status(received=received)
 
@@ -401,7 +412,7 @@ def main() -> int:
     untrusted.sanitize_logs()
     processes.lower_priority()  # etcd has priority over all of the keeper's processes
     with contextlib.suppress(PermissionError):  # not permitted in a container
-        os.setpriority(os.PRIO_PROCESS, 0, 0)  # but run ahead of a concurrent backup
+        os.setpriority(os.PRIO_PROCESS, 0, 0)  # get the CPU before a concurrent backup does
     threading.excepthook = _exit_on_thread_error
     processes.PATH = os.environ["PATH"]  # inherited from the keeper
     settings = json.loads(sys.stdin.readline())
@@ -420,7 +431,7 @@ def main() -> int:
         )
         started[0].run()
     except _ERRORS as error:
-        log.warning("%s", error)
+        log.warning("The archiver is exiting after an error: %s", error)
         return 1
     closed.join()  # it exits the process when the spool is drained
     return 0
@@ -428,7 +439,9 @@ def main() -> int:
 
 def _exit_on_thread_error(thrown: threading.ExceptHookArgs) -> None:
     """Exit if any thread fails. All threads are essential, and the keeper restarts the process."""
-    log.error("a thread of the archiver failed; exiting", exc_info=thrown.exc_value)
+    log.error(
+        "The archiver is exiting because one of its threads failed", exc_info=thrown.exc_value
+    )
     os._exit(1)
 
 

@@ -28,7 +28,9 @@ _RETRY = (1.0, 30.0)  # seconds between attempts: initial and maximum backoff
 
 
 class Spool:
-    """Uploads segments in order. The writer checks `is_full`, so the disk never fills up.
+    """A queue of segment files on disk, which it uploads in order.
+
+    The writer must check `is_full` before it adds more segments, so that the disk never fills up.
 
     Attributes:
         folder: the directory that holds the segments.
@@ -55,9 +57,10 @@ class Spool:
         self._waiting = {segment.name: segment for segment in self._recover()}
 
     def _recover(self) -> Iterator[archive.Segment]:
-        """Yield each cluster's segments up to the first damaged one, as after a power failure.
+        """Yield the segments that an earlier process left, up to each cluster's first damaged one.
 
-        The damaged segment and those after it are deleted. Their changes are archived again.
+        A power failure can damage a segment. The damaged segment and all later segments are
+        deleted, and their changes are archived again.
         """
         damaged: set[int] = set()
         names = sorted(str(path.relative_to(self.folder)) for path in self.folder.glob("*/*.seg"))
@@ -66,7 +69,10 @@ class Spool:
             if not compression.digest(path).sha256.startswith(segment.digest):
                 damaged.add(segment.cluster_id)
             if segment.cluster_id in damaged:
-                log.warning("deleting %s: it is damaged or follows a damaged segment", path)
+                log.warning(
+                    "Deleting the archive segment %s: it is damaged, or follows a damaged segment",
+                    path,
+                )
                 path.unlink()
             else:
                 yield segment
@@ -105,7 +111,7 @@ class Spool:
                 self.upload_waiting()
             except (RemoteError, OSError) as error:
                 self.error = str(error)
-                log.warning("%s", error)
+                log.warning("Cannot upload an archive segment, and will retry: %s", error)
                 time.sleep(wait)
                 wait = min(2 * wait, _RETRY[1])
             else:

@@ -85,14 +85,24 @@ class ArchiverSupervisor:
             try:
                 self._outbox.take_all(self._spool)
             except OSError as error:  # a full disk must not stop the backups
-                log.warning("cannot move the segments in %s: %s", self._spool, error.strerror)
+                log.warning(
+                    "Cannot move the leftover archive segments in %s to the upload queue: %s",
+                    self._spool,
+                    error.strerror,
+                )
         self._outbox.upload(config)
 
     def _record_exit(self) -> None:
-        """Record that the archiver exited. Otherwise it would seem to run on another unit."""
+        """Record in the status file that the archiver exited.
+
+        Otherwise the status would go stale, which looks the same as an archiver that has moved to
+        another unit.
+        """
         before, now = archiver_status.Status.read(self._status), time.time()
         since = before.waiting_since or before.at or now
-        why = "the archiver exited; see `journalctl -u etcd-keeper`"
+        why = (
+            "the archiver process exited. Run `journalctl -u etcd-keeper` on this unit to see why"
+        )
         status = dataclasses.replace(
             before, at=now, waiting_since=since, error=before.error or why
         )
@@ -124,7 +134,7 @@ class ArchiverSupervisor:
         self._process.stdin.flush()
         self._config_json = config_json
         self._pruned_at = -math.inf  # prune soon: `needed_backups` is unknown or out of date
-        log.info("started the archiver on this unit")
+        log.info("Started the archiver on this unit")
 
     def close(self) -> None:
         """Stop the archiver. Closing its standard input makes it upload its last segment."""
@@ -164,7 +174,8 @@ class ArchiverSupervisor:
     def prune(self, config: keeper_files.Config, listing: Listing, remote: rclone.Remote) -> None:
         """Delete segments older than `archive-retention`, and update this object's attributes.
 
-        Nothing is deleted while a backup that may be the base of those segments is unreadable.
+        Nothing is deleted while a backup's manifest is unreadable, because a restore from that
+        backup might need the old segments.
 
         Raises:
             RemoteError: the remote fails, or a needed backup has been deleted.
@@ -177,15 +188,20 @@ class ArchiverSupervisor:
         )
         self.restorable_since = found.restorable_since(old)
         if old and awaited:
-            log.info("not pruning the archive: the manifest of %s is unreadable", awaited)
+            log.info(
+                "Not deleting expired archive segments yet: the manifest of backup %s is "
+                "unreadable, and that backup may need them",
+                awaited,
+            )
             return
         if old and (gone := self.needed_backups - _stored_backup_ids(remote.child(config.folder))):
             raise RemoteError(
                 error_map.Kind.NOT_FOUND,
-                f"backup {min(gone)}, which the archive needs as a base, no longer exists",
+                f"backup {min(gone)} no longer exists, but the archived changes must be replayed "
+                "onto it",
             )
         if removed := recorded.delete(old):
-            log.info("deleted %d segments, expired under archive-retention", removed)
+            log.info("Deleted %d archive segments that were older than archive-retention", removed)
 
 
 def _stored_backup_ids(folder: rclone.Remote) -> set[str]:

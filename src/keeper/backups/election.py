@@ -80,10 +80,10 @@ class BackupElection:
     ) -> tuple[bool, bool]:
         """Return whether this unit should take backups, and whether etcd rejects writes.
 
-        While an alarm is active etcd grants no lease, yet a backup matters most then. So every
-        voter that finds the key vacant acts as if elected, and delays its backups by its `rank`,
-        followers first. As long as the first unit takes backups on time, the others find that none
-        is due.
+        While an alarm is active, etcd grants no leases, so there can be no election. But a backup
+        matters most at that time. So every voter that finds the key vacant acts as if it were
+        elected, and delays its backups according to its `rank`, with followers first. As long as
+        the first unit takes its backups on time, the other units find that no backup is due.
         """
         if self._election:
             self._election.set_candidates([m.name for m in voters])
@@ -117,7 +117,10 @@ class BackupElection:
         return False
 
     def take_usurper(self) -> str:
-        """Return the value that a non-member wrote to the key, or "". It is returned only once."""
+        """Return the value that another etcd client wrote to the election key, or "".
+
+        Each value is returned only once.
+        """
         if self._election is None or not self._election.usurper:
             return ""
         found, self._election.usurper = self._election.usurper, ""

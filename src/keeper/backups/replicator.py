@@ -105,11 +105,15 @@ class Replicator:
         try:
             self._status_fields = self._sync(job)
         except (RemoteError, OSError) as error:
-            log.warning("cannot update the secondary remote: %s", error)
+            log.warning("Cannot update the copies on the secondary remote: %s", error)
             self._fail(job, str(error))
         except Exception as error:  # otherwise the error would be lost with the thread
-            log.exception("unexpected error while copying to the secondary remote")
-            self._fail(job, f"unexpected error {error!r}; see `journalctl -u etcd-keeper`")
+            log.exception("Unexpected error while copying to the secondary remote")
+            self._fail(
+                job,
+                f"unexpected error {error!r}. Run `journalctl -u etcd-keeper` on this unit for "
+                "details",
+            )
         else:
             self._failures = 0
             self._next = time.time() + (0.0 if self._more else _LOOK)
@@ -134,7 +138,8 @@ class Replicator:
         missing = tuple(manifest for manifest in lacks if manifest.id not in damaged)
         if missing and job.elected:
             self._copy_backup(job, remote, missing[0])
-            copies, missing = catalog.read(), missing[1:]  # relist: retention needs their order
+            # List the copies again, because retention needs them in order.
+            copies, missing = catalog.read(), missing[1:]
         self._more, reached = job.elected and bool(missing), 0.0
         if job.elected and not missing:
             # Do this even if archiving is off, so that old segments expire as on the primary.
@@ -174,7 +179,7 @@ class Replicator:
     def _sync_owner_and_pins(self, job: CopyJob, catalog: Catalog, copies: Listing) -> Listing:
         """Claim the secondary folder if it has no owner, and mirror the primary remote's pins.
 
-        A pin that the remote does not allow to be deleted stays in force.
+        If the secondary remote refuses to delete a pin, that copy stays pinned.
 
         Raises:
             RemoteError: another application owns the folder, or it is not writable.
@@ -223,7 +228,7 @@ def _copy(job: CopyJob, remote: rclone.Remote, manifest: Manifest) -> None:
         catalog.publish(manifest, path)
         if pin := job.primary.pins.get(manifest.id):
             catalog.pin(manifest.id, pin)
-        log.info("copied backup %s to %s", manifest.id, catalog.remote.location)
+        log.info("Copied backup %s to %s", manifest.id, catalog.remote.location)
     finally:
         shutil.rmtree(folder, ignore_errors=True)
 

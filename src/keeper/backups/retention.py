@@ -24,10 +24,12 @@ log = logging.getLogger("etcd-keeper")
 
 _RESTORE_TIMEOUT = 6 * 3600.0  # seconds to prepare the largest database over a slow link
 _MIN_TIME_LIMIT = 10.0  # seconds that pruning may take, however short the backup interval is
-_UNREADABLE_GRACE = 86400.0  # seconds that an unreadable manifest blocks pruning of the archive
+_UNREADABLE_GRACE = 86400.0  # seconds for which an unreadable manifest blocks archive pruning
 _MAX_LOCKED = 3  # consecutive locked backups after which pruning stops
-_SINGLE_DELETES = 2  # backups deleted singly first: object locks release only one per round
-_BATCH_SIZE = 50  # backups per batch after those; the next backup may have to wait for a batch
+# The first backups are deleted one at a time. With object lock, usually only one backup becomes
+# deletable per round, so a batch would fail.
+_SINGLE_DELETES = 2
+_BATCH_SIZE = 50  # backups per batch; kept small because the next backup waits for the batch
 
 
 class UnreadableManifests:
@@ -58,7 +60,7 @@ def retention_policy(config: keeper_files.Config | None) -> schedule.Retention:
 
 
 def restore_in_progress(config: keeper_files.Config) -> bool:
-    """Return whether a restore is being prepared: other units may still download its files."""
+    """Return whether a restore is being prepared, so that units may still download backups."""
     root = DataRoot(pathlib.Path(config.workdir).parent)
     return root.is_preparing(_RESTORE_TIMEOUT)
 
@@ -102,7 +104,11 @@ def delete_backups(
             catalog.delete(manifest)
         except RemoteError as error:
             if error.kind is error_map.Kind.LOCKED:
-                log.info("cannot delete locked backup %s yet: %s", manifest.id, error)
+                log.info(
+                    "Cannot delete the expired backup %s yet, because it is locked: %s",
+                    manifest.id,
+                    error,
+                )
                 locked += 1
                 if locked == _MAX_LOCKED:
                     break
@@ -118,5 +124,5 @@ def delete_backups(
             batching = len(gone) > len(others)
         removed |= gone
         for each in sorted(gone):
-            log.info("deleted backup %s, expired under backup-retention", each)
+            log.info("Deleted backup %s, which had expired under backup-retention", each)
     return removed, ""

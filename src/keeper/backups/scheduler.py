@@ -47,8 +47,10 @@ _SWEEP = 3600.0  # seconds between clean-ups of interrupted uploads
 _DEFRAG_WAIT = 600.0  # seconds that a backup waits for a defragmentation of this member
 _MAX_BACKOFF = 60.0  # longest wait after an error, in seconds
 _STATUS_INTERVAL = 15.0  # seconds between status writes if only times and the revision changed
-_CLOSED = "backups are paused until the restore is confirmed"
-_DIVERGED = "this unit's data differs from the majority's, so another unit takes the backups"
+_CLOSED = "backups are paused until the restored cluster is confirmed to be working"
+_DIVERGED = (
+    "this unit's data differs from that of the other members, so another unit takes the backups"
+)
 _ERRORS = (errors.EtcdError, RemoteError, OSError)
 
 
@@ -120,7 +122,7 @@ class BackupScheduler:
         self._swept = 0.0
         self._cluster, self._version = 0, ""  # as reported by this unit's member
         self._verifier = Verifier()
-        self._fewest_overdue = 0  # expired backups that remained when their number last fell
+        self._fewest_overdue = 0  # the number of expired backups after it last decreased
         self._failed_at = 0.0
         self._backup_pending = False  # a due backup has not succeeded yet
         self._polled_at = 0.0
@@ -164,8 +166,12 @@ class BackupScheduler:
         except ValueError as error:
             self._update_status(now, role="blind", error=str(error))
         except Exception as error:  # the loop must survive to report the error
-            log.exception("unexpected error in the backup scheduler")
-            self._fail(now, f"unexpected error {error!r}; see `journalctl -u etcd-keeper`")
+            log.exception("Unexpected error in the backup scheduler")
+            self._fail(
+                now,
+                f"unexpected error {error!r}. Run `journalctl -u etcd-keeper` on this unit for "
+                "details",
+            )
         return _POLL_INTERVAL
 
     def _check_clock(self, now: float) -> None:
@@ -204,7 +210,7 @@ class BackupScheduler:
                 shutil.rmtree(self._config.own_workdir, ignore_errors=True)
             self._remote = None
         if self._config is None:
-            raise ValueError("the keeper's configuration is invalid")
+            raise ValueError("the configuration of etcd-keeper is invalid")
         return self._config
 
     def _poll(self, config: keeper_files.Config, now: float) -> float:
@@ -238,12 +244,14 @@ class BackupScheduler:
             error="" if self.status.error in (_CLOSED, _DIVERGED) else self.status.error,
         )
         if not held:
-            # The elected unit skips a backup if nothing changed, but does not publish that.
+            # The elected unit skips a backup if nothing changed, but does not tell the other
+            # units. So work out here whether it would have skipped one.
             skipped = now - self.status.covered_at(now) >= config.interval and self._is_unchanged(
                 now
             )
             unchanged = now if skipped else self.status.unchanged_at
-            # Earlier connection errors are over. Only the elected unit reports other problems.
+            # This poll succeeded, so clear earlier connection errors. Also clear the problems that
+            # only the elected unit reports.
             cleared = {"proof_error": "", "hindered": "", "stays": ""}
             self._succeed(now, unchanged_at=unchanged, overdue=0, overdue_at=0.0, **cleared)
             return _POLL_INTERVAL
@@ -265,20 +273,23 @@ class BackupScheduler:
         wait = min(max(config.interval, _LIST[0]), _LIST[1])
         if self._listed and now - self._listed < wait and not force:
             return
-        # Files left by killed actions.
+        # Remove the work directories that killed actions left behind.
         create.remove_stale_directories(pathlib.Path(config.workdir))
         try:  # listing a slow remote can outlast the election's lease
             with self._election.keep_alive() if held else contextlib.nullcontext():
                 found = self._catalog(config).read()
         except RemoteError as error:
             if error.kind is error_map.Kind.FULL and not self._cache_full:
-                log.warning("%s; caching manifests on the data disk instead", error)
+                log.warning(
+                    "Caching backup manifests on the data disk from now on, after this error: %s",
+                    error,
+                )
                 self._cache_full = True  # the working directory may be on another disk
                 self._refresh_listing(config, now, held=held, force=force)
                 return
             if not self._listed or error.kind is not error_map.Kind.FULL:
                 raise
-            log.warning("%s; using the previous listing", error)
+            log.warning("Cannot list the backups, so the previous listing is used: %s", error)
             found = self._listing
         self._use_listing(found, now)
 
@@ -332,9 +343,10 @@ class BackupScheduler:
         return self._archiver.needed_backups | self._verifier.backups_in_use
 
     def _archive_since(self, now: float) -> float:
-        """Return the last time at which the archive could not be verified yet, 0 if it is off.
+        """Return the last time at which it was too early to verify the archive.
 
-        Verifying the archive takes two backups with different revisions.
+        It is too early until there are two backups with different revisions. Return 0 if archiving
+        is off.
         """
         if self._config is None or not self._config.archive_interval:
             return 0.0
@@ -361,7 +373,7 @@ class BackupScheduler:
         return next(mine, None)
 
     def _is_unchanged(self, now: float) -> bool:
-        """Return whether the newest backup is ours and nothing has been written since."""
+        """Return whether this application took the newest backup, and nothing changed since."""
         newest = self._newest()
         if newest is None or not self._is_ours(newest):
             return False
@@ -395,12 +407,15 @@ class BackupScheduler:
         newest = self._newest()
         taken = self._taken_at(newest, now) if newest else 0.0
         up_to_date = newest and newest.has_same_minor(self._version) and self._is_unchanged(now)
-        # Enabling authentication creates no revision.
+        # Check the auth state separately, because enabling authentication creates no revision.
         up_to_date = (
             up_to_date and newest and not auth.differs(client, auth_history.state_of(newest))
         )
         if up_to_date and not self._archiver.needs_backup(taken):
-            log.info("skipping the backup: nothing changed since %s", newest.id if newest else "")
+            log.info(
+                "Skipping the scheduled backup: nothing has changed since backup %s",
+                newest.id if newest else "",
+            )
             self._succeed(now, unchanged_at=now)
             if self.status.overdue:  # the policy has changed, or pruning ran out of time
                 self._prune(config)
@@ -441,7 +456,7 @@ class BackupScheduler:
 
     def _back_up(self, config: keeper_files.Config, client: Client) -> None:
         manifest = back_up(config, client, self._root(config), self._cache, self._lock)
-        log.info("stored backup %s in %.1f s", manifest.id, manifest.duration)
+        log.info("Stored backup %s in %.1f s", manifest.id, manifest.duration)
         self._use_listing(self._listing.with_backup(manifest), self._listed)
         self._succeed(time.time())
 
@@ -453,7 +468,7 @@ class BackupScheduler:
             with self._election.keep_alive():
                 self._delete_expired(config, self._catalog(config))
         except RemoteError as error:
-            log.warning("cannot delete expired backups, will retry: %s", error)
+            log.warning("Cannot delete expired backups, and will retry: %s", error)
 
     def _delete_expired(self, config: keeper_files.Config, catalog: Catalog) -> None:
         self._archiver.prune(config, self._listing, self._root(config))
@@ -487,15 +502,18 @@ class BackupScheduler:
         if ours and self._election.rank and ours[0].taken_by != config.unit:
             return  # the unit that took the backup verifies it
         if ours and not ours[0].has_same_minor(self._version):
-            return  # it is from another minor version and could fail wrongly; wait for the next
+            # A backup from another minor etcd version could fail verification although it is good,
+            # so wait for the next backup.
+            return
         if self._verifier.is_due(config, ours, proven=bool(self.status.proven)):
             self._verifier.start(config, self._listing, ours[0])
 
     def _is_ours(self, manifest: Manifest) -> bool:
         """Return whether this application signed a backup. Without signing keys, assume it did.
 
-        Verification cannot show this. Anyone with write access to the remote can upload a snapshot
-        that restores correctly but holds a revision that the cluster never had.
+        A successful verification does not show who made a backup. Anyone with write access to the
+        remote can upload a snapshot that restores correctly, but holds data that the cluster never
+        had.
         """
         return manifest.id in self._listing.authentic or not self._has_keys
 
@@ -506,7 +524,7 @@ class BackupScheduler:
         self._update_status(now, failures=0, error="", **changes)
 
     def _fail(self, now: float, message: str) -> None:
-        log.warning("%s", message)
+        log.warning("Error in the backup scheduler, which will try again: %s", message)
         self._failed_at = time.time()
         holder = self.status.role == "holder"
         failures = self.status.failures + 1 if holder else self.status.failures
@@ -530,7 +548,7 @@ class BackupScheduler:
             try:
                 keeper_files.write(self._status_file, self.status.to_json())
             except OSError as error:  # this disk may be full while backups use another
-                log.warning("cannot write %s: %s", self._status_file, error.strerror)
+                log.warning("Cannot write %s: %s", self._status_file, error.strerror)
         if problem_changed and self._config:
             with contextlib.suppress(errors.EtcdError):
                 self._wake()

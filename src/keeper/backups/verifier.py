@@ -35,7 +35,7 @@ log = logging.getLogger("etcd-keeper")
 
 _BACKOFF = (60.0, 21600.0)  # seconds before retrying if verification cannot run: first, maximum
 _STOP_TIMEOUT = 5.0  # seconds that a cancelled verification has to remove its files
-_COPIES = 4  # of the database on disk at once: two for a verification and two for a backup
+_COPIES = 4  # database copies on disk at once: two for a verification and two for a backup
 _NO_ROOM = "not enough disk space on this unit to verify one backup while taking the next"
 
 
@@ -100,7 +100,10 @@ class Verifier:
         self._thread.start()
 
     def take_result(self) -> dict[str, str]:
-        """Return the `keeper_files.Status` fields of a finished verification once, else {}."""
+        """Return the `keeper_files.Status` fields of a finished verification, or else {}.
+
+        Each result is returned only once.
+        """
         if self._thread is None or self._thread.is_alive():
             return {}
         self._thread, self.backups_in_use = None, frozenset()
@@ -115,7 +118,10 @@ class Verifier:
         """Cancel the running verification. It starts from the beginning later."""
         if self._thread is None or self._cancelled:
             return
-        log.info("cancelling the verification of %s; it will be retried later", self._attempted_id)
+        log.info(
+            "Cancelling the verification of backup %s. It will be retried later",
+            self._attempted_id,
+        )
         self._cancelled, self._attempted_id = True, ""
         if self._child:
             self._child.kill()
@@ -152,11 +158,14 @@ class Verifier:
                 verify_archive(config, root, catalog, listing, proven, self._track_child)
         except (errors.EtcdError, RemoteError, OSError) as error:
             if not self._cancelled:  # `close` has already logged a cancellation
-                log.warning("cannot verify backup %s: %s", manifest.id, error)
+                log.warning("Cannot verify backup %s: %s", manifest.id, error)
             self._error = error
         except Exception as error:  # otherwise the error would be lost with the thread
-            log.exception("unexpected error while verifying backup %s", manifest.id)
-            message = f"unexpected error {error!r}; see `journalctl -u etcd-keeper`"
+            log.exception("Unexpected error while verifying backup %s", manifest.id)
+            message = (
+                f"unexpected error {error!r}. Run `journalctl -u etcd-keeper` on this unit for "
+                "details"
+            )
             self._error = InconclusiveError(message)
 
     def _handle_failure(self, error: Exception) -> dict[str, str]:
@@ -169,7 +178,10 @@ class Verifier:
         return {"hindered": str(error)}
 
     def _back_off(self) -> None:
-        """Back off: each attempt downloads the whole backup, and the cause may be permanent."""
+        """Delay the next attempt, for twice as long each time.
+
+        Each attempt downloads the whole backup, and the cause of the failure may be permanent.
+        """
         self._attempted_id, self.not_before = "", time.time() + self._wait
         self._wait = min(2 * self._wait, _BACKOFF[1])
 
@@ -207,7 +219,7 @@ def verify_backup(
         remove_work_files(config)
     hashed = (found.hash, found.compacted)
     proven = catalog.mark_verified(manifest, time.time(), found.keys, hashed)
-    log.info("verified backup %s in %.1f s", manifest.id, time.monotonic() - began)
+    log.info("Verified backup %s in %.1f s", manifest.id, time.monotonic() - began)
     return proven
 
 
@@ -244,7 +256,11 @@ def verify_archive(
     found = RecoveryPoints(listing, recorded.list_segments(manifest.cluster_id))
     plan = found.plan_roll_forward(manifest.revision, manifest.cluster_id)
     if plan is None or not manifest.hash:
-        log.info("archive not verified: it does not connect an earlier backup to %s", manifest.id)
+        log.info(
+            "Skipping the verification of the archive: it has no unbroken history from an "
+            "earlier backup to backup %s",
+            manifest.id,
+        )
         return manifest
     began, folder = time.monotonic(), config.own_workdir / "proof-fetched"
     try:
@@ -257,15 +273,15 @@ def verify_archive(
         raise InconclusiveError(gone) from error
     finally:
         remove_work_files(config)
-    log.info("verified the archive up to %s in %.1f s", manifest.id, time.monotonic() - began)
+    log.info("Verified the archive up to %s in %.1f s", manifest.id, time.monotonic() - began)
     return _mark_archive_verified(catalog, manifest)
 
 
 def _revision_already_verified(ours: Sequence[Manifest], manifest: Manifest) -> bool:
     """Return whether the archive was verified up to another backup of the same revision.
 
-    That result still holds, because nothing has been written since. It may not be repeatable: the
-    segments that it used may have been pruned.
+    That result still holds, because nothing has been written since. Repeating the verification
+    might be impossible, because the segments that it used may have been pruned.
     """
     here = (manifest.cluster_id, manifest.revision)
     same = (m for m in ours if (m.cluster_id, m.revision) == here and m.id != manifest.id)

@@ -20,13 +20,14 @@ log = logging.getLogger("etcd-keeper")
 _TOP = 3  # prefixes
 _PREFIX_LENGTH = 48  # characters
 _PAGE_TIMEOUT = 60.0  # seconds to read one page of keys
-_FIRST_WAIT = 5.0  # seconds, so that the first status for a small database names its prefixes
+_FIRST_WAIT = 5.0  # seconds to wait for a scan, so that a quick result makes the first status
 
 
 class ContentsScanner:
-    """Reads all keys of this unit's member in a thread of its own.
+    """Reads all keys of this unit's member in a background thread.
 
-    That takes minutes for a large database, and the keeper must notice a higher quota meanwhile.
+    The scan takes minutes for a large database. It must not block the keeper, which has to notice
+    if the operator raises the quota meanwhile.
     """
 
     def __init__(self) -> None:
@@ -39,7 +40,7 @@ class ContentsScanner:
         self._in_use, self._contents = 0, Contents()
 
     def latest(self, config: keeper_files.Config, options: Options, in_use: int) -> Contents:
-        """Return the last result. Scan again if the size in use has changed by a tenth since."""
+        """Return the last result, and scan again if the size in use has changed by a tenth."""
         running = self._thread is not None and self._thread.is_alive()
         if not running and 10 * abs(in_use - self._in_use) > in_use:
             self._in_use = in_use
@@ -54,11 +55,11 @@ class ContentsScanner:
         try:
             with Client([config.local], config.tls, _PAGE_TIMEOUT) as client:
                 found, live = largest.find(client, _TOP)
-        except errors.CompactedError:  # a deletion was compacted meanwhile
+        except errors.CompactedError:  # the scanned revision was compacted: scan again next time
             self._in_use = 0
             return
         except errors.EtcdError as error:
-            log.warning("cannot determine which prefixes fill the database: %s", error)
+            log.warning("Cannot determine which key prefixes fill the database: %s", error)
             return
         prefixes = tuple(
             Prefix(untrusted.printable(each.label, _PREFIX_LENGTH), each.live_bytes)

@@ -43,8 +43,8 @@ if TYPE_CHECKING:
 log = logging.getLogger("etcd-keeper")
 
 _INTERVAL = 10.0  # seconds between polls
-_ACTIVE_INTERVAL = 2.0  # the same while work is in progress
-_RECHECK = 60.0  # seconds between surveys while a planned defragmentation is put off
+_ACTIVE_INTERVAL = 2.0  # seconds between polls while work is in progress
+_RECHECK = 60.0  # seconds between surveys while a planned defragmentation is postponed
 _REFRESH = 300.0  # seconds after which the sizes are refreshed again under NOSPACE
 _SAVE_INTERVAL = 300.0  # seconds between writes of the timeline
 _JITTER = 1 << 20  # bytes by which the size in use may fall without a compaction
@@ -74,7 +74,7 @@ class Maintainer:
         paths: the files to use.
 
     Attributes:
-        report: what it is doing and has done, as last written for hooks and metrics.
+        report: the current state and past results, as last written for hooks and metrics.
     """
 
     def __init__(
@@ -103,7 +103,7 @@ class Maintainer:
             try:
                 pause = self.poll()
             except Exception:  # noqa: PERF203 - maintenance must outlive any error
-                log.exception("unexpected error in maintenance")
+                log.exception("Unexpected error in maintenance")
                 pause = _RECHECK
 
     def poll(self) -> float:
@@ -121,7 +121,7 @@ class Maintainer:
         except errors.EtcdError as error:  # the monitor and the watchdog report what is wrong
             log.log(
                 logging.WARNING if self.report.state in _ACTIVE else logging.DEBUG,
-                "maintenance will try again: %s",
+                "Automatic maintenance hit an error, and will try again: %s",
                 error,
             )
             return _INTERVAL
@@ -155,7 +155,10 @@ class Maintainer:
                 for alarm in client.alarms():
                     if alarm.kind == "NOSPACE":
                         client.disarm(alarm)
-                log.info("disarmed NOSPACE, because every member has room again")
+                log.info(
+                    "Disarmed the NOSPACE alarm, because every member's database is below its "
+                    "quota again"
+                )
                 self._publish(decision, full=False, in_use=now.own.in_use)
             case None if decision.state is State.FULL:
                 contents = self._scanner.latest(config, now.options, now.own.in_use)
@@ -221,7 +224,8 @@ class Maintainer:
             last is not None
             and (last.full, last.compacted) == (found.full, found.compacted)
             and last.own.in_use - found.own.in_use < _JITTER
-            and last.own.snapshotting <= found.own.snapshotting  # a snapshot pins freed pages
+            # While a snapshot is being sent, etcd cannot count freed pages as free.
+            and last.own.snapshotting <= found.own.snapshotting
         )
         self._sizes_stale = stale = self._sizes_stale or not settled
         if not policy.is_freeing_space(now):
@@ -250,12 +254,19 @@ class Maintainer:
         self._compacted_at = time.monotonic()
         with contextlib.suppress(errors.CompactedError):  # another keeper was faster
             client.compact(revision, physical=True)
-            log.warning("NOSPACE: discarded the history before revision %d", revision)
+            log.warning(
+                "Compacted the history before revision %d, to free space during a NOSPACE alarm",
+                revision,
+            )
 
     def _defragment_if_still_due(
         self, client: Client, config: keeper_files.Config, before: Situation
     ) -> None:
-        """Take the locks and leave the load balancer. That takes time, so then decide again."""
+        """Defragment this member, unless that is no longer due once it is ready to start.
+
+        Taking the locks and leaving the load balancer takes time, so the policy is asked again
+        afterwards.
+        """
         planned = bool(before.others) and not before.full
         with contextlib.ExitStack() as stack:
             decision, now = Decision(State.SNAPSHOT), before
@@ -275,22 +286,26 @@ class Maintainer:
                 self._publish(decision, full=now.full, in_use=now.own.in_use)
 
     def _defragment(self, client: Client, url: str, now: Situation, step: Defragment) -> None:
-        # Record a failure first, so that a crash does not lead to another attempt at once.
-        self._save(started_at=time.time(), error="the keeper stopped before it had finished")
+        # Record a failure before starting. If the keeper crashes, it then does not retry at once.
+        self._save(
+            started_at=time.time(),
+            error="etcd-keeper stopped before the defragmentation had finished",
+        )
         self._publish(Decision(State.DEFRAGMENTING), full=now.full, in_use=now.own.in_use)
         try:
             if step.successor:
-                # Under NOSPACE, a leader that pauses is better than a cluster that stays full.
+                # Under NOSPACE, continue even if the leadership transfer fails: pausing the leader
+                # is better than leaving the cluster full.
                 with contextlib.suppress(*((errors.EtcdError,) if now.full else ())):
                     client.move_leader(step.successor)
-                    log.info("moved raft leadership to member %x", step.successor)
+                    log.info("Moved raft leadership to member %x", step.successor)
             before, after, seconds = compact_defrag.defragment_endpoint(client, url)
         except errors.EtcdError as error:
-            log.warning("cannot defragment %s: %s", now.own.name, error)
+            log.warning("Cannot defragment %s: %s", now.own.name, error)
             self._save(error=untrusted.printable(str(error), 200))
             return
         log.info(
-            "defragmented %s from %d to %d bytes in %.1f s", now.own.name, before, after, seconds
+            "Defragmented %s from %d to %d bytes in %.1f s", now.own.name, before, after, seconds
         )
         recoveries = self.report.recoveries + ((time.time(),) if now.full else ())
         self._save(
@@ -314,9 +329,15 @@ class Maintainer:
             return
         stopped = messages.needs_operator(before)
         if stopped and before.full and full and decision.state is State.COMPACTING:
-            return  # each deletion is compacted, which should not make the status flap
+            # While an operator deletes keys, each deletion is compacted. Do not report that, or
+            # the status would flap.
+            return
         self._save(in_use=in_use, **changes)
-        log.info("maintenance: %s%s", decision.state.value, " (NOSPACE)" if full else "")
+        log.info(
+            "Automatic maintenance is now in the state %s%s",
+            decision.state.value,
+            " (NOSPACE)" if full else "",
+        )
         if stopped or messages.needs_operator(self.report) or (before.full and not full):
             with contextlib.suppress(errors.EtcdError):
                 self._wake()

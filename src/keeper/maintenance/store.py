@@ -15,7 +15,11 @@ from machine import codec, files
 log = logging.getLogger("etcd-keeper")
 
 INSTRUCTIONS = pathlib.Path("/etc/etcd/maintenance.json")
-"""Separate from the keeper's configuration, because a change to that restarts the archiver."""
+"""The file in which the charm writes its instructions for automatic maintenance.
+
+It is separate from the keeper's configuration, because a change to that file restarts the
+archiver.
+"""
 REPORT = keeper_files.STATUS.with_name("maintenance.json")
 TIMELINE = keeper_files.STATUS.with_name("revisions.json")
 
@@ -70,4 +74,4 @@ def _write(path: pathlib.Path, text: str) -> None:
     try:
         files.write(path, text, 0o600)
     except OSError as error:
-        log.warning("cannot write %s: %s", path, error.strerror)
+        log.warning("Cannot write %s: %s", path, error.strerror)

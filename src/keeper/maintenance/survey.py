@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from etcd.client.api import Client
     from etcd.client.responses import EndpointStatus
 
-_PLACEHOLDER = Alarm(1, "NOSPACE")  # for a member that does not exist
+_PLACEHOLDER = Alarm(1, "NOSPACE")  # an alarm for a member ID that does not exist
 _COMMIT_WAIT = 0.3  # seconds; etcd commits its database every 0.1 s
 
 
@@ -92,9 +92,9 @@ def _measure(client: Client, member: Member, *, ready: bool) -> tuple[Database, 
 def refresh_sizes(client: Client) -> None:
     """Make every member count the pages that a compaction has freed. Call it only under NOSPACE.
 
-    etcd counts a page as free only at a later commit of its database, and under NOSPACE there may
-    be none. An alarm is among the few things that it still stores then. So this arms and disarms
-    one more NOSPACE alarm, which changes nothing for clients.
+    etcd counts a page as free only at the next commit of its database. Under NOSPACE there may be
+    no such commit, because writes are rejected. But etcd still stores alarms. So this arms and
+    disarms an extra NOSPACE alarm, which forces a commit and changes nothing for clients.
     """
     try:
         client.arm(_PLACEHOLDER)
@@ -109,7 +109,8 @@ def archived_revision(
 ) -> int | None:
     """Return the revision up to which the remote has every change, or None without an archive.
 
-    Only the unit that runs the archiver knows this, so that unit compacts. Others get 0.
+    Only the unit that runs the archiver knows this revision, so only that unit compacts. On the
+    other units, the result is 0.
 
     Args:
         config: the keeper's configuration.

@@ -75,7 +75,7 @@ class Unit:
     def begin(self, base: Manifest) -> None:
         self.archiving.ensure(self._config, base)
 
-    def thin(self, listing: Listing, since: float) -> None:
+    def prune(self, listing: Listing, since: float) -> None:
         config = dataclasses.replace(self._config, archive_retention=since)
         self.archiving.prune(config, listing, config.root())
 
@@ -345,7 +345,7 @@ def test_undelete_restores_only_deleted_keys(scene, tmp_path):
     now = {key: found[0] for key, found in state(online).items() if key.startswith(b"/app/")}
     then = {f"/app/{number:03}".encode(): f"then {number}".encode() for number in range(250)}
     assert now == then | {b"/app/001": b"now", b"/app/new": b"now"}
-    with pytest.raises(operations.BackupError, match="differences cannot be written: File exists"):
+    with pytest.raises(operations.BackupError, match="differences: File exists"):
         commands_operations.backup_diff(scene.own, before, "", "/app/", 3, str(file))
 
 
@@ -388,7 +388,7 @@ def test_hash_check_rejects_tampered_segment(scene, tmp_path):
     assert way and scene.restored(way)[b"/told"][0] == value
     recorded = scene.own.archive()
     (tmp_path / "seen").mkdir()
-    found = recorded.get(way.segments, tmp_path / "seen")
+    found = recorded.download(way.segments, tmp_path / "seen")
     for held, path in zip(way.segments, found, strict=True):
         forged = gzip.compress(
             gzip.decompress(path.read_bytes()).replace(value, b"another value..")
@@ -397,9 +397,9 @@ def test_hash_check_rejects_tampered_segment(scene, tmp_path):
         recorded.delete([held])
         changed = dataclasses.replace(held, digest=hashlib.sha256(forged).hexdigest()[:32])
         recorded.remote.put(path, changed.name)
-    with pytest.raises(RemoteError, match="does not match the cluster's hash"):
+    with pytest.raises(RemoteError, match="does not match the hash"):
         scene.restored(scene.own.recovery_points().plan_roll_forward(last, base.cluster_id))
-    with pytest.raises(VerificationError, match="does not match the cluster's hash") as refused:
+    with pytest.raises(VerificationError, match="does not match the hash") as refused:
         unit.prove(proven)
     assert verifier.is_backup_at_fault(refused.value)
 

@@ -92,8 +92,7 @@ def test_unparsable_database_is_stored_whole(etcd, s3, tmp_path, monkeypatch):
     said: list[str] = []
     manifest = take(etcd, s3, tmp_path, compact=True, say=said.append)
     assert manifest.size == manifest.database_size
-    told = "Keeping the database's free pages in the backup: it has more buckets than etcd makes"
-    assert told in said
+    assert any("free pages" in line and "more buckets" in line for line in said)
     assert fetch.fetch(stored(manifest), tmp_path / "got", s3).sha256 == manifest.sha256
 
 

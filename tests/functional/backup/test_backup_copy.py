@@ -70,7 +70,7 @@ def test_secondary_failures_cost_no_backup(unit, etcd, s3, copy, odd, own):
     second = take(unit, etcd, s3, "while the second remote is full")
     failed = unit.until(lambda s: s.copy_error and s.proven == second)
     assert (failed.error, failed.failures, failed.problem_message(time.time())) == ("", 0, "")
-    assert "backups are not copied (newest copy" in failed.summary(time.time())
+    assert "backups are not being copied" in failed.summary(time.time())
     assert own.recovery_points().listing.copy_state(second) == "no"
 
     odd.refusals = []
@@ -115,7 +115,7 @@ def test_secondary_only_backups_are_found_by_id(unit, s3, copy, own, s3_server, 
     alone = dataclasses.replace(own, remote=lost)
     listing = alone.recovery_points().listing
     assert [m.id for m in listing.manifests] == [made]
-    assert "only copies are listed" in listing.problems[0]
+    assert "only copies on the secondary remote" in listing.problems[0]
     with pytest.raises(operations.BackupError, match="list-backups"):
         alone.verify("latest")
     with pytest.raises(operations.BackupError, match="was not deleted"):

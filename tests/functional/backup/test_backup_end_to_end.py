@@ -196,7 +196,7 @@ def problem(local) -> str:
 def test_manifest_without_snapshot_is_reported(backed, local):
     manifest, folder = backed
     (folder / manifest.file).unlink()
-    assert f"{manifest.file} is not" in problem(local)
+    assert f"{manifest.file} is missing" in problem(local)
 
 
 def test_orphan_snapshot_is_deleted_after_a_day(backed, local):
@@ -272,7 +272,7 @@ def test_foreign_objects_are_ignored(backed, local):
     (folder / "holiday.jpg").write_bytes(b"x")
     listing = Catalog(local, FOLDER).read()
     assert [m.id for m in listing.manifests] == [manifest.id]
-    assert listing.problems == ("holiday.jpg is not part of a backup: ignored",)
+    assert listing.problems == ("holiday.jpg is not part of a backup, and is ignored",)
     assert listing.leftovers == ()
 
 

@@ -111,7 +111,7 @@ def test_foreign_election_key_is_taken_over(unit, etcd):
         client.put(election.KEY, "ghost")
     status = unit.until(lambda s: s.newest)
     assert status.role == "holder"
-    assert "a client wrote 'ghost' to the backup election key" in status.summary(time.time())
+    assert "client wrote 'ghost' to the key" in status.summary(time.time())
 
 
 def test_unchanged_cluster_skips_backup(unit, etcd):
@@ -228,9 +228,7 @@ def test_full_disk_does_not_blame_backup(unit, monkeypatch):
     unit.write(dataclasses.replace(unit.config, interval=3600.0))
     status = unit.until(lambda s: s.hindered)
     assert status.proof_error == "" and status.problem_message(time.time()) == ""
-    assert "the last verification could not finish: the disk is full" in status.summary(
-        time.time()
-    )
+    assert "verification could not finish: the disk is full" in status.summary(time.time())
 
 
 def test_future_backup_is_reported(unit, etcd, remote):
@@ -321,7 +319,10 @@ def test_verified_manifest_stays_signed(unit, remote, monkeypatch):
 
 @pytest.mark.parametrize(
     ("kind", "told"),
-    [(error_map.Kind.LOCKED, ""), (error_map.Kind.READ_ONLY, "Old backups stay: no")],
+    [
+        (error_map.Kind.LOCKED, ""),
+        (error_map.Kind.READ_ONLY, "Expired backups cannot be deleted: no"),
+    ],
 )
 def test_refused_deletes_are_reported(unit, etcd, monkeypatch, kind, told):
     def refuse(*_: object) -> None:
@@ -337,7 +338,7 @@ def test_refused_deletes_are_reported(unit, etcd, monkeypatch, kind, told):
     status = unit.until(lambda s: s.overdue)
     assert status.error == "" and status.failures == 0
     assert status.problem_message(time.time()) == told
-    assert "backups are past backup-retention" in status.summary(time.time())
+    assert "older than backup-retention" in status.summary(time.time())
 
 
 def test_off_without_remote_or_interval(unit):
@@ -360,7 +361,7 @@ def test_blocked_clients_pause_backups(unit):
     unit.closed = True
     told = unit.step()
     assert (told.role, told.failures, unit.woken) == ("blind", 0, 0)
-    assert "until the restore is confirmed" in told.error and not told.problem_message(time.time())
+    assert "backups are paused" in told.error and not told.problem_message(time.time())
     unit.closed = False
     told = unit.step()
     assert (told.role, told.error) == ("holder", "")

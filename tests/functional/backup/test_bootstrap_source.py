@@ -191,7 +191,7 @@ def test_wrong_crypt_password_blocks_bootstrap(
     made = publish(crypt("right"), tmp_path / "work", proven=True)
     assert origin(crypt("right"), recover=True)[0].id == made.id
     detail, held = origin(crypt("wrong"), recover=True)
-    assert detail is None and "does not decrypt" in held
+    assert detail is None and "cannot decrypt" in held
 
 
 def test_copies_are_used_only_if_primary_is_empty(ready, tmp_path):

@@ -183,7 +183,7 @@ def test_endless_snapshot_stops_at_its_size(store, tmp_path: pathlib.Path):
 
 def test_single_endless_manifest_is_rejected(store):
     store.objects[f"here/snapshots/{MANIFEST.id}.json"] = ENDLESS
-    with pytest.raises(RemoteError, match="cannot be used"):
+    with pytest.raises(RemoteError, match="is invalid"):
         Catalog(store.remote, "here").manifest(MANIFEST.id)
 
 

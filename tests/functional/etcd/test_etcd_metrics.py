@@ -204,6 +204,6 @@ def test_busy_port_is_retried(cluster, exporter, caplog):
     with socket.create_server(("127.0.0.1", port)), caplog.at_level("INFO"):
         exporter._config.write_text(text)
         exporter.apply_config()
-    assert "cannot serve metrics" in caplog.text
+    assert "Cannot serve metrics" in caplog.text
     exporter.apply_config()
     assert scrape(exporter)[0] == 200

@@ -62,14 +62,14 @@ class Juju:
 
     ensure_authorities = authorities
 
-    def authorities_mark(self) -> str:
+    def authorities_fingerprint(self) -> str:
         return self.own.fingerprint
 
     def addresses(self) -> network.Addresses:
         names = ("127.0.0.1",)
         return network.Addresses("127.0.0.1", "127.0.0.1", "127.0.0.1", "127.0.0.1", names, names)
 
-    def sources(self) -> tuple[str, ...]:
+    def source_addresses(self) -> tuple[str, ...]:
         return ()
 
 
@@ -81,7 +81,7 @@ class Alone:
     def client_ca(self) -> bytes:
         return b""
 
-    def answer(self, *_: object) -> certificates.Response:
+    def response(self, *_: object) -> certificates.Response:
         return certificates.Response(certificates.State.NOT_RELATED)
 
 

@@ -116,11 +116,11 @@ def test_replay_matches_hash_at_every_revision(member, writes):
             assert kv_hash.matches_hash(played.path, revision, told.compact_revision, told.hash)
 
 
-HASH = "does not match the cluster's hash"
+HASH = "does not match the hash"
 ALTERED = {
     "a message missing": (lambda a, b, c: [a, c], {}, "is missing"),
     "messages swapped": (lambda a, b, c: [b, a, c], {}, "is missing"),
-    "a log that is short": (lambda a, b, c: [a, b], {}, "no segment has revision"),
+    "a log that is short": (lambda a, b, c: [a, b], {}, "no archive segment has revision"),
     "a message twice": (lambda a, b, c: [a, b, b, c], {}, "is missing"),
     "an event twice": (lambda a, b, c: [a, b + b[:1], c], {}, "duplicate change"),
     "a bit flipped": (lambda a, b, c: [a, b, [c[0][:-1] + b"w"]], {}, HASH),

@@ -178,10 +178,10 @@ NEAR = alone("near:etcd")
             RCLONE,
             "backup-copy-remote uses the remote gone",
         ),
-        (NEAR, "far", RCLONE, "backup-copy-remote 'far' is not of the form name:path"),
+        (NEAR, "far", RCLONE, "backup-copy-remote 'far' must have the form name:path"),
         (NEAR, "far:etcd", "", "the secret rclone-config cannot be read"),
         (NEAR, "near:etcd", RCLONE, "backup-copy-remote is the same"),
-        (selection.OFF, "far:etcd", RCLONE, "there are no backups to copy"),
+        (selection.OFF, "far:etcd", RCLONE, "no primary remote is configured"),
     ],
 )
 def test_invalid_secondary_remote_is_rejected(first, path, config, sentence):

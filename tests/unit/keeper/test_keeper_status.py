@@ -91,7 +91,7 @@ def test_missing_backup_is_mentioned():
     assert keeper_files.Status().summary(NOW) == "Backups are off"
     assert changed(newest="", error="full").summary(NOW) == "No backup yet: full"
     assert changed(newest="", role="candidate", holder="etcd-1").summary(NOW) == (
-        "etcd-1 takes the backups. This unit has not seen one on the remote yet"
+        "etcd-1 is elected to take the backups. This unit has not seen a backup on the remote yet"
     )
 
 

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from etcd.client.api import Client
     from etcd.client.responses import KeyValue
 
-_PROBE_RATIO = 100  # the distance from the newest revision, relative to the step between probes
+_PROBE_RATIO = 100  # each step back is 1/100 of the distance from the newest revision
 _CLOCK_SKEW = 600.0  # seconds by which an API server's clock may be ahead of the archiver's
 
 
@@ -34,7 +34,11 @@ class Rewound(NamedTuple):
 
 
 def rewind(client: Client, entry: KeyValue) -> Rewound | None:
-    """Step back from a version with a deletion timestamp. Return None if the history ends."""
+    """Return an object's last version from before it got a deletion timestamp.
+
+    `entry` is a version that has the timestamp. Return None if etcd no longer has the history that
+    is needed.
+    """
     with contextlib.suppress(errors.CompactedError):
         while entry.version > 1:
             earlier = bulk.get(client.transport, entry.key, entry.mod_revision - 1)
@@ -67,7 +71,10 @@ def find_in_cluster(client: Client, key: bytes) -> int:
 
 
 def _find_start(client: Client, entry: KeyValue, present: int, absent: int) -> int:
-    """Return where the deletion began, given revisions at which the key is present and absent."""
+    """Return the revision at which the deletion began, or 0 if that history is gone.
+
+    The key exists at revision `present`, and no longer exists at the later revision `absent`.
+    """
     while absent - present > 1:
         middle = (present + absent) // 2
         if found := bulk.get(client.transport, entry.key, middle):
@@ -93,7 +100,7 @@ def find_in_archive(segments: Iterable[KeyHistory]) -> int:
     began = requested = 0
     for segment in segments:
         if segment.ended < requested - _CLOCK_SKEW:
-            break  # the previous version may be months older
+            break  # stop early: the object's previous version may be months older
         for revision, value in segment.versions:
             if began:
                 _check_readable(value or b"")

@@ -7,14 +7,15 @@ their values are encrypted. Readable owner references correct it for adopted obj
 Two more rules apply to the contents of a namespace that is itself being restored:
 
 - The namespace object comes last. Until it exists, the API server lets no controller create
-  anything in it. A Deployment's controller would otherwise create a new ReplicaSet under the name
-  of the ReplicaSet that is about to be restored.
+  anything in the namespace. Otherwise a Deployment's controller would create a new ReplicaSet with
+  the same name as the ReplicaSet that is about to be restored.
 - The contents come in waves with a pause in between: objects without owners, then their
   dependents, and so on. The garbage collector remembers the UIDs of deleted owners, and watches
   each resource separately. If it saw a Pod before the Pod's ReplicaSet, it would check that
   ReplicaSet, remember that its Deployment was deleted, and delete the ReplicaSet again.
 
-If the namespace exists, a pause would only give the controllers time to replace the dependents.
+If the namespace still exists, there are no pauses. They would only give the controllers time to
+create replacements for the dependents.
 """
 
 from __future__ import annotations
@@ -65,7 +66,7 @@ def assign_positions(objects: Sequence[StoredObject]) -> list[Position]:
     """Return the position of each object."""
     by_uid = {each.uid: each for each in objects if each.uid}
     owner_uids = {uid for each in objects for uid in each.owners}
-    # A namespace that owns something cannot wait until the end.
+    # A namespace object is normally written last, but not if it owns other restored objects.
     held_back = {each.defines for each in objects if each.defines and each.uid not in owner_uids}
     any_encrypted = any(not each.uid for each in objects)
     known: dict[tuple[StoredObject, int], Position] = {}

@@ -57,7 +57,10 @@ class Past:
         self._open_backups = open_backups
 
     def resolve(self, revision: int, time_text: str, selection: Selection) -> Point:
-        """Return the point that the operator gave, or else the last before the deletion began."""
+        """Return the point in time that the operator gave.
+
+        If only a namespace was given, return the last revision before its deletion began.
+        """
         if selection.namespace and not revision and not time_text:
             return Point(self._find_deletion(selection) - 1)
         at = restore_target.parse_point(revision, time_text)
@@ -69,12 +72,12 @@ class Past:
         return Point(found.revision, None if found.cluster_id == self._cluster_id else at)
 
     def is_in_cluster(self, point: Point) -> bool:
-        """Return whether the cluster itself can still be read at a point."""
+        """Return whether the running cluster still has the history for a point in time."""
         return self._is_own(point) and self._client.has_revision(point.revision)
 
     @contextlib.contextmanager
     def rebuild(self, point: Point) -> Generator[Client]:
-        """Yield a client of a temporary etcd that has the data of a point."""
+        """Yield a client of a temporary etcd that holds the data as it was at a point in time."""
         try:
             backups = self._open_backups()
         except BackupError as error:
@@ -117,9 +120,10 @@ class Past:
             )
 
     def _await_archive(self, backups: Operations, is_enough: Callable[[Segment], bool]) -> None:
-        """Wait for a segment that `is_enough` accepts, as long as the archive seems to be working.
+        """Wait until the archive has a segment that `is_enough` accepts.
 
-        An operator may react to an accident before its changes have been uploaded.
+        An operator may start an undelete before the deletion has been uploaded to the archive.
+        Stop waiting if the archive appears to have stalled.
         """
         deadline = time.monotonic() + _ARCHIVE_DELAY
         with progress.phase("Waiting for the archive"), contextlib.suppress(errors.Error):

@@ -74,12 +74,12 @@ class Plan:
         self._database.executescript("DELETE FROM keys; DELETE FROM contents")
 
     def count(self, reason: Reason | None = None) -> int:
-        """Return the number of keys that are skipped for a reason, or by default restored."""
+        """Return how many keys are skipped for `reason`, or are to be restored if it is None."""
         query = "SELECT count(*) FROM keys WHERE skipped IS ?"
         return self._database.execute(query, (reason and reason.value,)).fetchone()[0]
 
     def iter_keys(self, reason: Reason | None = None) -> Iterator[bytes]:
-        """Yield the keys that are skipped for a reason, or by default restored, in key order."""
+        """Yield the keys skipped for `reason`, or the keys to restore if it is None, in order."""
         query = "SELECT key FROM keys WHERE skipped IS ? ORDER BY id"
         return (key for (key,) in self._database.execute(query, (reason and reason.value,)))
 

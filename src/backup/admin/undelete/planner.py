@@ -55,7 +55,7 @@ class Findings:
 
 
 class Planner:
-    """Fills one plan."""
+    """Decides which keys an undelete restores or skips, and records them in a `Plan`."""
 
     def __init__(self, plan: Plan, selection: Selection, source: Client, cluster: Client) -> None:
         """Prepare to fill an empty plan.

@@ -29,17 +29,17 @@ if TYPE_CHECKING:
 
 _MAX_NAMED = 20  # restored keys in the outcome
 _MAX_NAMED_SKIPPED = 1000  # skipped keys in the outcome, for each reason
-_ROW_OVERHEAD = 50  # bytes that a key needs in etcd's database, at least, besides name and value
+_ROW_OVERHEAD = 50  # minimum bytes per key in etcd's database, in addition to name and value
 
 
 @dataclasses.dataclass(frozen=True)
 class Site:
-    """The cluster to undelete in, as this unit reaches it.
+    """The cluster in which keys are undeleted, and this unit's access to it.
 
     Attributes:
         connect: returns a client of the cluster.
         open_backups: returns the cluster's backups, or raises `BackupError` if it has no remote.
-        workdir: on a disk with room for the keys to restore.
+        workdir: a directory on a disk with room for the keys to restore.
         quota: the database quota in bytes, or 0 if it is unknown.
     """
 
@@ -97,7 +97,9 @@ def undelete(
         RemoteError: a backup or the archive cannot be read.
         errors.EtcdError: the cluster or the temporary etcd cannot be read.
     """
-    if save_to:  # Check the path now. An interrupted run must leave no file that blocks a repeat.
+    # Check now that the file can be created, but remove it again. If this run is interrupted, a
+    # leftover file would make the next run fail.
+    if save_to:
         with diff.create_private(save_to):
             pathlib.Path(save_to).unlink()
     with (
@@ -159,9 +161,10 @@ def _space_problem(client: Client, quota: int, needed: int) -> str:
     if not quota or needed <= free:
         return ""
     return (
-        f"The keys need {formatting.format_size(needed)}, but only "
-        f"{formatting.format_size(free)} of the database quota is free. Raise the option "
-        "quota-backend-bytes first. Do not compact, unless a backup or the archive has the keys"
+        f"The keys need {formatting.format_size(needed)}, but only {formatting.format_size(free)} "
+        "of the database quota is free. Raise the option quota-backend-bytes first. Do not "
+        "compact to free space: compaction discards the deleted keys, which can then be restored "
+        "only from a backup or the archive"
     )
 
 

@@ -23,7 +23,7 @@ _NAMESPACE = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
 _KIND = re.compile(r"(namespaces?|ns)/")  # as in the output of `kubectl get -o name`
 _WILDCARD = re.compile(rb"[*?[]")
 _TRANSIENT_RESOURCES = (b"events", b"leases", b"masterleases")
-_CHARM_PREFIX = b"/etcd-charm/"  # the keepers' election
+_CHARM_PREFIX = b"/etcd-charm/"  # the charm's own keys, which elect the backup unit
 
 
 @dataclasses.dataclass(frozen=True)
@@ -53,9 +53,10 @@ class Selection:
         include: Iterable[str] = (),
         exclude: Iterable[str] = (),
     ) -> Selection:
-        """Parse the operator's parameters. Each pattern may be a list that commas separate.
+        """Parse the operator's parameters. Each pattern may be a comma-separated list.
 
-        With a namespace, a prefix outside `/registry/` is the API server's `--etcd-prefix`.
+        If a namespace is given, a prefix that is not under `/registry/` is taken to be the API
+        server's `--etcd-prefix`.
 
         Raises:
             BackupError: the namespace is invalid, or nothing is selected.
@@ -69,8 +70,7 @@ class Selection:
         start, root, included = prefix.encode(), kubernetes.DEFAULT_ROOT, _parse_patterns(include)
         if not (start or name or included):
             raise BackupError(
-                "No keys are selected. Give a prefix that is not empty, a namespace, or an "
-                "include "
+                "No keys are selected. Give a non-empty prefix, a namespace, or an include "
                 "pattern. Nothing was changed"
             )
         if name and not start.startswith(root) and not root.startswith(start):
@@ -120,7 +120,10 @@ class Selection:
 
     @functools.cached_property
     def _transient_prefixes(self) -> tuple[bytes, ...]:
-        """The prefixes to leave out, except resources that `prefix` or `include` name."""
+        """The prefixes of short-lived keys, such as events and leases, which are skipped.
+
+        A resource is not skipped if the operator named it in `prefix` or `include`.
+        """
         named = {
             part for text in (self.prefix, *self.include) for part in re.split(rb"[/*]", text)
         }

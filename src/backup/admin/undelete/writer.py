@@ -77,7 +77,7 @@ class Writer:
             if current is None:
                 left[number] = entry
             elif current.value == entry.value:
-                self.written += 1  # by an attempt whose response was lost
+                self.written += 1  # an earlier attempt wrote it, but the response was lost
             else:
                 self._plan.skip(number, Reason.EXISTS)
         return left
@@ -86,7 +86,7 @@ class Writer:
         """Deal with a rejected batch, and return the keys to try again.
 
         Raises:
-            errors.RefusedError: another batch would not help.
+            errors.RefusedError: retrying with fewer keys would not help.
         """
         if "lease not found" in error.reason:
             alive = bulk.lease_ids(self._transport) | {0}

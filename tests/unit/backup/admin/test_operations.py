@@ -76,7 +76,9 @@ def test_undeleted_backups_are_reported_after_a_delay(ours):
     folder.listing = Listing((manifest(NOW - 60), manifest(NOW - 120)))
     assert asked.recovery_points().listing.problems == ()
     folder.listing = Listing((manifest(NOW - 3600), manifest(NOW - 7200)))
-    assert "1 backups are past backup-retention" in asked.recovery_points().listing.problems[0]
+    assert (
+        "1 backups are older than backup-retention" in asked.recovery_points().listing.problems[0]
+    )
     assert asked.recovery_points("another").listing.problems == ()
 
 

@@ -123,7 +123,7 @@ def test_cheapest_plan_is_chosen():
     assert (
         cut.base == after
         and cut.segments == ()
-        and "truncated from revision 100" in cut.description
+        and "rolled back from revision 100" in cut.description
     )
     large = base(100, 50, size=100_000)
     rolled = held(large, before, changes).plan_rebuild(70)

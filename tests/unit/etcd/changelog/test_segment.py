@@ -70,7 +70,7 @@ def test_revision_may_put_and_delete_one_key(tmp_path):
         (response(put(2, b"a"), put(2, b"a")), errors.ArchiveError, "duplicate change"),
         (response(*[deletion(2, b"a")] * 2), errors.ArchiveError, "duplicate change"),
         (response(put(2, b"a"), fragment=True), errors.GapError, "in fragments"),
-        (response(put(2, b"a"), cluster_id=8), errors.ArchiveError, "cluster 8, not to 7"),
+        (response(put(2, b"a"), cluster_id=8), errors.ArchiveError, "cluster 8, not to cluster 7"),
         (response(put(2, b"a"))[:-3], errors.ArchiveError, "malformed"),
     ],
 )  # fmt: skip
@@ -98,9 +98,9 @@ def test_overlapping_segments_yield_changes_once(tmp_path):
     paths = [tmp_path / name for name in "abc"]
     found = segment.iter_changes(paths, 7, 2, 7)
     assert [change.revision for change in found] == [3, 4, 5, 6, 7]
-    with pytest.raises(errors.GapError, match="no segment has revision 9"):
+    with pytest.raises(errors.GapError, match="no archive segment has revision 9"):
         list(segment.iter_changes(paths, 7, 2, 11))
-    with pytest.raises(errors.ArchiveError, match="not to 9"):
+    with pytest.raises(errors.ArchiveError, match="not to cluster 9"):
         list(segment.iter_changes(paths, 9, 2, 7))
 
 

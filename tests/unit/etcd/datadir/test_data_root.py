@@ -187,7 +187,7 @@ def test_interrupted_move_frees_its_space(root, tmp_path, monkeypatch):
 
 
 def test_rollback_without_retained_data_fails(root):
-    with pytest.raises(errors.DataError, match="no data for generation"):
+    with pytest.raises(errors.DataError, match="no etcd data for"):
         root.reinstate_retained(ONE.token)
     assert root.move_aside("nothing there") is None
     assert not root.discard_prepared("none")
@@ -206,7 +206,7 @@ def test_prepare_starts_clean_after_crash(root):
 def test_malformed_stamp_is_reported_and_kept(root):
     root.create_current(ONE)
     (root.current / "stamp.json").write_text("{")
-    with pytest.raises(errors.DataError, match="no readable stamp"):
+    with pytest.raises(errors.DataError, match="no valid stamp"):
         root.stamp()
     disk = root.inspect_disk()
     assert disk.token == "" and "stamp" in disk.broken

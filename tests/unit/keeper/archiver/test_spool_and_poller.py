@@ -253,7 +253,7 @@ def test_crashing_archiver_is_reported(tmp_path, monkeypatch):
         monkeypatch.setattr(time, "time", lambda later=later: now + later)
         followed.ensure(keeper_config.told(archive_interval=1.0), base)
     told = archiver_status.Status.read(status)
-    assert "behind: the archiver exited" in told.problem_message(time.time())
+    assert "behind: the archiver process exited" in told.problem_message(time.time())
 
 
 def test_keeper_uploads_spool_of_stopped_archiver(tmp_path, monkeypatch):

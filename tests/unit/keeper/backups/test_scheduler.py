@@ -263,7 +263,7 @@ def test_lost_election_cancels_verification(unit, caplog):
     unit.etcd.held = False
     unit.go_on(60)
     assert [child.killed.is_set() for child in unit.children] == [True]
-    assert "cannot verify" not in caplog.text, "nothing failed"
+    assert "Cannot verify" not in caplog.text, "nothing failed"
     unit.endless, unit.etcd.held = False, True
     assert unit.go_on(180).proven == unit.backups[0].id, "no failure that is waited for"
 

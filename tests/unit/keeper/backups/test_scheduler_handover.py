@@ -128,7 +128,7 @@ def test_status_is_readable_after_pruning(keeper, store, tmp_path):
 
 
 def test_shrinking_backlog_is_no_error(keeper, store):
-    now, told = time.time(), "backups are past backup-retention"
+    now, told = time.time(), "backups are older than backup-retention"
     backups = [memory_store.add(store, days, 99 - days) for days in range(9)]
     for hour in range(5):
         keeper._use_listing(memory_store.folder(store).read(), now + 3600 * hour)
