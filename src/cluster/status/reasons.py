@@ -332,7 +332,6 @@ REASONS: Mapping[str, Reason] = {
             "The newest backup failed verification: …",
             "Expired backups cannot be deleted: …",
             "The archive of changes is …",
-            "Two places for backups: …",
             "The secret rclone-config cannot be read: …",
             "Two s3-credentials relations exist. …",
             "The data of the s3-credentials relation cannot be read",

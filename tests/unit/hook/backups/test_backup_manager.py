@@ -166,7 +166,7 @@ def test_recovery_repeats_last_restore(tmp_path, monkeypatch):
     memory_store.folder(store).delete(since)
     memory_store.folder(store).delete(good)
     detail, held = mine.find_recovery_source()
-    assert detail is None and f"{good.id}) is gone" in held
+    assert detail is None and f"{good.id}) is no longer available" in held
 
 
 def test_recovery_remembers_earlier_restore(tmp_path, monkeypatch):
