@@ -18,11 +18,11 @@ from commands import (
     certificate_actions,
     endpoints,
     operations,
-    recover_preview,
     restore,
 )
 from commands.action_base import CharmInterface, RefusedError
 from commands.diagnostics.actions import DiagnosticActions
+from commands.previews import recover_preview
 from hook.backups import restore as backups_restore
 from hook.context import client_endpoints, progress_status
 from hook.lifecycle import admin_command

@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING, Any
 
 import errors
 from cluster.model import rotation_record
-from commands import action_base, authentication_preview, operations, rotate_ca_preview
+from commands import action_base, operations
 from commands.action_base import ActionGroup, CharmInterface, RefusedError
+from commands.previews import authentication_preview, rotate_ca_preview
 from etcd.admin import formatting
 from hook.access import operator_users
 from hook.certificates import manager as certificate_manager

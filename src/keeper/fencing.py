@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING
 
 import errors
 from backup import keeper_files
-from etcd.client import connected
+from etcd.admin import connected
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Fence, Stamp
 from etcd.server import config as etcd_config

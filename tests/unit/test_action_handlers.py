@@ -18,7 +18,8 @@ from backup import create
 from cluster.model import generation
 from cluster.model.generation import Founder, Generation, RemoteBackup
 from cluster.model.view import Alarm, Disk, DiskFacts, Member, Service, Unit
-from commands import action_base, backup_actions, etcd_admin, operations, recover_preview, restore
+from commands import action_base, backup_actions, etcd_admin, operations, restore
+from commands.previews import recover_preview
 from etcd.admin import compact_defrag
 from etcd.admin.compact_defrag import DefragResult
 from etcd.datadir.root import DataRoot

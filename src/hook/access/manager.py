@@ -11,7 +11,8 @@ import errors
 from cluster.access import plan as access_plan
 from cluster.access.accounts import Operation
 from cluster.access.model import DB_USER, AccessView, AuthStore
-from etcd.client import auth, trust_check
+from etcd.client import auth
+from etcd.offline import trust_check
 from etcd.server import service
 from hook.access import operator_users, passwords, record, requests
 from hook.backups.manager import Problem

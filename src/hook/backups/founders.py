@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
-from etcd.client import peer_port
+from etcd.admin import peer_port
 from etcd.server import config as etcd_config
 from tls.generation_uri import GenerationId
 

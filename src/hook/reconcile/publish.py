@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from cluster.analysis import queries, unit_report
 from cluster.analysis.unit_report import LocalFacts
-from etcd.client import connected
+from etcd.admin import connected
 from hook.certificates import trust_state
 from hook.context import configurator
 from hook.reconcile import hung_restarts

@@ -13,7 +13,7 @@ import pytest
 import errors
 from cluster.model import view
 from cluster.model.view import Etcd, RestartLock
-from etcd.client import connected
+from etcd.admin import connected
 from etcd.server import config as etcd_config
 from etcd.server import service
 from etcd.server.config import InitialClusterState

@@ -12,7 +12,8 @@ import urllib.request
 import pytest
 from test_etcd_closed import LOOPBACK, Restored, handshake
 
-from etcd.client import https, peer_port
+from etcd.admin import peer_port
+from etcd.client import https
 from etcd.server import config as etcd_config
 from etcd.server import hold, service
 from support import waiting

@@ -6,7 +6,8 @@ import types
 
 import pytest
 
-from etcd.client import connected, https
+from etcd.admin import connected
+from etcd.client import https
 
 
 @pytest.mark.parametrize(("count", "expected"), [(0, set()), (1, {0xB2}), (2, {0xB2})])

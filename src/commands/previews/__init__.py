@@ -1,0 +1,1 @@
+"""Descriptions of what an action would do, for the operator to read before it runs."""
