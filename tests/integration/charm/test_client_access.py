@@ -27,7 +27,7 @@ MACHINES = {"old": "1", "new": "2", "consumer": "0"}
 REQUIRERS = ("old", "new")
 CA = Authority.create("CA of the applications")
 DB_ETCDCTL = """#!/bin/sh
-cd /var/lib/consumer/told
+cd /var/lib/consumer/settings
 exec etcdctl --cacert=ca.pem --cert=cert.pem --key=key.pem --endpoints="$MEMBER" "$@"
 """
 WRITER = """#!/bin/sh
