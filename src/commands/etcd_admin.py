@@ -261,7 +261,7 @@ def _restore(
     if _must_ask(yes):
         params = _confirm_restore(params, seconds)
     results = _ask_charm(params, seconds)
-    output = f"the data of revision {results['revision']} as generation {results['generation']}"
+    output = f"the data of revision {results['revision']} into a new cluster"
     if not wait:
         return CommandResult(f"Restoring {output}: {results['message']}", results)
     _progress(results["message"])

@@ -277,12 +277,10 @@ def plan_release_change(view: View, verb: str) -> Upgrade:
         )
     record = rollout.new_record(view)
     if record.action != verb:
-        change = (
-            f"{upgrade_record.version_of(record.before)} to {upgrade_record.version_of(record.to)}"
-        )
+        old, new = upgrade_record.version_of(record.before), upgrade_record.version_of(record.to)
         raise membership.OperatorError(
-            f"To change etcd from {change}, run the {record.action} action instead. Nothing was "
-            "changed"
+            f"To change etcd from {old} to {new}, run the {record.action} action instead. "
+            "Nothing was changed"
         )
     return record
 
