@@ -127,7 +127,9 @@ class Keys:
         try:
             made = tuple(map(_STORED.read, untrusted.json_list(text, 2 * _MAX_KEYS)))
         except (TypeError, ValueError) as error:
-            raise ValueError("the keys with which this application signs backups cannot be read") from error
+            raise ValueError(
+                "the keys with which this application signs backups cannot be read"
+            ) from error
         return cls(made)
 
 

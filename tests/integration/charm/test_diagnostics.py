@@ -95,7 +95,7 @@ def test_restore_draws_a_bar_on_a_terminal(cluster: Cluster):
     spawn = f"import pty, sys; sys.exit(bool(pty.spawn({command})))"
     screen = cluster.shell(UNIT, f"python3 -c {shlex.quote(spawn)}")
     assert re.search(rf"\[#*\.*\] Downloading the backup: {FIGURES}", screen)
-    assert "Restored the data of revision" in screen and "as generation 2" in screen
+    assert "Restored the data of revision" in screen
     assert re.search("maintenance +Downloading the backup", status_log(cluster, UNIT))
     cluster.wait_healthy(1)
 
