@@ -1,7 +1,8 @@
-"""Make the charm's `etcd` resource from a release of etcd, as downloaded with its SHA256SUMS.
+"""Build the charm's `etcd` resource from an upstream etcd release and its SHA256SUMS file.
 
-`etcd_resource.py etcd-v3.6.16-linux-amd64.tar.gz SHA256SUMS` writes etcd.tar.gz: the programs
-alone, with checksums that each unit holds them against. The same release gives the same bytes.
+`etcd_resource.py etcd-v3.6.16-linux-amd64.tar.gz SHA256SUMS` writes etcd.tar.gz. That file
+contains only the programs, and checksums with which each unit verifies them. The same release
+always gives the same bytes.
 """
 
 from __future__ import annotations
@@ -24,25 +25,26 @@ from etcd.release import tarball as release_tarball  # noqa: E402
 
 
 def make(tarball: pathlib.Path, sums: pathlib.Path, target: pathlib.Path) -> str:
-    """Write the resource; answers with the version of etcd in it.
+    """Write the resource to `target`, and return the version of etcd in it.
 
     Raises:
-        errors.InstallError: it is no release, not the one that was published, or no safe one.
+        errors.InstallError: the tarball is not an etcd release, does not match its published
+            checksum, or is an unsupported or outdated release.
         OSError: a file cannot be read or written.
     """
     digest = hashlib.sha256(tarball.read_bytes()).hexdigest()
     lines = [line.split() for line in sums.read_text().splitlines() if line.strip()]
-    if (digest, tarball.name) not in [(words[0], words[-1].lstrip("*")) for words in lines]:
+    if (digest, tarball.name) not in [(fields[0], fields[-1].lstrip("*")) for fields in lines]:
         raise errors.InstallError(
-            f"{sums} does not name {tarball.name} with the checksum {digest}"
+            f"{sums} does not list {tarball.name} with the checksum {digest}. Download both again"
         )
     with tempfile.TemporaryDirectory(dir=target.parent) as name:
         folder = pathlib.Path(name)
         release_tarball.unpack(tarball, folder)
         version = versions.dotted(release_tarball.check_binaries(folder))
-        if wrong := versions.outdated_warning(version):
+        if warning := versions.outdated_warning(version):
             raise errors.InstallError(
-                f"This release must not be published with the charm: {wrong}"
+                f"This release must not be published with the charm: {warning}"
             )
         programs = {path.name: path.read_bytes() for path in sorted(folder.iterdir())}
         _pack(programs, folder / target.name)
@@ -64,19 +66,19 @@ def _pack(programs: dict[str, bytes], target: pathlib.Path) -> None:
 
 
 def main() -> int:
-    """Make it, and say how it is published; 1 when it could not be made."""
+    """Build the resource and print the command that publishes it. Return 1 on failure."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("release", type=pathlib.Path, help="etcd-vVERSION-linux-amd64.tar.gz")
     parser.add_argument("sums", type=pathlib.Path, help="SHA256SUMS of that release")
     parser.add_argument("--output", type=pathlib.Path, default=pathlib.Path("etcd.tar.gz"))
-    given = parser.parse_args()
+    options = parser.parse_args()
     try:
-        version = make(given.release, given.sums, given.output.absolute())
+        version = make(options.release, options.sums, options.output.absolute())
     except (errors.InstallError, OSError) as error:
         print(f"ERROR {error}", file=sys.stderr)
         return 1
-    print(f"{given.output} holds etcd {version}. Publish it with the charm:")
-    print(f"charmcraft upload-resource etcd etcd --filepath={given.output}")
+    print(f"{options.output} contains etcd {version}. To publish it with the charm, run:")
+    print(f"charmcraft upload-resource etcd etcd --filepath={options.output}")
     return 0
 
 

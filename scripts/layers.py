@@ -1,6 +1,6 @@
 """Check that imports in src/ and minijuju follow their layers and form no cycle.
 
-Imports for type annotations count too, because a reader has to follow them as well.
+Imports that are needed only for type annotations count too, because a reader has to follow them.
 """
 
 from __future__ import annotations
@@ -28,7 +28,8 @@ LAYERS = {
     "cluster": "loop > plan, access > status > rules > upgrade > ca > analysis, maintenance"
     " > model, leadership",
 }
-# What each package must never import: policy does no I/O, and the workload does not know Juju.
+# What each package must never import. Policy code does no I/O, and the code that manages etcd
+# and the machine does not depend on Juju.
 FORBIDDEN = {
     "cluster": ("ops", "subprocess", "socket", "pathlib", "os", "machine", "errors"),
     "keeper": ("ops",),
@@ -60,7 +61,7 @@ def read_imports(sources: pathlib.Path, prefix: str = "") -> dict[str, set[str]]
 
     Args:
         sources: the folder that holds the top-level packages.
-        prefix: what precedes their names in an import, including the dot.
+        prefix: the parent package to strip from imported names, such as `minijuju.`.
     """
     paths = {
         ".".join(path.relative_to(sources).with_suffix("").parts).removesuffix(".__init__"): path

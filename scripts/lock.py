@@ -1,8 +1,8 @@
-"""Pin the Python packages of the charm and of each dependency group: requirements/*.txt.
+"""Pin the Python packages of the charm and of each dependency group in requirements/*.txt.
 
-A file names every package with its version and the hashes of its files, and no place to download
-them from. Its first line is a digest of what pyproject.toml asks for, so that a file that is
-older than pyproject.toml is seen without a network. What is pinned stays until `--upgrade`.
+Each file lists every package with its version and hashes, and names no package index. The first
+line is a digest of the requirements in pyproject.toml, so `--check` can detect an outdated file
+without a network. Pinned versions change only with `--upgrade`.
 """
 
 from __future__ import annotations
@@ -23,21 +23,21 @@ else:
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 FOLDER = ROOT / "requirements"
 GROUPS = ("dev", "charm-reactive", "charm-data", "charm-tls")
-"""Dependency groups with a file of their own; `charm.txt` holds what the charm itself needs."""
+"""The dependency groups that have their own file. `charm.txt` has the charm's own dependencies."""
 
 
-def digest() -> str:
-    """The first line of each file: what pyproject.toml asks for, digested."""
-    asked = tomllib.loads((ROOT / "pyproject.toml").read_text())
-    project = asked["project"]
-    wanted = [project["requires-python"], project["dependencies"], asked["dependency-groups"]]
+def digest_line() -> str:
+    """Return the first line of each file: a digest of the requirements in pyproject.toml."""
+    pyproject = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    project = pyproject["project"]
+    wanted = [project["requires-python"], project["dependencies"], pyproject["dependency-groups"]]
     return f"# pyproject.toml {hashlib.sha256(json.dumps(wanted).encode()).hexdigest()[:16]}\n"
 
 
-def old() -> list[str]:
-    """The files that were made for another pyproject.toml, or were never made."""
+def outdated_files() -> list[str]:
+    """Return the files that are missing or were generated from another pyproject.toml."""
     files = [FOLDER / f"{name}.txt" for name in ("charm", *GROUPS)]
-    line = digest()
+    line = digest_line()
     return [
         str(file.relative_to(ROOT))
         for file in files
@@ -46,7 +46,11 @@ def old() -> list[str]:
 
 
 def pin(name: str, *arguments: str | pathlib.Path, upgrade: bool) -> None:
-    """Resolve one file; raises subprocess.CalledProcessError with uv's words on stderr."""
+    """Resolve the packages of one file with uv, and write the file.
+
+    Raises:
+        subprocess.CalledProcessError: uv failed, and has printed the reason to stderr.
+    """
     file = FOLDER / f"{name}.txt"
     uv = shutil.which("uv") or str(ROOT / "build/tools/bin/uv")
     command = [uv, "pip", "compile", "--quiet", "--universal", "--python-version", "3.10"]
@@ -54,26 +58,26 @@ def pin(name: str, *arguments: str | pathlib.Path, upgrade: bool) -> None:
     command += ["--upgrade"] if upgrade else []
     subprocess.run([*command, *arguments], cwd=ROOT, check=True, stdout=subprocess.DEVNULL)
     lines = file.read_text().splitlines(keepends=True)
-    file.write_text(digest() + "".join(line for line in lines if not line.startswith("#")))
+    file.write_text(digest_line() + "".join(line for line in lines if not line.startswith("#")))
 
 
 def main() -> int:
-    """Pin, or with `--check` say which files do not fit pyproject.toml."""
+    """Pin the packages. With `--check`, only report the files that are out of date."""
     parser = argparse.ArgumentParser(description="Pin the Python packages by hash.")
-    parser.add_argument("--check", action="store_true", help="change nothing")
-    parser.add_argument("--upgrade", action="store_true", help="take the newest versions")
+    parser.add_argument("--check", action="store_true", help="only report outdated files")
+    parser.add_argument("--upgrade", action="store_true", help="upgrade to the newest versions")
     options = parser.parse_args()
     if options.check:
-        found = old()
+        found = outdated_files()
         if found:
-            print(f"{', '.join(found)}: older than pyproject.toml; run make lock")
+            print(f"These files do not match pyproject.toml: {', '.join(found)}. Run `make lock`.")
         return 1 if found else 0
     FOLDER.mkdir(exist_ok=True)
     pin("charm", "pyproject.toml", upgrade=options.upgrade)
     pinned = ("--constraint", FOLDER / "charm.txt")
     for group in GROUPS:
-        own = ("pyproject.toml", *pinned) if group == "dev" else ()
-        pin(group, *own, "--group", f"pyproject.toml:{group}", upgrade=options.upgrade)
+        inputs = ("pyproject.toml", *pinned) if group == "dev" else ()
+        pin(group, *inputs, "--group", f"pyproject.toml:{group}", upgrade=options.upgrade)
     return 0
 
 

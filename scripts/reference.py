@@ -57,7 +57,7 @@ def table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
 
 
 def default(schema: dict[str, Any]) -> str:
-    """Return the default of an option or a parameter as it is typed."""
+    """Return the default of an option or a parameter, as an operator would type it."""
     if "default" not in schema:
         return "unset"
     value = schema["default"]
@@ -132,7 +132,7 @@ def admin_commands() -> Iterator[str]:
     """Yield a section for each command of etcd-admin."""
     from commands import etcd_admin
 
-    for parser in _leaves(etcd_admin.build_parser()):
+    for parser in _command_parsers(etcd_admin.build_parser()):
         vars(parser)["color"] = False  # Python 3.14 colours the usage on a terminal.
         usage = " ".join(parser.format_usage().split()).removeprefix("usage: ")
         usage = usage.replace(" [-h]", "").replace(" [-o {table,json}]", "")
@@ -150,16 +150,16 @@ def admin_commands() -> Iterator[str]:
             yield table(("Argument", "Description"), rows)
 
 
-def _leaves(parser: argparse.ArgumentParser) -> list[argparse.ArgumentParser]:
+def _command_parsers(parser: argparse.ArgumentParser) -> list[argparse.ArgumentParser]:
     """Return the parsers that run a command. A parser with aliases appears once."""
     groups = [each.choices for each in parser._actions if isinstance(each.choices, dict)]
     children = dict.fromkeys(child for group in groups for child in group.values())
     own = [parser] if parser.get_default("call") else []
-    return [*own, *(leaf for child in children for leaf in _leaves(child))]
+    return [*own, *(leaf for child in children for leaf in _command_parsers(child))]
 
 
 def metrics() -> Iterator[str]:
-    """Yield a table of the charm's metrics, rendered from a state in which all are present."""
+    """Yield a table of the charm's metrics, rendered from a sample state that has all of them."""
     from backup import archiver_status, keeper_files
     from keeper import metrics
     from keeper.monitor import Reachability
@@ -174,7 +174,7 @@ def metrics() -> Iterator[str]:
         config, status, seen, 0.0, sight=sight, reason="x", archived=archived, free=1
     )
     found = sorted(re.findall(r"# HELP (\w+) (.*)", text))
-    yield table(("Metric", "Description"), ((f"`{name}`", words) for name, words in found))
+    yield table(("Metric", "Description"), ((f"`{name}`", help_text) for name, help_text in found))
 
 
 def alerts() -> Iterator[str]:

@@ -28,7 +28,7 @@ HOME = ROOT / "build" / "home"
 """The home of the minijuju controller for the tests. It is removed after each suite."""
 AUTOGROUP = pathlib.Path("/proc/self/autogroup")
 TEST_NICENESS = -10
-"""Gives the tests' process group the CPU weight of nine others; see `raised_priority`."""
+"""Gives the tests nine times the CPU weight of a normal session; see `raised_priority`."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -36,9 +36,9 @@ class Suite:
     """A set of tests, and how to run them.
 
     Attributes:
-        paths: the files and folders to collect. They start in this order, so put long ones first.
+        paths: the files and folders to collect. They start in this order, so list slow ones first.
         timeout: seconds that one test may take.
-        workers: files that run at the same time. A suite that mostly waits can have more.
+        workers: how many test files run at the same time. A suite that mostly waits can use more.
         uses_juju: the tests deploy models, so the controller is removed afterwards.
         env: additional environment variables.
         coverage: measure and print the branch coverage of src/.
@@ -89,7 +89,7 @@ SUITES = {
 
 
 def select_paths(name: str, arguments: list[str]) -> list[str]:
-    """Return the suite's paths, or none if the arguments name test files themselves."""
+    """Return the suite's paths, or [] if the pytest arguments already name test files."""
     named = [word for word in arguments if (ROOT / word.partition("::")[0]).exists()]
     if any(word.startswith(("tests/", "minijuju/")) for word in named):
         return []
@@ -108,7 +108,7 @@ def run(name: str, arguments: list[str]) -> int:
     command += [f"--numprocesses={suite.workers}", "--dist=loadfile", "--no-loadscope-reorder"]
     env = _environment(suite)
     print(f"== {name} tests", flush=True)
-    begun = time.monotonic()
+    started = time.monotonic()
     try:
         with raised_priority() if suite.uses_juju else contextlib.nullcontext():
             code = subprocess.call([*command, *arguments], cwd=ROOT, env=env)
@@ -116,7 +116,7 @@ def run(name: str, arguments: list[str]) -> int:
         if suite.uses_juju and env["MINIJUJU_HOME"] == str(HOME) and HOME.exists():
             down = [str(pathlib.Path(sys.executable).with_name("minijuju")), "down"]
             subprocess.run(down, env=env, check=False, timeout=600, capture_output=True)
-    print(f"== {name} tests: {time.monotonic() - begun:.0f} s", flush=True)
+    print(f"== {name} tests: {time.monotonic() - started:.0f} s", flush=True)
     if suite.coverage and not code:
         _print_coverage(env)
     return code
@@ -125,7 +125,7 @@ def run(name: str, arguments: list[str]) -> int:
 def _environment(suite: Suite) -> dict[str, str]:
     env = {"MINIJUJU_HOME": str(HOME), **os.environ, **suite.env}
     venv = pathlib.Path(sys.executable).parent
-    # An Ubuntu 24.04 host has only 3.4.
+    # Add both etcd versions, because an Ubuntu 24.04 host has only 3.4.
     etcd = f"{ROOT / 'build/etcd-3.5'}:{ROOT / 'build/etcd-3.4'}"
     env["PATH"] = f"{ROOT / 'build/bin'}:{venv}:{env['PATH']}:{etcd}"
     env["COVERAGE_FILE"] = str(REPORTS / "coverage")
@@ -134,15 +134,16 @@ def _environment(suite: Suite) -> dict[str, str]:
 
 @contextlib.contextmanager
 def raised_priority() -> Generator[None]:
-    """Let the tests' clients run promptly, so that a gap in their writes is etcd's fault.
+    """Raise the tests' CPU priority, so that a pause in their writes can be blamed on etcd.
 
     Linux may share the CPU equally between process sessions (autogroup in sched(7)). Each etcd and
-    each hook has its own, while all tests share one, and would wait for seconds among thirty.
+    each hook has its own session, while all tests share one session. Competing with thirty other
+    sessions, a test client could wait for seconds.
     """
     try:
         before = AUTOGROUP.read_text().rpartition(" ")[2]
         AUTOGROUP.write_text(str(TEST_NICENESS))
-    except OSError:  # the kernel has no autogroups, or we are not root
+    except OSError:  # The kernel has no autogroups, or this process is not root.
         before = ""
     try:
         yield
@@ -155,16 +156,16 @@ def proxy_exceptions(env: Mapping[str, str]) -> dict[str, str]:
     """Return the variables that let the tests reach their machines without this host's proxy."""
     if not any(name.lower() in ("http_proxy", "https_proxy", "all_proxy") for name in env):
         return {}
-    here = "127.0.0.1,localhost,::1,198.18.0.0/15"
-    return {name: f"{env.get(name, '')},{here}".lstrip(",") for name in ("NO_PROXY", "no_proxy")}
+    direct = "127.0.0.1,localhost,::1,198.18.0.0/15"
+    return {name: f"{env.get(name, '')},{direct}".lstrip(",") for name in ("NO_PROXY", "no_proxy")}
 
 
 def _print_coverage(env: dict[str, str]) -> None:
     """Print the branch coverage of src/ and of each package in it."""
     coverage = [sys.executable, "-m", "coverage"]
     report = REPORTS / "branches.json"
-    for words in (["combine", "--quiet"], ["json", "--quiet", "-o", str(report)]):
-        subprocess.run([*coverage, *words], cwd=ROOT, env=env, check=False)
+    for arguments in (["combine", "--quiet"], ["json", "--quiet", "-o", str(report)]):
+        subprocess.run([*coverage, *arguments], cwd=ROOT, env=env, check=False)
     packages: dict[str, list[int]] = {}
     for file, found in json.loads(report.read_text())["files"].items():
         package = file.removeprefix("src/").partition("/")[0].removesuffix(".py")
@@ -172,15 +173,15 @@ def _print_coverage(env: dict[str, str]) -> None:
         taken[0] += found["summary"]["covered_branches"]
         taken[1] += found["summary"]["num_branches"]
     taken = [sum(each) for each in zip(*packages.values(), strict=True)]
-    shown = [
-        f"{package} {_share(*packages[package])}"
+    percentages = [
+        f"{package} {_percent(*packages[package])}"
         for package in sorted(packages)
         if packages[package][1]
     ]
-    print(f"== branch coverage: {_share(*taken)} of src ({', '.join(shown)})", flush=True)
+    print(f"== branch coverage: {_percent(*taken)} of src ({', '.join(percentages)})", flush=True)
 
 
-def _share(part: int, whole: int) -> str:
+def _percent(part: int, whole: int) -> str:
     return f"{100 * part / whole:.0f} %"
 
 

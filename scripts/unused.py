@@ -1,7 +1,8 @@
-"""Functions, methods and classes that nothing in src/ uses: there for tests alone, or nobody.
+"""Find the functions, methods and classes in src/ that no other code in src/ uses.
 
-A name counts as used where a module names it that imports the one that defines it, be it through
-others: as a variable, an attribute, or a word of a short string, as `getattr` takes it.
+A definition counts as used if its name appears in its own module, or in a module that imports it
+directly or indirectly. The name may appear as a variable, as an attribute, or as a word in a short
+string, because `getattr` takes strings. Uses in tests do not count.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
 ROOT = pathlib.Path(__file__).resolve().parents[1]
-CALLED_BY_OTHERS = {
+EXTERNAL_CALLERS = {
     "build_backups": "the hook.run.Charm protocol",
     "write_config_command": "templates/etcd.service.j2",
     "do_GET": "http.server",
@@ -26,13 +27,14 @@ CALLED_BY_OTHERS = {
     "handle_error": "socketserver",
     "log_message": "http.server",
     "verify_request": "socketserver",
-    "get_prefix": "the load of the tests, which is a client like any other",
+    "get_prefix": "the clients of the tests and benchmarks",
 }
-"""Name to who calls it from outside of src/."""
-_LONGEST = 200  # characters of a string that may be a name
+"""Names that are used only from outside the Python code in src/, each with its caller."""
+_MAX_STRING_LENGTH = 200  # characters; longer strings are not searched for names
 
 
-def _names(tree: ast.Module) -> Iterator[str]:
+def _mentioned_names(tree: ast.Module) -> Iterator[str]:
+    """Yield every name that a module mentions."""
     for node in ast.walk(tree):
         if isinstance(node, ast.Name):
             yield node.id
@@ -40,29 +42,30 @@ def _names(tree: ast.Module) -> Iterator[str]:
             yield node.attr
         elif isinstance(node, ast.Constant):
             text = node.value if isinstance(node.value, str) else ""
-            yield from re.findall(r"\w+", text if len(text) < _LONGEST else "")
+            yield from re.findall(r"\w+", text if len(text) < _MAX_STRING_LENGTH else "")
 
 
-def _reached(name: str, graph: Mapping[str, set[str]], seen: set[str]) -> set[str]:
-    """A module and all that it imports, through others too."""
+def _transitive_imports(name: str, graph: Mapping[str, set[str]], seen: set[str]) -> set[str]:
+    """Return a module together with every module that it imports, directly or indirectly."""
     seen.add(name)
     for other in graph.get(name, set()) - seen:
-        _reached(other, graph, seen)
+        _transitive_imports(other, graph, seen)
     return seen
 
 
 def unused(sources: pathlib.Path) -> dict[str, str]:
-    """Where it is defined, `file:line`, to the name of what nothing names."""
+    """Map the location (`file:line`) of each unused definition to its name."""
     defined: list[tuple[str, str, str]] = []
-    named: dict[str, set[str]] = {}  # by the module that may be meant
+    # For each module, the names that appear in it or in any module that imports it.
+    mentioned: dict[str, set[str]] = {}
     graph = layers.read_imports(sources)
     for module in graph:
         path = sources.joinpath(*module.split("."))
         path = path / "__init__.py" if path.is_dir() else path.with_suffix(".py")
         tree = ast.parse(path.read_text())
-        names = set(_names(tree))
-        for other in _reached(module, graph, set()):
-            named.setdefault(other, set()).update(names)
+        names = set(_mentioned_names(tree))
+        for other in _transitive_imports(module, graph, set()):
+            mentioned.setdefault(other, set()).update(names)
         for node in ast.walk(tree):
             if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
                 where = f"{path.relative_to(sources.parent)}:{node.lineno}"
@@ -70,15 +73,18 @@ def unused(sources: pathlib.Path) -> dict[str, str]:
     return {
         where: name
         for module, where, name in defined
-        if name not in named[module] | CALLED_BY_OTHERS.keys() and not name.startswith("__")
+        if name not in mentioned[module] | EXTERNAL_CALLERS.keys() and not name.startswith("__")
     }
 
 
 def main() -> int:
-    """Print what is unused; 1 when there is anything."""
+    """Print the unused definitions, and return 1 if there are any."""
     found = unused(ROOT / "src")
     for where, name in found.items():
-        print(f"{where}: nothing in src/ names {name}; delete it, or name its caller in unused.py")
+        print(
+            f"{where}: {name} is not used in src/. Delete it, or add it to EXTERNAL_CALLERS in "
+            "scripts/unused.py"
+        )
     return 1 if found else 0
 
 

@@ -1,6 +1,6 @@
 """Install distribution packages with apt.
 
-`charmhelpers` is imported inside a function, because its import fails except on Ubuntu and CentOS.
+`charmhelpers` is imported inside a function, because it can be imported only on Ubuntu and CentOS.
 """
 
 from __future__ import annotations
@@ -19,20 +19,24 @@ from machine import processes
 from machine.waiting import wait_until
 
 _DPKG_JOURNAL = pathlib.Path("/var/lib/dpkg/updates")
-"""Has entries while dpkg runs, and after it was killed. apt refuses to work until it is empty."""
+"""dpkg's journal. It has entries while dpkg runs, and after dpkg was killed.
+
+apt refuses to work until the journal is empty.
+"""
 _CONFIGURE_TIMEOUT = 600.0  # seconds
 _LOCKS = ("/var/lib/dpkg/lock-frontend", "/var/lib/apt/lists/lock")
 LOCK_TIMEOUT = 60  # seconds that a hook waits for another program to release apt's locks
 
 
 def install(*names: str, fetched: str = "true", waits: int = LOCK_TIMEOUT) -> bool:
-    """Install the packages that are missing, and return whether there were any.
+    """Install the missing packages, and return whether any package was missing.
 
     The package lists are updated only if they lack a package, or if the installation fails.
 
     Args:
         names: package names.
-        fetched: a shell command to run after everything is downloaded, before it is unpacked.
+        fetched: a shell command to run after the packages are downloaded and before they are
+            unpacked.
         waits: seconds to wait for another program to release apt's locks.
 
     Raises:
@@ -66,12 +70,15 @@ def install(*names: str, fetched: str = "true", waits: int = LOCK_TIMEOUT) -> bo
 
 @functools.cache
 def update() -> None:
-    """Update the package lists, once per hook. A failure surfaces when installing."""
+    """Update the package lists, at most once per hook. Errors are left to `install` to report."""
     _fetch().apt_update()
 
 
 def _is_locked(path: str) -> bool:
-    """Return whether a lock is held. Taking it to find out could make another program fail."""
+    """Return whether another process holds the lock on a file.
+
+    The lock is queried and not taken, because taking it could make another program fail.
+    """
     with contextlib.suppress(OSError), open(path, "rb") as file:
         wanted = struct.pack("hhqqi4x", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)  # struct flock
         (held,) = struct.unpack_from("h", fcntl.fcntl(file, fcntl.F_GETLK, wanted))
@@ -86,7 +93,7 @@ def is_available(package: str) -> bool:
 
 
 def dpkg_in_progress() -> bool:
-    """Return whether dpkg is at work, in which case files of two versions may be mixed."""
+    """Return whether dpkg is running or was interrupted. A package may then be half upgraded."""
     with contextlib.suppress(OSError):
         return any(_DPKG_JOURNAL.iterdir())
     return False

@@ -1,12 +1,12 @@
 """Convert stored records to and from JSON: databags, state files and manifests.
 
-A record is a frozen dataclass, stored as a JSON object. A `NamedTuple` inside it is stored as an
-array. msgspec checks the types, gives a missing field its default, and ignores unknown keys, which
-a later revision may have added.
+A record is a frozen dataclass, stored as a JSON object. A `NamedTuple` inside a record is stored
+as an array. msgspec checks the types and gives a missing field its default. It also ignores
+unknown keys, which a later charm revision may have added.
 
-This module adds the bounds on untrusted input. They are not msgspec constraints because they must
-also hold for fields that nobody annotated, and because msgspec can express neither "printable" nor
-an unsigned 64-bit maximum.
+This module adds bounds for untrusted input, such as maximum lengths. It does not use msgspec's
+constraints, for two reasons. The bounds must also apply to fields that declare no constraint. And
+msgspec can express neither "printable" nor an unsigned 64-bit maximum.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class Form:
     """The bounds of one field. For a tuple or a dict, they also apply to each value in it.
 
     Attributes:
-        pattern: a string must match it in full. Without one, a string must be printable.
+        pattern: a string must match this pattern in full. If None, a string must be printable.
         allow_empty: accept "" even if it does not match `pattern`.
         any_text: accept unprintable characters, such as newlines.
         sanitize: for messages. Replace unprintable characters and truncate, instead of rejecting.
@@ -85,7 +85,8 @@ class Codec(Generic[_Record]):
         otherwise: the bounds of all other fields.
         names: the JSON key of each top-level field that is stored under another name.
         sparse: omit fields that have their default value.
-        without: fields that are not stored. The reader supplies them, or they get their default.
+        without: fields that are not stored. The caller of `read` supplies them, or they get their
+            default.
     """
 
     def __init__(
@@ -121,7 +122,7 @@ class Codec(Generic[_Record]):
         return json.dumps(self.to_object(record), indent=indent, sort_keys=True) + end
 
     def read(self, raw: object, **given: Any) -> _Record:
-        """Return the record in the parsed JSON `raw`. `given` supplies the fields in `without`.
+        """Return the record in the parsed JSON `raw`. `given` supplies the fields not stored.
 
         Raises:
             InputError: a field is missing or invalid. The message never includes its value.
@@ -162,7 +163,7 @@ class Codec(Generic[_Record]):
             return self._kind()
 
     def _bounded(self, name: str, value: Any) -> Any:
-        """Check the field `name` and everything in it. Return it with its messages sanitized."""
+        """Check a field's value recursively against its bounds, and return the sanitized value."""
         if hasattr(value, "__dataclass_fields__"):
             checked = {key: self._bounded(key, each) for key, each in _non_defaults(value).items()}
             return dataclasses.replace(value, **checked)

@@ -2,9 +2,9 @@
 
 After a crash, a file written here has either its old content or its new content.
 
-Root also works in directories that other users own, such as etcd's data. Their owner could swap a
-path for a symlink at any moment. So those directories are opened by descriptor, one component at a
-time, without following symlinks.
+The charm runs as root, and also works in directories that other users own, such as etcd's data
+directory. The owner could replace a path with a symlink at any moment. So such directories are
+opened by descriptor, one component at a time, without following symlinks.
 """
 
 from __future__ import annotations
@@ -35,7 +35,10 @@ _MAX_READ = 1 << 20  # bytes
 NO_FILE = (
     errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.EINVAL, errno.ENXIO, errno.EFBIG
 )  # fmt: skip
-"""The errors of `read` that prove there is no small regular file. Other errors prove nothing."""
+"""The errors with which `read` reports that a path is missing or is not a small regular file.
+
+After any other error, such as an I/O error, the file may well exist.
+"""
 _CHUNK = 1 << 20
 SPACE_MARGIN = 64 << 20
 """Bytes that large writes must leave free, because etcd may be writing to the same disk."""
@@ -131,7 +134,9 @@ def open_file(path: pathlib.Path | str, dir_fd: int | None = None) -> Generator[
 
 
 def regular_file_opener(path: str, flags: int) -> int:
-    """An `opener=` for `open` that rejects pipes, which could block, and endless devices.
+    """Open only a regular file. Pass this function as the `opener` argument of `open`.
+
+    Reading a pipe could block, and reading a device might never end.
 
     Raises:
         OSError: the path is missing or is not a regular file.
@@ -169,7 +174,8 @@ def is_folder(path: pathlib.Path) -> bool:
     """Return whether `path` is a directory, following symlinks.
 
     Raises:
-        OSError: this cannot be determined. Since Python 3.14, `Path.is_dir` returns False instead.
+        OSError: the path cannot be examined. Since Python 3.14, `Path.is_dir` hides such errors
+            and returns False.
     """
     try:
         return stat.S_ISDIR(path.stat().st_mode)
@@ -183,7 +189,7 @@ def list_directory(directory: pathlib.Path, ending: str) -> list[pathlib.Path]:
     """Return the sorted entries whose names end with `ending`; [] if the directory is missing.
 
     Raises:
-        OSError: the directory cannot be listed. `glob` would treat it as empty instead.
+        OSError: the directory cannot be listed. `glob` would hide this error and find nothing.
     """
     try:
         names = os.listdir(directory)
@@ -210,7 +216,8 @@ def open_directory(path: pathlib.Path | str, dir_fd: int | None = None) -> Gener
 def open_directory_safely(path: pathlib.Path, create: bool = False) -> Generator[int]:
     """Open a directory that an operator named, following only symlinks that root controls.
 
-    A symlink in a directory that another user can write to could redirect root anywhere.
+    If another user can write to a directory, that user could place a symlink there and make root
+    write anywhere.
 
     Args:
         path: an absolute path.
@@ -267,7 +274,10 @@ def path_of(directory: int) -> pathlib.Path:
 
 
 def descriptor_path(directory: int) -> pathlib.Path:
-    """Return a path to an open directory that survives renames. Child processes can use it too."""
+    """Return a path to an open directory that stays valid if the directory is renamed.
+
+    Child processes can use the path too.
+    """
     return pathlib.Path(f"/proc/{os.getpid()}/fd/{directory}")
 
 
@@ -383,7 +393,7 @@ def remove(path: pathlib.Path) -> bool:
     except FileNotFoundError:
         return False
     if stat.S_ISDIR(mode):
-        shutil.rmtree(path)  # It works by descriptor and follows no symlink.
+        shutil.rmtree(path)  # `rmtree` works with descriptors and follows no symlinks.
     else:
         path.unlink()
     return True
@@ -407,14 +417,14 @@ def keep_in_memory(path: pathlib.Path, name: str) -> None:
 
 
 def remove_from_memory(name: str) -> None:
-    """Delete the file of `keep_in_memory`, and its directory if that is now empty."""
+    """Delete the file `name` from the tmpfs directory `MEMORY`, and the directory if now empty."""
     (MEMORY / name).unlink(missing_ok=True)
     with contextlib.suppress(OSError):
         MEMORY.rmdir()
 
 
 def ensure_dir(path: pathlib.Path, mode: int = 0o755) -> bool:
-    """Create a directory and its parents. Return whether it was missing or had another mode."""
+    """Create a directory and its parents, and set its mode. Return whether anything changed."""
     changed = not path.is_dir()
     path.mkdir(mode=mode, parents=True, exist_ok=True)
     if path.stat().st_mode & 0o7777 != mode:
@@ -424,7 +434,10 @@ def ensure_dir(path: pathlib.Path, mode: int = 0o755) -> bool:
 
 
 def free_bytes(path: pathlib.Path) -> int:
-    """Return the bytes available to ordinary users at `path`, or its nearest existing parent."""
+    """Return the bytes available to ordinary users on the file system of `path`.
+
+    If `path` does not exist, its nearest existing parent is used.
+    """
     while not path.exists() and path != path.parent:
         path = path.parent
     details = os.statvfs(path)
@@ -432,7 +445,7 @@ def free_bytes(path: pathlib.Path) -> int:
 
 
 def space_problem(path: pathlib.Path, size: int) -> str:
-    """Return "" if `size` bytes and `SPACE_MARGIN` fit at `path`, or else a message that says why.
+    """Return an error message if `size` bytes plus `SPACE_MARGIN` do not fit at `path`, else "".
 
     The message reads `/srv has 10 MiB free, but 75 MiB are needed`. The caller adds what to do.
 
@@ -469,6 +482,6 @@ def mount_point(path: pathlib.Path) -> pathlib.Path:
 
 def _mount_points() -> set[bytes]:
     """Return all mount points."""
-    # A path can contain any bytes. The kernel escapes only those that would end a field.
+    # A path can contain any bytes. The kernel escapes only white space and backslashes, in octal.
     lines = (line.split(b" ") for line in _MOUNTS.read_bytes().split(b"\n") if line)
     return {fields[4].decode("unicode_escape").encode("latin-1") for fields in lines}

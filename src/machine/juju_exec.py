@@ -23,7 +23,10 @@ WAKE = files.MEMORY / "wake"
 """When this file appears, systemd removes it and runs the charm."""
 
 _KILL_SELF = '/usr/bin/python3 -Ic "import os; os.kill(os.getpid(), 9)"'
-"""Kills the shell that `exec`s it. `kill $$` would not work: systemd reads `$$` as `$`."""
+"""A command that kills its own process, so a shell that runs it with `exec` dies of a signal.
+
+`kill $$` would not work in a unit file, because systemd reads `$$` as `$`.
+"""
 _START_ETCD_IF_HOOK_FAILED = (
     '[ "$$SERVICE_RESULT" != success ] && sleep 60 && '
     "{ systemctl --quiet is-failed etcd.service || "
@@ -31,18 +34,19 @@ _START_ETCD_IF_HOOK_FAILED = (
     "grep -qx InactiveExitTimestampMonotonic=0; } && "
     "systemctl reset-failed etcd.service && systemctl --no-block start etcd.service"
 )
-"""Starts a failed etcd again if the charm could not run, because Juju may be down for days.
+"""A shell command that restarts a failed etcd if the charm's hook could not run.
 
-It also starts an etcd that has been `inactive` since boot because its disk appeared too late. An
-etcd that the charm stopped is in neither state, and stays stopped.
+etcd must not wait for the charm, because Juju may be down for days. The command also starts an
+etcd that has been `inactive` since boot because its disk appeared too late. If the charm itself
+stopped etcd, the service is in neither state and stays stopped.
 """
 
 
 def schedule_hook(seconds: float, unit: str, charm_dir: pathlib.Path) -> None:
     """Run the charm's `update-status` hook after `seconds`, or at once for 0.
 
-    This replaces a hook that was scheduled earlier and has not started. Juju's machine lock keeps
-    it from overlapping with other hooks.
+    This cancels any hook that was scheduled earlier and has not started. Juju's machine lock keeps
+    the scheduled hook from running at the same time as another hook.
 
     Raises:
         errors.ToolError: systemd rejected the timer.
@@ -76,9 +80,9 @@ def trigger_hook() -> None:
 
 
 def ensure_trigger_units(unit: str, charm_dir: pathlib.Path) -> bool:
-    """Install the systemd units for etcd's `OnFailure=` and for `trigger_hook`.
+    """Install the systemd units that run a hook when etcd fails or `trigger_hook` is called.
 
-    Return whether any of them changed.
+    Return whether any unit file changed.
     """
     program, *words = processes.with_clean_environment(
         [*_juju_exec(), unit, dispatch_script(charm_dir)]
@@ -95,7 +99,7 @@ def ensure_trigger_units(unit: str, charm_dir: pathlib.Path) -> bool:
         f"ExecStopPost=-+/bin/sh -c '{_START_ETCD_IF_HOOK_FAILED}'\nTimeoutStopSec=120\n"
         f"{sandbox.unit_settings(juju)}"
     )
-    # If the file is created again while the hook runs, another hook follows.
+    # If the trigger file is created again while the hook runs, systemd runs another hook.
     units[WAKE_UNIT] = (
         f"{head}[Unit]\nDescription=Run a requested hook of {unit}\nStartLimitIntervalSec=0\n\n"
         f"[Service]\nExecStartPre=/bin/rm -f {WAKE}\n{run}"
@@ -148,8 +152,9 @@ def dispatch_script(
 ) -> str:
     """Return a shell command that runs the charm as Juju would for `update-status`.
 
-    Juju discards the writes of a failed hook. But it keeps those of a `juju-exec` command whatever
-    the exit code, unless a signal killed the shell. So on failure, the shell kills itself.
+    Juju discards the relation writes of a failed hook. But it keeps the writes of a `juju-exec`
+    command whatever the exit code, unless a signal killed the shell. So if the charm fails, the
+    shell kills itself.
     """
     variables = {
         "JUJU_DISPATCH_PATH": "hooks/update-status",

@@ -1,7 +1,8 @@
-"""Updates of system libraries: find the processes that still run the old code.
+"""Find processes that still run the old code of an updated system library.
 
 On Ubuntu, needrestart restarts such services right after apt has run. That could restart several
-members at once and lose quorum, so the charm excludes its services and restarts them itself.
+members at once and lose quorum. So the charm excludes its services from needrestart, and restarts
+them itself.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ _SYSTEM_FOLDERS = ("/usr/lib", "/usr/lib64", "/lib", "/lib64")
 
 
 def exclude_from_needrestart() -> None:
-    """Tell needrestart to leave the charm's services alone, even if it is installed later."""
+    """Configure needrestart to skip the charm's services, even if it is not installed yet."""
     for folder in (NEEDRESTART_CONFIG.parent.parent, NEEDRESTART_CONFIG.parent):
         if not folder.is_dir():
             files.ensure_dir(folder)

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """The directories that are searched for programs. Only root can write to them."""
 PROXIES = ("HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
-"""These variables are passed only to programs that talk to a remote, through its settings."""
+"""The proxy variables. Only programs that connect to a backup remote receive them."""
 WORKER = "etcd-worker"
 """An unprivileged user for processing untrusted input."""
 DEVNULL, PIPE, STDOUT = subprocess.DEVNULL, subprocess.PIPE, subprocess.STDOUT
@@ -110,7 +110,7 @@ def run(
         timeout: in seconds.
         environment: variables to set in addition to PATH and LANG.
         descriptors: the file descriptors that it inherits.
-        unprivileged: see `start`.
+        unprivileged: run as the user `WORKER`; see `start`.
 
     Raises:
         OSError: the program cannot be started.
@@ -176,10 +176,10 @@ def start(
     Args:
         arguments: the program and its arguments.
         stdin: a descriptor, `PIPE` or `DEVNULL`.
-        stdout: the same.
-        stderr: the same, `STDOUT`, or None to share this process's.
-        environment: see `run`.
-        descriptors: see `run`.
+        stdout: a descriptor, `PIPE` or `DEVNULL`.
+        stderr: a descriptor, `PIPE`, `DEVNULL`, `STDOUT`, or None to share this process's stderr.
+        environment: variables to set in addition to PATH and LANG.
+        descriptors: the file descriptors that the program inherits.
         session: start a new session, so that `kill_session` also kills the program's children.
         unprivileged: run as `WORKER`. Use this for a program that reads untrusted input and needs
             only the descriptors that it is given.
@@ -202,12 +202,15 @@ def start(
 
 
 def lower_priority() -> None:
-    """Keep this process and its future children from delaying others, if it already runs niced.
+    """Keep this process and its future children from delaying other processes.
 
-    This requests a long time slice. If the process leads a session, it also applies its nice value
-    to the session. Where systemd cannot weight services, as in some containers, Linux may share
-    the CPU equally between sessions, and a process's nice value then counts only within its own
-    session (see autogroup in sched(7)).
+    This does nothing unless the process already has a positive nice value. It then makes the
+    process easier to preempt (see `lengthen_slice`). If the process leads a session, it also
+    applies its nice value to the whole session.
+
+    The session needs the nice value where systemd cannot weight services, as in some containers.
+    Linux may then share the CPU equally between sessions, and a process's nice value counts only
+    within its own session (see autogroup in sched(7)).
     """
     nice = os.getpriority(os.PRIO_PROCESS, 0)
     if nice <= 0:
@@ -217,19 +220,24 @@ def lower_priority() -> None:
         return
     with contextlib.suppress(OSError):  # The kernel may have no autogroups.
         for _ in range(_AUTOGROUP_ATTEMPTS):
-            with contextlib.suppress(BlockingIOError):  # It accepts one write per 0.1 s.
+            with contextlib.suppress(BlockingIOError):  # The kernel accepts one write per 0.1 s.
                 _AUTOGROUP.write_text(str(nice))
                 return
             time.sleep(0.1)
 
 
 def lengthen_slice(thread: int = 0) -> None:
-    """Let waking threads preempt `thread` (by default the calling one) and its future children.
+    """Give a thread a long time slice, so that other threads can preempt it as soon as they wake.
 
-    Whatever its nice value, a thread can keep the CPU until the next scheduler tick, which is
-    longer than a write to etcd takes. A waking thread preempts it at once only if it has a shorter
-    time slice. CPU shares are not affected (`sched_runtime` in sched_setattr(2)). Linux before
-    6.12 ignores the request.
+    Whatever its nice value, a running thread can keep the CPU until the next scheduler tick. That
+    is longer than a write to etcd takes. A waking thread preempts the running thread at once only
+    if the waking thread has the shorter time slice.
+
+    Future children inherit the time slice. CPU shares are not affected (`sched_runtime` in
+    sched_setattr(2)). Linux before 6.12 ignores the request.
+
+    Args:
+        thread: the thread's ID, or 0 for the calling thread.
     """
     if call := _SCHED_SETATTR.get(os.uname().machine):
         nice = os.getpriority(os.PRIO_PROCESS, thread)
@@ -265,9 +273,9 @@ def hook_tool(arguments: Sequence[str], timeout: float) -> subprocess.CompletedP
 
 
 def proxies() -> tuple[tuple[str, str], ...]:
-    """Return the model's proxy settings from the hook's environment. Use them only for remotes.
+    """Return the Juju model's proxy settings, which are meant only for backup remotes.
 
-    Values with unprintable characters are omitted.
+    The settings come from the hook's environment. Values with unprintable characters are omitted.
     """
     settings = (
         (name, os.environ.get(f"JUJU_CHARM_{name}") or os.environ.get(name)) for name in PROXIES
@@ -290,8 +298,8 @@ def worker_user() -> pwd.struct_passwd | None:
 def _as_user(arguments: Sequence[str], user: pwd.struct_passwd | None) -> list[str]:
     """Wrap a command so that it runs as `user` and cannot gain privileges through setuid programs.
 
-    Python's own `user=` argument needs a full fork, and gRPC's fork handlers then crash about one
-    child in fifty.
+    The `user=` argument of `subprocess` is avoided because it needs a full fork. gRPC's fork
+    handlers then crash about one child in fifty.
     """
     if user is None:
         return list(arguments)

@@ -1,4 +1,4 @@
-"""Facts about running processes, read from /proc. A process that has exited yields nothing."""
+"""Read facts about running processes from /proc. Results are empty for a process that exited."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def _decode_address(text: str) -> str:
 
 
 def replaced_code(pid: int) -> set[pathlib.Path]:
-    """Return the programs and libraries that a process runs but that were replaced or deleted."""
+    """Return the programs and libraries of a process whose files were replaced or deleted."""
     try:
         rows = (_PROC / str(pid) / "maps").read_text(errors="replace").splitlines()
     except OSError:

@@ -9,7 +9,7 @@ if TYPE_CHECKING:
 
 STRICT: Mapping[str, str] = {
     "UMask": "0077",
-    # These would take effect before `env -i` can clear the environment.
+    # These variables would affect `env -i` itself, before it can clear the environment.
     "UnsetEnvironment": "LD_PRELOAD LD_LIBRARY_PATH LD_AUDIT",
     "NoNewPrivileges": "yes",
     "CapabilityBoundingSet": "",

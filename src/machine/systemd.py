@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 SYSTEM_UNITS = pathlib.Path("/etc/systemd/system")
 _PENDING_MODE, _LOADED_MODE = 0o444, 0o644
-"""A unit file's mode records whether systemd has loaded it yet."""
+"""A unit file's permissions record whether systemd has loaded the file yet."""
 SLICE = pathlib.Path("/sys/fs/cgroup/system.slice")
 
 
@@ -31,9 +31,11 @@ def ensure_services(units: Mapping[str, str]) -> bool:
 def ensure_files(texts: Mapping[pathlib.Path, str], *enabled: str) -> bool:
     """Write unit files, reload systemd, and return whether any file changed.
 
-    systemd is reloaded only once, because a reload reads every unit on the machine. The files get
-    their final mode last, so that the next call repeats the work after a failure or a crash.
-    Otherwise systemd would use the old files until the next boot.
+    systemd is reloaded only once, because a reload reads every unit on the machine.
+
+    A file gets its final permissions only after the reload. If this call fails or is killed before
+    then, the next call sees the wrong permissions and repeats the work. Otherwise systemd would
+    keep using the old files until the next boot.
 
     Args:
         texts: the content of each file.
@@ -61,7 +63,7 @@ def restart_service(name: str) -> None:
 
 
 def service_has_cgroup(name: str) -> bool:
-    """Return whether a unit has a control group. This costs a twentieth of asking systemd."""
+    """Return whether a unit has a control group. This is 20 times faster than asking systemd."""
     return (SLICE / name).is_dir()
 
 
@@ -73,7 +75,7 @@ def service_active(name: str) -> bool:
 
 
 def service_pids(name: str) -> list[int]:
-    """Return the process IDs of a service; empty if it is not running or systemd does not say."""
+    """Return the process IDs of a service; [] if it is not running or systemd cannot be asked."""
     with contextlib.suppress(OSError):
         return [int(pid) for pid in (SLICE / name / "cgroup.procs").read_text().split()]
     # The service is stopped, or this machine mounts its control groups elsewhere.

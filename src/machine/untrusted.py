@@ -1,6 +1,7 @@
-"""Parse untrusted text within bounds: text from a remote, a relation, a peer or a tool.
+"""Parse untrusted text, with limits on its size and depth.
 
-A size limit counts bytes, or characters if the text is already decoded.
+Such text comes from a backup remote, a relation, a peer or a tool. A size limit counts bytes, or
+characters if the text is already decoded.
 """
 
 from __future__ import annotations
@@ -13,7 +14,8 @@ from typing import Any, cast
 
 MAX_BYTES = 1 << 20  # the default size limit of a document
 MAX_DEPTH = 16  # nesting levels; none of the charm's formats has more than six
-# Matches brackets, and whole strings so that brackets in them are skipped. It never backtracks.
+# Matches brackets. It also matches whole strings, so that brackets inside a string are skipped.
+# The pattern never backtracks.
 _BRACKETS = re.compile(r'[\[\]{}]|"(?:[^"\\]|\\.?)*(?:"|\Z)', re.DOTALL)
 _MAX_LOG_MESSAGE = 20_000  # characters
 _MAX_DIGITS = 20  # enough for an unsigned 64-bit integer
@@ -55,7 +57,7 @@ def json_object(
 
 
 def json_list(text: str | bytes, count: int, limit: int = MAX_BYTES) -> list[Any]:
-    """Parse JSON like `json_value`; raise `InputError` unless it is a list of at most `count`."""
+    """Parse JSON like `json_value`, and require a list of at most `count` entries."""
     found = json_value(text, limit)
     if not isinstance(found, list):
         raise InputError("it is not a JSON list")

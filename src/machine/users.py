@@ -1,6 +1,6 @@
 """Create system users.
 
-`charmhelpers` is imported inside a function, because its import fails except on Ubuntu and CentOS.
+`charmhelpers` is imported inside a function, because it can be imported only on Ubuntu and CentOS.
 """
 
 from __future__ import annotations
@@ -17,7 +17,10 @@ _NO_SHELL = "/usr/sbin/nologin"
 
 
 def ensure_user(name: str, home: pathlib.Path) -> bool:
-    """Ensure a system user with its own group and no shell. Return whether it was created."""
+    """Create a system user with its own group and no shell, and return whether it was missing.
+
+    If the user exists with a login shell, the shell is disabled.
+    """
     try:
         if not pwd.getpwnam(name).pw_shell.endswith(("/nologin", "/false")):
             processes.check_output(["usermod", "--shell", _NO_SHELL, name])

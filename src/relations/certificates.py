@@ -1,13 +1,13 @@
 """The requirer side of the `certificates` relation (interface tls-certificates).
 
-The interface has two protocols. The unit sends a request in both on the same endpoint, and each
-kind of provider ignores the keys of the other.
+The interface has two protocols. The unit sends its request in both protocols on the same endpoint.
+A provider ignores the keys of the protocol that it does not speak.
 
 The older protocol, used by EasyRSA, has only unit databags. The CA generates the private key. One
-of its units publishes the result under a key such as `etcd_0.server.cert`.
+unit of the CA publishes the certificate under a key such as `etcd_0.server.cert`.
 
 In the newer protocol, the unit publishes a signing request and keeps its private key. The CA
-publishes the result under `certificates` in its application databag.
+publishes the certificate under `certificates` in its application databag.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _NOT_AVAILABLE = 201
 
 
 class State(enum.Enum):
-    """The state of this unit's request."""
+    """The state of this unit's certificate request."""
 
     NOT_RELATED = "not-related"
     WAITING = "waiting"
@@ -71,7 +71,8 @@ class Response:
 def common_name(application: str, unit: str, model_uuid: str) -> str:
     """Return a CN that is unique among all clients of the CA, such as `etcd-0-1a2b3c4d`.
 
-    It has at most 64 characters (RFC 5280), and no slash, because the CA uses it as a file name.
+    The CN has at most 64 characters (RFC 5280). It has no slash, because the CA uses the CN as a
+    file name.
     """
     number = unit.rpartition("/")[2]
     tail = f"-{number}-{model_uuid[:8]}"
@@ -79,7 +80,7 @@ def common_name(application: str, unit: str, model_uuid: str) -> str:
 
 
 class Certificates:
-    """Typed access to the relation during one hook."""
+    """Typed access to the `certificates` relation during one hook."""
 
     def __init__(self, charm: ops.CharmBase, endpoint: str = "certificates"):
         self._charm = charm
@@ -104,7 +105,10 @@ class Certificates:
 
     @property
     def _remote(self) -> str:
-        """The provider's name. Juju may not report it while the relation is being removed."""
+        """The provider's application name, or the endpoint's name if Juju does not report it.
+
+        Juju may omit the application while the relation is being removed.
+        """
         relation = self._relation
         return relation.app.name if relation and relation.app else self._endpoint
 
@@ -129,7 +133,7 @@ class Certificates:
         if relation is None:
             return False
         wanted = {
-            "unit_name": _key(self._charm.unit.name),
+            "unit_name": _key_prefix(self._charm.unit.name),
             "common_name": common_name,
             "certificate_name": common_name,
             "sans": _sans(sans),
@@ -146,10 +150,10 @@ class Certificates:
     def response(
         self, common_name: str, sans: Iterable[str], request: csr.Request | None = None
     ) -> Response:
-        """Return the CA's response to the call of `request` with the same arguments.
+        """Return the CA's response to this unit's certificate request.
 
-        The certificate is parsed here only if the CA's units disagree. The caller must check it
-        with `tls.store.Store.accept`, and pass any error to `rejection`.
+        Pass the same arguments as to `request`. This method does not verify the certificate. The
+        caller must verify it with `tls.store.Store.accept`, and pass any error to `rejection`.
         """
         relation = self._relation
         if relation is None:
@@ -161,20 +165,24 @@ class Certificates:
             )
         found: Response | None = None
         if request is not None and (signed := self._remote_value("certificates")):
-            found = self._signed(signed, request)
+            found = self._signed_response(signed, request)
         if found is None:
             units = sorted(relation.units, key=lambda unit: unit.name)
-            responses = [each for unit in units if (each := self._read(relation.data[unit]))]
+            responses = [
+                each for unit in units if (each := self._unit_response(relation.data[unit]))
+            ]
             if ready := [each for each in responses if each.state is State.READY]:
                 return _newest(ready)
             found = next(iter(responses), None)
         if request is not None and (found is None or found.state is State.WAITING):
-            found = self._denied(self._remote_value("request_errors"), request, sans) or found
+            found = (
+                self._error_response(self._remote_value("request_errors"), request, sans) or found
+            )
         return found or Response(State.WAITING, f"Waiting for a certificate from {self._remote}")
 
     def has_signed(self, request: csr.Request) -> bool:
         """Return whether the CA has published a certificate for this signing request."""
-        response = self._signed(self._remote_value("certificates"), request)
+        response = self._signed_response(self._remote_value("certificates"), request)
         return response is not None and response.state is State.READY
 
     def client_ca(self) -> bytes:
@@ -185,7 +193,7 @@ class Certificates:
         found: list[bytes] = []
         for unit in relation.units:
             with contextlib.suppress(certificate.CertificateError):
-                found.append(_authorities(relation.data[unit]))
+                found.append(_ca_bundle(relation.data[unit]))
         entries = _entries(self._remote_value("certificates"))
         distinct = {json.dumps([e.get("chain"), e.get("ca")]): e for e in entries}
         for entry in distinct.values():
@@ -194,7 +202,7 @@ class Certificates:
         return certificate.union(b"", *found)
 
     def rejection(self, error: certificate.CertificateError) -> Response:
-        """Return a FAILED response for an unusable certificate, with the operator's options."""
+        """Return a FAILED response that says why a certificate is unusable, and what to do."""
         remote = self._remote
         return Response(
             State.FAILED,
@@ -204,14 +212,16 @@ class Certificates:
         )
 
     def awaiting_reissue(self) -> Response:
-        """Return a WAITING response for a revoked certificate, which the CA replaces by itself."""
+        """Return a WAITING response for a revoked certificate. The CA will issue a replacement."""
         remote = self._remote
         return Response(
             State.WAITING,
             f"Waiting for a new certificate from {remote}, which revoked the previous one",
         )
 
-    def _denied(self, text: str, request: csr.Request, sans: Iterable[str]) -> Response | None:
+    def _error_response(
+        self, text: str, request: csr.Request, sans: Iterable[str]
+    ) -> Response | None:
         """Return the CA's error for this signing request, or None if it published no error."""
         csr = request.csr.decode().split()
         error = next(
@@ -235,14 +245,14 @@ class Certificates:
             remedy=f"configure {remote} to sign for {', '.join(certificate.normalize_sans(sans))}",
         )
 
-    def _read(self, bag: Mapping[str, str]) -> Response | None:
+    def _unit_response(self, bag: Mapping[str, str]) -> Response | None:
         """Return the older protocol's response in a provider unit's databag, or None."""
-        name = _key(self._charm.unit.name)
+        name = _key_prefix(self._charm.unit.name)
         cert, key = bag.get(f"{name}.server.cert", ""), bag.get(f"{name}.server.key", "")
         if not cert or not key or not bag.get("ca"):
             return None
         try:
-            ca = _authorities(bag)
+            ca = _ca_bundle(bag)
         except certificate.CertificateError as error:
             return self.rejection(error)
         parts = {
@@ -260,7 +270,7 @@ class Certificates:
             ca=ca,
         )
 
-    def _signed(self, text: str, request: csr.Request) -> Response | None:
+    def _signed_response(self, text: str, request: csr.Request) -> Response | None:
         """Return the response to this signing request, or None if there is none yet."""
         csr = request.csr.decode().split()
         revoked = False
@@ -284,7 +294,8 @@ class Certificates:
 def _newest(responses: list[Response]) -> Response:
     """Return the response with the newest certificate.
 
-    The units of a CA can disagree, because a unit that is down keeps its old databag.
+    The units of a CA application can publish different certificates, because a unit that is down
+    keeps its old databag.
     """
     if len({each.cert for each in responses}) == 1:
         return responses[0]
@@ -298,7 +309,7 @@ def _newest(responses: list[Response]) -> Response:
 
 
 def _entries(text: str) -> list[dict[str, Any]]:
-    """Parse a list of the newer protocol. Return [] if it is malformed."""
+    """Parse a JSON list of certificates or errors from a provider. Return [] if malformed."""
     try:
         raw = untrusted.json_list(text or "[]", _MAX_ENTRIES, _MAX_ENTRIES_BYTES)
     except InputError:
@@ -307,7 +318,10 @@ def _entries(text: str) -> list[dict[str, Any]]:
 
 
 def _chain(entry: Mapping[str, Any]) -> tuple[bytes, bytes]:
-    """Return an entry's certificate with its intermediates, and the CAs to trust; b"" if missing.
+    """Return two PEM bundles from a provider's entry: the certificate chain, and the CAs to trust.
+
+    The chain is the certificate followed by its intermediates. A bundle that the entry lacks is
+    b"".
 
     Raises:
         certificate.CertificateError: the entry is malformed or too large.
@@ -332,8 +346,8 @@ def _pem(value: Any) -> bytes:
     return str(value or "").encode(errors="replace")[: certificate.MAX_PEM_BYTES]
 
 
-def _key(unit: str) -> str:
-    """Return a unit's name as this interface spells it in databag keys."""
+def _key_prefix(unit: str) -> str:
+    """Return a unit's name as it appears in databag keys: `etcd/0` becomes `etcd_0`."""
     return unit.replace("/", "_")
 
 
@@ -341,10 +355,10 @@ def _sans(sans: Iterable[str]) -> str:
     return json.dumps(certificate.normalize_sans(sans))
 
 
-def _authorities(bag: Mapping[str, str]) -> bytes:
-    """Return the CA in a databag, with its issuers if the provider sends `chain`; b"" if missing.
+def _ca_bundle(bag: Mapping[str, str]) -> bytes:
+    """Return the PEM bundle of a databag's `ca` and `chain`, or b"" if it has neither.
 
     Raises:
-        certificate.CertificateError: one of the certificates cannot be used.
+        certificate.CertificateError: a certificate in the bundle cannot be used.
     """
     return certificate.checked_ca_bundle(_pem(bag.get("ca")), _pem(bag.get("chain")))

@@ -1,7 +1,8 @@
 """The provider side of the `cos-agent` relation (interface cos_agent).
 
-The observability agent is a subordinate on the same machine. It reads one key of this unit's
-databag, which holds Prometheus scrape jobs, alert rules, and dashboards as base64 of LZMA.
+The observability agent is a subordinate charm on the same machine. It reads one key of this unit's
+databag. That key holds Prometheus scrape jobs, alert rules and Grafana dashboards. The dashboards
+are compressed with LZMA and encoded as base64.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ _FILES = pathlib.Path(__file__).resolve().parent.parent / "cos"
 
 
 class Cos:
-    """Typed access to all relations on the endpoint."""
+    """Typed access to all relations on the `cos-agent` endpoint."""
 
     def __init__(self, charm: ops.CharmBase, endpoint: str = ENDPOINT):
         self._charm = charm
@@ -77,7 +78,7 @@ class Cos:
 def scrape_job(name: str, port: int, ca: str) -> dict[str, Any]:
     """Return one entry of Prometheus's `scrape_configs`.
 
-    The CA is included as text, because the agent may not read its file on the unit.
+    The entry contains the CA as text, because the agent may lack permission to read the CA file.
     """
     return {
         "job_name": name,

@@ -1,12 +1,12 @@
-"""The `db` relation (interface etcd), as the provider.
+"""The provider side of the `db` relation (interface etcd).
 
-A consumer reads the databag of an arbitrary unit of ours, so every unit publishes the same
-values, all of them or none.
+A client application may read the databag of any etcd unit. So every unit publishes the same
+values, and publishes either all of them or none.
 
-On Juju 4, a unit that was removed with `--force` can stay visible to a consumer in another model,
-with its last databag. Nothing on this side can change that databag. Each unit therefore also
-publishes `first_unit`, the lowest unit number still in use, by which the charm library finds a
-unit that is certain to exist.
+On Juju 4, a unit that was removed with `--force` can stay visible to a client in another model,
+with its last databag. The remaining units cannot change that databag. Each unit therefore also
+publishes `first_unit`, the lowest unit number that is still in use. The charm library uses that
+number to find a unit that still exists.
 """
 
 from __future__ import annotations
@@ -23,24 +23,24 @@ if TYPE_CHECKING:
     import ops
 
 
-_OTHER_MODEL = re.compile(r"remote-[0-9a-f]{32}")
+_REMOTE_APPLICATION = re.compile(r"remote-[0-9a-f]{32}")
 
 
 def is_remote_application(name: str) -> bool:
-    """Return whether this is the name that Juju gives to the consumer of an offer."""
-    return _OTHER_MODEL.fullmatch(name) is not None
+    """Return whether `name` is Juju's alias for a related application in another model."""
+    return _REMOTE_APPLICATION.fullmatch(name) is not None
 
 
 @dataclasses.dataclass(frozen=True)
 class Credentials:
-    """What a consumer needs: PEM texts, where to connect, and etcd's version.
+    """Everything that a client application needs to connect to the cluster.
 
     Attributes:
-        client_cert: certificate to show.
-        client_key: its key.
-        client_ca: what verifies the servers.
-        connection_string: see `connection_string`.
-        version: of etcd, `3.5.16`.
+        client_cert: the PEM client certificate.
+        client_key: its PEM private key.
+        client_ca: the PEM bundle of CAs that verifies the servers.
+        connection_string: the client URLs, joined by commas.
+        version: etcd's version, such as `3.5.16`.
     """
 
     client_cert: str
@@ -50,30 +50,25 @@ class Credentials:
     version: str
 
     def to_databag(self) -> dict[str, str]:
-        """The raw keys of the interface.
+        """Return the credentials as the keys and values of the interface.
 
         Raises:
-            ValueError: a value is empty: a consumer must never see a part.
+            ValueError: a value is empty. A client must never see incomplete credentials.
         """
         bag = dataclasses.asdict(self)
         empty = sorted(key for key, value in bag.items() if not value)
         if empty:
-            raise ValueError(f"nothing to publish for {', '.join(empty)}")
+            raise ValueError(f"cannot publish credentials without {', '.join(empty)}")
         return bag
 
 
 def connection_string(client_urls: Iterable[str]) -> str:
-    """`https://198.18.0.10:2379,https://198.18.0.11:2379`: distinct, sorted, the same anywhere."""
+    """Join the distinct URLs with commas, sorted so that every unit publishes the same text."""
     return ",".join(sorted({url.rstrip("/") for url in client_urls if url}))
 
 
 class Db:
-    """Typed access to all relations of the endpoint.
-
-    Args:
-        charm: the charm.
-        endpoint: name of the endpoint.
-    """
+    """Typed access to all relations on the `db` endpoint."""
 
     def __init__(self, charm: ops.CharmBase, endpoint: str = "db"):
         self._charm = charm
@@ -85,17 +80,17 @@ class Db:
 
     @property
     def related(self) -> bool:
-        """Whether anyone consumes this cluster."""
+        """Whether any client application is related."""
         return bool(self._relations)
 
     @property
     def relation_ids(self) -> tuple[int, ...]:
-        """The relations by Juju's numbers: one for each consumer."""
+        """The sorted relation IDs. Each client application has its own relation."""
         return tuple(sorted(each.id for each in self._relations))
 
     @property
     def cross_model_relation_ids(self) -> tuple[int, ...]:
-        """Return the numbers of the relations whose consumer is in another model."""
+        """The sorted IDs of the relations whose client application is in another model."""
         return tuple(sorted(each.id for each in self._cross_model_relations))
 
     @property
@@ -103,43 +98,44 @@ class Db:
         return [r for r in self._relations if r.app and is_remote_application(r.app.name)]
 
     def cross_model_addresses(self) -> dict[str, str]:
-        """Where consumers in other models reach this unit, by the relation's number.
+        """Return the address at which each client in another model reaches this unit.
 
-        Juju has them come to its public address, and opens the port for that way alone. An address
-        of this machine is none: what etcd does not listen on already is of no use to them.
+        The keys are relation IDs. Juju gives such clients the unit's public address, and opens the
+        firewall for that address only. An address that is configured on this machine is left out:
+        etcd either advertises that address already, or does not listen on it.
         """
         hosts = {
             str(each.id): each.data[self._charm.unit].get("ingress-address", "")
             for each in self._cross_model_relations
         }
         return {
-            of: host for of, host in hosts.items() if host and network.source_address(host) != host
+            relation_id: host
+            for relation_id, host in hosts.items()
+            if host and network.source_address(host) != host
         }
 
-    def published(self, number: int) -> Credentials | None:
-        """What this unit told one consumer last, None where it told nothing."""
-        for relation in (each for each in self._relations if each.id == number):
+    def published(self, relation_id: int) -> Credentials | None:
+        """Return the credentials that this unit last published on a relation, or None."""
+        for relation in (each for each in self._relations if each.id == relation_id):
             bag = relation.data[self._charm.unit]
-            said = {each.name: bag.get(each.name, "") for each in dataclasses.fields(Credentials)}
-            if all(said.values()):
-                return Credentials(**said)
+            values = {
+                each.name: bag.get(each.name, "") for each in dataclasses.fields(Credentials)
+            }
+            if all(values.values()):
+                return Credentials(**values)
         return None
 
-    def publish(self, credentials: Credentials, number: int) -> bool:
-        """Tell one consumer, from this unit; answers whether that changed anything.
+    def publish(self, credentials: Credentials, relation_id: int) -> bool:
+        """Publish credentials on one relation, and return whether this unit's databag changed.
 
-        Only to be called once a member has started.
-
-        Args:
-            credentials: its own.
-            number: of the relation.
+        Call this only after a member of the cluster has started.
 
         Raises:
-            ValueError: a value is empty; nothing is published.
+            ValueError: a value is empty. Nothing is published.
         """
         wanted = credentials.to_databag()
         changed = False
-        for relation in (each for each in self._relations if each.id == number):
+        for relation in (each for each in self._relations if each.id == relation_id):
             bag = relation.data[self._charm.unit]
             for key, value in wanted.items():
                 if bag.get(key) != value:
@@ -147,15 +143,17 @@ class Db:
                     changed = True
         return changed
 
-    def publish_first_unit(self, units: Iterable[str], number: int) -> None:
-        """Publish the lowest number among `units`, the names of the units that are staying."""
+    def publish_first_unit(self, units: Iterable[str], relation_id: int) -> None:
+        """Publish the lowest unit number in `units`, which names the units that are staying."""
         first = min(int(unit.rpartition("/")[2]) for unit in units)
-        for relation in (each for each in self._relations if each.id == number):
+        for relation in (each for each in self._relations if each.id == relation_id):
             bag = relation.data[self._charm.unit]
             if bag.get("first_unit", "0") != str(first):
                 bag["first_unit"] = str(first)
 
     def published_cas(self) -> tuple[bytes, ...]:
-        """What this unit tells each consumer to verify the servers by, where it has told it."""
-        told = (relation.data[self._charm.unit].get("client_ca") for relation in self._relations)
-        return tuple(each.encode() for each in told if each)
+        """Return the CA bundle that this unit has published on each relation."""
+        bundles = (
+            relation.data[self._charm.unit].get("client_ca") for relation in self._relations
+        )
+        return tuple(each.encode() for each in bundles if each)

@@ -1,4 +1,4 @@
-"""The `haproxy-route-tcp` relation, as the requirer. Every databag value is JSON."""
+"""The requirer side of the `haproxy-route-tcp` relation. Every databag value is JSON."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ ENDPOINT = "haproxy-route-tcp"
 _OPTIONS: Mapping[str, object] = {
     # etcd authenticates clients by their certificates, so TLS must pass through.
     "tls_terminate": False,
-    # Three failed checks take six seconds at most, even if each of them times out.
+    # A dead member is noticed after three failed checks, which take at most six seconds.
     "check": {"interval": 1, "rise": 2, "fall": 3},
-    # Clients keep their connections open, so a member that returns should get the new ones.
+    # Clients keep their connections open, so send new ones to a member that has just returned.
     "load_balancing": {"algorithm": "leastconn"},
-    # Until the checks notice a dead member, its connections go to another.
+    # Until the checks notice a dead member, retry its connections on another member.
     "retry": {"count": 3, "redispatch": True},
     # A watch can be idle for a long time.
     "timeout": {"server": 3600, "connect": 2, "queue": None},
@@ -34,9 +34,10 @@ _OPTIONS: Mapping[str, object] = {
 
 
 class Haproxy:
-    """The related load balancer.
+    """Typed access to the relation with the load balancer.
 
-    A charm that was packed for a refresh on Juju 4.0 lacks the endpoint, and is never related.
+    A charm that was packed with `--without-new-endpoints`, for a refresh on Juju 4.0, lacks this
+    endpoint. Such a charm behaves as if no load balancer were related.
     """
 
     def __init__(self, charm: ops.CharmBase):
@@ -60,7 +61,7 @@ class Haproxy:
         return relation.app.name if relation and relation.app else ""
 
     def urls(self, default_port: int) -> tuple[str, ...]:
-        """Return the sorted URLs at which clients reach the load balancer, if it has given any."""
+        """Return the sorted URLs at which clients reach the load balancer, if any are known."""
         relation = self._relation
         if relation is None or not relation.app:
             return ()
@@ -78,7 +79,7 @@ class Haproxy:
             _write(relation.data[self._charm.unit], {"address": address})
 
     def pool(self) -> Pool:
-        """On the leader, return the pool that was last published."""
+        """Return the backend hosts and port that were last sent to haproxy. Leader only."""
         if (relation := self._relation) is None:
             return Pool()
         bag = relation.data[self._charm.app]
@@ -86,9 +87,9 @@ class Haproxy:
         return Pool(_read_strings(bag, "hosts"), port) if isinstance(port, int) else Pool()
 
     def publish_pool(self, pool: Pool, port: int) -> None:
-        """On the leader, ask the load balancer to forward `port` to the pool.
+        """Ask the load balancer to forward `port` to the hosts in `pool`. Leader only.
 
-        An empty pool is not published, because haproxy would then use every unit.
+        An empty pool is not published, because haproxy would then forward to every unit.
         """
         if pool.hosts and (relation := self._relation):
             route = {"port": port, "backend_port": pool.port, "hosts": pool.hosts}
@@ -96,7 +97,10 @@ class Haproxy:
 
 
 def _parse_endpoint(entry: str, default_port: int) -> str:
-    """Return an endpoint as a URL. haproxy appends the port to IPv6 addresses without brackets."""
+    """Convert one of haproxy's `host:port` endpoints to a URL.
+
+    haproxy writes IPv6 addresses without brackets, so the brackets are added here.
+    """
     host, _, port = entry.rpartition(":")
     if ":" in host and addresses.is_ip(host):
         entry = f"[{host}]:{port}"
@@ -107,7 +111,7 @@ def _read(bag: Mapping[str, str], key: str) -> Any:
     """Return a decoded value, or None if it is missing or malformed."""
     with contextlib.suppress(ValueError, RecursionError):
         return json.loads(bag.get(key, "null"))
-    log.warning("Ignoring %s on the relation %s, because it is not JSON", key, ENDPOINT)
+    log.warning("Ignoring the key %s of the relation %s, because it is not JSON", key, ENDPOINT)
     return None
 
 

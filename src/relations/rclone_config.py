@@ -11,9 +11,10 @@ if TYPE_CHECKING:
 
 
 def read(model: ops.Model, options: Mapping[str, object]) -> tuple[str | None, str]:
-    """Return the rclone configuration and its environment, which has one `NAME=value` per line.
+    """Return the rclone configuration and the environment variables from the operator's secret.
 
-    Return (None, "") if the option is not set, and ("", "") if the secret cannot be read.
+    The environment has one `NAME=value` per line. Return (None, "") if the option `rclone-config`
+    is not set, and ("", "") if the secret cannot be read.
     """
     uri = options.get("rclone-config")
     if not uri:

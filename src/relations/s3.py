@@ -1,4 +1,7 @@
-"""The `s3-credentials` relation, which provides a bucket for backups in schema version 0 or 1."""
+"""The `s3-credentials` relation, which provides a bucket for backups.
+
+Versions 0 and 1 of the interface's schema are both supported.
+"""
 
 from __future__ import annotations
 
@@ -41,17 +44,18 @@ class S3:
         self._endpoint = endpoint
         self._requirer: object_storage.S3Requirer | None = None
         if os.environ.get("JUJU_DISPATCH_PATH") != "hooks/update-status":
-            self._ensure_requirer()  # It observes events, but none that `update-status` emits.
+            # The library must observe its events, but `update-status` emits none of them.
+            self._ensure_requirer()
 
     def _ensure_requirer(self) -> None:
         if self._requirer is None and self._charm.model.relations[self._endpoint]:
             self._requirer = self._create_requirer()
 
     def _create_requirer(self) -> object_storage.S3Requirer:
-        import object_storage  # This is slow, and most applications have no such relation.
+        import object_storage  # The import is slow, and most deployments have no S3 relation.
 
         class Requirer(object_storage.S3Requirer):
-            """A requirer that does not fail the hook on unreadable data. `choice` reports it."""
+            """Logs unreadable data instead of failing the hook. `S3.choice` reports the error."""
 
             def _on_relation_changed_event(self, event: ops.RelationChangedEvent) -> None:
                 with _logging_read_errors():
@@ -84,7 +88,7 @@ class S3:
         if len(relations) > 1:
             return Choice(
                 selection.State.INVALID,
-                message="Two s3-credentials relations exist. Remove one",
+                message="Two s3-credentials relations exist. Remove one of them",
             )
         relation = relations[0]
         try:
@@ -111,8 +115,9 @@ class S3:
     def _request_credentials(self, relation: ops.Relation, given: Mapping[str, str]) -> None:
         """Request credentials if no earlier leader did. Leader only.
 
-        The library makes the request only in the relation's first hooks, and the current leader
-        may not have been the leader then. A schema 0 provider responds only if a bucket is named.
+        The library requests them only in the relation's first hooks, and only on the unit that is
+        the leader at that time. A provider of schema version 0 responds only to a request that
+        names a bucket.
         """
         wanted = {"requested-secrets": json.dumps(_SECRETS), "version": "1"}
         if given and "version" not in given:
@@ -187,7 +192,7 @@ def _unapplied_settings(given: Mapping[str, str]) -> Generator[str]:
     """Yield a warning for each setting of the provider that the charm does not apply."""
     if _signature_version(given) not in ("2", "4"):
         yield "The s3 relation's s3-api-version is neither 2 nor 4. Version 4 is used."
-    # The provider may serve other applications too, so its setting must not delete our backups.
+    # The provider may serve other applications too, so its retention must not delete etcd backups.
     if days := given.get("delete-older-than-days", "").strip():
         age = f"{days}d" if days.isascii() and days.isdigit() and len(days) < 8 else "DAYSd"
         yield (
@@ -223,8 +228,8 @@ def _pem(text: str) -> str:
             text = base64.b64decode("".join(text.split()), validate=True).decode()
         except (binascii.Error, UnicodeDecodeError) as error:
             raise ValueError("tls-ca-chain has an entry that is not a certificate") from error
-    # The certificates are not parsed here: rclone skips any that it cannot use, and accepts some
-    # that the charm would not allow for etcd, such as those with short keys.
+    # The certificates are not validated here. rclone skips any certificate that it cannot use, and
+    # accepts some that the charm would reject for etcd, such as certificates with short keys.
     try:
         found = certificate.bundle(text.encode(errors="replace")).decode()
     except certificate.CertificateError as error:

@@ -29,15 +29,15 @@ _UPLOAD_HEADER = re.compile(
 
 @dataclasses.dataclass(frozen=True)
 class Attributes:
-    """The headers, sorted by how they are applied. "" means that a header is not given.
+    """The provider's headers, grouped by how rclone applies them. A missing header is "".
 
     Attributes:
         encryption: the server-side encryption.
-        kms_key: its key.
-        storage_class: the class of new objects.
+        kms_key: the KMS key for that encryption.
+        storage_class: the storage class of new objects.
         acl: the canned ACL of new objects.
         upload_headers: other headers that rclone can send, as pairs of name and value.
-        warnings: a sentence for each part that is not applied.
+        warnings: a message for each attribute that is not applied.
     """
 
     encryption: str = ""
@@ -73,7 +73,8 @@ def parse(text: str) -> Attributes:
         for name, value in headers.items()
         if _UPLOAD_HEADER.fullmatch(name) and _VALUE.fullmatch(value)
     }
-    if ignored := sorted(headers.keys() - upload.keys()):  # names only: a value may be a key
+    # The warning lists only the names, because a value may be a secret key.
+    if ignored := sorted(headers.keys() - upload.keys()):
         warnings.append(
             "These headers in the s3 relation's attributes are not supported, and are not sent: "
             f"{untrusted.printable(', '.join(ignored), 400)}."

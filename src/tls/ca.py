@@ -1,13 +1,17 @@
 """The cluster's own CAs, one for peers and one for clients, kept in one Juju secret.
 
-When the peer CA is rotated, the old CA signs the new CA's public key. This is a link certificate
-("new with old" in RFC 4210, section 4.4), and peers present the links after their own certificate.
-A machine that was cut off before the rotation trusts only an old CA. Through the links it can
-still verify a current peer, learn that its generation was replaced, and stop (`keeper.fencing`).
-Links work in one direction: they give no trust to anything that an old CA signed.
+When the peer CA is rotated, the old CA signs the new CA's public key. The result is a link
+certificate ("new with old" in RFC 4210, section 4.4). Peers present the link certificates after
+their own certificate.
 
-Every CA here has a path length of 0, which allows no intermediate CA except a self-issued one
-(RFC 5280, section 4.2.1.9). A new peer CA therefore keeps the name of the CA that it replaces.
+A machine that was cut off before the rotation trusts only an old CA. The link certificates let
+that machine verify a current peer. It can then learn that the cluster was restored or recovered
+without it, and stop its etcd (`keeper.fencing`). A link works in one direction only: it does not
+make current members trust anything that an old CA signed.
+
+Every CA here has a path length of 0. That forbids intermediate CAs, unless the intermediate has
+the same name as its issuer (RFC 5280, section 4.2.1.9). A new peer CA therefore keeps the name of
+the CA that it replaces.
 """
 
 from __future__ import annotations
@@ -36,10 +40,10 @@ if TYPE_CHECKING:
 CA_DAYS = 3650
 LEAF_DAYS = 365
 MAX_LINKS = 8
-"""The number of link certificates that are kept.
+"""How many certificates that link an old peer CA to its successor are kept.
 
-Go checks at most 100 signatures per handshake. With equal names it tries each link against each
-of the others, which takes about 50 checks for eight links.
+Go checks at most 100 signatures per handshake. All links have the same name, so Go tries each link
+against every other link. That takes about 50 checks for eight links.
 """
 ROTATION = codec.Codec(
     Rotation, {"domain": codec.Form(re.compile("|".join(rotation_record.DOMAINS)))}
@@ -61,7 +65,7 @@ class Usage(enum.Enum):
 
     SERVER = "server"
     CLIENT = "client"
-    BOTH = "both"  # for peers, and for servers, whose gateway connects to them as a client
+    BOTH = "both"  # for peers, and for servers: etcd's HTTP gateway connects to etcd as a client
 
 
 @dataclasses.dataclass(frozen=True)
@@ -96,8 +100,8 @@ class Authority:
     def ca(self) -> bytes:
         """The PEM bundle of all trusted CAs.
 
-        It is sorted so that it does not depend on which CA signs: every change restarts the
-        members.
+        The bundle is sorted, so that it stays the same when another CA takes over signing. Any
+        change to the bundle restarts the members.
         """
         return b"".join(sorted(certificate.split(certificate.bundle(self.cert, self.trust))))
 
@@ -107,7 +111,10 @@ class Authority:
 
     @property
     def client_signer(self) -> Authority:
-        """The CA that signs client certificates: the successor, once every member trusts it."""
+        """The CA that signs client certificates.
+
+        During a rotation, this is the new CA as soon as every member trusts the new CA.
+        """
         clients_migrating = self.rotation is not None and self.rotation.stage is Stage.LEARN
         if self.successor is None or not clients_migrating:
             return self
@@ -122,14 +129,16 @@ class Authority:
         *,
         again: bool = False,
     ) -> Authority:
-        """Return this CA with its rotation advanced, or unchanged if `done` is not its stage.
+        """Return this CA with its rotation started or advanced by one stage.
+
+        The CA is returned unchanged if `done` is not its current stage.
 
         Args:
             domain: `peer` or `client`.
             done: the stage that has finished, or None to start a rotation.
             common_name: the name of a new client CA. A new peer CA keeps the name of the old one.
             now: Unix seconds.
-            again: restart the stage `done` instead of leaving it.
+            again: restart the timer of the stage `done` instead of advancing.
         """
         if done is not (self.rotation and self.rotation.stage):
             return self
@@ -177,7 +186,9 @@ class Authority:
 
         old, new = (x509.load_pem_x509_certificate(each) for each in (self.cert, successor))
         if new.subject != old.subject:
-            return b""  # an earlier revision began this rotation, and no link would verify
+            # An earlier charm revision began this rotation and gave the new CA another name. A
+            # link certificate would not verify.
+            return b""
         key = self._signing_key()
         builder = (
             x509.CertificateBuilder()
@@ -199,7 +210,7 @@ class Authority:
 
     @property
     def fingerprint(self) -> str:
-        """The hexadecimal SHA-256 of `cert`. It is the `Facts.signer` of what this CA issues."""
+        """The hexadecimal SHA-256 of `cert`. This is `Facts.signer` of the CA's certificates."""
         return certificate.fingerprint(self.cert)
 
     @classmethod
@@ -313,7 +324,7 @@ class Authorities:
         *,
         again: bool = False,
     ) -> Authorities:
-        """Return both CAs with the rotation of one of them advanced; see `Authority.rotated`."""
+        """Return both CAs after advancing the rotation of `domain`; see `Authority.rotated`."""
         own: Authority = getattr(self, domain)
         after = own.rotated(domain, done, _name(application, domain), now, again=again)
         return dataclasses.replace(self, **{domain: after})
@@ -400,7 +411,11 @@ def _load(content: Mapping[str, str], domain: str) -> Authority:
 
 
 def _name(application: str, domain: str) -> str:
-    """Return a CA name with a random suffix. `hook.context.deployment` needs it to be unique."""
+    """Return a CA name with a random suffix.
+
+    Each CA needs its own suffix. `hook.context.deployment` recognizes a cluster of the charm's
+    first release by two CAs that share a suffix.
+    """
     return f"{application[:40]} {domain} CA {secrets.token_hex(4)}"
 
 

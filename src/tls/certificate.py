@@ -1,7 +1,7 @@
 """Parse and check PEM certificates and CA bundles.
 
-Importing `cryptography` takes a third of a hook's start-up time, so only the functions that need
-it import it.
+Importing `cryptography` takes a third of a hook's start-up time. The package is therefore imported
+only inside the functions that need it.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 _BEGIN, _END = b"-----BEGIN CERTIFICATE-----", b"-----END CERTIFICATE-----"
 _BODY = re.compile(rb"\s[A-Za-z0-9+/=\s]+")
-MAX_PEM_BYTES = 256 * 1024  # for all certificates of one response; about a hundred typical ones
+MAX_PEM_BYTES = 256 * 1024  # limit on a CA's response; enough for about a hundred certificates
 _MAX_KEY_BYTES = 16 * 1024  # twice the size of an 8192-bit RSA key in PEM
 _RSA_BITS = (1024, 8192)  # the range that Go's TLS accepts
 _CURVES = ("secp224r1", "secp256r1", "secp384r1", "secp521r1")  # the curves that Go can parse
@@ -51,9 +51,9 @@ class Facts:
         signer: the SHA-256 of the trusted CA at the top of its chain.
         ca_fingerprint: the SHA-256 of the set of CAs in the bundle.
         uris: the URI SANs, in order.
-        serial: the hexadecimal serial number; "" in a cache from an earlier revision.
-        chain_begins: `not_before` of the CA in the chain that expires first.
-        chain_ends: `not_after` of that CA; 0 in a cache from an earlier revision.
+        serial: the hexadecimal serial number; "" if an earlier charm revision cached these facts.
+        chain_begins: `not_before` of the first CA in the chain to expire.
+        chain_ends: `not_after` of that CA; 0 if an earlier charm revision cached these facts.
     """
 
     common_name: str
@@ -111,7 +111,9 @@ def _bodies(pem: bytes) -> list[bytes]:
 
 
 def checked_ca_bundle(*pems: bytes) -> bytes:
-    """Return one bundle of these CA certificates. Check each, as etcd cannot load a bad bundle.
+    """Return one bundle of these CA certificates, after checking each certificate.
+
+    etcd cannot load a bundle that contains even one unusable certificate.
 
     Raises:
         CertificateError: a certificate is malformed or unusable, or the input is too large.
@@ -127,7 +129,10 @@ def checked_ca_bundle(*pems: bytes) -> bytes:
 
 
 def _check_usable(cert: x509.Certificate) -> None:
-    """Parse every lazy field, and raise for anything that makes Go reject the whole bundle."""
+    """Raise an error if this certificate would make Go reject a CA bundle that contains it.
+
+    `cryptography` parses fields only on access, so this function accesses the fields.
+    """
     from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
     list(cert.extensions)
@@ -148,7 +153,8 @@ def _check_usable(cert: x509.Certificate) -> None:
 def union(first: bytes, *pems: bytes) -> bytes:
     """Return `first`, followed by the other distinct certificates in `pems`, sorted.
 
-    A bundle with an unusable certificate is skipped, and so is anything beyond `MAX_PEM_BYTES`.
+    A bundle in `pems` is skipped if it has an unusable certificate. A certificate is skipped if it
+    would make the result larger than `MAX_PEM_BYTES`.
     """
     others: set[bytes] = set()
     for pem in pems:
@@ -210,10 +216,10 @@ def _normalize_san(san: str) -> str:
 
 
 def parse(cert: bytes, ca: bytes) -> Facts:
-    """Return the facts of `cert`, which may include intermediates, verified against `ca`.
+    """Verify `cert` against `ca`, and return its properties. `cert` may include intermediates.
 
     Raises:
-        CertificateError: either is not PEM, or the certificate does not chain to `ca`.
+        CertificateError: `cert` or `ca` is not PEM, or the certificate does not chain to `ca`.
     """
     from cryptography.hazmat.primitives import hashes
 
@@ -310,7 +316,10 @@ def is_valid_at(cert: bytes, now: float) -> bool:
 
 @contextlib.contextmanager
 def parse_errors(what: str) -> Generator[None]:
-    """Convert parsing errors to `CertificateError`. Any field access can fail: parsing is lazy."""
+    """Convert the parsing errors of `cryptography` to `CertificateError`.
+
+    `cryptography` parses fields only on access, so wrap every access to a certificate's fields.
+    """
     from cryptography import exceptions, x509
 
     try:
@@ -368,7 +377,7 @@ def _issuers_of(
 ) -> list[x509.Certificate]:
     """Return the issuers of `chain[0]` in order, ending with a trusted CA from `roots`.
 
-    Several roots match after a CA was renewed with the same key. The one that expires last is
+    Several roots match if a CA was renewed with the same key. The root that expires last is
     chosen, because clients need only one valid root.
     """
     at = chain[0]
@@ -385,7 +394,7 @@ def _issuers_of(
 
 
 def _issuers_above(at: x509.Certificate, roots: list[x509.Certificate]) -> list[x509.Certificate]:
-    """Return the issuers above a trusted intermediate CA, which many clients verify as well."""
+    """Return the issuers above a trusted intermediate CA. Many clients verify them too."""
     found: list[x509.Certificate] = []
     while len(found) < _MAX_CHAIN_LENGTH and not is_issued_by(at, at):
         signers = [each for each in roots if each not in found and is_issued_by(at, each)]

@@ -2,7 +2,7 @@
 
 Providers send intermediates in any order, sometimes mixed with the leaf or the root. A server must
 present the leaf followed by the intermediates, each signed by the next (RFC 8446, 4.4.2). Any
-client that trusts the root can then verify it, even after an intermediate is replaced.
+client that trusts the root can then verify the server, even after an intermediate is replaced.
 """
 
 from __future__ import annotations
@@ -102,7 +102,10 @@ def check(chain: Chain, now: float) -> None:
 def _find_issuers(
     leaf: x509.Certificate, others: list[x509.Certificate]
 ) -> list[x509.Certificate]:
-    """Return the leaf's issuers in order. Prefer a root, then the issuer that expires last."""
+    """Return the leaf's issuers in order.
+
+    If several certificates fit as the next issuer, prefer a root, and then the latest expiry.
+    """
     found: list[x509.Certificate] = []
     at = leaf
     while len(found) < _MAX_ISSUERS and not (found and _is_root(at)):

@@ -1,4 +1,4 @@
-"""The tarballs of client credentials that actions write for an operator to fetch."""
+"""Build the tarball of client credentials that an action leaves on a unit for the operator."""
 
 from __future__ import annotations
 
@@ -28,18 +28,18 @@ CLASSIC_PATH = _HOME / "etcd_credentials.tar.gz"
 """Where the classic charm's `package-client-credentials` writes its tarball."""
 _CLASSIC_FOLDER = "etcd_credentials"
 _SUBJECT_PREFIX = re.compile(r"(?:subject\s*=\s*)?/?\s*CN\s*=\s*", re.IGNORECASE)
-_FURTHER_ATTRIBUTE = re.compile(r"[,/+]\s*[A-Za-z]+\s*=")
+_EXTRA_ATTRIBUTE = re.compile(r"[,/+]\s*[A-Za-z]+\s*=")
 MAX_NAME_BYTES = 64
 MAX_PREFIX_BYTES = 512
 MAX_DAYS = 3650
 _ENV = """\
-# Source this in the directory that it is in: . ./env
+# Load these settings from the directory that contains this file: . ./env
 export ETCDCTL_API=3
 export ETCDCTL_ENDPOINTS={endpoints}
 export ETCDCTL_CACERT="$PWD/ca.crt"
 export ETCDCTL_CERT="$PWD/client.crt"
 export ETCDCTL_KEY="$PWD/client.key"
-# The cluster is reached directly, whatever proxy there is.
+# Connect to the members directly, even if a proxy is configured.
 NO_PROXY={hosts}"${{NO_PROXY:+,$NO_PROXY}}${{no_proxy:+,$no_proxy}}"
 no_proxy=$NO_PROXY
 export NO_PROXY no_proxy
@@ -52,7 +52,7 @@ Credentials for an etcd cluster. Keep client.key secret.
 - client.key: its private key
 - env: settings for etcdctl
 
-These lines work as they are, in this directory:
+Run these commands in this directory:
 
     . ./env
     etcdctl endpoint health
@@ -60,7 +60,7 @@ These lines work as they are, in this directory:
     etcdctl get greeting
     etcdctl del greeting
 
-Without the settings, in a shell that has not read env:
+To use etcdctl without loading env, pass the settings as flags:
 
     etcdctl --endpoints {endpoints} --cacert ca.crt --cert client.crt --key client.key member list
 """
@@ -76,7 +76,7 @@ password secret too.
 
 
 class BundleError(errors.Error):
-    """The archive cannot be made as requested. Nothing was changed."""
+    """The client credentials cannot be issued or revoked as requested. Nothing was changed."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -98,25 +98,26 @@ def parse_common_name(text: str) -> str:
     if prefix is None:
         return text
     name = text[prefix.end() :]
-    if further := _FURTHER_ATTRIBUTE.search(name):
-        alone = shlex.quote(f"common-name={name[: further.start()].strip()}")
+    if extra := _EXTRA_ATTRIBUTE.search(name):
+        parameter = shlex.quote(f"common-name={name[: extra.start()].strip()}")
         raise BundleError(
             "common-name has other subject attributes besides CN, and etcd uses only the CN. "
-            f"Nothing was changed. Pass {alone}"
+            f"Nothing was changed. Pass {parameter}"
         )
     return name
 
 
 def check_common_name(name: object) -> str:
-    """Return the common name, and so the etcd user, that the operator's value stands for.
+    """Validate the parameter `common-name`, and return the name. etcd uses it as the user name.
 
     Raises:
-        BundleError: it is not a text, empty, too long, or has a slash or unprintable characters.
+        BundleError: the value is not a string, is empty or too long, or contains a slash or an
+            unprintable character.
     """
     if not isinstance(name, str):
         raise BundleError(
-            f"common-name must be a text, not {name!r}: `juju run --string-args` passes what you "
-            "type as text"
+            f"common-name must be a string, not {name!r}. To pass it as a string, use "
+            "`juju run --string-args`"
         )
     name = parse_common_name(name)
     if not name:
@@ -126,36 +127,38 @@ def check_common_name(name: object) -> str:
     size = len(name.encode(errors="replace"))
     if size > MAX_NAME_BYTES:
         raise BundleError(
-            f"common-name must have at most {MAX_NAME_BYTES} characters in UTF-8, not {size}"
+            f"common-name must be at most {MAX_NAME_BYTES} bytes long in UTF-8, not {size}"
         )
-    # Lone surrogates are not printable either.
+    # This also rejects lone surrogates, which cannot be encoded in a certificate.
     if not name.isprintable():
-        raise BundleError("common-name must have printable characters only")
+        raise BundleError("common-name must contain only printable characters")
     return name
 
 
 def check_prefix(prefix: str) -> str:
-    """Return the key prefix that the operator's value stands for. "" means all keys.
+    """Validate the parameter `prefix`, and return it without surrounding spaces.
+
+    An empty prefix stands for all keys.
 
     Raises:
-        BundleError: it is too long, has unprintable characters, or looks like a pattern.
+        BundleError: the prefix is too long, has unprintable characters, or ends with `*`.
     """
     prefix = prefix.strip()
     if not prefix.isprintable() or len(prefix.encode()) > MAX_PREFIX_BYTES:
         raise BundleError(f"prefix must be at most {MAX_PREFIX_BYTES} bytes of printable text")
     if prefix.endswith("*"):
         raise BundleError(
-            "prefix is not a pattern: it already covers every key that starts with it. No "
-            f"certificate was issued. Pass {shlex.quote('prefix=' + prefix.rstrip('*'))}"
+            "prefix does not take wildcards, because it already covers every key that starts with "
+            f"it. No certificate was issued. Pass {shlex.quote('prefix=' + prefix.rstrip('*'))}"
         )
     return prefix
 
 
 def check_days(days: object) -> int:
-    """Return a lifetime in whole days, between 1 and `MAX_DAYS`.
+    """Validate the parameter `validity-days`, and return it.
 
     Raises:
-        BundleError: it is anything else.
+        BundleError: the value is not a whole number from 1 to `MAX_DAYS`.
     """
     if isinstance(days, bool) or not isinstance(days, int) or not 1 <= days <= MAX_DAYS:
         raise BundleError(
@@ -174,28 +177,30 @@ def write(
     classic: bool = False,
     login: Login | None = None,
 ) -> pathlib.Path:
-    """Write the archive so that only `owner` can read it, and return its path.
+    """Write the tarball so that only `owner` can read it, and return its path.
 
-    An unprivileged user owns the directory and could place links in it. So the file is created
+    An unprivileged user owns the directory and could place symlinks in it. So the file is created
     under a random name and then renamed.
 
     Args:
         pair: the client's certificate and key.
         ca: the CAs that verify the servers, as PEM.
-        endpoints: client URLs for the settings file.
+        endpoints: the client URLs for the file `env`.
         path: the file to create or replace.
-        owner: user that gets the file, None to leave it with the caller.
+        owner: the user who will own the file, or None for the current user.
         classic: use the classic charm's layout: one folder, with a `README.txt`.
         login: the user and password to include, if any.
 
     Raises:
-        BundleError: the directory or the owner is missing, or there is no room.
+        BundleError: the directory or the owner does not exist, or the file cannot be written.
     """
-    content = _tar(pair, ca, endpoints, login, classic=classic)
+    content = _build_tarball(pair, ca, endpoints, login, classic=classic)
     try:
-        person = pwd.getpwnam(owner) if owner else None
+        user = pwd.getpwnam(owner) if owner else None
     except KeyError:
-        raise BundleError(f"there is no user {owner} on this machine to own {path}") from None
+        raise BundleError(
+            f"cannot write {path}: its owner, the user {owner}, does not exist on this machine"
+        ) from None
     temporary = f".{path.name}.{secrets.token_hex(8)}"
     try:
         directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
@@ -208,11 +213,11 @@ def write(
                 file.write(content)
                 file.flush()
                 os.fsync(file.fileno())
-                if person:
-                    os.fchown(file.fileno(), person.pw_uid, person.pw_gid)
+                if user:
+                    os.fchown(file.fileno(), user.pw_uid, user.pw_gid)
             os.replace(temporary, path.name, src_dir_fd=directory, dst_dir_fd=directory)
         except OSError as error:
-            _unlink(temporary, directory)
+            _remove_if_present(temporary, directory)
             raise BundleError(f"cannot write {path}: {error.strerror}") from error
     finally:
         os.close(directory)
@@ -222,22 +227,22 @@ def write(
 def copy_command(unit: str, path: pathlib.Path = PATH) -> str:
     """Return the command that downloads a file from a unit.
 
-    The path is relative to the home of `ubuntu` where possible, to keep the command short. Juju
-    wraps long results, and a wrapped command would be pasted as two.
+    Juju wraps long action results, and a wrapped command would be pasted as two commands. To keep
+    the command short, its path is relative to the home of `ubuntu` where possible.
 
     Args:
-        unit: `etcd/0`.
-        path: the file, absolute.
+        unit: the unit's name, such as `etcd/0`.
+        path: the file's absolute path.
     """
-    shown = path.relative_to(_HOME) if path.is_relative_to(_HOME) else path
-    return f"juju scp {shlex.quote(f'{unit}:{shown}')} ."
+    short_path = path.relative_to(_HOME) if path.is_relative_to(_HOME) else path
+    return f"juju scp {shlex.quote(f'{unit}:{short_path}')} ."
 
 
-def _tar(
+def _build_tarball(
     pair: Pair, ca: bytes, endpoints: Sequence[str], login: Login | None, *, classic: bool
 ) -> bytes:
     readme = _README.format(endpoints=shlex.quote(",".join(endpoints)))
-    env = _env(endpoints)
+    env = _render_env(endpoints)
     if login:
         readme += _LOGIN_README
         env += _LOGIN_ENV.format(user=shlex.quote(login.user))
@@ -264,7 +269,7 @@ def _tar(
     return out.getvalue()
 
 
-def _env(endpoints: Sequence[str]) -> str:
+def _render_env(endpoints: Sequence[str]) -> str:
     hosts = dict.fromkeys(urllib.parse.urlsplit(each).hostname or "" for each in endpoints)
     return _ENV.format(
         endpoints=shlex.quote(",".join(endpoints)),
@@ -272,7 +277,7 @@ def _env(endpoints: Sequence[str]) -> str:
     )
 
 
-def _unlink(name: str, directory: int) -> None:
+def _remove_if_present(name: str, directory: int) -> None:
     try:
         os.unlink(name, dir_fd=directory)
     except FileNotFoundError:

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 PATH = store.ROOT / "request.json"
 RSA_BITS = 2048
-"""The size that the interface's own library requests, so every provider accepts it.
+"""The RSA key size that the tls-certificates library requests, so every provider accepts it.
 
 etcd signs with this key in every client handshake, and larger keys are several times slower.
 """
@@ -37,7 +37,8 @@ class _Stored:
     Attributes:
         names: the common name and the list of SANs.
         request: the request and its key.
-        key_type: `rsa` or `ec`; "" if an earlier revision, which always used `ec`, wrote the file.
+        key_type: `rsa` or `ec`. It is "" in a file from an earlier charm revision, which always
+            used `ec`.
     """
 
     names: Any
@@ -59,7 +60,7 @@ class Requests:
         key_type: KeyType = KeyType.RSA,
         is_signed: Callable[[Request], bool] = lambda _: False,
     ) -> Request:
-        """Return the stored request, or a new one if the names or the key type have changed.
+        """Return the stored request. Create a new request if the names or the key type changed.
 
         Args:
             common_name: CN, at most 64 characters.
@@ -68,7 +69,8 @@ class Requests:
                 replaced, because a CA signs each request only once.
             key_type: the type of a new key.
             is_signed: returns whether the CA has signed a request. A signed request from an
-                earlier revision is kept until its renewal, so a refresh replaces no certificate.
+                earlier charm revision is kept until its renewal, whatever its key type. This keeps
+                `juju refresh` from replacing the certificate.
         """
         wanted = [common_name, list(certificate.normalize_sans(sans))]
         stored = self._read()

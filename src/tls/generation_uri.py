@@ -1,12 +1,15 @@
-"""The URI in a peer certificate that names the generation which the member serves.
+"""Name a member's generation in its peer certificate, and read the generation of other members.
 
-Anyone who connects to the peer port can read it. The peer CA signs it, and the handshake proves
-that the member holds the key. etcd checks only addresses and host names, and reloads its
-certificate on every handshake, so changing the URI needs no restart.
+A generation is one start of the cluster from some data, such as a restored backup. The peer
+certificate names the generation in a URI SAN, which anyone who connects to the peer port can read.
+The peer CA signs the URI, and the handshake proves that the member holds the key.
 
-A machine that missed a CA rotation verifies the peer through link certificates (`tls.ca`),
-but the peer rejects that machine's own certificate. This does not matter: the CA's signature on
-the peer's certificate is proof that the generation was committed. A certificate that cannot be
+Changing the URI needs no restart: etcd checks only addresses and host names, and reloads its
+certificate on every handshake.
+
+A machine that missed a CA rotation can still verify a peer, through link certificates (`tls.ca`).
+The peer then rejects that machine's own certificate, but the machine has already received the URI.
+The CA's signature proves that the leader committed that generation. A certificate that cannot be
 verified proves nothing, and is ignored.
 """
 
@@ -27,18 +30,18 @@ if TYPE_CHECKING:
 
 TIMEOUT = 1.5  # seconds per peer; an unreachable machine takes the full time
 _PREFIX = "urn:etcd-charm:generation"
-_TOKEN_LENGTH = 8  # enough to tell tokens apart; the names of retained data use the same length
+_TOKEN_LENGTH = 8  # characters; enough to tell tokens apart, and the same as in `kept/` folders
 _MAX_PARALLEL_PROBES = 32
 _REQUEST = b"GET /version HTTP/1.1\r\nHost: peer\r\nConnection: close\r\n\r\n"
 
 
 @dataclasses.dataclass(frozen=True)
 class GenerationId:
-    """A generation as named in a certificate.
+    """Identifies a generation (one start of the cluster from some data) in a certificate.
 
     Attributes:
-        number: the generation's number, or 0 if the certificate names none.
-        token: the first characters of its token.
+        number: the generation's number, or 0 if the certificate names no generation.
+        token: the first characters of the generation's random token.
     """
 
     number: int = 0
@@ -65,9 +68,10 @@ class GenerationId:
         return f"{_PREFIX}:{self.number}:{self.token}"
 
     def replaces(self, other: GenerationId) -> bool:
-        """Return whether this is a later generation with different data.
+        """Return whether this generation is later than `other` and has different data.
 
-        A rollback has a higher number but the same token, and so the same data.
+        A generation that rolls back to the earlier data has a higher number but the same token. It
+        does not count as a replacement.
         """
         return self.number > other.number and self.token != other.token
 
@@ -119,7 +123,9 @@ def _probe(url: str, context: ssl.SSLContext, timeout: float) -> GenerationId | 
 
 
 def _verified_certificate(peer: ssl.SSLSocket) -> dict[str, Any]:
-    """Perform the handshake and return the peer's certificate, even if the peer rejects ours.
+    """Perform the handshake, and return the peer's verified certificate.
+
+    This works even if the peer rejects this unit's certificate.
 
     Raises:
         OSError: the peer presented no certificate that could be verified.
@@ -127,19 +133,19 @@ def _verified_certificate(peer: ssl.SSLSocket) -> dict[str, Any]:
     try:
         peer.do_handshake()
     except ssl.SSLError as error:
-        # With TLS 1.2, the only version of etcd before 3.4.25 and 3.5.8, the peer's rejection
-        # arrives within the handshake. OpenSSL has verified the peer's chain by then: a failed
-        # verification would have ended the handshake earlier, with another error.
+        # etcd before 3.4.25 and 3.5.8 speaks only TLS 1.2, in which the peer's rejection arrives
+        # during the handshake. OpenSSL has verified the peer's chain by then, because a failed
+        # verification would have ended the handshake earlier with another error.
         if "_ALERT_" not in (getattr(error, "reason", None) or ""):
             raise
         # `getpeercert` requires a completed handshake. The public `get_verified_chain` needs
-        # Python 3.13 and returns undecoded bytes; this form of it exists from 3.10 on.
+        # Python 3.13 and returns undecoded bytes. This private method exists since Python 3.10.
         chain = cast("Any", peer)._sslobj.get_verified_chain()
         if not chain:
             raise
         return chain[0].get_info()
     verified = peer.getpeercert() or {}
-    with contextlib.suppress(OSError):  # etcd would log a connection without a request.
+    with contextlib.suppress(OSError):  # Send a request, or etcd would log the idle connection.
         peer.sendall(_REQUEST)
         peer.recv(4096)
     return verified

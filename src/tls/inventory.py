@@ -100,7 +100,7 @@ class Entry:
     Attributes:
         name: the certificate's name in the store, or `authority` for a CA.
         needed_by: a description of who uses it.
-        renewed: when the charm will renew it, in Unix seconds; None if the charm does not.
+        renewed: when the charm will renew it, in Unix seconds; None if it is not renewed.
     """
 
     name: str
@@ -129,10 +129,10 @@ def read(certificates: store.Store) -> list[Entry]:
         own, *chain = details(published[0])
         found.append(Entry(name, own, _NEEDED_BY[name], renewal.due_at(facts)))
         if name == "peer":
-            chain = []  # link certificates, which only machines with a retired CA use
+            chain = []  # Skip link certificates: only machines that trust a retired CA use them.
         for authority in (*chain, *details(published[2])):
             if name == "gateway" and "sign" not in authority.usages:
-                continue  # a pinned client certificate
+                continue  # This is a client certificate that is trusted directly, not a CA.
             known[authority.fingerprint] = authority
             names = verifies.setdefault(authority.fingerprint, [])
             names += [name] if name not in names else []

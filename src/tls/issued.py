@@ -1,4 +1,4 @@
-"""The register of client certificates that operators have issued."""
+"""The list of client certificates that were issued to operators, as stored in the databags."""
 
 from __future__ import annotations
 
@@ -16,19 +16,22 @@ if TYPE_CHECKING:
 _SERIAL = re.compile(r"[0-9a-f]{1,40}")
 _UNIT = re.compile(r"[a-z][a-z0-9-]{0,62}/[0-9]{1,9}")
 _SIGNER = re.compile(r"[0-9a-f]{0,64}")
-_MAX_NAME = 64  # characters of a common name
+_MAX_NAME_LENGTH = 64  # characters of a common name
 _MAX_PER_UNIT = 100  # entries that one unit publishes
 _MAX_ENTRIES = 500  # entries that the application keeps
-_MAX_TEXT = 4096 * _MAX_ENTRIES  # characters; JSON needs six for each non-ASCII letter
+_MAX_TEXT_LENGTH = 4096 * _MAX_ENTRIES  # characters; JSON escapes each non-ASCII letter with six
 
 
 class Access(NamedTuple):
-    """What a certificate's user may do while authentication is on. The default is everything.
+    """What a certificate's etcd user may do while authentication is on.
+
+    The default is full access.
 
     Attributes:
-        prefix: the prefix that it is limited to, or "" for all keys.
-        read_only: it may not write.
-        gateway: the certificate has no common name, and the user logs in with a password.
+        prefix: the key prefix that the user is limited to, or "" for all keys.
+        read_only: whether the user may only read.
+        gateway: whether the certificate is for etcd's JSON gateway. Such a certificate has no
+            common name, and the user logs in with a password.
     """
 
     prefix: str = ""
@@ -36,7 +39,7 @@ class Access(NamedTuple):
     gateway: bool = False
 
     def describe(self) -> str:
-        """Return the limits for an operator, such as `read-only /app/`, or `full`."""
+        """Return the access as text for an operator, such as `read-only /app/` or `full`."""
         if not (self.prefix or self.read_only):
             return "full"
         return f"{'read-only' if self.read_only else 'read-write'} {self.prefix}".rstrip()
@@ -47,16 +50,17 @@ FULL_ACCESS = Access()
 
 @dataclasses.dataclass(frozen=True)
 class IssuedCertificate:
-    """One certificate.
+    """A client certificate that was issued to an operator.
 
     Attributes:
-        serial: its serial number in hexadecimal, without leading zeros.
-        name: its etcd user. That is its common name, unless it is for the JSON gateway.
-        made: when it was issued, in Unix seconds.
+        serial: the serial number in hexadecimal, without leading zeros.
+        name: the etcd user. This is also the common name, except in a certificate for the JSON
+            gateway.
+        made: when the certificate was issued, in Unix seconds.
         until: when it expires, in Unix seconds.
         unit: the unit that issued it, such as `etcd/0`.
-        signer: the short fingerprint of its CA, or "" if an earlier revision issued it.
-        access: what its user may do.
+        signer: the short fingerprint of its CA, or "" if an earlier charm revision issued it.
+        access: what the etcd user may do.
     """
 
     serial: str
@@ -73,36 +77,39 @@ def read(text: str) -> tuple[IssuedCertificate, ...]:
     if not text:
         return ()
     try:
-        entries = untrusted.json_object(text, _MAX_TEXT, depth=3)
+        entries = untrusted.json_object(text, _MAX_TEXT_LENGTH, depth=3)
     except InputError:
         return ()
     return latest(filter(None, (_parse_entry(*entry) for entry in entries.items())))
 
 
 def unexpired(texts: Iterable[str], now: float) -> tuple[IssuedCertificate, ...]:
-    """Return the certificates in all `texts` that are valid after `now`, newest first."""
+    """Parse several lists, and return the certificates that expire after `now`, newest first."""
     return latest((each for text in texts for each in read(text)), now=now)
 
 
 def _parse_entry(serial: str, entry: Any) -> IssuedCertificate | None:
-    """Parse one entry. Earlier revisions wrote fewer fields, and later ones may write more."""
+    """Parse one entry, or return None if it is malformed.
+
+    Earlier charm revisions wrote fewer fields, and later revisions may write more.
+    """
     try:
-        name, made, until, unit, *later = entry
+        name, made, until, unit, *optional = entry
     except (TypeError, ValueError):
         return None
-    signer, access = later[0] if later else "", Access(*later[1:4])
-    numbers = all(type(each) is int and 0 <= each < 10**12 for each in (made, until))
-    typed = [type(each) for each in (name, unit, signer, *access)] == [str] * 4 + [bool] * 2
-    if not (numbers and typed and access.prefix.isprintable()):
+    signer, access = optional[0] if optional else "", Access(*optional[1:4])
+    valid_times = all(type(each) is int and 0 <= each < 10**12 for each in (made, until))
+    valid_types = [type(each) for each in (name, unit, signer, *access)] == [str] * 4 + [bool] * 2
+    if not (valid_times and valid_types and access.prefix.isprintable()):
         return None
     if not (_SERIAL.fullmatch(serial) and _SIGNER.fullmatch(signer) and _UNIT.fullmatch(unit)):
         return None
-    name = untrusted.printable(name, _MAX_NAME)
+    name = untrusted.printable(name, _MAX_NAME_LENGTH)
     return IssuedCertificate(serial, name, made, until, unit, signer, access)
 
 
 def to_text(certificates: Iterable[IssuedCertificate]) -> str:
-    """Return the register as JSON, or "" if it is empty."""
+    """Return the list of certificates as JSON, or "" if the list is empty."""
     entries = {
         each.serial: [
             *(each.name, each.made, each.until, each.unit, each.signer),
@@ -116,17 +123,19 @@ def to_text(certificates: Iterable[IssuedCertificate]) -> str:
 def with_entry(
     known: Iterable[IssuedCertificate], new: IssuedCertificate
 ) -> tuple[IssuedCertificate, ...]:
-    """Return one unit's register with a new certificate added."""
+    """Return a unit's list of issued certificates with `new` added and expired entries removed."""
     return latest((*known, new), _MAX_PER_UNIT, float(new.made))
 
 
 def latest(
     certificates: Iterable[IssuedCertificate], most: int = _MAX_ENTRIES, now: float = 0.0
 ) -> tuple[IssuedCertificate, ...]:
-    """Return the `most` unexpired certificates that expire last, each once, newest first.
+    """Return the unexpired certificates without duplicates, newest first.
 
-    An earlier charm revision drops `access` when it copies an entry. So of two entries for one
-    certificate, the one with limits wins.
+    If there are more than `most`, keep the certificates that expire last.
+
+    An earlier charm revision drops `access` when it copies an entry. So if a certificate has two
+    entries, the entry with limited access is kept.
     """
     ordered = sorted(certificates, key=lambda each: each.access != FULL_ACCESS)
     unique = {each.serial: each for each in ordered if each.until > now}

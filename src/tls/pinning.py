@@ -1,7 +1,8 @@
-"""Checks a client certificate from a related application, and prepares it to be trusted alone.
+"""Check a related application's client certificate, so that etcd can trust it without its CA.
 
-Go accepts a certificate that is itself in the list of trusted CAs. That is safe only if the
-certificate cannot sign others, and if Go reads the same common name from it as the charm does.
+Go accepts a client certificate that is itself in the list of trusted CAs. That is safe only if the
+certificate cannot sign other certificates, and if Go reads the same common name from it as the
+charm does.
 """
 
 from __future__ import annotations
@@ -24,12 +25,12 @@ _WHAT = "the client certificate"
 
 @dataclasses.dataclass(frozen=True)
 class Leaf:
-    """A client certificate that is safe to trust by itself.
+    """A client certificate that is safe to trust directly, without trusting its CA.
 
     Attributes:
         common_name: the etcd user.
         serial: the serial number in hexadecimal.
-        pem: the certificate alone, re-encoded.
+        pem: the certificate without its chain, re-encoded.
         subject: its subject, as DER.
         issuer: its issuer's name.
     """
@@ -42,15 +43,16 @@ class Leaf:
 
     @property
     def name_bytes(self) -> int:
-        """How much `trust_pem` adds to the list of CA names in each TLS handshake."""
+        """The bytes that trusting this certificate adds to the CA names in each TLS handshake."""
         return sum(len(name) + 2 for name in {self.subject, self.issuer.public_bytes()})
 
     def trust_pem(self) -> bytes:
-        """Return what to add to etcd's trusted CAs so that it accepts exactly this certificate.
+        """Return the PEM to add to etcd's trusted CAs, so that etcd accepts only this certificate.
 
-        A server lists the names of its trusted CAs in the handshake, and Go and Java clients
-        withhold a certificate whose issuer is not listed. So a placeholder with the issuer's name
-        is added. It can verify nothing: it is no CA, it has expired, and its key is discarded.
+        A server lists the names of its trusted CAs in the handshake. Go and Java clients do not
+        send a certificate whose issuer is missing from that list. So the result includes a
+        placeholder certificate with the issuer's name. The placeholder cannot verify anything: it
+        is not a CA, it has expired, and its key is discarded.
         """
         from cryptography import x509
         from cryptography.hazmat.primitives import hashes, serialization
@@ -108,7 +110,7 @@ def subjects(pem: bytes) -> frozenset[bytes]:
 
 
 def _authority_problem(leaf: x509.Certificate) -> str:
-    """Return why the certificate could be used to sign others, or "" if it cannot."""
+    """Return why the certificate could sign other certificates, or "" if it cannot."""
     from cryptography import x509
 
     if leaf.version is not x509.Version.v3:
@@ -125,7 +127,8 @@ def _authority_problem(leaf: x509.Certificate) -> str:
 def _name_problem(leaf: x509.Certificate) -> str:
     """Return why the certificate's names are unusable, or "" if they are fine.
 
-    Go takes the last of several common names, and decodes some non-ASCII strings differently.
+    etcd and the charm must read the same common name. They might not if there are several common
+    names, because Go takes the last. Go also decodes some non-ASCII names differently.
     """
     from cryptography.x509 import oid
 

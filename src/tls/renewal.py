@@ -44,7 +44,7 @@ def reason(
     if signer is not None and facts.signer != signer:
         return "the CA changed"
     if facts.chain_ends and not facts.chain_begins <= now <= facts.chain_ends:
-        return ""  # By this clock the CA itself is not valid, so renewing would not help.
+        return ""  # This machine's clock is outside the CA's validity, so renewing would not help.
     if facts.not_before > now:
         return "it is not valid yet, because the clock was ahead when it was issued"
     if is_due(facts, now):
@@ -65,8 +65,9 @@ def due_at(facts: certificate.Facts) -> float:
 def next_due(certificates: Iterable[certificate.Facts], since: float) -> float:
     """Return the first renewal time from `since` on, in Unix seconds; infinity if there is none.
 
-    A certificate that was not renewed is due a second time shortly before it expires. Any
-    certificate that clients trust may then replace it.
+    Each certificate has two such times. The first is its regular renewal. The second is shortly
+    before it expires: if it was not renewed by then, the charm replaces it with any certificate
+    that clients trust.
     """
     times = (at for each in certificates for at in (due_at(each), migration.replace_at(each)))
     return min((at for at in times if at >= since), default=math.inf)

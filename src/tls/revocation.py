@@ -1,9 +1,10 @@
 """Serial numbers of revoked certificates, and the CRL that etcd reads.
 
 etcd reloads the CRL for every incoming handshake, on both ports, and compares only serial numbers
-(`checkCRL` in client/pkg/transport). If the CRL is unreadable, it rejects every connection.
+(`checkCRL` in client/pkg/transport). If the CRL is unreadable, etcd rejects every connection.
 
-In databags, a list is a string of `serial:expiry` pairs: hexadecimal and Unix seconds.
+In a databag, a list of certificates is a string of `serial:expiry` pairs, separated by spaces. The
+serial number is hexadecimal, and the expiry is in Unix seconds.
 """
 
 from __future__ import annotations
@@ -20,10 +21,10 @@ if TYPE_CHECKING:
 
 _ENTRY = re.compile(r"([0-9a-f]{1,40}):([0-9]{1,12})")
 _MAX_ENTRY_LENGTH = 64  # characters, including the separator
-_MAX_PER_UNIT = 32  # Those that expire last are kept.
+_MAX_PER_UNIT = 32  # If a unit has more certificates, those that expire last are kept.
 _MAX_REVOKED = 2000  # etcd reads the whole list on every handshake.
-# Seconds to keep an entry after it expires, in case this clock is ahead. A clock that is further
-# ahead sees no member's certificate as valid.
+# Seconds to keep an entry after its certificate expires, in case this machine's clock is ahead.
+# A year is enough: to a clock that is further ahead, every member's certificate has expired.
 _CLOCK_ALLOWANCE = 365 * 86400
 
 
@@ -50,7 +51,7 @@ def to_text(serials: Mapping[str, int]) -> str:
 def latest(
     serials: Mapping[str, int], most: int = _MAX_REVOKED, now: float = 0.0
 ) -> dict[str, int]:
-    """Return the `most` entries that expire last, without those that expired long before `now`."""
+    """Return the `most` entries that expire last. Omit entries that expired over a year ago."""
     kept = sorted(serials.items(), key=lambda pair: (-pair[1], pair[0]))[:most]
     return {
         serial: until
@@ -60,7 +61,7 @@ def latest(
 
 
 def merged(known: Mapping[str, int], published: Mapping[str, int]) -> dict[str, int]:
-    """Return a unit's recorded certificates together with those that it has just published."""
+    """Combine a unit's recorded certificates with the certificates that it has just published."""
     return latest({**known, **published}, _MAX_PER_UNIT)
 
 

@@ -1,7 +1,8 @@
-"""Certificates on disk: one versioned directory per name, published by replacing a symlink.
+"""Store certificates on disk, and replace each certificate together with its key.
 
 etcd reads the certificate and the key separately on every handshake (`baseConfig` in
-client/pkg/transport). To keep them matched, the whole directory is swapped instead of each file.
+client/pkg/transport). To keep the two files matched, each version has its own directory.
+Publishing a version replaces a symlink to that directory.
 """
 
 from __future__ import annotations
@@ -32,12 +33,13 @@ _NAME = re.compile(r"[a-z]+")
 class Store:
     """The certificates in one directory.
 
-    The calling user owns all files, because anyone who could change them could redirect root with
-    a symlink.
+    All files belong to the calling user, normally root. Another user who could change the files
+    could use a symlink to make root read or write elsewhere.
 
     Args:
-        root: holds the symlink `<name>` and the directories `<name>-<n>`.
-        owner: the user whose group may read all but `ADMINISTRATORS`; None for no group access.
+        root: the directory with the symlink `<name>` and the directories `<name>-<n>`.
+        owner: the user whose group may read the files, except for the certificates in
+            `ADMINISTRATORS`. With None, no group may read them.
     """
 
     def __init__(self, root: pathlib.Path = ROOT, owner: str | None = "etcd"):
@@ -59,7 +61,8 @@ class Store:
         except FileNotFoundError:
             return None
         except OSError as error:
-            if error.errno == errno.ELOOP:  # An earlier revision let etcd's user plant symlinks.
+            # Under an earlier charm revision, etcd's user could replace a file with a symlink.
+            if error.errno == errno.ELOOP:
                 return None
             raise
 
@@ -69,9 +72,10 @@ class Store:
         return published is not None and published[:2] == (cert, key)
 
     def load(self, name: str) -> certificate.Facts | None:
-        """Return the facts of the published certificate, or None if there is no usable one.
+        """Return the published certificate's properties, or None if it is missing or unusable.
 
-        The facts are cached at publication. The cache is used while its digest matches the files.
+        `publish` caches the properties in `facts.json`. The cache is used while its digest matches
+        the PEM files.
         """
         published = self.read(name)
         if published is None:
@@ -137,8 +141,9 @@ class Store:
     ) -> bool:
         """Check and publish a certificate from an external CA; return whether anything changed.
 
-        A pair that is already published is not checked again. If `sans` has changed since, the CA
-        has not responded to the new request yet, and `renewal.reason` reports that.
+        A certificate and key that are already published are not checked again, even if `sans` has
+        changed. In that case the CA has yet to respond to the new request, which `renewal.reason`
+        reports.
 
         Args:
             name: the name to publish under.
@@ -172,7 +177,8 @@ class Store:
     def _readers(self, name: str) -> int | None:
         """Return the ID of the group that may read these files, or None if no group may.
 
-        etcd must read the keys that it serves with, but not an administrator's key.
+        etcd must be able to read its own keys, but must not be able to read an administrator's
+        key.
         """
         if self._owner is None or name in ADMINISTRATORS:
             return None
@@ -186,7 +192,7 @@ class Store:
         return (details.st_uid, mode) == expected and readers in (None, details.st_gid)
 
     def _is_cached(self, name: str, published: tuple[bytes, bytes, bytes]) -> bool:
-        """Return whether the cached facts are current and have the fields of this revision."""
+        """Return whether the cache matches the files and has all fields of this revision."""
         facts = self._cached_facts(name, published)
         return facts is not None and facts.serial != "" and facts.chain_ends > 0
 
@@ -206,7 +212,8 @@ _FACTS = codec.Codec(
         "chain_begins": codec.Form(minimum=-1e12),
     },
     otherwise=codec.Form(sanitize=True),  # A CA can put any characters into a name.
-    # Values that earlier revisions stored as `chain_ends` ignore CAs above a trusted intermediate.
+    # Earlier charm revisions stored a `chain_ends` that ignored the CAs above a trusted
+    # intermediate. A new key keeps that value from being read.
     names={"chain_ends": "ends_to_root"},
 )
 

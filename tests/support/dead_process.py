@@ -1,4 +1,4 @@
-"""A process that was killed as soon as it was told what to do."""
+"""A fake child process that was killed right after it started."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ import io
 
 
 class Dead:
-    """As much of `subprocess.Popen` as whoever starts one looks at."""
+    """The parts of `subprocess.Popen` that the charm uses, for a process that died of SIGKILL."""
 
-    pid = 1 << 30  # nobody has it
+    pid = 1 << 30  # higher than any real process ID
 
     def __init__(self, *_: object, **__: object) -> None:
         self.stdin = io.BytesIO()

@@ -102,8 +102,8 @@ class Peers:
     def restart_lock(self) -> RestartLock:
         return self.granted
 
-    def set_restart_lock(self, turn: RestartLock) -> bool:
-        changed, self.granted = turn != self.granted, turn
+    def set_restart_lock(self, lock: RestartLock) -> bool:
+        changed, self.granted = lock != self.granted, lock
         return changed
 
     def upgrade(self) -> Upgrade | None:
@@ -149,7 +149,7 @@ class Peers:
 
 
 class Unit(Node):
-    """A unit whose client is `online`. The cluster is unreachable if that is None."""
+    """A unit that uses the fake etcd client `online`. With None, the cluster is unreachable."""
 
     online: Any = None
 

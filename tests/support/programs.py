@@ -1,4 +1,4 @@
-"""Small programs for tests of releases: real ones of this machine, that tell a version and end."""
+"""Tiny real executables that print a version and exit, for tests of etcd releases."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ _AMD64 = 62
 
 
 def program(version: str = "3.5.99", machine: int = _AMD64, filler: bytes = b"") -> bytes:
-    """An ELF program for Linux on amd64 that says to be etcd, etcdctl and etcdutl of a version.
+    """Return a Linux amd64 ELF program that prints the version lines of etcd, etcdctl and etcdutl.
 
     Args:
-        version: what it tells.
-        machine: what its header says that it is for.
-        filler: bytes behind it that do nothing.
+        version: the version to print.
+        machine: the architecture in the ELF header.
+        filler: unused bytes to append.
     """
     names = ("etcd Version", "etcdctl version", "etcdutl version")
     text = "".join(f"{name}: {version}\n" for name in names).encode()

@@ -1,4 +1,4 @@
-"""Build the packed forms in which people have snapshots."""
+"""Build compressed and archived snapshots, in the formats that operators may supply."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ COMPRESSORS: dict[str, Callable[[bytes], bytes]] = {
 
 
 def tar(entries: Mapping[str, bytes], *others: tarfile.TarInfo) -> bytes:
-    """Return a tar of `others`, which have no content, followed by regular files."""
+    """Return a tar with the empty members `others`, followed by the regular files `entries`."""
     out = io.BytesIO()
     with tarfile.open(fileobj=out, mode="w") as archive:
         for info in others:

@@ -1,9 +1,9 @@
-"""When to give up what a test waits for."""
+"""The timeout for anything that a test waits for."""
 
 from __future__ import annotations
 
 NEVER = 600.0
-"""Seconds after which it will not happen any more: no machine is so slow, or so busy.
+"""Seconds after which a test stops waiting. This is enough even for a slow or busy machine.
 
-A suite gives each of its tests more than that (`LIMITS` in `scripts/suite.py`).
+Every suite allows a test more time than this (`Suite.timeout` in `scripts/suite.py`).
 """

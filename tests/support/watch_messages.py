@@ -1,4 +1,4 @@
-"""`WatchResponse` messages as etcd writes them, for tests without an etcd."""
+"""Encode `WatchResponse` messages as etcd does, for tests that run no etcd."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ def _field(number: int, value: int | bytes) -> bytes:
 
 
 def put(revision: int, key: bytes, value: bytes = b"v", lease: int = 0) -> bytes:
-    """A `mvccpb.Event` of a put, as if the key were new."""
+    """Return the `mvccpb.Event` of a put that creates the key."""
     row = _field(1, key) + _field(2, revision) + _field(3, revision) + _field(4, 1)
     return _field(2, row + (_field(5, value) if value else b"") + _field(6, lease))
 
 
 def deletion(revision: int, key: bytes) -> bytes:
-    """A `mvccpb.Event` of a deletion."""
+    """Return the `mvccpb.Event` of a deletion."""
     return _field(1, 1) + _field(2, _field(1, key) + _field(3, revision))
 
 
 def response(*events: bytes, cluster_id: int = 7, fragment: bool = False) -> bytes:
-    """A `WatchResponse` with events, in one cluster's name."""
+    """Return a `WatchResponse` with these events, from the cluster `cluster_id`."""
     header = _field(1, cluster_id) + _field(2, 1) + _field(3, 99)
     return _field(1, header) + _field(7, int(fragment)) + b"".join(_field(11, e) for e in events)

@@ -59,7 +59,7 @@ class AppSecrets:
 
 @contextlib.contextmanager
 def _backend_errors(label: str) -> Generator[None]:
-    """Convert Juju's errors to `PeerError`. Its secret backend may be temporarily unavailable."""
+    """Convert Juju's errors to `PeerError`. Juju's secret backend can be down for a while."""
     try:
         yield
     except ops.SecretNotFoundError:

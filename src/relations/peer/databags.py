@@ -1,4 +1,7 @@
-"""Raw access to the peer databags, and the check that only an unbroken leader writes records."""
+"""Raw access to the peer databags.
+
+This module also keeps a hook that lost leadership from overwriting what the next leader wrote.
+"""
 
 from __future__ import annotations
 
@@ -18,15 +21,19 @@ if TYPE_CHECKING:
 
 
 class LeadershipLostError(Exception):
-    """This hook's writes could overwrite newer records of another leader."""
+    """This unit may have lost leadership, so its writes could overwrite another leader's."""
 
 
 class Databags:
-    """The application's databag and this unit's. Each `set_` method returns whether it wrote.
+    """The application's databag and this unit's databag.
+
+    Each `set_` method returns whether it changed the databag.
 
     Attributes:
-        read_at: when the application databag was first read, or earlier; `time.monotonic()`.
-        wrote_record: this hook changed something that must not overwrite another leader's work.
+        read_at: a `time.monotonic()` value from just before the application databag was first
+            read.
+        wrote_record: whether this hook made a write that is safe only if this unit stayed the
+            leader.
     """
 
     def __init__(self, charm: ops.CharmBase, endpoint: str):
@@ -37,9 +44,10 @@ class Databags:
         self.read_at = time.monotonic()
 
     def is_leader(self) -> bool:
-        """Return whether this unit has been the Juju leader ever since this hook read the records.
+        """Return whether this unit has been the Juju leader since it first read the databag.
 
-        If its leadership was interrupted, another leader may have replaced those records.
+        If the unit lost leadership even briefly, another leader may have changed the application
+        databag since this hook read it.
         """
         now = time.monotonic()
         cached = self._leadership.cached(now)
@@ -51,7 +59,11 @@ class Databags:
 
     @contextlib.contextmanager
     def tracking_leadership(self) -> Generator[None]:
-        """Check leadership in the background, so that a slow step can still write a record."""
+        """Keep checking leadership in a background thread while a slow step runs.
+
+        Without these checks, the hook could not be sure afterwards that this unit stayed the
+        leader, and could not write the step's result.
+        """
         done = threading.Event()
 
         def poll() -> None:
@@ -67,17 +79,18 @@ class Databags:
             thread.join()
 
     def check_leadership(self) -> None:
-        """Fail the hook if its records could overwrite those of another leader.
+        """Fail the hook if its writes could overwrite the writes of another leader.
 
         Juju discards the writes of a failed hook, and runs the hook again.
 
         Raises:
-            LeadershipLostError: this unit wrote a record, and may have lost leadership meanwhile.
+            LeadershipLostError: this hook called `set_record`, and the unit may have lost
+                leadership during the hook.
         """
         if self.wrote_record and not self.is_leader():
             raise LeadershipLostError(
-                "Another unit may have been the leader while this hook was stalled. The hook's "
-                "changes to relation data are discarded, and Juju will run it again"
+                "This hook stalled, and another unit may have become the leader meanwhile. Juju "
+                "will discard the hook's changes to relation data, and run the hook again"
             )
 
     @property
@@ -91,7 +104,7 @@ class Databags:
         if relation is None:
             return ""
         if not self._leadership.checked:
-            self.is_leader()  # Leadership must be known from before the first read.
+            self.is_leader()  # The first leadership check must come before the first read.
             self.read_at = time.monotonic()
         return relation.data[self._charm.app].get(key, "")
 
@@ -105,7 +118,10 @@ class Databags:
         return self._set(self._charm.app, key, value)
 
     def set_record(self, key: str, value: str) -> bool:
-        """Do the same as `set_app`, and make `check_leadership` guard the write."""
+        """Set a value of the application databag that must not overwrite another leader's value.
+
+        After this write, `check_leadership` fails the hook if the unit may have lost leadership.
+        """
         written = self.set_app(key, value)
         self.wrote_record |= written
         return written

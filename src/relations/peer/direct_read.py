@@ -1,4 +1,4 @@
-"""Reads from Juju with the hook tools alone, for code that runs before `ops` is imported."""
+"""Read Juju's state with hook tools directly, for code that runs before `ops` is imported."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ _TIMEOUT = 10.0  # seconds
 
 
 def read_record(application: str, key: Literal["generation", "proposal"]) -> Generation:
-    """Return the committed generation or the proposed one.
+    """Return the committed or the proposed generation from the application databag.
 
     Raises:
-        PeerError: there is none, or it cannot be read.
+        PeerError: the record is missing or cannot be read.
     """
     try:
         return schema.decode_generation(_read_databag("--app", "-", application)[key])
@@ -34,7 +34,7 @@ def read_unit(name: str) -> Unit:
     """Return the state that another unit has published.
 
     Raises:
-        PeerError: it cannot be read.
+        PeerError: the state cannot be read.
     """
     try:
         return schema.decode_unit(name, _read_databag("-", name) or {})
@@ -46,7 +46,7 @@ def is_leader() -> bool:
     """Return whether this unit is the Juju leader.
 
     Raises:
-        PeerError: Juju does not say.
+        PeerError: the `is-leader` hook tool failed.
     """
     return _call("is-leader") is True
 

@@ -1,4 +1,4 @@
-"""Hook tools that list the application's units, including those that no hook has announced yet."""
+"""List the application's units with hook tools, including units that have not joined yet."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ _REMOVAL_HOOKS = tuple(
 
 
 class DanglingError(PeerError):
-    """`goal-state` fails because a remote application is half removed.
+    """`goal-state` fails because a cross-model application was only partly removed.
 
-    Juju 3.6 keeps failing until the controller is repaired (juju/juju#23212).
+    On Juju 3.6, `goal-state` keeps failing until the controller is repaired (juju/juju#23212).
     """
 
 
@@ -32,7 +32,7 @@ def goal_state() -> dict[str, str]:
     A unit that Juju is removing has the status `dying`. A removed unit is not listed.
 
     Raises:
-        DanglingError: see that class. The failure is likely to last.
+        DanglingError: a cross-model application was only partly removed. This is likely to last.
         PeerError: any other failure.
     """
     try:
@@ -57,7 +57,10 @@ def goal_state() -> dict[str, str]:
 
 
 def units_from_status() -> frozenset[str]:
-    """Return the units in `status-get`; none on failure, or if this unit is not the leader."""
+    """Return the unit names that `status-get` lists.
+
+    The result is empty if the hook tool fails, as it does on a unit that is not the leader.
+    """
     command = ["status-get", "--application", "--include-data", "--format=json"]
     try:
         result = processes.hook_tool(command, _GOAL_STATE_TIMEOUT)
@@ -72,14 +75,17 @@ def units_from_status() -> frozenset[str]:
 def is_being_removed(unit: str) -> bool:
     """Return whether the current hook is part of the removal of `unit`, which must be this unit.
 
-    Detaching only the storage counts too, because the cluster then loses this member as well.
+    Detaching the unit's storage counts as a removal, because the cluster then loses this member.
     """
     removal = os.environ.get("JUJU_DISPATCH_PATH") in _REMOVAL_HOOKS
     return removal or os.environ.get("JUJU_DEPARTING_UNIT") == unit
 
 
 def is_leader() -> bool:
-    """Ask Juju, bypassing the cache of ops. True holds for 30 s. A failure counts as False."""
+    """Ask Juju whether this unit is the leader, bypassing the cache of ops.
+
+    Juju guarantees a result of True for 30 seconds. If the hook tool fails, the result is False.
+    """
     try:
         return hookcmds.is_leader()
     except hookcmds.Error:
@@ -87,9 +93,9 @@ def is_leader() -> bool:
 
 
 def read_unjoined_databag(relation: int, unit: str) -> dict[str, str]:
-    """Return the databag of a unit whose `relation-joined` hook has not run here yet.
+    """Return the databag of a unit whose `relation-joined` hook has not run on this unit yet.
 
-    Juju fetches it again in every hook until the unit appears in `relation-list`. The result is {}
+    Juju does not cache such a databag between hooks, so the content is current. The result is {}
     if the unit has not entered the relation with the ID `relation`.
     """
     try:

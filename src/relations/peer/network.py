@@ -27,7 +27,7 @@ class Addresses:
         client: the address for clients.
         peer_bind: the local address to listen on for `peer`. It differs from `peer` behind NAT,
             or if `peer` is a host name.
-        client_bind: the same for `client`.
+        client_bind: the local address to listen on for `client`.
         peer_sans: every address of the `cluster` binding, and loopback.
         client_sans: every address of the `db` binding, loopback and `localhost`.
     """
@@ -68,8 +68,8 @@ def unit_addresses(model: ops.Model, endpoint: str, published: Unit) -> Addresse
     Args:
         model: the Juju model.
         endpoint: the name of the peer relation.
-        published: the state that this unit last published. The unit keeps those addresses while
-            its machine has them, even if Juju lists a newly added network first.
+        published: the state that this unit last published. The unit keeps its published addresses
+            while its machine has them, even if Juju now lists another address first.
 
     Raises:
         PeerError: Juju has no address for this unit yet.
@@ -113,8 +113,8 @@ def _binding(model: ops.Model, endpoint: str, published: str | None) -> tuple[st
     own = [each for each in bound or ingress if _is_address(each)]
     if not own:
         raise PeerError(
-            f"Juju gives {advertised} for endpoint {endpoint}, but no IP address that etcd can "
-            "listen on. Nothing was changed. See `juju show-machine`"
+            f"Juju reports {advertised} for endpoint {endpoint}, but no local IP address for "
+            "etcd to listen on. Nothing was changed. See `juju show-machine`"
         )
     ipv6 = ":" in advertised  # NAT keeps the address family.
     bind = min(own, key=lambda address: (address != advertised, (":" in address) is not ipv6))
@@ -124,8 +124,8 @@ def _binding(model: ops.Model, endpoint: str, published: str | None) -> tuple[st
 def _floating(interfaces: Iterable[ops.NetworkInterface]) -> set[str]:
     """Return the addresses that move between machines, such as the virtual IPs of keepalived.
 
-    Juju lists them with the others, often first. They are recognized by having a single-address
-    subnet that lies inside the subnet of another address.
+    Juju lists such an address among the machine's own addresses, often first. An address counts as
+    floating if its subnet has only that address and lies inside another subnet of the machine.
     """
     known = [(str(each.address), each.subnet) for each in interfaces if each.subnet]
     return {

@@ -1,8 +1,10 @@
 """Typed access to the `cluster` peer relation and to the application's secrets.
 
-The application databag holds the leader's records, such as `generation` and `proposal`, and a JSON
-object of other values under `state`. Each unit's databag holds its state under `unit`, and a JSON
-object of other values under `extras`. `schema` defines the formats.
+In the application databag, each of the leader's records has its own key, such as `generation` or
+`proposal`. Smaller values share one JSON object under the key `state`.
+
+In a unit's databag, the key `unit` holds the state of that unit's member. Other values share one
+JSON object under the key `extras`. The module `schema` defines the formats.
 """
 
 from __future__ import annotations
@@ -71,7 +73,7 @@ class Peers:
 
     @property
     def related(self) -> bool:
-        """Whether the relation exists. It does not in the hooks before `install`."""
+        """Whether the peer relation exists. It is missing in hooks that run before `install`."""
         return self._bags.relation is not None
 
     @property
@@ -91,11 +93,11 @@ class Peers:
 
     @property
     def read_at(self) -> float:
-        """When the leader's records were read, or earlier; `time.monotonic()`."""
+        """A `time.monotonic()` value from just before the application databag was first read."""
         return self._bags.read_at
 
     def is_leader(self) -> bool:
-        """Return whether this unit has been the Juju leader since it read the records."""
+        """Return whether this unit has been the Juju leader since it first read the databag."""
         return self._bags.is_leader()
 
     def check_leadership(self) -> None:
@@ -105,19 +107,19 @@ class Peers:
     # The leader's records.
 
     def generation(self) -> Generation | None:
-        """Return the committed generation."""
+        """Return the committed generation: the leader's record of the data that members run on."""
         return self._read_generation("generation")
 
     def proposal(self) -> Generation | None:
-        """Return the proposed generation."""
+        """Return the generation that the leader has proposed but not committed yet, if any."""
         return self._read_generation("proposal")
 
     def restored(self) -> Generation | None:
-        """Return the last confirmed restore, from which all later data descends."""
+        """Return the generation of the last confirmed restore. All later data descends from it."""
         return self._read_generation("restored")
 
     def set_generation(self, record: Generation) -> bool:
-        """Commit a generation. Leader only."""
+        """Commit a generation, so that members start on its data. Leader only."""
         if record.confirmed and record.source is Source.BACKUP:
             self._bags.set_record("restored", schema.encode_generation(record))
         return self._bags.set_record("generation", schema.encode_generation(record))
@@ -144,7 +146,7 @@ class Peers:
         return self._bags.set_record("upgrade", schema.encode_upgrade(record))
 
     def state(self) -> dict[str, str]:
-        """Return the application's values that have no databag key of their own."""
+        """Return the application's small values, which share the databag key `state`."""
         return schema.decode_strings(self._bags.get_app("state"), "The application's state")
 
     def set_state(self, key: str, value: str) -> bool:
@@ -161,8 +163,8 @@ class Peers:
                 f" ({error}). Nothing was changed"
             ) from error
 
-    # The CAs and the backup signing keys. They are kept in secrets, and `state` holds their
-    # fingerprints, so that a unit reads a secret only after it has changed.
+    # The CAs and the backup signing keys are kept in Juju secrets. `state` holds their
+    # fingerprints, so that a unit needs to read a secret only after the secret has changed.
 
     def authorities(self) -> Authorities | None:
         """Return the cluster's CAs, or None until the leader has created them."""
@@ -180,8 +182,8 @@ class Peers:
         """Return the CAs. On the leader, create them if needed and publish their fingerprint.
 
         Raises:
-            PeerError: the secret of the CAs in use is missing. They are not created again,
-                because members would then stop trusting each other.
+            PeerError: the CAs were created earlier, but their secret is missing. No new CAs are
+                created, because members would then stop trusting each other.
         """
         leader = self.is_leader()
         authorities = self.authorities()
@@ -218,7 +220,11 @@ class Peers:
             self._publish_ca_state(after)
 
     def overlap(self, lasts: float) -> Overlap:
-        """Return how long replaced CAs stay trusted. `lasts` is `authority-overlap` in seconds."""
+        """Return the period for which a replaced CA stays trusted.
+
+        Args:
+            lasts: the option `authority-overlap`, in seconds.
+        """
         try:
             ended = float(self.state().get(_OVERLAP_ENDED, "0"))
         except ValueError:
@@ -226,14 +232,17 @@ class Peers:
         return Overlap(lasts, ended)
 
     def end_overlap(self, now: float) -> bool:
-        """End every overlap that began before `now`, in Unix seconds. Leader only."""
+        """End the period of trust for every CA that was replaced before `now`. Leader only.
+
+        `now` is in Unix seconds.
+        """
         return self.set_state(_OVERLAP_ENDED, f"{now:.0f}")
 
     def ensure_backup_keys(self, known: Keys) -> Keys:
         """Return the keys that sign backups. On the leader, create or rotate them when due.
 
         Args:
-            known: this unit's copy. If it is current, the secret is not read.
+            known: this unit's copy of the keys. If the copy is current, the secret is not read.
         """
         fingerprint, keys = self.state().get(_KEYS_FINGERPRINT, ""), known
         leader = self.is_leader()
@@ -242,7 +251,7 @@ class Peers:
         if not fingerprint or known.fingerprint != fingerprint:
             content = self.secret(signing.SECRET)
             if fingerprint and content is None:
-                return known  # The secret is missing, and new keys would verify no backup.
+                return known  # The secret is missing. New keys could not verify existing backups.
             try:
                 keys = Keys.from_json((content or {}).get("keys", "[]"))
             except ValueError as error:
@@ -257,10 +266,10 @@ class Peers:
     # The state that each unit publishes.
 
     def units(self) -> tuple[Unit, ...]:
-        """Return every unit in Juju's goal state, including this one, sorted by number.
+        """Return every unit in Juju's goal state, including this unit, sorted by number.
 
-        If another unit's databag is malformed, that unit counts as having published nothing. It
-        reports the problem in its own status.
+        Another unit whose databag is malformed is treated as if it had published nothing. That
+        unit reports the problem in its own status.
         """
         goals = self._goal_state()
         relation = self._bags.relation
@@ -284,8 +293,8 @@ class Peers:
         """Return the state that this unit last published.
 
         Raises:
-            PeerError: it is malformed. Defaults would be unsafe here, because the state records
-                which generation this unit has already started.
+            PeerError: the state is malformed. Falling back to defaults would be unsafe, because
+                the unit would forget which data it has already started etcd on.
         """
         return self._read_unit(self.name, self._bags.unit())
 
@@ -294,7 +303,7 @@ class Peers:
         return self._bags.set_unit("unit", schema.encode_unit(unit))
 
     def extras(self, unit: str) -> dict[str, str]:
-        """Return a unit's values that are not part of its state; {} if the unit does not exist."""
+        """Return the values under `extras` in a unit's databag; {} if the unit does not exist."""
         relation = self._bags.relation
         if relation is None:
             return {}
@@ -315,7 +324,11 @@ class Peers:
         try:
             return schema.decode_strings(text, f"The peer databag of {unit}")
         except PeerError as error:
-            log.warning("%s. Cross-model clients get an address that they may not reach", error)
+            log.warning(
+                "%s. Clients in other models get that unit's internal address, which they may be "
+                "unable to reach",
+                error,
+            )
             return {}
 
     def publish_cross_model_addresses(self, hosts: Mapping[str, str]) -> bool:
@@ -339,7 +352,7 @@ class Peers:
         except PeerError as error:
             if name == self.name:
                 raise
-            log.warning("%s. Until then, the unit counts as having published nothing", error)
+            log.warning("%s. Until then, that unit's databag is treated as empty", error)
             return Unit(name, alive=_alive(self._goal_state().get(name)))
 
     def _unjoined_databags(
@@ -355,7 +368,7 @@ class Peers:
         try:
             return self.extras(unit).get(key, "")
         except PeerError as error:
-            log.warning("%s. Its value %r is treated as empty", error, key)
+            log.warning("%s. The value of %r in that databag is treated as empty", error, key)
             return ""
 
     # Issued and revoked certificates.
@@ -381,7 +394,10 @@ class Peers:
         return self.set_extra(_CLIENT_CERTIFICATES, text)
 
     def record_client_certificates(self, text: str) -> bool:
-        """Record the operators' certificates, so that they outlive the units. Leader only."""
+        """Record the certificates issued to operators in the application databag. Leader only.
+
+        This keeps a certificate known after the unit that issued it is removed.
+        """
         return self._bags.set_record(_CLIENT_CERTIFICATES, text)
 
     def client_access(self) -> str:
@@ -395,7 +411,8 @@ class Peers:
     def chains(self) -> dict[str, str]:
         """Return the CA chain of each unit's server certificate, as PEM.
 
-        It is "" if the cluster's own CA signed the certificate, or the unit has published nothing.
+        A unit's chain is "" if the cluster's own CA signed its certificate, or if the unit has
+        published nothing.
         """
         return {name: self._extra_of(name, _CHAIN) for name in self._goal_state()}
 
@@ -467,8 +484,8 @@ class Peers:
     def source_addresses(self) -> tuple[str, ...]:
         """Return the source addresses of this unit's connections to the other members.
 
-        etcd checks the source address against the peer's certificate. On a machine with several
-        networks, it can be an address that is in none of Juju's bindings.
+        etcd rejects a peer whose certificate does not list the connection's source address. On a
+        machine with several networks, the source address may be in none of Juju's bindings.
         """
         hosts = {
             urllib.parse.urlsplit(unit.peer_url).hostname or ""
@@ -482,15 +499,16 @@ class Peers:
             try:
                 self._goals = goal_state.goal_state()
             except DanglingError as error:
-                log.warning("%s. Using other sources for the list", error)
+                log.warning("%s. Listing the units from status and relation data instead", error)
                 self._goals = self._fallback_goal_state()
         return self._goals
 
     def _fallback_goal_state(self) -> dict[str, str]:
-        """List the units without `goal-state`.
+        """List the units when the `goal-state` hook tool does not work.
 
-        Listing too many is safer than too few, because a member without a unit gets removed. The
-        leader can ask `status-get`. Other units assume that every unit with certificates exists.
+        Listing too many units is safer than listing too few, because the charm removes any etcd
+        member that has no unit. The leader asks `status-get`. Other units list every unit that is
+        in the peer relation or has certificates on record.
         """
         names = goal_state.units_from_status() or {*self.issued(), *self.joined()}
         goals = dict.fromkeys(names, "active")
@@ -503,7 +521,7 @@ def _alive(status: str | None) -> bool:
 
 
 def _with_value(values: dict[str, str], key: str, value: str) -> str:
-    """Return `values` as JSON, with `key` set to `value`, or removed if that is ""."""
+    """Return `values` as JSON, with `key` set to `value`. An empty `value` removes the key."""
     updated = {**values, key: value}
     if not value:
         del updated[key]

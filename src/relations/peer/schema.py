@@ -20,7 +20,10 @@ if TYPE_CHECKING:
 
 MAX_GOAL_STATE_BYTES = 4 << 20  # enough for about ten thousand units
 _REPLAY_FAILED = "that moment cannot be made"
-"""Earlier revisions have no `replay_failed`. They write and look for this text in the reason."""
+"""Marks a failed point-in-time replay in a unit's failure reason.
+
+Earlier charm revisions lack the field `replay_failed`, and write and search for this text instead.
+"""
 
 
 class PeerError(errors.Error):
@@ -37,7 +40,7 @@ def decode_strings(text: str, where: str) -> dict[str, str]:
     """Parse a JSON object of strings. An empty `text` gives an empty dict.
 
     Raises:
-        PeerError: it is malformed. The message names it as `where`.
+        PeerError: the text is malformed. The message begins with `where`.
     """
     try:
         raw = untrusted.json_object(text or "{}")
@@ -90,7 +93,10 @@ def encode_generation(record: Generation) -> str:
 
 
 def decode_generation(text: str) -> Generation:
-    """Parse a generation record strictly: its tokens, names and URLs become paths and options.
+    """Parse a generation record from the application databag.
+
+    The checks are strict, because the record's tokens, names and URLs end up in file paths and in
+    etcd's options.
 
     Raises:
         InputError: the record is malformed.
@@ -202,7 +208,8 @@ _UNIT = codec.Codec(
         "sha256": codec.Form(re.compile(r"[0-9a-f]{64}")),
         **_RELEASES,
     },
-    names={"registered_peer_url": "listed", "last_started": "begun"},  # earlier revisions read it
+    # Earlier charm revisions know these fields by their old names.
+    names={"registered_peer_url": "listed", "last_started": "begun"},
     sparse=True,
     without=("name", "alive"),
 )

@@ -1,7 +1,7 @@
-"""One stand-in for the hook tools that the easyrsa charm uses, by the name it is called under.
+"""A fake of the hook tools that the easyrsa charm uses. Its file name selects the tool.
 
-It keeps the databags in the JSON file `$HOOKTOOL_STATE` and writes only what is set, as Juju does:
-an empty value deletes its key.
+The databags are kept in the JSON file `$HOOKTOOL_STATE`. As in Juju, `relation-set` changes only
+the given keys, and an empty value deletes its key.
 """
 
 from __future__ import annotations
@@ -17,15 +17,15 @@ def main() -> None:
     path = pathlib.Path(os.environ["HOOKTOOL_STATE"])
     state = json.loads(path.read_text())
     if tool == "config-get":
-        answer = state["config"]
+        result = state["config"]
     elif tool == "is-leader":
-        answer = state["leader"]
+        result = state["leader"]
     elif tool == "relation-ids":
-        answer = sorted(state["relations"])
+        result = sorted(state["relations"])
     elif tool == "relation-list":
-        answer = sorted(state["relations"][arguments[2]])
+        result = sorted(state["relations"][arguments[2]])
     elif tool == "relation-get":
-        answer = state["relations"][arguments[2]][arguments[4]]
+        result = state["relations"][arguments[2]][arguments[4]]
     elif tool == "relation-set":
         bag = state["ours"].setdefault(arguments[1], {})
         for key, value in json.load(sys.stdin).items():
@@ -44,7 +44,7 @@ def main() -> None:
         state.setdefault("log", []).append([tool, *arguments])
         path.write_text(json.dumps(state))
         return
-    json.dump(answer, sys.stdout)
+    json.dump(result, sys.stdout)
 
 
 main()

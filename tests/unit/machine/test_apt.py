@@ -1,4 +1,4 @@
-"""Packages, where the machine works on its own at the same time."""
+"""Installing packages when the archive is down or another program is using apt."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ from machine import apt, waiting
 
 
 class Archive:
-    """An archive and the machine's apt, as `charmhelpers` runs it.
+    """A fake of the package archive and of the apt functions in `charmhelpers`.
 
     Attributes:
-        has: the packages that can be had.
-        installed: those that are on the machine.
-        ran: what apt was run for.
+        available: the packages that can be downloaded.
+        installed: the packages on the machine.
+        ran: one entry for each run of apt.
     """
 
-    def __init__(self, *has: str) -> None:
-        self.has = has
+    def __init__(self, *available: str) -> None:
+        self.available = available
         self.installed: set[str] = set()
         self.ran: list[str] = []
 
@@ -36,54 +36,52 @@ class Archive:
     ) -> None:
         assert not fatal, "it would be tried eleven times"
         self.ran.append(" ".join(names))
-        if set(names) <= {*self.has}:
+        if set(names) <= {*self.available}:
             self.installed |= {*names}
 
 
 @pytest.fixture
 def archive(monkeypatch: pytest.MonkeyPatch) -> Archive:
-    """One that does not answer, and whose lists are here."""
-    made = Archive()
-    monkeypatch.setattr(apt, "_fetch", lambda: made)
-    monkeypatch.setattr(apt, "_installed", lambda name: name in made.installed)
+    """Return an archive that is down, although the machine has its package lists."""
+    fake = Archive()
+    monkeypatch.setattr(apt, "_fetch", lambda: fake)
+    monkeypatch.setattr(apt, "_installed", lambda name: name in fake.installed)
     monkeypatch.setattr(apt, "is_available", lambda _: True)
     monkeypatch.setattr(apt, "_LOCKS", ())
     monkeypatch.setattr(apt, "_finish_interrupted_run", lambda: None)
     apt.update.cache_clear()
-    return made
+    return fake
 
 
-def test_given_an_archive_that_is_away_when_installed_then_apt_is_not_tried_again_and_again(
-    archive: Archive,
-):
-    """The hook would hold the machine up for the better part of an hour."""
+def test_unreachable_archive_limits_retries(archive: Archive):
+    """With the retries of `charmhelpers`, the hook would block the machine for most of an hour."""
     for name in ("etcd-server", "rclone"):
         with pytest.raises(errors.InstallError, match=f"`sudo apt-get install {name}`"):
             apt.install(name)
     assert archive.ran == ["etcd-server", "update", "etcd-server", "rclone"]
 
 
-def test_given_packages_that_can_be_had_when_installed_then_apt_runs_once(archive: Archive):
-    archive.has = ("rclone", "zstd")
+def test_available_packages_need_one_apt_run(archive: Archive):
+    archive.available = ("rclone", "zstd")
     assert apt.install("rclone", "zstd")
     assert archive.ran == ["rclone zstd"]
     assert not apt.install("rclone", "zstd")
     assert archive.ran == ["rclone zstd"]
 
 
-def test_given_a_machine_that_upgrades_itself_when_installed_then_that_is_waited_for(
+def test_install_waits_for_the_apt_lock(
     archive: Archive, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ):
-    """A new Ubuntu does so for minutes, and apt fails at once where another one has the lists."""
+    """A new Ubuntu machine upgrades itself for minutes, and apt fails if the lists are locked."""
     lock, waited = tmp_path / "lock", []
     lock.touch()
     monkeypatch.setattr(apt, "_LOCKS", (str(lock), str(tmp_path / "none")))
-    holds = (
+    hold_lock = (
         "import fcntl, sys; file = open(sys.argv[1], 'w'); fcntl.lockf(file, fcntl.LOCK_EX); "
         "print(flush=True); input()"
     )
     other = subprocess.Popen(
-        [sys.executable, "-c", holds, lock],
+        [sys.executable, "-c", hold_lock, lock],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
     )
@@ -95,7 +93,7 @@ def test_given_a_machine_that_upgrades_itself_when_installed_then_that_is_waited
     assert other.stdout is not None
     other.stdout.readline()
     monkeypatch.setattr(waiting.time, "sleep", sleep)
-    archive.has = ("rclone",)
+    archive.available = ("rclone",)
     assert apt.install("rclone")
     assert waited == [1]
     with lock.open("w") as file:

@@ -1,4 +1,4 @@
-"""No process of ours takes its directory, path, environment or umask from whoever started it."""
+"""No subprocess inherits its directory, PATH, environment or umask from the caller."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ TYPES = {"CompletedProcess", "Popen", "SubprocessError", "CalledProcessError", "
 STARTERS = ("system", "popen", "exec", "spawn", "posix_spawn", "fork", "startfile")
 
 
-def started(tree: ast.AST) -> list[str]:
-    """What a module starts by itself."""
+def process_starts(tree: ast.AST) -> list[str]:
+    """Return the calls and imports with which a module could start a process directly."""
     found = []
     for node in ast.walk(tree):
         if isinstance(node, ast.ImportFrom) and node.module in ("subprocess", "pty", "asyncio"):
@@ -53,22 +53,25 @@ def started(tree: ast.AST) -> list[str]:
         "import os\nos.execvp('x', [])",
     ],
 )
-def test_given_a_module_that_starts_a_process_when_looked_at_then_it_is_found(text):
-    assert started(ast.parse(text))
+def test_process_starts_are_detected(text):
+    assert process_starts(ast.parse(text))
 
 
-def test_given_the_sources_when_looked_at_then_one_module_starts_all_processes():
+def test_only_one_module_starts_processes():
     found = {
         str(path.relative_to(ROOT)): names
         for path in sorted((ROOT / "src").rglob("*.py"))
-        if (names := started(ast.parse(path.read_text())))
+        if (names := process_starts(ast.parse(path.read_text())))
     }
     assert list(found) == ["src/machine/processes.py"], found
 
 
 @pytest.fixture
-def poison(tmp_path, monkeypatch):
-    """A directory of somebody else's, and everything that leads a program of root's there."""
+def trap_marker(tmp_path, monkeypatch):
+    """Point the working directory and the environment at fake programs and modules.
+
+    Yield the path of a file that exists only if one of the fakes has run.
+    """
     folder, mark = tmp_path / "shared", tmp_path / "mark"
     folder.mkdir()
     trap = f"open({str(mark)!r}, 'a').write(__file__ + chr(10))\nraise SystemExit(3)\n"
@@ -90,36 +93,34 @@ def poison(tmp_path, monkeypatch):
     os.umask(before)
 
 
-def test_given_a_poisonous_caller_when_a_program_is_run_then_nothing_of_it_is_passed_on(poison):
+def test_run_inherits_nothing_from_the_caller(trap_marker):
     shell = "/usr/bin/env; pwd; umask; true"
     done = processes.run(["/bin/sh", "-c", shell], 10, environment={"ADDED": "1"})
     *variables, at, umask = done.stdout.splitlines()
-    of_the_shell = ("PWD=", "_=", "SHLVL=", "OLDPWD=")
-    passed = sorted(each for each in variables if not each.startswith(of_the_shell))
+    shell_variables = ("PWD=", "_=", "SHLVL=", "OLDPWD=")
+    passed = sorted(each for each in variables if not each.startswith(shell_variables))
     assert passed == ["ADDED=1", "LANG=C.UTF-8", "PATH=/usr/bin:/bin"]
     assert (at, umask) == ("/", "0077")
-    assert not poison.exists()
+    assert not trap_marker.exists()
 
 
-def test_given_a_poisonous_caller_when_a_child_works_then_only_the_charms_modules_run(poison):
+def test_backup_worker_ignores_caller_modules(trap_marker):
     cluster = worker.Cluster(
         (), "https://127.0.0.1:1", pem_files.TLSFiles(*[pathlib.Path("/no")] * 3)
     )
-    answer = worker._child({"work": "nothing", "path": "/no"}, cluster, 30)
-    assert "error" in answer and not poison.exists()
+    result = worker._child({"work": "nothing", "path": "/no"}, cluster, 30)
+    assert "error" in result and not trap_marker.exists()
 
 
-def test_given_a_poisonous_caller_when_a_share_starts_then_it_is_the_charms(poison):
+def test_peer_transfer_ignores_caller_modules(trap_marker):
     served = peer_transfer.Share(
         pathlib.Path("/no"), "a", "127.0.0.1", 0, *[pathlib.Path("/no")] * 3
     )
     done = subprocess.run(served.argv(), capture_output=True, text=True, check=False)
-    assert "FileNotFoundError" in done.stderr and not poison.exists()
+    assert "FileNotFoundError" in done.stderr and not trap_marker.exists()
 
 
-def test_given_a_poisonous_caller_when_it_asks_etcd_admin_then_only_the_charms_modules_run(
-    poison, tmp_path, monkeypatch
-):
+def test_etcd_admin_ignores_caller_modules(trap_marker, tmp_path, monkeypatch):
     charm = tmp_path / "charm"
     charm.mkdir()
     for name, target in (("src", "src"), ("lib", "lib")):
@@ -136,13 +137,11 @@ def test_given_a_poisonous_caller_when_it_asks_etcd_admin_then_only_the_charms_m
         timeout=60,
     )
     assert done.stderr.startswith("etcd-admin: "), done.stderr
-    assert not poison.exists(), poison.read_text()
+    assert not trap_marker.exists(), trap_marker.read_text()
 
 
-@pytest.mark.parametrize("person", [{}, {"SUDO_USER": "alice $(touch x) -i"}])
-def test_given_a_person_when_etcd_admin_is_asked_then_nothing_of_the_caller_is_kept_but_the_name(
-    tmp_path, monkeypatch, person
-):
+@pytest.mark.parametrize("sudo_env", [{}, {"SUDO_USER": "alice $(touch x) -i"}])
+def test_etcd_admin_inherits_only_sudo_user(tmp_path, monkeypatch, sudo_env):
     (tmp_path / "venv" / "bin").mkdir(parents=True)
     python = tmp_path / "venv" / "bin" / "python"
     python.write_text("#!/bin/sh\nexec /usr/bin/env\n")
@@ -151,27 +150,25 @@ def test_given_a_person_when_etcd_admin_is_asked_then_nothing_of_the_caller_is_k
     monkeypatch.setattr(admin_command, "CONFIG_FILE", tmp_path / "etc" / "admin.json")
     admin_command.ensure(tmp_path, AdminConfig(()))
     given = {"HTTPS_PROXY": "http://a proxy:1/$(touch x)", "NO_PROXY": "", "ETCDCTL_USER": "x"}
-    given |= person  # whom a pin names
+    given |= sudo_env  # etcd-admin records this user when it pins a backup.
     done = subprocess.run(
         [str(tmp_path / "etcd-admin")], env=given, capture_output=True, text=True, check=True
     )
-    of_the_shell = ("PWD=", "_=", "SHLVL=", "OLDPWD=")
-    passed = sorted(x for x in done.stdout.splitlines() if not x.startswith(of_the_shell))
-    told = [f"{name}={value}" for name, value in person.items()]
-    assert passed == ["LANG=C.UTF-8", f"PATH={processes.PATH}", *told]
+    shell_variables = ("PWD=", "_=", "SHLVL=", "OLDPWD=")
+    passed = sorted(x for x in done.stdout.splitlines() if not x.startswith(shell_variables))
+    output = [f"{name}={value}" for name, value in sudo_env.items()]
+    assert passed == ["LANG=C.UTF-8", f"PATH={processes.PATH}", *output]
 
 
-def test_given_a_charm_when_a_service_runs_its_module_then_python_is_isolated(tmp_path):
+def test_services_run_isolated_python(tmp_path):
     command = processes.charm_python(tmp_path, "keeper")
     environment, own = command[:4], command[4:]
     assert environment == ["/usr/bin/env", "-i", f"PATH={processes.PATH}", "LANG=C.UTF-8"]
     assert own == [f"{tmp_path}/venv/bin/python", "-I", f"{tmp_path}/src/launch.py", "keeper"]
 
 
-def test_given_a_unit_of_ours_when_systemd_starts_it_then_its_environment_is_its_own(
-    tmp_path, monkeypatch
-):
-    """What DefaultEnvironment= says reaches no program: systemd starts each through `env -i`."""
+def test_systemd_units_clear_their_environment(tmp_path, monkeypatch):
+    """Each program starts through `env -i`, so systemd's `DefaultEnvironment=` has no effect."""
     texts = {}
 
     def ensure(units: dict[str, str]) -> bool:
@@ -212,14 +209,14 @@ def test_given_a_unit_of_ours_when_systemd_starts_it_then_its_environment_is_its
         assert all(name in text for text in texts.values())
 
 
-def test_given_a_process_that_was_killed_when_ended_then_what_it_started_ends_too() -> None:
-    """An archiver that the kernel kills leaves an rclone, which has the remote's keys."""
+def test_kill_session_kills_orphaned_children() -> None:
+    """A killed archiver would otherwise leave behind an rclone that has the remote's keys."""
     leader = processes.start(
         ["/bin/sh", "-c", "sleep 60 & echo $!; wait"], stdout=processes.PIPE, session=True
     )
     assert leader.stdout
-    with leader.stdout as told:
-        left = pathlib.Path("/proc", told.readline().decode().strip())
+    with leader.stdout as output:
+        left = pathlib.Path("/proc", output.readline().decode().strip())
     leader.kill()
     leader.wait()
     assert left.exists()
@@ -230,46 +227,48 @@ def test_given_a_process_that_was_killed_when_ended_then_what_it_started_ends_to
         time.sleep(0.01)
 
 
-@pytest.mark.skipif(not processes._AUTOGROUP.exists(), reason="this kernel weighs no sessions")
+@pytest.mark.skipif(not processes._AUTOGROUP.exists(), reason="this kernel has no autogroups")
 @pytest.mark.parametrize("leads", [True, False])
-def test_given_nice_processes_when_they_give_way_at_once_then_their_own_sessions_do(leads):
-    """Each has a new session: whoever runs the tests may be in a nice one, or in none."""
+def test_lower_priority_renices_own_session(leads):
+    """Each process gets a new session, because the test run's own session may be niced already."""
     nice = min(os.getpriority(os.PRIO_PROCESS, 0) + 3, 19)
     script = (
         "import os, sys; from machine import processes as p; os.nice(3); sys.stdin.read(); "
         "p.lower_priority(); print(p._AUTOGROUP.read_text())"
     )
-    without_rights = ["setpriv", "--bounding-set=-sys_admin"] * (os.geteuid() == 0)
+    drop_privileges = ["setpriv", "--bounding-set=-sys_admin"] * (os.geteuid() == 0)
     leader = [] if leads else ["sh", "-c", '"$@"; exit', "sh"]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-    command = [*leader, *without_rights, sys.executable, "-c", script]
+    command = [*leader, *drop_privileges, sys.executable, "-c", script]
     with contextlib.ExitStack() as stack:
-        all_of_them = [
+        children = [
             stack.enter_context(
                 subprocess.Popen(command, cwd=ROOT / "src", start_new_session=True, **pipes)
             )
             for _ in range(3)
         ]
-        for each in all_of_them:
+        for each in children:
             each.stdin.close()
-        told = {each.stdout.read().split()[-1] for each in all_of_them}
-    assert told == {str(nice if leads else 0)}
+        output = {each.stdout.read().split()[-1] for each in children}
+    assert output == {str(nice if leads else 0)}
 
 
-def _slices() -> bool:
-    """Whether threads can ask this kernel for a slice, and it shows what they have."""
-    shown = pathlib.Path("/proc/self/sched")
+def _has_custom_slices() -> bool:
+    """Return whether this kernel lets a thread request a time slice, and reports the slice."""
+    sched = pathlib.Path("/proc/self/sched")
     release = tuple(map(int, os.uname().release.split(".")[:2]))
-    return release >= (6, 12) and shown.exists() and "se.slice" in shown.read_text()
+    return release >= (6, 12) and sched.exists() and "se.slice" in sched.read_text()
 
 
-@pytest.mark.skipif(not _slices(), reason="this kernel gives all threads the same slice")
-def test_given_a_nice_process_when_it_gives_way_then_what_it_starts_has_a_longer_slice():
+@pytest.mark.skipif(
+    not _has_custom_slices(), reason="this kernel gives all threads the same slice"
+)
+def test_lower_priority_lengthens_child_slice():
     script = (
         "import os; from machine import processes as p; os.nice(3); "
         "show = 'grep se.slice /proc/self/sched; nice'; "
         "os.system(show); p.lower_priority(); os.system(show)"
     )
-    told = subprocess.check_output([sys.executable, "-c", script], cwd=ROOT / "src", text=True)
-    before, nice, after, as_nice = (int(line.split()[-1]) for line in told.splitlines())
-    assert after > before and as_nice == nice
+    output = subprocess.check_output([sys.executable, "-c", script], cwd=ROOT / "src", text=True)
+    before, nice, after, nice_after = (int(line.split()[-1]) for line in output.splitlines())
+    assert after > before and nice_after == nice

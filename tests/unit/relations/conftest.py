@@ -1,4 +1,4 @@
-"""A charm with our endpoints and no behaviour, to try the relations on."""
+"""A charm with this charm's endpoints and no behaviour, for testing the relation classes."""
 
 from __future__ import annotations
 
@@ -27,16 +27,16 @@ class Charm(ops.CharmBase):
 
 
 class Juju:
-    """One unit, its state, and what `goal-state` answers."""
+    """Runs the hooks of one unit, and holds the result of `goal-state`."""
 
     def __init__(self) -> None:
         self.become(0)
         self.goals = {"etcd/0": "active"}
-        self.ahead: dict[str, dict[str, str]] = {}  # bags of units that have not joined here
+        self.unjoined: dict[str, dict[str, str]] = {}  # databags of units that have not joined
         self.out: testing.State | None = None
 
     def become(self, number: int) -> None:
-        """Be this unit from the next hook on."""
+        """Run later hooks as the unit with this number."""
         self.context = testing.Context(Charm, meta=META, app_name="etcd", unit_id=number)
 
     @contextlib.contextmanager
@@ -55,9 +55,9 @@ class Juju:
 
 @pytest.fixture
 def juju(monkeypatch: pytest.MonkeyPatch) -> Juju:
-    made = Juju()
-    monkeypatch.setattr(goal_state, "goal_state", lambda: made.goals)
+    fake = Juju()
+    monkeypatch.setattr(goal_state, "goal_state", lambda: fake.goals)
     monkeypatch.setattr(
-        goal_state, "read_unjoined_databag", lambda _, unit: made.ahead.get(unit, {})
+        goal_state, "read_unjoined_databag", lambda _, unit: fake.unjoined.get(unit, {})
     )
-    return made
+    return fake

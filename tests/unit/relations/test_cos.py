@@ -1,4 +1,4 @@
-"""The cos-agent relation, and that its rules name metrics and actions that there are."""
+"""The `cos-agent` relation, and the metrics and actions that its alert rules refer to."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def published(juju, relation) -> dict:
     return json.loads(juju.bag(relation)["config"])
 
 
-def test_given_an_agent_when_published_then_it_gets_a_job_rules_and_a_dashboard(juju, agent):
+def test_agent_gets_job_rules_and_dashboard(juju, agent):
     with juju.hook(testing.State(relations={agent})) as charm:
         assert cos.Cos(charm).publish(2381, b"CA")
     found = published(juju, agent)
@@ -51,16 +51,14 @@ def test_given_an_agent_when_published_then_it_gets_a_job_rules_and_a_dashboard(
     assert json.loads(raw)["title"] == "etcd"
 
 
-def test_given_the_same_again_when_published_then_nothing_changes(juju, agent):
+def test_publish_is_idempotent(juju, agent):
     with juju.hook(testing.State(relations={agent})) as charm:
         cos.Cos(charm).publish(2381, b"CA")
         assert not cos.Cos(charm).publish(2381, b"CA")
 
 
-def test_given_a_unit_that_serves_none_yet_when_published_then_it_has_rules_and_no_job(
-    juju, agent
-):
-    """An agent takes the rules of one unit of an application for those of all."""
+def test_rules_are_published_before_metrics(juju, agent):
+    """An agent takes the whole application's rules from any one unit."""
     with juju.hook(testing.State(relations={agent})) as charm:
         cos.Cos(charm).publish(2381, b"CA", served=False)
     found = published(juju, agent)
@@ -68,15 +66,15 @@ def test_given_a_unit_that_serves_none_yet_when_published_then_it_has_rules_and_
     assert found["metrics_alert_rules"]["groups"]
 
 
-def test_given_no_port_when_published_then_there_is_no_job(juju, agent):
+def test_disabled_metrics_publish_no_job_or_rules(juju, agent):
     with juju.hook(testing.State(relations={agent})) as charm:
         cos.Cos(charm).publish(0, b"")
     found = published(juju, agent)
     assert found["metrics_scrape_jobs"] == []
-    assert found["metrics_alert_rules"] == {}, "one for missing metrics would fire for ever"
+    assert found["metrics_alert_rules"] == {}, "the alert for missing metrics would always fire"
 
 
-def test_given_no_agent_when_published_then_nothing_happens(juju):
+def test_publish_without_agent_does_nothing(juju):
     with juju.hook(testing.State()) as charm:
         assert not cos.Cos(charm).publish(2381, b"CA")
 
@@ -87,7 +85,7 @@ def rules() -> list[dict]:
     return [rule for group in groups for rule in group["rules"]]
 
 
-def test_given_the_rules_when_made_then_each_is_of_this_application_alone():
+def test_rules_select_only_this_application():
     matchers = 'juju_model="m",juju_model_uuid="12345678-9",juju_application="etcd"'
     for rule in rules():
         selectors = re.findall(r"\w+\{([^}]*)\}", rule["expr"])
@@ -98,7 +96,7 @@ def test_given_the_rules_when_made_then_each_is_of_this_application_alone():
         assert set(rule["annotations"]) == {"summary", "description", "runbook_url"}
 
 
-def test_given_the_rules_and_the_dashboard_when_they_name_our_metrics_then_there_are_such():
+def test_rules_and_dashboard_use_real_metrics():
     config = keeper_config.told(interval=60.0, copy="x", certificates={"peer": 1.0})
     status = keeper_files.Status(error="x", proof_error="y")
     seen = metrics.EtcdMetrics(
@@ -114,7 +112,7 @@ def test_given_the_rules_and_the_dashboard_when_they_name_our_metrics_then_there
     assert named <= known
 
 
-def test_given_the_rules_when_they_advise_an_action_then_it_exists():
+def test_rules_suggest_only_existing_actions():
     actions = set(yaml.safe_load((ROOT / "actions.yaml").read_text()))
     advised = {
         name
@@ -126,7 +124,7 @@ def test_given_the_rules_when_they_advise_an_action_then_it_exists():
     assert advised <= actions
 
 
-def test_given_the_rules_when_they_tell_a_time_then_it_is_none_of_sixteen_digits():
+def test_rules_format_their_durations():
     for rule in rules():
         for text in rule["annotations"].values():
             assert not re.search(r"\{\{ \$value \}\} (s|days)\b", text), rule["alert"]

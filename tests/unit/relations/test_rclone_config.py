@@ -1,4 +1,4 @@
-"""The secret that describes the remotes for backups, as its owner granted it."""
+"""Reading the `rclone-config` secret, which defines the remotes for backups."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ CONTENT = {"rclone-conf": "[vault]\ntype = local\n", "environment": "AWS_REGION=
 
 
 @pytest.mark.parametrize(
-    ("content", "granted", "told"),
+    ("content", "granted", "expected"),
     [
         (CONTENT, True, (CONTENT["rclone-conf"], CONTENT["environment"])),
         ({"rclone-conf": "[vault]"}, True, ("[vault]", "")),
@@ -21,7 +21,7 @@ CONTENT = {"rclone-conf": "[vault]\ntype = local\n", "environment": "AWS_REGION=
         (None, True, (None, "")),
     ],
 )
-def test_given_a_secret_of_a_user_when_read_then_told_or_empty(content, granted, told):
+def test_secret_is_read_only_if_set_and_granted(content, granted, expected):
     config = {"options": {"rclone-config": {"type": "secret"}}}
     context = testing.Context(ops.CharmBase, meta={"name": "etcd"}, config=config)
     secret = testing.Secret(content or CONTENT, owner=None)
@@ -30,4 +30,4 @@ def test_given_a_secret_of_a_user_when_read_then_told_or_empty(content, granted,
         config={"rclone-config": secret.id} if content else {},
     )
     with context(context.on.update_status(), state) as manager:
-        assert rclone_config.read(manager.charm.model, manager.charm.config) == told
+        assert rclone_config.read(manager.charm.model, manager.charm.config) == expected

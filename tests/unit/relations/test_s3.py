@@ -1,4 +1,4 @@
-"""`s3-credentials` as s3-integrator speaks it, in both schema versions."""
+"""The `s3-credentials` relation with data from s3-integrator, in both schema versions."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from backup.remote.settings import Settings
 from relations import s3
 from tls.ca import Authority
 
-# The library asks ops for the version of Juju in a way that ops will drop.
+# The library reads Juju's version through a deprecated function of ops.
 pytestmark = pytest.mark.filterwarnings("ignore:JujuVersion.from_environ:DeprecationWarning")
 
 PEM = Authority.create("s3").cert.decode().strip()
@@ -30,13 +30,13 @@ class Charm(ops.CharmBase):
         self.s3 = s3.S3(self)
         self.seen = None
         for event in (self.on.update_status, self.on["s3-credentials"].relation_changed):
-            framework.observe(event, self._look)
+            framework.observe(event, self._record_choice)
 
-    def _look(self, _: ops.EventBase) -> None:
+    def _record_choice(self, _: ops.EventBase) -> None:
         self.seen = self.s3.choice()
 
 
-def see(relation=None, event="update_status", leader=True, secrets=()) -> Choice:
+def read_choice(relation=None, event="update_status", leader=True, secrets=()) -> Choice:
     context = ops.testing.Context(Charm, meta=META, juju_version="3.6.1")
     state = ops.testing.State(
         leader=leader, relations=[relation] if relation else [], secrets=list(secrets)
@@ -59,19 +59,19 @@ def relation(**data) -> ops.testing.Relation:
 V0 = {"access-key": "123e4", "secret-key": "s", "bucket": "b", "endpoint": "https://s3.example"}
 
 
-def test_given_no_relation_when_asked_then_off():
-    assert see() == selection.OFF
+def test_no_relation_turns_backups_off():
+    assert read_choice() == selection.OFF
 
 
-def test_given_a_silent_provider_when_asked_then_waiting():
-    assert see(relation()).state is selection.State.WAITING
+def test_empty_databag_is_waited_for():
+    assert read_choice(relation()).state is selection.State.WAITING
 
 
 @pytest.mark.parametrize("leader", [True, False])
 @pytest.mark.parametrize("event", ["update_status", "changed"])
-def test_given_schema_0_when_asked_then_ready_with_values_untouched(leader, event):
+def test_schema_0_values_are_kept_verbatim(leader, event):
     chain = json.dumps([PEM])
-    found = see(relation(**V0, **{"tls-ca-chain": chain, "region": "1"}), event, leader)
+    found = read_choice(relation(**V0, **{"tls-ca-chain": chain, "region": "1"}), event, leader)
     assert found.state is selection.State.READY, found.message
     assert "access_key_id = 123e4" in found.settings.config
     assert "region = 1" in found.settings.config
@@ -79,26 +79,26 @@ def test_given_schema_0_when_asked_then_ready_with_values_untouched(leader, even
 
 
 @pytest.mark.parametrize("leader", [True, False])
-def test_given_schema_1_when_asked_then_the_secret_is_read(leader):
+def test_schema_1_keys_come_from_the_secret(leader):
     secret = ops.testing.Secret(
         {"access-key": "AK", "secret-key": "SK"}, owner=None, label="provider"
     )
     data = {"version": "1", "secret-extra": secret.id, "bucket": "b", "s3-uri-style": "host"}
-    found = see(relation(**data), leader=leader, secrets=[secret])
+    found = read_choice(relation(**data), leader=leader, secrets=[secret])
     assert found.state is selection.State.READY, found.message
     assert "secret_access_key = SK" in found.settings.config
     assert "force_path_style = false" in found.settings.config
 
 
 @pytest.mark.parametrize("event", ["update_status", "changed"])
-def test_given_schema_1_without_grant_when_asked_then_waiting(event):
+def test_schema_1_waits_for_the_grant(event):
     data = {"version": "1", "secret-extra": "secret:nothing", "bucket": "b"}
-    assert see(relation(**data), event).state is selection.State.WAITING
+    assert read_choice(relation(**data), event).state is selection.State.WAITING
 
 
 @pytest.mark.parametrize("change", [{"version": "one"}, {"path": "[" * 100_000}])
-def test_given_a_garbled_answer_when_it_comes_then_the_hook_goes_on(change):
-    found = see(relation(**V0, **change), "changed", leader=False)
+def test_malformed_data_does_not_fail_the_hook(change):
+    found = read_choice(relation(**V0, **change), "changed", leader=False)
     assert found.state is not selection.State.WAITING
 
 
@@ -112,15 +112,15 @@ def test_given_a_garbled_answer_when_it_comes_then_the_hook_goes_on(change):
         {"secret-key": "a\nb"},
     ],
 )
-def test_given_an_unusable_answer_when_asked_then_wrong_in_one_sentence(change):
+def test_invalid_settings_name_the_provider(change):
     found = s3.read({**V0, **change}, "s3-integrator")
     assert found.state is selection.State.INVALID
     assert "s3-integrator" in found.message and "\n" not in found.message
 
 
 @pytest.mark.parametrize("end", ["\x85", "\u2028", "\u2029"])
-def test_given_an_option_hidden_behind_another_line_end_when_read_then_it_comes_to_nothing(end):
-    """`s3-encryption` writes the lines anew: `ssh` would run a command of the provider's here."""
+def test_unicode_line_break_cannot_add_options(end):
+    """`s3-encryption` rewrites the lines, so an injected `ssh` option would run a command."""
     hidden = end.join(("eu", "type = sftp", "ssh = reboot"))
     found = s3.read({**V0, "region": hidden}, "s3-integrator")
     if found.settings:
@@ -128,13 +128,13 @@ def test_given_an_option_hidden_behind_another_line_end_when_read_then_it_comes_
     assert found.state is selection.State.INVALID
 
 
-def test_given_base64_certificates_when_read_then_pem():
+def test_base64_ca_chain_is_decoded():
     encoded = base64.b64encode(PEM.encode()).decode()
     found = s3.read({**V0, "tls-ca-chain": json.dumps([encoded])}, "s3-integrator")
     assert found.settings.ca == PEM
 
 
-def test_given_both_places_when_chosen_then_wrong():
+def test_relation_and_remote_exclude_each_other():
     related = s3.read(V0, "s3-integrator")
     assert selection.choose(related, "x:y", "[x]\ntype = local\n").state is selection.State.INVALID
     assert selection.choose(related, "", None, 512).settings.bandwidth == "512K"
@@ -149,7 +149,7 @@ def test_given_both_places_when_chosen_then_wrong():
 
 
 @pytest.mark.parametrize("separator", [": ", "=", ":"])
-def test_given_headers_of_an_encryption_when_read_then_uploads_ask_for_it(separator):
+def test_encryption_headers_configure_rclone(separator):
     names = ("X-Amz-Server-Side-Encryption", "x-amz-server-side-encryption-aws-kms-key-id")
     listed = [f"{names[0]}{separator}aws:kms", f"{names[1]}{separator}k-1", "x-other: y"]
     found = s3.read({**V0, "attributes": json.dumps(listed)}, "s3-integrator")
@@ -211,7 +211,7 @@ def test_unapplied_setting_warns_and_changes_nothing_else(databag):
 
 
 def test_unapplied_setting_is_logged_when_the_relation_changes(caplog):
-    found = see(relation(**V0, **{"delete-older-than-days": "30"}), "changed")
+    found = read_choice(relation(**V0, **{"delete-older-than-days": "30"}), "changed")
     assert found.settings.warnings[0] in caplog.messages
 
 
@@ -244,13 +244,11 @@ def test_ca_chain_keeps_certificates_that_only_rclone_can_judge():
 
 
 @pytest.mark.parametrize(
-    "told, wanted",
+    "remote_data, wanted",
     [({}, {"version": "1"}), ({"data": "{}"}, {"bucket": "relation-7"})],
 )
-def test_given_a_leader_that_was_none_when_related_when_it_leads_then_it_asks_for_credentials(
-    told, wanted
-):
-    related = ops.testing.Relation("s3-credentials", id=7, remote_app_data=told)
+def test_later_leader_requests_credentials(remote_data, wanted):
+    related = ops.testing.Relation("s3-credentials", id=7, remote_app_data=remote_data)
     context = ops.testing.Context(Charm, meta=META, juju_version="3.6.1")
 
     def after(event, leader):
@@ -261,6 +259,6 @@ def test_given_a_leader_that_was_none_when_related_when_it_leads_then_it_asks_fo
         related = after(event(related), leader=False)
     related = after(context.on.relation_changed(related), leader=False)
     related = after(context.on.update_status(), leader=True)
-    asked = related.local_app_data
-    assert json.loads(asked["requested-secrets"]) == ["access-key", "secret-key"]
-    assert wanted.items() <= asked.items()
+    request = related.local_app_data
+    assert json.loads(request["requested-secrets"]) == ["access-key", "secret-key"]
+    assert wanted.items() <= request.items()

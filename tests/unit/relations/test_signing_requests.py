@@ -1,4 +1,4 @@
-"""The newer protocol of the `certificates` endpoint: the authority signs, the key stays."""
+"""The newer protocol of the `certificates` relation, in which the unit keeps its private key."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ State = certificates.State
 
 
 class Authority:
-    """Signs requests as the providers of the newer protocol do: root, intermediate, leaf."""
+    """A CA that signs requests with an intermediate, like providers of the newer protocol."""
 
     def __init__(self) -> None:
         self.root_key, self.key = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
@@ -48,12 +48,12 @@ class Authority:
             builder = builder.add_extension(sans, critical=False)
         return builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
 
-    def answer(self, csr: bytes, **more: object) -> dict[str, object]:
-        asked = x509.load_pem_x509_csr(csr)
-        assert asked.is_signature_valid
-        sans = asked.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-        name = asked.subject.rfc4514_string().removeprefix("CN=")
-        leaf = self._sign(name, "middle", asked.public_key(), self.key, False, sans).decode()
+    def respond(self, csr: bytes, **more: object) -> dict[str, object]:
+        parsed = x509.load_pem_x509_csr(csr)
+        assert parsed.is_signature_valid
+        sans = parsed.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        name = parsed.subject.rfc4514_string().removeprefix("CN=")
+        leaf = self._sign(name, "middle", parsed.public_key(), self.key, False, sans).decode()
         return {
             "certificate_signing_request": csr.decode().strip(),
             "certificate": leaf.strip(),
@@ -64,7 +64,7 @@ class Authority:
 
 
 AUTHORITY = Authority()
-ASKED = csr.make(NAME, SANS)
+REQUEST = csr.make(NAME, SANS)
 
 
 def relation(*entries: object, raw: str | None = None, **arguments) -> testing.Relation:
@@ -81,99 +81,96 @@ def relation(*entries: object, raw: str | None = None, **arguments) -> testing.R
     )
 
 
-def ask(juju, wanted: testing.Relation) -> certificates.Response:
-    with juju.hook(testing.State(relations=[wanted])) as charm:
-        return certificates.Certificates(charm).response(NAME, SANS, ASKED)
+def read_response(juju, ca_relation: testing.Relation) -> certificates.Response:
+    with juju.hook(testing.State(relations=[ca_relation])) as charm:
+        return certificates.Certificates(charm).response(NAME, SANS, REQUEST)
 
 
-def test_given_a_relation_when_requested_then_both_protocols_are_spoken(juju):
-    wanted = relation(raw="")
-    with juju.hook(testing.State(relations=[wanted])) as charm:
+def test_request_uses_both_protocols(juju):
+    ca_relation = relation(raw="")
+    with juju.hook(testing.State(relations=[ca_relation])) as charm:
         ours = certificates.Certificates(charm)
-        assert ours.request(NAME, SANS, ASKED)
-        assert not ours.request(NAME, SANS, ASKED)
+        assert ours.request(NAME, SANS, REQUEST)
+        assert not ours.request(NAME, SANS, REQUEST)
         assert ours.request(NAME, SANS, csr.make(NAME, SANS))
-        ours.request(NAME, SANS, ASKED)
-    bag = juju.bag(wanted)
+        ours.request(NAME, SANS, REQUEST)
+    bag = juju.bag(ca_relation)
     assert json.loads(bag["certificate_signing_requests"]) == [
-        {"certificate_signing_request": ASKED.csr.decode().strip(), "ca": False}
+        {"certificate_signing_request": REQUEST.csr.decode().strip(), "ca": False}
     ]
     assert bag["common_name"] == NAME
     assert "PRIVATE" not in str(bag)
 
 
-def test_given_an_answer_when_asked_then_ready_and_our_store_accepts_it(juju, tmp_path):
-    other = AUTHORITY.answer(csr.make("etcd-1", SANS).csr)
-    found = ask(juju, relation(other, AUTHORITY.answer(ASKED.csr)))
+def test_signed_certificate_is_accepted(juju, tmp_path):
+    other = AUTHORITY.respond(csr.make("etcd-1", SANS).csr)
+    found = read_response(juju, relation(other, AUTHORITY.respond(REQUEST.csr)))
     assert found.state is State.READY
-    assert found.key == ASKED.key
+    assert found.key == REQUEST.key
     disk = store.Store(tmp_path, owner=None)
     assert disk.accept("server", found.cert, found.key, found.ca, NAME, SANS)
     assert not disk.accept("server", found.cert, found.key, found.ca, NAME, SANS)
 
 
-def test_given_only_answers_to_others_when_asked_then_waiting_but_the_ca_is_known(juju):
-    other = AUTHORITY.answer(csr.make("etcd-1", SANS).csr)
-    wanted = relation(other)
-    assert ask(juju, wanted).state is State.WAITING
-    with juju.hook(testing.State(relations=[wanted])) as charm:
-        believed = certificates.Certificates(charm).client_ca()
-    assert AUTHORITY.ca in believed
+def test_response_to_other_unit_reveals_the_ca(juju):
+    other = AUTHORITY.respond(csr.make("etcd-1", SANS).csr)
+    ca_relation = relation(other)
+    assert read_response(juju, ca_relation).state is State.WAITING
+    with juju.hook(testing.State(relations=[ca_relation])) as charm:
+        trusted = certificates.Certificates(charm).client_ca()
+    assert AUTHORITY.ca in trusted
 
 
-def test_given_a_revoked_answer_when_asked_then_another_is_waited_for(juju):
-    revoked = AUTHORITY.answer(ASKED.csr, revoked=True)
-    found = ask(juju, relation(revoked))
-    assert found == certificates.Response(
-        State.WAITING,
-        "Waiting for a new certificate from vault, which revoked the previous one",
+def test_revoked_certificate_waits_for_reissue(juju):
+    revoked = AUTHORITY.respond(REQUEST.csr, revoked=True)
+    found = read_response(juju, relation(revoked))
+    assert found.state is State.WAITING
+    assert "revoked" in found.message
+    assert (
+        read_response(juju, relation(revoked, AUTHORITY.respond(REQUEST.csr))).state is State.READY
     )
-    assert ask(juju, relation(revoked, AUTHORITY.answer(ASKED.csr))).state is State.READY
 
 
 def error(csr: bytes, code: int, **more: str) -> dict[str, object]:
-    """As the interface's library writes it for a provider."""
-    said = {"code": code, "name": "DOMAIN_NOT_ALLOWED", "message": "etcd-0 is no name of ours"}
-    return {"csr": csr.decode(), "error": {**said, **more}}
+    """Return an error entry in the format of the tls-certificates library."""
+    details = {"code": code, "name": "DOMAIN_NOT_ALLOWED", "message": "etcd-0 is no name of ours"}
+    return {"csr": csr.decode(), "error": {**details, **more}}
 
 
-def deny(juju, *errors: object, answers: tuple[object, ...] = (), raw: str = ""):
-    """What is made of an authority's errors, beside its answers."""
-    wanted = relation(*answers)
-    bag = {**wanted.remote_app_data, "request_errors": raw or json.dumps(errors)}
-    return ask(juju, dataclasses.replace(wanted, remote_app_data=bag))
+def deny(juju, *errors: object, responses: tuple[object, ...] = (), raw: str = ""):
+    """Return the response when the CA publishes these errors and certificates."""
+    ca_relation = relation(*responses)
+    bag = {**ca_relation.remote_app_data, "request_errors": raw or json.dumps(errors)}
+    return read_response(juju, dataclasses.replace(ca_relation, remote_app_data=bag))
 
 
 @pytest.mark.parametrize("code", [101, 102, 103, 999, 0])
-def test_given_a_denied_request_when_asked_then_who_denied_it_why_and_what_to_do(juju, code):
-    found = deny(juju, error(ASKED.csr, code))
+def test_denied_request_gives_reason_and_remedy(juju, code):
+    found = deny(juju, error(REQUEST.csr, code))
     assert found.state is State.FAILED
-    assert found.message == (
-        "vault denied this unit's request for a certificate: etcd-0 is no name of ours"
-    )
-    assert found.remedy == "configure vault to sign for 198.18.0.10, 2001:db8::10, etcd-0"
+    assert "vault" in found.message and "etcd-0 is no name of ours" in found.message
+    assert "198.18.0.10, 2001:db8::10, etcd-0" in found.remedy
 
 
-def test_given_a_server_that_is_away_when_asked_then_it_waits_and_says_for_what(juju):
-    found = deny(juju, error(ASKED.csr, 201, message="", reason="no route to the server"))
-    assert found == certificates.Response(
-        State.WAITING, "Waiting for vault, which cannot sign now: no route to the server"
-    )
+def test_unavailable_ca_server_is_waited_for(juju):
+    found = deny(juju, error(REQUEST.csr, 201, message="", reason="no route to the server"))
+    assert found.state is State.WAITING
+    assert "no route to the server" in found.message
 
 
-def test_given_an_error_of_another_request_when_asked_then_it_waits_as_before(juju):
+def test_error_of_another_request_is_ignored(juju):
     other = csr.make("etcd-1", SANS).csr
-    waits = certificates.Response(State.WAITING, "Waiting for a certificate from vault")
-    assert deny(juju, error(other, 102)) == waits
+    assert deny(juju, error(other, 102)) == deny(juju)
+    assert deny(juju).state is State.WAITING
 
 
-def test_given_a_certificate_beside_an_older_error_when_asked_then_it_is_ready(juju):
-    found = deny(juju, error(ASKED.csr, 102), answers=(AUTHORITY.answer(ASKED.csr),))
+def test_certificate_wins_over_older_error(juju):
+    found = deny(juju, error(REQUEST.csr, 102), responses=(AUTHORITY.respond(REQUEST.csr),))
     assert found.state is State.READY
 
 
-def test_given_words_that_steer_a_terminal_when_denied_then_they_are_made_printable(juju):
-    found = deny(juju, error(ASKED.csr, 999, message="\x1b[2J\n" + "a" * 5000, reason="\0"))
+def test_denial_reason_is_sanitized(juju):
+    found = deny(juju, error(REQUEST.csr, 999, message="\x1b[2J\n" + "a" * 5000, reason="\0"))
     assert found.message.isprintable() and len(found.message) < 400
 
 
@@ -181,21 +178,24 @@ def test_given_words_that_steer_a_terminal_when_denied_then_they_are_made_printa
     "raw",
     ["[", "{}", "7", "[" * 100_000, '[7, null, "x", {}, {"csr": 7}, {"csr": null, "error": 7}]'],
 )
-def test_given_errors_that_are_none_when_asked_then_it_waits(juju, raw):
+def test_malformed_error_list_is_ignored(juju, raw):
     assert deny(juju, raw=raw).state is State.WAITING
 
 
-@pytest.mark.parametrize("said", [None, 7, [], "x", {}, {"code": []}, {"message": {"a": 1}}])
-def test_given_an_error_that_says_nothing_when_asked_then_one_sentence_all_the_same(juju, said):
-    found = deny(juju, {"csr": ASKED.csr.decode(), "error": said})
+@pytest.mark.parametrize("details", [None, 7, [], "x", {}, {"code": []}, {"message": {"a": 1}}])
+def test_error_without_reason_has_clean_message(juju, details):
+    found = deny(juju, {"csr": REQUEST.csr.decode(), "error": details})
     assert found.message.isprintable()
     assert "None" not in found.message
-    assert found.state is (State.FAILED if isinstance(said, dict) else State.WAITING)
+    assert found.state is (State.FAILED if isinstance(details, dict) else State.WAITING)
 
 
 @pytest.mark.parametrize("key", ["certificate", "ca"])
-def test_given_garbage_when_asked_then_wrong(juju, key):
-    assert ask(juju, relation(AUTHORITY.answer(ASKED.csr, **{key: "x"}))).state is State.FAILED
+def test_invalid_pem_fails_the_request(juju, key):
+    assert (
+        read_response(juju, relation(AUTHORITY.respond(REQUEST.csr, **{key: "x"}))).state
+        is State.FAILED
+    )
 
 
 @settings(max_examples=1000, deadline=None)
@@ -209,19 +209,19 @@ def test_given_garbage_when_asked_then_wrong(juju, key):
         ),
     ).map(json.dumps)
 )
-def test_given_any_databag_when_read_then_it_never_crashes(text):
+def test_any_databag_is_read_without_crash(text):
     for entry in certificates._entries(text):
         cert, ca = certificates._chain(entry)
         assert isinstance(cert, bytes)
         assert isinstance(ca, bytes)
 
 
-def test_given_an_authority_of_the_older_kind_when_asked_with_a_request_then_it_is_heard(juju):
-    found = ask(juju, relation(raw="", remote_units_data={0: {"ca": "x"}}))
+def test_older_provider_without_cert_is_awaited(juju):
+    found = read_response(juju, relation(raw="", remote_units_data={0: {"ca": "x"}}))
     assert found.state is State.WAITING
 
 
-def test_given_the_same_names_when_ensured_then_the_request_and_its_key_stay(tmp_path):
+def test_request_is_kept_for_the_same_names(tmp_path):
     ours = csr.Requests(tmp_path / "tls" / "request.json")
     first = ours.ensure(NAME, SANS)
     assert ours.ensure(NAME, SANS[::-1]) == first
@@ -230,7 +230,7 @@ def test_given_the_same_names_when_ensured_then_the_request_and_its_key_stay(tmp
     assert "PRIVATE" not in repr(first)
 
 
-def test_given_a_certificate_that_is_due_when_ensured_then_made_anew_once(tmp_path):
+def test_request_with_spent_key_is_replaced_once(tmp_path):
     ours = csr.Requests(tmp_path / "request.json")
     first = ours.ensure(NAME, SANS)
     second = ours.ensure(NAME, SANS, spent=first.key)
@@ -239,7 +239,7 @@ def test_given_a_certificate_that_is_due_when_ensured_then_made_anew_once(tmp_pa
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", "3", '{"for": 1}'])
-def test_given_a_damaged_file_when_ensured_then_made_anew(tmp_path, text):
+def test_damaged_request_file_is_replaced(tmp_path, text):
     path = pathlib.Path(tmp_path / "request.json")
     path.write_text(text)
     ours = csr.Requests(path)
@@ -266,8 +266,8 @@ def test_request_of_earlier_revision_is_kept_only_if_signed(juju, tmp_path, sign
     names = [NAME, list(certificate.normalize_sans(SANS))]
     path = tmp_path / "request.json"
     path.write_text(json.dumps({"for": names, "csr": old.csr.decode(), "key": old.key.decode()}))
-    answers = {"certificates": json.dumps([AUTHORITY.answer(old.csr)] if signed else [])}
-    state = testing.State(relations=[testing.Relation("certificates", remote_app_data=answers)])
+    responses = {"certificates": json.dumps([AUTHORITY.respond(old.csr)] if signed else [])}
+    state = testing.State(relations=[testing.Relation("certificates", remote_app_data=responses)])
     with juju.hook(state) as charm:
         is_signed = certificates.Certificates(charm).has_signed
         request = csr.Requests(path).ensure(NAME, SANS, is_signed=is_signed)

@@ -1,4 +1,4 @@
-"""Chains as authorities send them: in any order, with more than belongs to them, or wrong."""
+"""Ordering and checking chains that are unordered, invalid, or mixed with other certificates."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ DAY = datetime.timedelta(days=1)
 
 
 @dataclasses.dataclass
-class Made:
+class Issued:
     cert: x509.Certificate
     key: ec.EllipticCurvePrivateKey
 
@@ -28,10 +28,10 @@ class Made:
         return self.cert.public_bytes(serialization.Encoding.PEM)
 
 
-def made(
-    name: str, signer: Made | None = None, *, ca: bool | None = True, begins=-10, ends=10
-) -> Made:
-    """A certificate, self-signed without a signer; its days count from today."""
+def issue(
+    name: str, signer: Issued | None = None, *, ca: bool | None = True, begins=-10, ends=10
+) -> Issued:
+    """Return a certificate, self-signed if there is no `signer`. Days count from today."""
     key = ec.generate_private_key(ec.SECP256R1())
     now = datetime.datetime.now(datetime.timezone.utc)
     built = (
@@ -45,18 +45,18 @@ def made(
     )
     if ca is not None:
         built = built.add_extension(x509.BasicConstraints(ca, None), critical=True)
-    return Made(built.sign(signer.key if signer else key, hashes.SHA256()), key)
+    return Issued(built.sign(signer.key if signer else key, hashes.SHA256()), key)
 
 
-ROOT = made("root")
-UPPER = made("upper", ROOT)
-LOWER = made("lower", UPPER)
-LEAF = made("leaf", LOWER, ca=False)
-OTHER = made("other")
+ROOT = issue("root")
+UPPER = issue("upper", ROOT)
+LOWER = issue("lower", UPPER)
+LEAF = issue("leaf", LOWER, ca=False)
+OTHER = issue("other")
 
 
 @pytest.mark.parametrize("order", list(itertools.permutations((ROOT, UPPER, LOWER, OTHER, LEAF))))
-def test_given_any_order_when_arranged_then_each_is_signed_by_the_next(order):
+def test_chain_is_ordered_from_any_input(order):
     found = chain.build(LEAF.pem, b"".join(each.pem for each in order))
     assert found.presented == LEAF.pem + LOWER.pem + UPPER.pem
     assert found.issuers == LOWER.pem + UPPER.pem + ROOT.pem
@@ -64,19 +64,19 @@ def test_given_any_order_when_arranged_then_each_is_signed_by_the_next(order):
     chain.check(found, time.time())
 
 
-def test_given_what_stands_between_behind_the_certificate_when_arranged_then_found_there():
+def test_intermediates_after_the_leaf_are_used():
     found = chain.build(LEAF.pem + LOWER.pem + UPPER.pem, ROOT.pem)
     assert found.root == certificate.fingerprint(ROOT.pem)
 
 
-def test_given_no_root_when_arranged_then_the_last_that_came_is_what_clients_believe():
+def test_topmost_issuer_is_root_if_none_is_sent():
     found = chain.build(LEAF.pem, LOWER.pem)
     assert found.presented == LEAF.pem + LOWER.pem
     assert found.root == certificate.fingerprint(LOWER.pem)
 
 
-def test_given_a_root_that_another_one_signed_too_when_arranged_then_it_ends_at_the_root():
-    crossed = Made(
+def test_root_wins_over_cross_signed_copy():
+    crossed = Issued(
         x509.CertificateBuilder()
         .subject_name(ROOT.cert.subject)
         .issuer_name(OTHER.cert.subject)
@@ -89,11 +89,11 @@ def test_given_a_root_that_another_one_signed_too_when_arranged_then_it_ends_at_
     )
     for others in ((crossed, ROOT), (ROOT, crossed)):
         pems = b"".join(each.pem for each in (OTHER, *others))
-        assert chain.build(made("x", ROOT, ca=False).pem, pems).issuers == ROOT.pem
+        assert chain.build(issue("x", ROOT, ca=False).pem, pems).issuers == ROOT.pem
 
 
 @pytest.mark.parametrize(
-    ("cert", "others", "words"),
+    ("cert", "others", "message"),
     [
         (LEAF.pem, OTHER.pem, "not signed by the CA that came with it"),
         (LEAF.pem, ROOT.pem, "not signed by the CA that came with it"),
@@ -102,23 +102,21 @@ def test_given_a_root_that_another_one_signed_too_when_arranged_then_it_ends_at_
         (LEAF.pem + LOWER.pem * 5000, ROOT.pem, "the certificate is larger than 256 KiB"),
     ],
 )
-def test_given_an_answer_that_does_not_hang_together_when_arranged_then_one_sentence(
-    cert, others, words
-):
-    with pytest.raises(certificate.CertificateError, match=words):
+def test_broken_chain_is_rejected(cert, others, message):
+    with pytest.raises(certificate.CertificateError, match=message):
         chain.build(cert, others)
 
 
 @pytest.mark.parametrize(
-    ("signer", "words"),
+    ("signer", "message"),
     [
-        (made("old", ends=-3, begins=-9), "the CA 'old' expired 3 days ago"),
-        (made("new", begins=5), "'new' is not valid for another 5 days .check the clocks."),
-        (made("server", ca=False), "the issuer 'server' is not a CA"),
-        (made("bare", ca=None), "the issuer 'bare' is not a CA"),
+        (issue("old", ends=-3, begins=-9), "the CA 'old' expired 3 days ago"),
+        (issue("new", begins=5), "'new' is not valid for another 5 days .check the clocks."),
+        (issue("server", ca=False), "the issuer 'server' is not a CA"),
+        (issue("bare", ca=None), "the issuer 'bare' is not a CA"),
     ],
 )
-def test_given_an_authority_that_clients_refuse_when_checked_then_it_is_named(signer, words):
-    found = chain.build(made("leaf", signer, ca=False).pem, signer.pem)
-    with pytest.raises(certificate.CertificateError, match=words):
+def test_unusable_ca_is_named_in_the_error(signer, message):
+    found = chain.build(issue("leaf", signer, ca=False).pem, signer.pem)
+    with pytest.raises(certificate.CertificateError, match=message):
         chain.check(found, time.time())

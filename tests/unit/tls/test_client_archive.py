@@ -1,3 +1,5 @@
+"""The tarball of client credentials, and the checks of its parameters."""
+
 from __future__ import annotations
 
 import os
@@ -29,7 +31,7 @@ def unpacked(path: pathlib.Path, folder: pathlib.Path) -> pathlib.Path:
     return folder
 
 
-def test_given_a_pair_when_written_then_the_tar_holds_all_that_a_client_needs(tmp_path):
+def test_tarball_has_everything_a_client_needs(tmp_path):
     path = write(tmp_path / "c.tar.gz")
     assert path.stat().st_mode & 0o777 == 0o600
     out = unpacked(path, tmp_path / "out")
@@ -43,7 +45,7 @@ def test_given_a_pair_when_written_then_the_tar_holds_all_that_a_client_needs(tm
     assert (out / "client.key").stat().st_mode & 0o777 == 0o600
     cert, ca = (out / "client.crt").read_bytes(), (out / "ca.crt").read_bytes()
     assert certificate.parse(cert, ca).common_name == "reader"
-    shown = subprocess.run(
+    result = subprocess.run(
         ["sh", "-c", '. ./env; echo "$ETCDCTL_ENDPOINTS $ETCDCTL_KEY"'],
         cwd=out,
         capture_output=True,
@@ -51,16 +53,16 @@ def test_given_a_pair_when_written_then_the_tar_holds_all_that_a_client_needs(tm
         check=True,
         timeout=10,
     )
-    assert shown.stdout.split() == [",".join(URLS), f"{out}/client.key"]
+    assert result.stdout.split() == [",".join(URLS), f"{out}/client.key"]
 
 
 @pytest.mark.parametrize(
     "evil", ["https://a:1;touch owned", "$(touch owned)", "`touch owned`", "a'; touch owned; '"]
 )
-def test_given_a_url_with_a_command_when_env_is_sourced_then_nothing_runs(tmp_path, evil):
+def test_env_file_quotes_its_urls(tmp_path, evil):
     client_archive.write(PAIR, SIGNER.ca, [evil], tmp_path / "c.tar.gz", owner=None)
     unpacked(tmp_path / "c.tar.gz", tmp_path)
-    shown = subprocess.run(
+    result = subprocess.run(
         ["sh", "-c", '. ./env; printf %s "$ETCDCTL_ENDPOINTS"'],
         cwd=tmp_path,
         capture_output=True,
@@ -68,16 +70,16 @@ def test_given_a_url_with_a_command_when_env_is_sourced_then_nothing_runs(tmp_pa
         check=True,
         timeout=10,
     )
-    assert shown.stdout == evil
+    assert result.stdout == evil
     assert not (tmp_path / "owned").exists()
 
 
-def test_given_a_path_with_spaces_when_to_be_copied_then_the_command_takes_it_as_one(tmp_path):
+def test_copy_command_quotes_its_path(tmp_path):
     command = client_archive.copy_command("etcd/0", tmp_path / "a b; touch owned")
     assert shlex.split(command) == ["juju", "scp", f"etcd/0:{tmp_path}/a b; touch owned", "."]
 
 
-def test_given_an_older_tar_when_written_then_replaced_and_nothing_else_is_left(tmp_path):
+def test_write_replaces_an_existing_file(tmp_path):
     path = tmp_path / "c.tar.gz"
     path.write_text("old")
     write(path)
@@ -85,7 +87,7 @@ def test_given_an_older_tar_when_written_then_replaced_and_nothing_else_is_left(
     assert tarfile.is_tarfile(path)
 
 
-def test_given_a_planted_link_when_written_then_it_is_replaced_and_not_followed(tmp_path):
+def test_write_does_not_follow_a_symlink(tmp_path):
     victim = tmp_path / "victim"
     victim.write_text("precious")
     path = tmp_path / "c.tar.gz"
@@ -95,26 +97,26 @@ def test_given_a_planted_link_when_written_then_it_is_replaced_and_not_followed(
     assert not path.is_symlink()
 
 
-def test_given_no_directory_when_written_then_one_sentence(tmp_path):
+def test_missing_directory_is_reported(tmp_path):
     with pytest.raises(client_archive.BundleError, match="cannot write"):
         write(tmp_path / "missing" / "c.tar.gz")
 
 
-def test_given_no_such_user_when_written_then_one_sentence_and_no_file(tmp_path):
-    with pytest.raises(client_archive.BundleError, match="there is no user"):
+def test_missing_owner_leaves_no_file(tmp_path):
+    with pytest.raises(client_archive.BundleError, match="no-such-user"):
         client_archive.write(PAIR, SIGNER.ca, URLS, tmp_path / "c", owner="no-such-user")
     assert not list(tmp_path.iterdir())
 
 
-def test_given_a_directory_in_its_place_when_written_then_one_sentence_and_no_rest(tmp_path):
+def test_failed_write_leaves_no_temporary_file(tmp_path):
     (tmp_path / "c").mkdir()
     with pytest.raises(client_archive.BundleError, match="cannot write"):
         write(tmp_path / "c")
     assert [each.name for each in tmp_path.iterdir()] == ["c"]
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
-def test_given_an_owner_when_written_then_the_file_is_its(tmp_path):
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can change a file's owner")
+def test_tarball_belongs_to_the_owner(tmp_path):
     assert (
         client_archive.write(PAIR, SIGNER.ca, URLS, tmp_path / "c", owner="nobody").owner()
         == "nobody"
@@ -122,31 +124,31 @@ def test_given_an_owner_when_written_then_the_file_is_its(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("name", "sentence"),
+    ("name", "message"),
     [
         ("", "must not be empty"),
         ("   ", "must not be empty"),
         ("a/b", "must not contain a slash"),
-        ("x" * 65, "at most 64 characters in UTF-8, not 65"),
-        ("\U0001d400" * 17, "at most 64 characters in UTF-8, not 68"),
-        ("a\nb", "printable characters only"),
-        ("a\x00", "printable characters only"),
-        ("\ud800", "printable characters only"),
+        ("x" * 65, "at most 64 bytes .* not 65"),
+        ("\U0001d400" * 17, "at most 64 bytes .* not 68"),
+        ("a\nb", "printable"),
+        ("a\x00", "printable"),
+        ("\ud800", "printable"),
         ("CN=", "must not be empty"),
         ("CN=alice,O=example", "common-name=alice$"),
         ("/CN=alice/O=example", "common-name=alice$"),
-        (None, "must be a text"),
-        (5, "must be a text"),
+        (None, "--string-args"),
+        (5, "--string-args"),
     ],
 )
-def test_given_a_name_that_cannot_be_when_checked_then_one_sentence(name, sentence):
-    with pytest.raises(client_archive.BundleError, match=sentence):
+def test_invalid_common_name_is_rejected(name, message):
+    with pytest.raises(client_archive.BundleError, match=message):
         client_archive.check_common_name(name)
 
 
 @settings(max_examples=300, deadline=None)
 @given(name=st.text(max_size=70))
-def test_given_any_text_when_it_passes_then_it_can_be_signed_and_read_back(name):
+def test_accepted_common_name_can_be_signed(name):
     try:
         checked = client_archive.check_common_name(name)
     except client_archive.BundleError:
@@ -156,17 +158,17 @@ def test_given_any_text_when_it_passes_then_it_can_be_signed_and_read_back(name)
 
 
 @pytest.mark.parametrize("days", [0, -1, 3651, 1.5, "7", None, True])
-def test_given_days_out_of_range_when_checked_then_one_sentence(days):
+def test_invalid_days_are_rejected(days):
     with pytest.raises(client_archive.BundleError, match="whole number from 1 to 3650"):
         client_archive.check_days(days)
 
 
 @pytest.mark.parametrize("days", [1, 365, 3650])
-def test_given_days_in_range_when_checked_then_they_pass(days):
+def test_valid_days_are_accepted(days):
     assert client_archive.check_days(days) == days
 
 
-def test_given_a_unit_when_asked_how_to_copy_then_the_command_can_be_pasted():
+def test_copy_command_is_relative_to_home():
     assert (
         client_archive.copy_command("etcd/0") == "juju scp etcd/0:etcd_client_credentials.tar.gz ."
     )
@@ -179,9 +181,7 @@ def test_given_a_unit_when_asked_how_to_copy_then_the_command_can_be_pasted():
     "path",
     [client_archive.PATH, pathlib.Path("/home/ubuntu/etcd-snapshots/etcd-20261126-080824-12.db")],
 )
-def test_given_names_of_ordinary_length_when_juju_prints_the_command_then_it_is_one_line(
-    unit, path
-):
+def test_copy_command_fits_on_one_line(unit, path):
     command = client_archive.copy_command(unit, path)
     results = {"copy": {"cmd": command}, "snapshot": {"path": str(path)}}
     printed = yaml.safe_dump(results, width=80)
@@ -189,9 +189,7 @@ def test_given_names_of_ordinary_length_when_juju_prints_the_command_then_it_is_
     assert max(map(len, printed.splitlines())) < 80
 
 
-def test_given_a_proxy_around_a_person_when_env_is_sourced_then_the_members_are_reached_directly(
-    tmp_path,
-):
+def test_env_file_bypasses_the_proxy(tmp_path):
     urls = ["https://198.18.0.1:2379", "https://[fd00::1]:2379", "https://etcd-2.example:2379"]
     client_archive.write(PAIR, SIGNER.ca, urls, tmp_path / "c.tar.gz", owner=None)
     subprocess.run(["tar", "xzf", "c.tar.gz"], cwd=tmp_path, check=True)
@@ -201,7 +199,7 @@ def test_given_a_proxy_around_a_person_when_env_is_sourced_then_the_members_are_
         ({"NO_PROXY": "a.example"}, f"{hosts},a.example"),
         ({"no_proxy": "b.example"}, f"{hosts},b.example"),
     ):
-        told = subprocess.run(
+        variables = subprocess.run(
             ["sh", "-c", ". ./env; env"],
             cwd=tmp_path,
             env={"PATH": "/usr/bin:/bin", "HTTPS_PROXY": "http://poison:1", **before},
@@ -209,7 +207,7 @@ def test_given_a_proxy_around_a_person_when_env_is_sourced_then_the_members_are_
             capture_output=True,
             text=True,
         ).stdout.splitlines()
-        assert {f"NO_PROXY={after}", f"no_proxy={after}"} <= set(told)
+        assert {f"NO_PROXY={after}", f"no_proxy={after}"} <= set(variables)
 
 
 @seed(1)

@@ -1,3 +1,5 @@
+"""When a certificate is due for renewal, and why."""
+
 from __future__ import annotations
 
 import pytest
@@ -11,7 +13,7 @@ DAY = certificate.DAY
 
 @settings(max_examples=1000, deadline=None)
 @given(left=st.floats(-2, 1, allow_nan=False), lifetime=st.floats(1, 5000))
-def test_given_any_age_when_judged_then_due_in_the_last_third(left, lifetime):
+def test_renewal_is_due_in_the_last_third(left, lifetime):
     facts = certificate.Facts("etcd-0", "ca", ("a",), 0.0, lifetime * DAY, "f", "s", "c")
     now = lifetime * DAY * (1 - left)
     due = renewal.reason(facts, ["a"], now)
@@ -34,7 +36,7 @@ def test_given_any_age_when_judged_then_due_in_the_last_third(left, lifetime):
         ({"now": -1.0}, "it is not valid yet, because the clock was ahead when it was issued"),
     ],
 )
-def test_given_a_fresh_certificate_when_judged_then_due_for_one_reason(wanted, reason):
+def test_reason_names_what_changed(wanted, reason):
     facts = certificate.Facts("etcd-0", "ca", ("a", "b"), 0.0, 100 * DAY, "f", "s", "c")
     arguments = {
         "facts": facts,
@@ -48,8 +50,8 @@ def test_given_a_fresh_certificate_when_judged_then_due_for_one_reason(wanted, r
 
 
 @pytest.mark.parametrize(("day", "due"), [(-1000, False), (5, True), (20, False), (9000, False)])
-def test_given_a_clock_that_no_authority_can_sign_for_when_judged_then_it_stays(day, due):
-    """Members whose clocks are right believe it; another one would be valid no sooner."""
+def test_clock_outside_ca_validity_renews_nothing(day, due):
+    """Members with correct clocks accept the certificate, and renewing it would not help."""
     facts = certificate.Facts(
         "etcd-0", "ca", (), 10 * DAY, 100 * DAY, "f", "s", "c", chain_ends=3650 * DAY
     )

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 LIBID = "0f08006877854638a6e873735b0bda94"
 LIBAPI = 0
-LIBPATCH = 3
+LIBPATCH = 4
 
 FILES = ("ca.crt", "client.crt", "client.key")
 
@@ -92,10 +92,13 @@ class EtcdRequirer:
         return None
 
     def write(self, directory: pathlib.Path) -> bool:
-        """Write `ca.crt`, `client.crt` and `client.key` to `directory`; return True on a change.
+        """Write `ca.crt`, `client.crt` and `client.key` to `directory`.
 
-        Each file is replaced atomically, and only the owner can read the key. Existing files are
-        kept while the cluster publishes no credentials.
+        Each file is replaced atomically, and only the owner can read the key. While the cluster
+        publishes no credentials, existing files are kept.
+
+        Returns:
+            Whether any file changed.
         """
         found = self.credentials()
         if found is None:
@@ -118,8 +121,9 @@ def _units_by_preference(relation: ops.Relation) -> list[ops.Unit]:
     """Return the provider's units, beginning with the oldest unit that still exists.
 
     All units publish the same credentials. But Juju 4 can keep showing a unit that was removed
-    with `--force`, and its databag goes out of date. The provider publishes the lowest unit number
-    in use as `first_unit`. That number only grows, so the highest value is the current one.
+    with `--force`, and that unit's databag goes out of date. Each unit therefore publishes
+    `first_unit`, the lowest unit number that is still in use. That number never decreases, so the
+    highest published value is the current value.
     """
     published = (relation.data[unit].get("first_unit", "") for unit in relation.units)
     first = max((int(text) for text in published if text.isdecimal()), default=0)

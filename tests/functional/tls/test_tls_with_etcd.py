@@ -1,4 +1,4 @@
-"""What we sign, and how we swap it, with a real etcd on loopback."""
+"""The charm's certificates, and their replacement, with a real etcd on loopback."""
 
 from __future__ import annotations
 
@@ -38,16 +38,16 @@ class Etcd:
 
     def __init__(self, at: pathlib.Path):
         self.at = at
-        self.ours = Authorities.create("etcd")
+        self.cas = Authorities.create("etcd")
         self.disk = store.Store(at / "tls", owner=None)
         self.port, self.peer_port = free_port(), free_port()
         self.url = f"https://127.0.0.1:{self.port}"
-        peer = self.ours.peer.sign("etcd-0", SANS)
-        self.disk.publish("peer", peer.cert, peer.key, self.ours.peer.ca)
-        self.serve(self.ours.client.sign("etcd-0", SANS))
+        peer = self.cas.peer.sign("etcd-0", SANS)
+        self.disk.publish("peer", peer.cert, peer.key, self.cas.peer.ca)
+        self.serve(self.cas.client.sign("etcd-0", SANS))
 
     def serve(self, pair: Pair) -> None:
-        self.disk.publish("server", pair.cert, pair.key, self.ours.client.ca)
+        self.disk.publish("server", pair.cert, pair.key, self.cas.client.ca)
 
     def command(self) -> list[str]:
         peer = f"https://127.0.0.1:{self.peer_port}"
@@ -89,8 +89,8 @@ class Etcd:
         )
 
     def admin(self) -> pathlib.Path:
-        pair = self.ours.client.sign("root", (), Usage.CLIENT)
-        self.disk.publish("client", pair.cert, pair.key, self.ours.client.ca)
+        pair = self.cas.client.sign("root", (), Usage.CLIENT)
+        self.disk.publish("client", pair.cert, pair.key, self.cas.client.ca)
         return self.disk.path("client")
 
     def log(self) -> str:
@@ -99,25 +99,25 @@ class Etcd:
 
 @pytest.fixture(scope="module")
 def etcd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Etcd]:
-    made = Etcd(tmp_path_factory.mktemp("etcd"))
+    server = Etcd(tmp_path_factory.mktemp("etcd"))
     with (
-        (made.at / "log").open("w") as log,
-        subprocess.Popen(made.command(), stdout=log, stderr=log) as process,
+        (server.at / "log").open("w") as log,
+        subprocess.Popen(server.command(), stdout=log, stderr=log) as process,
     ):
         try:
-            admin = made.admin()
+            admin = server.admin()
             deadline = time.monotonic() + waiting.NEVER
-            while made.ctl(admin, "endpoint", "health").returncode:
-                assert process.poll() is None, made.log()
-                assert time.monotonic() < deadline, made.log()
-            yield made
+            while server.ctl(admin, "endpoint", "health").returncode:
+                assert process.poll() is None, server.log()
+                assert time.monotonic() < deadline, server.log()
+            yield server
         finally:
             process.terminate()
             process.wait(timeout=20)
 
 
-def shown(port: int, directory: pathlib.Path) -> str:
-    """Fingerprint of the certificate that the port shows."""
+def presented_fingerprint(port: int, directory: pathlib.Path) -> str:
+    """Return the fingerprint of the certificate that the server presents on this port."""
     context = ssl.create_default_context(cafile=str(directory / "ca.pem"))
     context.load_cert_chain(directory / "cert.pem", directory / "key.pem")
     with (
@@ -129,29 +129,29 @@ def shown(port: int, directory: pathlib.Path) -> str:
     return certificate.fingerprint(ssl.DER_cert_to_PEM_cert(der).encode())
 
 
-def test_given_our_certificates_when_a_client_writes_then_it_can_read(etcd):
+def test_client_can_write_and_read(etcd):
     admin = etcd.disk.path("client")
     assert etcd.ctl(admin, "put", "key", "value").returncode == 0
     assert etcd.ctl(admin, "get", "key", "--print-value-only").stdout == "value\n"
 
 
-def test_given_a_running_etcd_when_its_gateway_dials_it_then_nothing_is_refused(etcd):
+def test_gateway_certificate_is_accepted(etcd):
     assert "bad certificate" not in etcd.log()
 
 
-def test_given_a_certificate_of_another_authority_when_it_connects_then_refused(etcd, tmp_path):
+def test_client_of_another_ca_is_rejected(etcd, tmp_path):
     other = Authorities.create("other").client
     disk = store.Store(tmp_path, owner=None)
     pair = other.sign("root", (), Usage.CLIENT)
     disk.publish("client", pair.cert, pair.key, other.ca)
-    (disk.path("client") / "ca.pem").write_bytes(etcd.ours.client.ca)
+    (disk.path("client") / "ca.pem").write_bytes(etcd.cas.client.ca)
     assert etcd.ctl(disk.path("client"), "get", "key").returncode != 0
 
 
-def asked(port: int, directory: pathlib.Path, ca: bytes) -> bytes:
-    """What the port answers to whoever shows this certificate and believes the server.
+def get_version(port: int, directory: pathlib.Path, ca: bytes) -> bytes:
+    """Send a request with the certificate in `directory`, and return the raw response.
 
-    With TLS 1.3 a client learns only when it reads that its certificate was refused.
+    With TLS 1.3, a client learns that its certificate was rejected only when it reads.
     """
     context = ssl.create_default_context(cadata=ca.decode())
     context.load_cert_chain(directory / "cert.pem", directory / "key.pem")
@@ -163,15 +163,13 @@ def asked(port: int, directory: pathlib.Path, ca: bytes) -> bytes:
         return sock.recv(4096)
 
 
-def test_given_a_peer_of_this_cluster_when_it_calls_the_peer_port_then_answered(etcd):
-    answer = asked(etcd.peer_port, etcd.disk.path("peer"), etcd.ours.peer.ca)
-    assert b"etcdserver" in answer
+def test_peer_port_accepts_own_peers(etcd):
+    response = get_version(etcd.peer_port, etcd.disk.path("peer"), etcd.cas.peer.ca)
+    assert b"etcdserver" in response
 
 
 @pytest.mark.parametrize("who", ["our client", "another cluster's peer"])
-def test_given_no_peer_of_this_cluster_when_it_calls_the_peer_port_then_refused(
-    etcd, tmp_path, who
-):
+def test_peer_port_rejects_other_certificates(etcd, tmp_path, who):
     directory = etcd.disk.path("client")
     if who != "our client":
         other = Authorities.create("etcd").peer
@@ -180,34 +178,34 @@ def test_given_no_peer_of_this_cluster_when_it_calls_the_peer_port_then_refused(
         disk.publish("peer", pair.cert, pair.key, other.ca)
         directory = disk.path("peer")
     with pytest.raises((ssl.SSLError, ConnectionError), match=r"alert|reset|EOF|closed"):
-        asked(etcd.peer_port, directory, etcd.ours.peer.ca)
+        get_version(etcd.peer_port, directory, etcd.cas.peer.ca)
 
 
 @pytest.mark.parametrize("which", ["port", "peer_port"])
-def test_given_plaintext_when_it_connects_then_refused(etcd, which):
+def test_plaintext_is_rejected(etcd, which):
     with socket.create_connection(("127.0.0.1", getattr(etcd, which)), timeout=5) as sock:
         sock.sendall(b"GET /version HTTP/1.1\r\nHost: x\r\n\r\n")
-        answer = b""
+        response = b""
         with contextlib.suppress(ConnectionError):
-            answer = sock.recv(4096)
-    assert b"etcdserver" not in answer
-    assert b"200 OK" not in answer
+            response = sock.recv(4096)
+    assert b"etcdserver" not in response
+    assert b"200 OK" not in response
 
 
-def test_given_a_running_etcd_when_its_pair_is_swapped_then_the_next_handshake_shows_it(etcd):
+def test_new_certificate_needs_no_restart(etcd):
     admin = etcd.disk.path("client")
     for _ in range(3):
-        etcd.serve(etcd.ours.client.sign("etcd-0", SANS))
+        etcd.serve(etcd.cas.client.sign("etcd-0", SANS))
         facts = etcd.disk.load("server")
         assert facts is not None
-        assert shown(etcd.port, admin) == facts.fingerprint
+        assert presented_fingerprint(etcd.port, admin) == facts.fingerprint
         assert etcd.ctl(admin, "get", "key").returncode == 0
 
 
-def test_given_a_bundle_when_a_stranger_has_only_that_then_it_can_put_and_get(etcd, tmp_path):
-    pair = etcd.ours.client.sign("reader", (), Usage.CLIENT, days=1)
+def test_client_tarball_works_with_etcdctl(etcd, tmp_path):
+    pair = etcd.cas.client.sign("reader", (), Usage.CLIENT, days=1)
     path = tmp_path / "etcd_client_credentials.tar.gz"
-    client_archive.write(pair, etcd.ours.client.ca, [etcd.url], path, owner=None)
+    client_archive.write(pair, etcd.cas.client.ca, [etcd.url], path, owner=None)
     subprocess.run(["tar", "xzf", path], cwd=tmp_path, check=True)
     done = subprocess.run(
         ["sh", "-c", ". ./env && etcdctl put a b && etcdctl get a --print-value-only"],

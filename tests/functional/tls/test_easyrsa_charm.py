@@ -1,4 +1,4 @@
-"""The easyrsa test charm with the real easy-rsa; only the hook tools are stood in for."""
+"""The easyrsa test charm with the real easy-rsa. Only the hook tools are fakes."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ pytestmark = pytest.mark.skipif(
 
 
 class Easyrsa:
-    """The packed charm, unpacked, with databags around it."""
+    """The easyrsa charm, packed and then unpacked, with fake databags."""
 
     def __init__(self, at: pathlib.Path):
         with zipfile.ZipFile(pack.pack(CHARM, at / "easyrsa.charm")) as archive:
@@ -50,7 +50,7 @@ class Easyrsa:
         self._state = at / "state.json"
         self.state = {"config": {}, "leader": True, "relations": {"client:4": {}}, "ours": {}}
 
-    def ask(self, unit: str, **bag: str) -> None:
+    def request(self, unit: str, **bag: str) -> None:
         self.state["relations"]["client:4"][unit] = bag
 
     def configure(self, **options: object) -> None:
@@ -89,13 +89,11 @@ def server(bag: dict[str, str], unit: str = "etcd_0") -> tuple[bytes, bytes, byt
     )
 
 
-def ask_server(easyrsa: Easyrsa, sans: list[str] = SANS) -> None:
-    easyrsa.ask("etcd/0", unit_name="etcd_0", common_name=NAME, sans=json.dumps(sans))
+def request_server_certificate(easyrsa: Easyrsa, sans: list[str] = SANS) -> None:
+    easyrsa.request("etcd/0", unit_name="etcd_0", common_name=NAME, sans=json.dumps(sans))
 
 
-def test_given_no_requests_when_related_then_the_ca_and_a_client_certificate_are_published(
-    easyrsa,
-):
+def test_relation_gets_ca_and_client_certificate(easyrsa):
     bag = easyrsa.hook()
     assert set(bag) == {"ca", "client.cert", "client.key"}
     facts = certificate.parse(certificate.strip_preamble(bag["client.cert"]), bag["ca"].encode())
@@ -103,8 +101,8 @@ def test_given_no_requests_when_related_then_the_ca_and_a_client_certificate_are
     assert easyrsa.state["status"] == ["active", "Certificate authority ready"]
 
 
-def test_given_a_server_request_when_answered_then_our_store_accepts_it(easyrsa, tmp_path):
-    ask_server(easyrsa)
+def test_server_certificate_is_accepted(easyrsa, tmp_path):
+    request_server_certificate(easyrsa)
     bag = easyrsa.hook()
     assert not bag["etcd_0.server.cert"].startswith("-----BEGIN")
     disk = store.Store(tmp_path / "tls", owner=None)
@@ -117,39 +115,39 @@ def test_given_a_server_request_when_answered_then_our_store_accepts_it(easyrsa,
     context.load_verify_locations(disk.path("server") / "ca.pem")
 
 
-def test_given_an_answer_when_nothing_changes_then_it_stays_the_same(easyrsa):
-    ask_server(easyrsa)
+def test_response_is_stable_across_hooks(easyrsa):
+    request_server_certificate(easyrsa)
     assert easyrsa.hook() == easyrsa.hook("update-status")
 
 
-def test_given_an_answer_when_the_order_of_names_changes_then_it_stays_the_same(easyrsa):
-    ask_server(easyrsa)
+def test_reordered_sans_keep_the_certificate(easyrsa):
+    request_server_certificate(easyrsa)
     before = dict(easyrsa.hook())
-    ask_server(easyrsa, SANS[::-1])
+    request_server_certificate(easyrsa, SANS[::-1])
     assert easyrsa.hook() == before
 
 
-def test_given_an_answer_when_the_names_change_then_it_is_issued_again(easyrsa):
-    ask_server(easyrsa)
+def test_changed_sans_reissue_the_certificate(easyrsa):
+    request_server_certificate(easyrsa)
     before = server(easyrsa.hook())
-    ask_server(easyrsa, ["198.18.0.11"])
+    request_server_certificate(easyrsa, ["198.18.0.11"])
     after = server(easyrsa.hook())
     assert before[0] != after[0]
     assert certificate.check_pair(*after, NAME, ["198.18.0.11"]).sans == ("198.18.0.11",)
     assert (easyrsa._at / "root" / "pki" / "index.txt").read_text().count("R\t") == 1
 
 
-def test_given_a_build_that_died_half_way_when_asked_again_then_it_is_built(easyrsa):
+def test_interrupted_signing_is_repeated(easyrsa):
     easyrsa.hook("install")
     pki = easyrsa._at / "root" / "pki"
     (pki / "reqs" / f"{NAME}.req").write_text("half")
     (pki / "private" / f"{NAME}.key").write_text("half")
-    ask_server(easyrsa)
+    request_server_certificate(easyrsa)
     assert certificate.check_pair(*server(easyrsa.hook()), NAME, SANS)
 
 
-def test_given_batches_of_requests_when_answered_then_each_has_its_certificate(easyrsa):
-    easyrsa.ask(
+def test_batch_requests_are_all_signed(easyrsa):
+    easyrsa.request(
         "k8s/3",
         cert_requests=json.dumps({"a.example": {"sans": ["a.example"]}}),
         client_cert_requests=json.dumps({"reader": {"sans": ["ignored"]}}),
@@ -158,26 +156,26 @@ def test_given_batches_of_requests_when_answered_then_each_has_its_certificate(e
     servers = json.loads(bag["k8s_3.processed_requests"])
     clients = json.loads(bag["k8s_3.processed_client_requests"])
     ca = bag["ca"].encode()
-    made = servers["a.example"]
-    pair = certificate.strip_preamble(made["cert"]), certificate.strip_preamble(made["key"])
+    issued = servers["a.example"]
+    pair = certificate.strip_preamble(issued["cert"]), certificate.strip_preamble(issued["key"])
     assert certificate.check_pair(*pair, ca, "a.example", ["a.example"])
     assert certificate.parse(certificate.strip_preamble(clients["reader"]["cert"]), ca).sans == ()
 
 
-def test_given_a_name_with_a_slash_when_asked_then_it_is_left_unanswered(easyrsa):
-    easyrsa.ask("etcd/0", unit_name="etcd_0", common_name="../../etc", sans="[]")
+def test_name_with_slash_is_ignored(easyrsa):
+    easyrsa.request("etcd/0", unit_name="etcd_0", common_name="../../etc", sans="[]")
     assert "etcd_0.server.cert" not in easyrsa.hook()
 
 
-def test_given_a_unit_that_does_not_lead_when_asked_then_it_does_not_answer(easyrsa):
+def test_non_leader_signs_nothing(easyrsa):
     easyrsa.state["leader"] = False
-    ask_server(easyrsa)
+    request_server_certificate(easyrsa)
     assert easyrsa.hook() == {}
     assert easyrsa.state["status"][0] == "waiting"
 
 
 @pytest.mark.parametrize(
-    ("fault", "sentence"),
+    ("fault", "message"),
     [
         ("wrong-name", f"the certificate is for 'not-{NAME}', not for '{NAME}'"),
         ("wrong-key", "the private key does not belong to the certificate"),
@@ -185,35 +183,33 @@ def test_given_a_unit_that_does_not_lead_when_asked_then_it_does_not_answer(easy
     ],
 )
 @pytest.mark.slow
-def test_given_a_fault_when_answered_then_our_store_refuses_and_keeps_what_it_had(
-    easyrsa, tmp_path, fault, sentence
-):
-    ask_server(easyrsa)
+def test_faulty_response_keeps_the_old_certificate(easyrsa, tmp_path, fault, message):
+    request_server_certificate(easyrsa)
     disk = store.Store(tmp_path / "tls", owner=None)
-    right = server(easyrsa.hook())
-    disk.accept("server", *right, NAME, SANS)
+    valid = server(easyrsa.hook())
+    disk.accept("server", *valid, NAME, SANS)
     easyrsa.configure(fault=fault)
-    with pytest.raises(certificate.CertificateError, match=sentence):
+    with pytest.raises(certificate.CertificateError, match=message):
         disk.accept("server", *server(easyrsa.hook("config-changed")), NAME, SANS)
-    assert disk.read("server") == right
+    assert disk.read("server") == valid
     easyrsa.configure()
-    assert server(easyrsa.hook("config-changed")) == right
+    assert server(easyrsa.hook("config-changed")) == valid
 
 
-def test_given_garbage_asked_for_when_answered_then_there_is_no_pem_in_it(easyrsa):
-    ask_server(easyrsa)
+def test_garbage_fault_publishes_no_pem(easyrsa):
+    request_server_certificate(easyrsa)
     easyrsa.configure(fault="garbage")
     cert, key, ca = server(easyrsa.hook())
     assert (cert, key) == (b"", b"")
     assert certificate.split(ca)
 
 
-def test_given_an_unknown_fault_when_configured_then_blocked(easyrsa):
+def test_unknown_fault_blocks(easyrsa):
     easyrsa.configure(fault="nonsense")
     easyrsa.hook("config-changed")
     assert easyrsa.state["status"][0] == "blocked"
 
 
-def test_given_the_same_sources_when_packed_twice_then_the_archive_is_the_same(tmp_path):
+def test_packing_is_reproducible(tmp_path):
     first = pack.pack(CHARM, tmp_path / "a.charm").read_bytes()
     assert first == pack.pack(CHARM, tmp_path / "b.charm").read_bytes()

@@ -1,4 +1,4 @@
-"""Defaults that a cluster keeps from the revision that it was deployed with."""
+"""Defaults that depend on the charm revision with which a cluster was first deployed."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tls.issued import IssuedCertificate
 
 RELATION = 7
 OPTION = deployment.TRUST_OPTION
-# The first release gave both CA names one suffix. Later releases draw one for each.
+# The first release gave both CA names the same suffix. Later releases give each its own.
 FIRST_RELEASE_CAS = Authorities(
     Authority.create("etcd peer CA 0a1b2c3d"),
     Authority.create("etcd client CA 0a1b2c3d"),
@@ -35,8 +35,8 @@ class Application:
         self.cas = cas
         now = int(time.time())
         records = [IssuedCertificate("ab", name, now, now + 9999, "etcd/0") for name in issued]
-        mark = {"authorities-mark": cas.fingerprint} if cas else {}
-        bag = {"state": json.dumps({**mark, **(state or {})})}
+        fingerprint = {"authorities-mark": cas.fingerprint} if cas else {}
+        bag = {"state": json.dumps({**fingerprint, **(state or {})})}
         bag |= {"handed-out": tls_issued.to_text(records)} if records else {}
         self._peers = testing.PeerRelation("cluster", local_app_data=bag)
 

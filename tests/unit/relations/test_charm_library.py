@@ -1,4 +1,4 @@
-"""The library that other charms use, against what this charm publishes."""
+"""The charm library for client charms, tested against the data that this charm publishes."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ class App(ops.CharmBase):
     pass
 
 
-def ask(work, *bags: dict[str, str], related: bool = True):
-    """What `work` answers in a charm that is related to units with these databags."""
+def with_requirer(work, *bags: dict[str, str], related: bool = True):
+    """Call `work` with the requirer of a charm whose related units have these databags."""
     context = testing.Context(App, meta=META)
     relation = testing.Relation("etcd", remote_units_data=dict(enumerate(bags)))
     state = testing.State(relations=[relation] if related else [])
@@ -28,8 +28,8 @@ def ask(work, *bags: dict[str, str], related: bool = True):
         return work(etcd.EtcdRequirer(manager.charm))
 
 
-def test_given_what_this_charm_publishes_when_read_then_it_is_whole():
-    found = ask(lambda cluster: cluster.credentials(), {}, PUBLISHED.to_databag())
+def test_published_credentials_are_read():
+    found = with_requirer(lambda cluster: cluster.credentials(), {}, PUBLISHED.to_databag())
     assert found == etcd.Credentials(
         ("https://a:2379", "https://b:2379"), "cert", "key", "ca", "3.5.16"
     )
@@ -40,30 +40,28 @@ def test_given_what_this_charm_publishes_when_read_then_it_is_whole():
 @pytest.mark.parametrize(
     "missing", ["client_cert", "client_key", "client_ca", "connection_string"]
 )
-def test_given_a_part_is_missing_when_read_then_there_is_nothing_yet(tmp_path, missing):
+def test_incomplete_credentials_are_ignored(tmp_path, missing):
     bag = {key: value for key, value in PUBLISHED.to_databag().items() if key != missing}
-    assert ask(lambda cluster: cluster.credentials(), bag) is None
-    assert not ask(lambda cluster: cluster.write(tmp_path / "etcd"), bag)
+    assert with_requirer(lambda cluster: cluster.credentials(), bag) is None
+    assert not with_requirer(lambda cluster: cluster.write(tmp_path / "etcd"), bag)
     assert not list(tmp_path.iterdir())
 
 
-def test_given_no_relation_when_read_then_there_is_nothing():
-    assert not ask(lambda cluster: cluster.related, related=False)
-    assert ask(lambda cluster: cluster.credentials(), related=False) is None
+def test_no_relation_gives_no_credentials():
+    assert not with_requirer(lambda cluster: cluster.related, related=False)
+    assert with_requirer(lambda cluster: cluster.credentials(), related=False) is None
 
 
-def test_given_credentials_when_written_twice_then_only_the_first_changes_anything(
-    tmp_path: pathlib.Path,
-):
+def test_write_reports_only_changes(tmp_path: pathlib.Path):
     def write(cluster: etcd.EtcdRequirer) -> list[bool]:
         return [cluster.write(tmp_path / "etcd") for _ in range(2)]
 
-    assert ask(write, PUBLISHED.to_databag()) == [True, False]
+    assert with_requirer(write, PUBLISHED.to_databag()) == [True, False]
     files = {path.name: path for path in (tmp_path / "etcd").iterdir()}
     assert set(files) == set(etcd.FILES)
     assert files["client.key"].read_text() == "key"
     assert files["client.key"].stat().st_mode & 0o777 == 0o600
-    assert ask(write, {**PUBLISHED.to_databag(), "client_ca": "new"}) == [True, False]
+    assert with_requirer(write, {**PUBLISHED.to_databag(), "client_ca": "new"}) == [True, False]
 
 
 @pytest.mark.parametrize("removed", [{0}, {2}, {0, 1}, {0, 2}])
@@ -72,10 +70,10 @@ def test_databag_of_removed_unit_is_ignored(removed):
     current = {**PUBLISHED.to_databag(), "first_unit": str(first)}
     stale = {**PUBLISHED.to_databag(), "client_cert": "old"}
     bags = [stale if number in removed else current for number in range(3)]
-    assert ask(lambda cluster: cluster.credentials(), *bags).client_cert == "cert"
+    assert with_requirer(lambda cluster: cluster.credentials(), *bags).client_cert == "cert"
 
 
 @pytest.mark.parametrize("first", ["", "x", "-1", "9"])
 def test_unusable_first_unit_still_gives_credentials(first):
     bag = {**PUBLISHED.to_databag(), "first_unit": first}
-    assert ask(lambda cluster: cluster.credentials(), bag).client_cert == "cert"
+    assert with_requirer(lambda cluster: cluster.credentials(), bag).client_cert == "cert"

@@ -1,4 +1,4 @@
-"""Text from outside: bounds of size, depth, count and numbers; what steers a terminal."""
+"""Limits on untrusted JSON, and the removal of terminal control characters."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ VALUES = st.recursive(
 
 
 @given(VALUES)
-def test_given_any_json_of_ours_when_read_then_it_is_the_same(value):
+def test_json_round_trip(value):
     assert untrusted.json_value(json.dumps(value)) == value
 
 
 @given(st.text(alphabet='[]{}"\\,:1a'))
-def test_given_any_text_when_read_then_a_value_or_our_error(text):
+def test_any_text_parses_or_raises_input_error(text):
     try:
         found = untrusted.json_value(text, depth=5)
     except InputError:
@@ -40,7 +40,7 @@ def test_given_any_text_when_read_then_a_value_or_our_error(text):
 
 
 @pytest.mark.parametrize(
-    ("text", "sentence"),
+    ("text", "message"),
     [
         ("[" * 100_000, "nested"),
         ('{"a":' * 17 + "1" + "}" * 17, "nested"),
@@ -54,39 +54,39 @@ def test_given_any_text_when_read_then_a_value_or_our_error(text):
         ('"a' * 200_000, "not JSON"),
     ],
 )
-def test_given_json_out_of_bounds_when_read_then_refused_soon_in_a_sentence(text, sentence):
-    began = time.process_time()  # others may have the processor
-    with pytest.raises(InputError, match=sentence):
+def test_json_beyond_limits_is_rejected_quickly(text, message):
+    began = time.process_time()  # CPU time, because the machine may be busy
+    with pytest.raises(InputError, match=message):
         untrusted.json_value(text)
     assert time.process_time() - began < 2
 
 
-def test_given_brackets_in_a_string_when_read_then_they_do_not_count():
+def test_brackets_in_strings_add_no_depth():
     assert untrusted.json_value('["' + "[{" * 50 + '\\"["]') == ["[{" * 50 + '"[']
 
 
 @pytest.mark.parametrize(
     ("text", "read"), [("{}", untrusted.json_list), ("[]", untrusted.json_object)]
 )
-def test_given_another_kind_of_value_when_read_then_refused(text, read):
+def test_wrong_json_type_is_rejected(text, read):
     with pytest.raises(InputError, match="not a JSON"):
         read(text, 5)
 
 
-def test_given_a_longer_list_than_allowed_when_read_then_refused():
+def test_long_list_is_rejected():
     assert untrusted.json_list("[1,2]", 2) == [1, 2]
     with pytest.raises(InputError, match="more than 2 entries"):
         untrusted.json_list("[1,2,3]", 2)
 
 
 @given(st.text())
-def test_given_any_text_when_made_printable_then_nothing_steers_a_terminal(text):
+def test_printable_removes_control_characters(text):
     assert untrusted.printable(text, 50).isprintable()
     assert len(untrusted.printable(text, 50)) <= 50
     assert all(c.isprintable() or c in "\n\t" for c in untrusted.printable(text, lines=True))
 
 
-def test_given_a_foreign_text_when_logged_then_nothing_in_it_steers_a_terminal():
+def test_logs_have_no_control_characters():
     stream = io.StringIO()
     handler = logging.StreamHandler(stream)
     root = logging.getLogger()

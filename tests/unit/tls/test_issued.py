@@ -1,4 +1,4 @@
-"""Who was handed a client certificate, as databags tell it."""
+"""The databag format of the client certificates that were issued to operators."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 from tls import issued
 from tls.issued import IssuedCertificate
 
-ONE = IssuedCertificate("ab12", "operator", 1000, 2000, "etcd/0")
+SAMPLE = IssuedCertificate("ab12", "operator", 1000, 2000, "etcd/0")
 
-handed = st.builds(
+CERTIFICATES = st.builds(
     IssuedCertificate,
     st.from_regex(re.compile("[1-9a-f][0-9a-f]{0,39}"), fullmatch=True),
     st.text(st.characters(categories=("L", "N", "P")), min_size=1, max_size=64),
@@ -25,13 +25,13 @@ handed = st.builds(
 )
 
 
-@given(st.lists(handed, max_size=20, unique_by=lambda one: one.serial))
-def test_given_certificates_when_written_and_read_then_the_same(each):
+@given(st.lists(CERTIFICATES, max_size=20, unique_by=lambda one: one.serial))
+def test_issued_list_round_trip(each):
     assert set(issued.read(issued.to_text(each))) == set(each)
 
 
-def test_given_as_many_as_are_remembered_with_the_longest_names_when_read_then_the_same():
-    """Else none of them could be revoked any more."""
+def test_full_list_with_long_names_round_trip():
+    """If the list were too large to read, none of its certificates could be revoked."""
     each = [
         IssuedCertificate(f"{(1 << 159) + n:x}", "\u0436" * 32, n, 10**10, "etcd/0", "f" * 16)
         for n in range(500)
@@ -48,30 +48,30 @@ def test_given_as_many_as_are_remembered_with_the_longest_names_when_read_then_t
         json.dumps({"ab": ["x", 1, 1e400, "etcd/0"]}), json.dumps({"ab": ["x", -1, 2, "etcd/0"]}),
     ],
 )  # fmt: skip
-def test_given_what_is_none_when_read_then_it_is_left_out(text):
+def test_malformed_entries_are_skipped(text):
     assert issued.read(text) == ()
 
 
-def test_given_what_an_earlier_revision_wrote_when_read_then_only_the_signer_is_not_known():
-    assert issued.read(json.dumps({"ab12": ["operator", 1000, 2000, "etcd/0"]})) == (ONE,)
+def test_entry_of_earlier_revision_has_no_signer():
+    assert issued.read(json.dumps({"ab12": ["operator", 1000, 2000, "etcd/0"]})) == (SAMPLE,)
 
 
 @given(st.text(max_size=200))
-def test_given_any_text_when_read_then_no_error(text):
+def test_any_text_is_read_without_error(text):
     issued.read(text)
 
 
-def test_given_a_name_that_steers_a_terminal_when_read_then_it_is_printable():
+def test_name_is_sanitized():
     (one,) = issued.read(json.dumps({"ab": ["a\x1b[2J", 1, 2, "etcd/0"]}))
     assert one.name.isprintable()
 
 
-def test_given_many_when_one_is_added_then_those_stay_that_end_last():
+def test_entry_limit_keeps_the_latest_expiry():
     known = [IssuedCertificate(f"{n:x}", "x", n, 5000 + n, "etcd/0") for n in range(1, 200)]
     new = IssuedCertificate("ffff", "new", 4000, 9000, "etcd/0")
     kept = issued.with_entry(known, new)
     assert len(kept) == 100
     assert kept[0] == new
     assert min(one.until for one in kept) == 5101
-    assert issued.latest([ONE, ONE]) == (ONE,)
-    assert issued.latest([ONE], now=2000.0) == ()
+    assert issued.latest([SAMPLE, SAMPLE]) == (SAMPLE,)
+    assert issued.latest([SAMPLE], now=2000.0) == ()

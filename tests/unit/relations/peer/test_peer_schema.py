@@ -1,4 +1,4 @@
-"""The leader's record and turn, as the databag holds them."""
+"""The databag formats of the generation record and the restart lock."""
 
 from __future__ import annotations
 
@@ -33,15 +33,15 @@ RECORD = Generation(
 )
 
 
-def test_given_a_record_when_written_and_read_then_it_is_the_same() -> None:
+def test_generation_round_trip() -> None:
     assert schema.decode_generation(schema.encode_generation(RECORD)) == RECORD
 
 
-def test_given_a_record_when_written_then_as_earlier_revisions_of_the_charm_read_it() -> None:
-    told = json.loads(schema.encode_generation(RECORD))
-    assert (told["number"], told["source"], told["confirmed"]) == (3, "backup", True)
-    assert told["founders"][0] == {"unit": "etcd/0", "peer_url": "https://198.18.0.1:2380"}
-    assert told["detail"] == {
+def test_generation_keeps_released_format() -> None:
+    stored = json.loads(schema.encode_generation(RECORD))
+    assert (stored["number"], stored["source"], stored["confirmed"]) == (3, "backup", True)
+    assert stored["founders"][0] == {"unit": "etcd/0", "peer_url": "https://198.18.0.1:2380"}
+    assert stored["detail"] == {
         "source": "remote",
         "folder": "a/b",
         "sha256": "cafe",
@@ -50,21 +50,21 @@ def test_given_a_record_when_written_then_as_earlier_revisions_of_the_charm_read
     }
 
 
-def test_given_a_record_of_an_earlier_revision_when_read_then_what_it_knows_is_known() -> None:
-    told = {
+def test_generation_of_earlier_revision_is_read() -> None:
+    stored = {
         "number": 1,
         "token": "f00d",
         "source": "backup",
         "founders": [],
         "detail": {"bump": "500", "revision": "100", "something": "else"},
     }
-    found = schema.decode_generation(json.dumps(told))
+    found = schema.decode_generation(json.dumps(stored))
     assert found.detail == SourceDetail(bump=500, revision=100)
     assert not found.confirmed
 
 
 @pytest.mark.parametrize(
-    ("change", "named"),
+    ("change", "field"),
     [
         ({"number": "one"}, "number"),
         ({"number": 1e300}, "number"),
@@ -82,23 +82,21 @@ def test_given_a_record_of_an_earlier_revision_when_read_then_what_it_knows_is_k
         ({"keep": "/a\nb"}, "keep"),
     ],
 )
-def test_given_a_damaged_record_when_read_then_says_where(
-    change: dict[str, object], named: str
-) -> None:
+def test_invalid_generation_names_the_field(change: dict[str, object], field: str) -> None:
     damaged = json.dumps({**json.loads(schema.encode_generation(RECORD)), **change})
-    with pytest.raises(InputError, match=f"field {named} is (missing|invalid)$"):
+    with pytest.raises(InputError, match=f"field {field} is (missing|invalid)$"):
         schema.decode_generation(damaged)
 
 
 @pytest.mark.parametrize("text", ["{", "[]", "7", ""])
-def test_given_no_record_when_read_then_says_so(text: str) -> None:
+def test_non_object_generation_is_rejected(text: str) -> None:
     with pytest.raises(InputError):
         schema.decode_generation(text)
 
 
-def test_given_a_turn_when_written_and_read_then_it_is_the_same() -> None:
-    turn = RestartLock("etcd/2", 7)
-    assert schema.decode_restart_lock(schema.encode_restart_lock(turn)) == turn
+def test_restart_lock_round_trip() -> None:
+    lock = RestartLock("etcd/2", 7)
+    assert schema.decode_restart_lock(schema.encode_restart_lock(lock)) == lock
     assert schema.decode_restart_lock(
         schema.encode_restart_lock(RestartLock("", 8))
     ) == RestartLock("", 8)
@@ -106,6 +104,6 @@ def test_given_a_turn_when_written_and_read_then_it_is_the_same() -> None:
 
 
 @pytest.mark.parametrize("text", ["etcd/0", "etcd/0 x", "etcd/0 -1", "\x1b 7 7"])
-def test_given_a_turn_that_is_none_when_read_then_says_so(text: str) -> None:
+def test_malformed_restart_lock_is_rejected(text: str) -> None:
     with pytest.raises(PeerError, match="cannot be read"):
         schema.decode_restart_lock(text)

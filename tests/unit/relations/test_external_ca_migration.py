@@ -1,4 +1,4 @@
-"""Three units with real certificates on their disks, while the authority that signs changes."""
+"""Three units with real certificates, while the CA of their server certificates changes."""
 
 from __future__ import annotations
 
@@ -29,61 +29,65 @@ from tls.issued import IssuedCertificate
 
 UUID = "1a2b3c4d-0000-4000-8000-000000000000"
 UNITS = (0, 1, 2)
-FOUNDED = Generation(1, "first", generation.Source.NEW, ())
+GENERATION = Generation(1, "first", generation.Source.NEW, ())
 DAY = 86400
 SKEW = datetime.timedelta(days=1)
 
 
 @functools.cache
-def cluster() -> Authorities:
+def cluster_cas() -> Authorities:
     return Authorities.create("etcd")
 
 
 class Provider:
-    """An authority that signs requests, with one certificate between the root and its answers."""
+    """An external CA that signs requests with an intermediate certificate."""
 
     def __init__(self, name: str) -> None:
         self.name = name
-        self.ahead = datetime.timedelta(0)
+        self.clock_offset = datetime.timedelta(0)
         self.renew_root()
 
     def renew_root(self) -> None:
-        """Sign with another root, and so with another intermediate."""
-        self.root, self._key = self._made(f"{self.name} root", None)
+        """Switch to a new root, and so also to a new intermediate."""
+        self.root, self._key = self._issue(f"{self.name} root", None)
         self.renew_intermediate()
 
     def renew_intermediate(self) -> None:
-        """Sign with another intermediate of the same root."""
-        self.between, self._between_key = self._made(f"{self.name} issuer", (self.root, self._key))
+        """Switch to a new intermediate under the same root."""
+        self.intermediate, self._intermediate_key = self._issue(
+            f"{self.name} issuer", (self.root, self._key)
+        )
 
-    def _made(self, name, signer, asked=None, days=365.0):
+    def _issue(self, name, signer, request=None, days=365.0):
         own = Authority.create(name)
         key = serialization.load_pem_private_key(own.key, None)
-        subject = asked.subject if asked else ca.subject(name)
+        subject = request.subject if request else ca.subject(name)
         issuer, signing = signer or (None, key)
         now = datetime.datetime.now(datetime.timezone.utc)
         built = (
             x509.CertificateBuilder()
             .subject_name(subject)
             .issuer_name(issuer.subject if issuer else subject)
-            .public_key(asked.public_key() if asked else key.public_key())
+            .public_key(request.public_key() if request else key.public_key())
             .serial_number(x509.random_serial_number())
-            .not_valid_before(now - (datetime.timedelta(0) if self.ahead else SKEW) + self.ahead)
+            .not_valid_before(
+                now - (datetime.timedelta(0) if self.clock_offset else SKEW) + self.clock_offset
+            )
             .not_valid_after(now + datetime.timedelta(days=days))
-            .add_extension(x509.BasicConstraints(ca=not asked, path_length=None), critical=True)
+            .add_extension(x509.BasicConstraints(ca=not request, path_length=None), critical=True)
         )
-        for extension in asked.extensions if asked else ():
+        for extension in request.extensions if request else ():
             built = built.add_extension(extension.value, critical=False)
         return built.sign(signing, hashes.SHA256()), key
 
-    def answer(self, csr: str, days: float) -> dict[str, object]:
-        asked = x509.load_pem_x509_csr(csr.encode())
-        leaf, _ = self._made("", (self.between, self._between_key), asked, days)
+    def respond(self, csr: str, days: float) -> dict[str, object]:
+        request = x509.load_pem_x509_csr(csr.encode())
+        leaf, _ = self._issue("", (self.intermediate, self._intermediate_key), request, days)
         return {
             "certificate_signing_request": csr,
             "certificate": pem(leaf),
-            "ca": pem(self.between),
-            "chain": [pem(self.root), pem(leaf), pem(self.between)],  # in no order
+            "ca": pem(self.intermediate),
+            "chain": [pem(self.root), pem(leaf), pem(self.intermediate)],  # deliberately unordered
         }
 
 
@@ -92,28 +96,28 @@ def pem(cert: x509.Certificate) -> str:
 
 
 class Cluster:
-    """What Juju has of the application between hooks."""
+    """The application's state in Juju, kept between hooks."""
 
     def __init__(self, juju, at: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self._juju = juju
         self.disks = {n: store.Store(at / str(n) / "tls", owner=None) for n in UNITS}
         self.bags: dict[int, dict[str, str]] = {n: {} for n in UNITS}
-        self.asked: dict[int, dict[str, str]] = {n: {} for n in UNITS}
+        self.requests: dict[int, dict[str, str]] = {n: {} for n in UNITS}
         self.published: dict[int, dict[str, str]] = {n: {} for n in UNITS}
-        self.app: dict[str, str] = {"generation": schema.encode_generation(FOUNDED)}
+        self.app: dict[str, str] = {"generation": schema.encode_generation(GENERATION)}
         self.provider: Provider | None = None
-        self.answers: dict[str, dict[str, object]] = {}  # by request
+        self.responses: dict[str, dict[str, object]] = {}  # by request
         self.days = 365.0
         self.leader = 0
         self.dead: set[int] = set()
         self.now = time.time()
-        self.consumed = True
+        self.has_client = True
         juju.goals = {f"etcd/{n}": "active" for n in UNITS}
         monkeypatch.setattr(ca_migration.time, "time", lambda: self.now)
         monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
 
     def hook(self, number: int, *, dies: bool = False) -> CertificateStatus:
-        """One hook of a unit, which is not written down where it dies."""
+        """Run one hook on a unit. If the hook `dies`, its databag writes are discarded."""
         self._juju.become(number)
         others = {n: bag for n, bag in self.bags.items() if n != number}
         peer = testing.PeerRelation(
@@ -124,20 +128,20 @@ class Cluster:
         )
         relations: list[testing.RelationBase] = [peer]
         consumer = testing.Relation("db", local_unit_data=self.published[number])
-        asking = testing.Relation(
+        ca_relation = testing.Relation(
             "certificates",
             remote_app_name="vault",
-            remote_app_data={"certificates": json.dumps(list(self.answers.values()))},
-            local_unit_data=self.asked[number],
+            remote_app_data={"certificates": json.dumps(list(self.responses.values()))},
+            local_unit_data=self.requests[number],
         )
-        relations += [consumer] if self.consumed else []
-        relations += [asking] if self.provider else []
+        relations += [consumer] if self.has_client else []
+        relations += [ca_relation] if self.provider else []
         address = f"198.18.0.1{number}"
         bound = [testing.BindAddress([testing.Address(address)])]
         state = testing.State(
             leader=number == self.leader,
             relations=relations,
-            secrets=[testing.Secret(cluster().to_secret(), owner="app", label="authorities")],
+            secrets=[testing.Secret(cluster_cas().to_secret(), owner="app", label="authorities")],
             networks=[
                 testing.Network(name, ingress_addresses=[address], bind_addresses=bound)
                 for name in ("cluster", "db")
@@ -145,10 +149,10 @@ class Cluster:
         )
         disk = self.disks[number]
         with self._juju.hook(state) as charm:
-            ours, consumers = Peers(charm), db.Db(charm)
+            own, consumers = Peers(charm), db.Db(charm)
             keyring = Keyring(
                 disk,
-                ours,
+                own,
                 certificates.Certificates(charm),
                 f"etcd/{number}",
                 "etcd",
@@ -159,37 +163,37 @@ class Cluster:
             found = keyring.ensure()
             folder = disk.path("client")
             node = types.SimpleNamespace(
-                peers=ours, admin_tls=lambda: types.SimpleNamespace(ca=folder / "ca.pem")
+                peers=own, admin_tls=lambda: types.SimpleNamespace(ca=folder / "ca.pem")
             )
             if consumers.related:
                 bundle = operator_clients.server_ca(node).decode()
-                told = db.Credentials("cert", "key", bundle, "https://a:2379", "3.5")
-                consumers.publish(told, consumer.id)
+                databag = db.Credentials("cert", "key", bundle, "https://a:2379", "3.5")
+                consumers.publish(databag, consumer.id)
             ca_migration.report_published_cas(node, consumers)
         if not dies:
             self.bags[number] = self._juju.bag(peer)
             self.app = self._juju.bag(peer, "local_app_data")
-            if self.consumed:
+            if self.has_client:
                 self.published[number] = self._juju.bag(consumer)
             if self.provider:
-                self.asked[number] = self._juju.bag(asking)
+                self.requests[number] = self._juju.bag(ca_relation)
         return found
 
     def relate(self, provider: Provider | None) -> None:
-        self.provider, self.answers = provider, {}
-        self.asked = {n: {} for n in UNITS}
+        self.provider, self.responses = provider, {}
+        self.requests = {n: {} for n in UNITS}
 
     def sign(self) -> None:
-        """The authority answers each request that it has not answered."""
+        """Let the CA sign every request that it has not signed yet."""
         assert self.provider
-        for bag in self.asked.values():
+        for bag in self.requests.values():
             for entry in json.loads(bag.get("certificate_signing_requests", "[]")):
                 csr = entry["certificate_signing_request"]
-                if csr not in self.answers:
-                    self.answers[csr] = self.provider.answer(csr, self.days)
+                if csr not in self.responses:
+                    self.responses[csr] = self.provider.respond(csr, self.days)
 
     def round(self) -> list[CertificateStatus]:
-        """One hook of each; whoever believes what any unit publishes verifies all after each."""
+        """Run one hook on each live unit. After each, check that clients can verify all units."""
         found: list[CertificateStatus] = []
         for number in UNITS:
             if number not in self.dead:
@@ -198,27 +202,27 @@ class Cluster:
         return found
 
     def check(self) -> None:
-        for told in filter(None, self.published.values()):
-            roots = certificate.split(told["client_ca"].encode())
+        for databag in filter(None, self.published.values()):
+            roots = certificate.split(databag["client_ca"].encode())
             for disk in self.disks.values():
-                if (shown := disk.read("server")) is not None:
-                    # No intermediate is taken from the client's bundle.
-                    only = b"".join(each for each in roots if is_root(each))
-                    certificate.parse(shown[0], only)
+                if (served := disk.read("server")) is not None:
+                    # Use only the roots, so that the server must present its intermediates.
+                    root_bundle = b"".join(each for each in roots if is_root(each))
+                    certificate.parse(served[0], root_bundle)
 
     def signers(self) -> set[str]:
         facts = [disk.load("server") for disk in self.disks.values()]
         return {each.issuer for each in facts if each}
 
     def settle(self) -> None:
-        """Everything has been told, and applications have had their minute."""
+        """Run hooks and advance the clock until a migration has had time to finish."""
         self.round()
-        self.learn()
+        self.wait_for_clients()
         self.round()
         self.round()
 
-    def learn(self) -> None:
-        """Applications have had their minute."""
+    def wait_for_clients(self) -> None:
+        """Advance the clock past the time that applications get to load a new CA."""
         self.now += migration.RELATION_DELAY + 1
 
 
@@ -229,15 +233,15 @@ def is_root(text: bytes) -> bool:
 
 @pytest.fixture
 def units(juju, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Cluster:
-    """Three units that show certificates of the cluster's own authority."""
-    made = Cluster(juju, tmp_path, monkeypatch)
-    made.round()
-    made.round()
-    return made
+    """Return three units whose server certificates come from the cluster's own CA."""
+    created = Cluster(juju, tmp_path, monkeypatch)
+    created.round()
+    created.round()
+    return created
 
 
-def move(units: Cluster, provider: Provider | None) -> list[CertificateStatus]:
-    """Relate an authority and let it answer; what the units say of it."""
+def migrate(units: Cluster, provider: Provider | None) -> list[CertificateStatus]:
+    """Relate a CA and let it sign. Return the status of each unit."""
     units.relate(provider)
     units.round()
     if provider:
@@ -245,52 +249,50 @@ def move(units: Cluster, provider: Provider | None) -> list[CertificateStatus]:
     return units.round()
 
 
-def test_given_a_cluster_when_an_authority_answers_then_shown_after_all_believe_it(units):
-    ours = units.signers()
-    said = move(units, Provider("vault"))
-    assert units.signers() == ours
-    assert all(each.ready and not each.blocked for each in said)
-    assert all("New server certificate is not in use yet" in each.message for each in said)
-    said = units.round()
-    assert "related applications get one minute" in said[-1].message
+def test_new_ca_is_used_only_once_trusted(units):
+    own = units.signers()
+    statuses = migrate(units, Provider("vault"))
+    assert units.signers() == own
+    assert all(each.ready and not each.blocked for each in statuses)
+    assert all("New server certificate is not in use yet" in each.message for each in statuses)
+    statuses = units.round()
+    assert "related applications get one minute" in statuses[-1].message
     units.settle()
     assert units.signers() == {"vault issuer"}
     assert {each.message for each in units.round()} == {""}
 
 
-def test_given_an_authority_when_it_renews_its_issuer_then_shown_at_once(units):
+def test_new_intermediate_is_used_at_once(units):
     provider = Provider("vault")
-    move(units, provider)
+    migrate(units, provider)
     units.settle()
     before = {disk.load("server").fingerprint for disk in units.disks.values()}
     provider.renew_intermediate()
-    units.answers.clear()
+    units.responses.clear()
     units.sign()
     units.round()
     after = {disk.load("server").fingerprint for disk in units.disks.values()}
     assert not before & after
     sent = units.disks[0].read("server")[0]
-    assert certificate.split(sent)[1:] == [pem(provider.between).encode()]
+    assert certificate.split(sent)[1:] == [pem(provider.intermediate).encode()]
 
 
-@pytest.mark.parametrize("what", ["renews", "is related", "has a root of later"])
-def test_given_an_authority_whose_clock_is_ahead_when_it_signs_then_shown_once_that_is_valid(
-    units, what: str
-):
+@pytest.mark.parametrize("what", ["renews", "is related", "has a future root"])
+def test_future_certificate_is_used_once_valid(units, what: str):
     provider = Provider("vault")
     if what == "renews":
-        move(units, provider)
+        migrate(units, provider)
         units.settle()
-    provider.ahead = datetime.timedelta(hours=1)
-    if what == "has a root of later":
+    provider.clock_offset = datetime.timedelta(hours=1)
+    if what == "has a future root":
         provider.renew_root()
-        provider.ahead = datetime.timedelta(0)  # its clock was set right since
-    units.answers.clear()
+        provider.clock_offset = datetime.timedelta(0)  # The CA's clock has since been corrected.
+    units.responses.clear()
     before = {disk.load("server").fingerprint for disk in units.disks.values()}
-    said = units.sign() or units.round() if what == "renews" else move(units, provider)
+    statuses = units.sign() or units.round() if what == "renews" else migrate(units, provider)
     units.settle()
     assert {disk.load("server").fingerprint for disk in units.disks.values()} == before
-    assert all(each.ready and not each.blocked for each in said)
+    assert all(each.ready and not each.blocked for each in statuses)
     assert "is not valid until" in units.round()[0].message
     units.now += 3600
     units.round()
@@ -298,53 +300,51 @@ def test_given_an_authority_whose_clock_is_ahead_when_it_signs_then_shown_once_t
     assert {each.message for each in units.round()} == {""}
 
 
-def test_given_an_authority_when_it_renews_its_root_then_held_back_and_both_are_told(units):
+def test_new_root_is_published_before_use(units):
     provider = Provider("vault")
-    move(units, provider)
+    migrate(units, provider)
     units.settle()
     old = pem(provider.root)
     before = {disk.load("server").fingerprint for disk in units.disks.values()}
     provider.renew_root()
-    units.answers.clear()
+    units.responses.clear()
     units.sign()
     units.round()
     units.round()
     assert {disk.load("server").fingerprint for disk in units.disks.values()} == before
-    for told in units.published.values():
-        assert old in told["client_ca"] and pem(provider.root) in told["client_ca"]
+    for databag in units.published.values():
+        assert old in databag["client_ca"] and pem(provider.root) in databag["client_ca"]
     units.settle()
     assert not {disk.load("server").fingerprint for disk in units.disks.values()} & before
-    said = units.round()
-    assert "vault issuer, vault root is no longer used" in said[0].message
-    assert {each.message for each in said[1:]} == {""}
+    statuses = units.round()
+    assert "vault issuer, vault root is no longer used" in statuses[0].message
+    assert {each.message for each in statuses[1:]} == {""}
     units.now += DAY + 1
     units.round()
     units.round()
-    assert all(old not in told["client_ca"] for told in units.published.values())
+    assert all(old not in databag["client_ca"] for databag in units.published.values())
 
 
-def test_given_an_authority_when_it_is_removed_then_our_own_is_shown_at_once(units):
-    ours = units.signers()
-    move(units, Provider("vault"))
+def test_removed_ca_falls_back_to_own_at_once(units):
+    own = units.signers()
+    migrate(units, Provider("vault"))
     units.settle()
     units.relate(None)
     units.round()
-    assert units.signers() == ours
+    assert units.signers() == own
 
 
-def test_given_a_move_when_the_authority_is_replaced_in_the_middle_then_the_last_one_is_shown(
-    units,
-):
-    move(units, Provider("vault"))
+def test_ca_replaced_mid_migration_uses_the_last(units):
+    migrate(units, Provider("vault"))
     units.leader = 2
-    move(units, Provider("other"))
+    migrate(units, Provider("other"))
     units.leader = 1
     units.round()
     units.settle()
     assert units.signers() == {"other issuer"}
 
 
-def test_given_hooks_that_die_when_they_have_changed_the_disk_then_no_client_is_refused(units):
+def test_killed_hooks_never_break_verification(units):
     units.relate(Provider("vault"))
     units.round()
     units.sign()
@@ -353,17 +353,17 @@ def test_given_hooks_that_die_when_they_have_changed_the_disk_then_no_client_is_
             units.hook(number, dies=True)
             units.check()
         units.round()
-        units.learn()
+        units.wait_for_clients()
     assert units.signers() == {"vault issuer"}
 
 
-def test_given_a_dead_unit_when_an_authority_answers_then_the_others_name_it(units):
+def test_migration_waits_for_a_dead_unit(units):
     units.dead.add(2)
-    move(units, Provider("vault"))
-    units.learn()
+    migrate(units, Provider("vault"))
+    units.wait_for_clients()
     units.round()
-    said = units.round()
-    assert "waiting for etcd/2" in said[0].message
+    statuses = units.round()
+    assert "waiting for etcd/2" in statuses[0].message
     units.dead.clear()
     units.round()
     units.sign()
@@ -371,49 +371,47 @@ def test_given_a_dead_unit_when_an_authority_answers_then_the_others_name_it(uni
     assert units.signers() == {"vault issuer"}
 
 
-def test_given_a_person_with_a_client_certificate_when_an_authority_answers_then_waits_a_day(
-    units,
-):
-    made = IssuedCertificate("ab", "me", int(units.now) - 5, int(units.now) + 90 * DAY, "etcd/1")
-    units.app["handed-out"] = issued.to_text([made])
-    ours = units.signers()
-    move(units, Provider("vault"))
+def test_operator_certificate_delays_migration(units):
+    issued_cert = IssuedCertificate(
+        "ab", "me", int(units.now) - 5, int(units.now) + 90 * DAY, "etcd/1"
+    )
+    units.app["handed-out"] = issued.to_text([issued_cert])
+    own = units.signers()
+    migrate(units, Provider("vault"))
     units.round()
-    units.learn()
-    said = units.round()
-    assert units.signers() == ours
-    assert "`juju run etcd/leader finish-rotation`" in said[1].message
+    units.wait_for_clients()
+    statuses = units.round()
+    assert units.signers() == own
+    assert "`juju run etcd/leader finish-rotation`" in statuses[1].message
     units.app["state"] = json.dumps({"overlap-ended": f"{units.now:.0f}"})
     units.round()
     units.round()
     assert units.signers() == {"vault issuer"}
 
 
-def test_given_a_persons_certificate_that_was_replaced_when_an_authority_answers_then_no_wait(
-    units,
-):
-    """No member believes it since rotate-ca, so that it verifies none either."""
-    made = IssuedCertificate(
+def test_untrusted_operator_cert_causes_no_delay(units):
+    """Members have rejected this certificate since `rotate-ca`, so its holder needs no time."""
+    issued_cert = IssuedCertificate(
         "ab", "me", int(units.now) - 5, int(units.now) + 90 * DAY, "etcd/1", "0" * 16
     )
-    units.app["handed-out"] = issued.to_text([made])
-    move(units, Provider("vault"))
+    units.app["handed-out"] = issued.to_text([issued_cert])
+    migrate(units, Provider("vault"))
     units.settle()
     assert units.signers() == {"vault issuer"}
 
 
-def test_given_a_short_certificate_when_it_is_held_back_to_its_end_then_another_is_asked_for(
-    units,
-):
-    made = IssuedCertificate("ab", "me", int(units.now) - 5, int(units.now) + 90 * DAY, "etcd/1")
-    units.app["handed-out"] = issued.to_text([made])
+def test_withheld_certificate_is_renewed_when_due(units):
+    issued_cert = IssuedCertificate(
+        "ab", "me", int(units.now) - 5, int(units.now) + 90 * DAY, "etcd/1"
+    )
+    units.app["handed-out"] = issued.to_text([issued_cert])
     units.days = 0.5
-    move(units, Provider("vault"))
-    first = units.asked[0]["certificate_signing_requests"]
+    migrate(units, Provider("vault"))
+    first = units.requests[0]["certificate_signing_requests"]
     units.now += 0.4 * DAY
     units.round()
     units.round()
-    assert units.asked[0]["certificate_signing_requests"] != first
+    assert units.requests[0]["certificate_signing_requests"] != first
     units.days = 365
     units.sign()
     units.round()
@@ -423,13 +421,13 @@ def test_given_a_short_certificate_when_it_is_held_back_to_its_end_then_another_
     assert units.signers() == {"vault issuer"}
 
 
-def test_given_an_authority_that_is_silent_when_its_certificate_ends_then_ours_is_shown(units):
-    ours = units.signers()
+def test_unrenewed_certificate_falls_back_to_own_ca(units):
+    own = units.signers()
     units.days = 2
-    move(units, Provider("vault"))
+    migrate(units, Provider("vault"))
     units.settle()
     assert units.signers() == {"vault issuer"}
     units.now += 1.99 * DAY
     units.round()
     units.round()
-    assert units.signers() == ours
+    assert units.signers() == own

@@ -1,4 +1,4 @@
-"""Whose certificates are believed no more: the leader decides, each unit has etcd refuse them."""
+"""The leader revokes the certificates of removed units, and each unit writes etcd's CRL."""
 
 from __future__ import annotations
 
@@ -27,19 +27,19 @@ def text(*serials: str, until: int = LATER) -> str:
 
 
 class Application:
-    """What the leader sees: Juju's units, their databags, etcd's members."""
+    """A fake of what the leader sees: Juju's units, their databags and etcd's members."""
 
     def __init__(self) -> None:
         self.units = {"etcd/0": True, "etcd/1": True, "etcd/2": True}
-        self.told = {"etcd/0": text("a0"), "etcd/1": text("b0"), "etcd/2": text("c0")}
+        self.published = {"etcd/0": text("a0"), "etcd/1": text("b0"), "etcd/2": text("c0")}
         self.members: list[str] | None = ["etcd-0", "etcd-1", "etcd-2"]
         self.others = frozenset({"etcd/1", "etcd/2"})
         self._issued: dict[str, str] = {}
         self._revoked = ""
-        self.woken = 0
+        self.scheduled = 0
 
-    def look(self) -> set[str]:
-        """The leader's hook; answers what is revoked after it."""
+    def revoke(self) -> set[str]:
+        """Run the leader's check, and return the revoked serial numbers."""
         seen = None
         if self.members is not None:
             seen = tuple(Member(n, name, (), ()) for n, name in enumerate(self.members))
@@ -52,7 +52,7 @@ class Application:
         return set(revocation.parse_revoked_serials(self._revoked))
 
     def schedule_reconcile_exactly(self, _: float) -> None:
-        self.woken += 1
+        self.scheduled += 1
 
     def goals(self) -> dict[str, bool]:
         return self.units
@@ -61,7 +61,7 @@ class Application:
         return self.others
 
     def certificates(self) -> dict[str, str]:
-        return {unit: self.told.get(unit, "") for unit in self.units}
+        return {unit: self.published.get(unit, "") for unit in self.units}
 
     def issued(self) -> dict[str, str]:
         return self._issued
@@ -78,79 +78,71 @@ class Application:
 
 @pytest.fixture
 def application() -> Application:
-    made = Application()
-    assert made.look() == set()
-    return made
+    created = Application()
+    assert created.revoke() == set()
+    return created
 
 
-def test_given_a_unit_that_left_when_the_leader_looks_then_all_that_it_had_is_revoked(
-    application: Application,
-):
-    application.told["etcd/2"] = text("c1", "c2")
-    assert application.look() == set()
+def test_removed_unit_loses_all_certificates(application: Application):
+    application.published["etcd/2"] = text("c1", "c2")
+    assert application.revoke() == set()
     del application.units["etcd/2"]
     application.members = ["etcd-0", "etcd-1"]
-    assert application.look() == {"c0", "c1", "c2"}
+    assert application.revoke() == {"c0", "c1", "c2"}
     assert not application.waits
-    assert application.look() == {"c0", "c1", "c2"}
+    assert application.revoke() == {"c0", "c1", "c2"}
 
 
-def test_given_a_unit_that_leaves_when_the_leader_looks_then_it_is_believed_and_looked_for_again(
-    application: Application,
-):
+def test_departing_unit_is_not_revoked_yet(application: Application):
     application.units["etcd/2"] = False
     application.members = ["etcd-0", "etcd-1"]
-    assert application.look() == set(), "it still asks the others whether it may go"
+    assert application.revoke() == set(), "the unit needs its certificates to leave the cluster"
     assert application.waits
-    assert application.woken == 0, "its machine may be gone, and it never leaves the relation"
+    assert application.scheduled == 0, "if its machine is gone, the unit never leaves the relation"
     application.others = frozenset({"etcd/1"})
-    assert application.look() == set()
-    assert application.woken == 1
+    assert application.revoke() == set()
+    assert application.scheduled == 1
 
 
 @pytest.mark.parametrize(
     "members", [None, ["etcd-0", "etcd-1", "etcd-2"], ["etcd-0", "etcd-1", ""]], ids=str
 )
-def test_given_a_member_that_may_be_its_when_a_unit_is_gone_then_it_is_believed_until_then(
-    application: Application, members
-):
+def test_revocation_waits_for_member_removal(application: Application, members):
     del application.units["etcd/2"]
     application.members = members
-    assert application.look() == set()
+    assert application.revoke() == set()
     application.members = ["etcd-0", "etcd-1"]
-    assert application.look() == {"c0"}
+    assert application.revoke() == {"c0"}
 
 
-def test_given_a_unit_that_claims_anothers_certificates_when_it_is_gone_then_those_are_believed(
-    application: Application,
-):
-    application.told["etcd/2"] = text("c0", "a0", "b0")
-    application.look()
+def test_serials_of_other_units_are_not_revoked(application: Application):
+    application.published["etcd/2"] = text("c0", "a0", "b0")
+    application.revoke()
     del application.units["etcd/2"]
     application.members = ["etcd-0", "etcd-1"]
-    assert application.look() == {"c0"}
+    assert application.revoke() == {"c0"}
 
 
-def test_given_a_certificate_that_has_ended_when_the_leader_looks_then_it_is_listed_no_more(
+def test_long_expired_serial_leaves_the_list(
     application: Application, monkeypatch: pytest.MonkeyPatch
 ):
     del application.units["etcd/2"]
     application.members = ["etcd-0", "etcd-1"]
-    assert application.look() == {"c0"}
+    assert application.revoke() == {"c0"}
     monkeypatch.setattr(time, "time", lambda: LATER + 1.0)
-    assert application.look() == {"c0"}, "this clock may be ahead"
+    assert application.revoke() == {"c0"}, "this clock may be ahead"
     monkeypatch.setattr(time, "time", lambda: LATER + 366 * 86400.0)
-    assert application.look() == set()
+    assert application.revoke() == set()
 
 
 @pytest.mark.parametrize(
     "bag", ["", "x", "zz:1", "1" * 41 + ":1", "a:-1", "a:1:2", "0:5", "a:" + "9" * 13]
 )
-def test_given_what_is_no_serial_number_when_read_then_it_is_left_out(bag: str):
+def test_malformed_serial_is_skipped(bag: str):
     assert revocation.parse_unit_serials(f"{bag} ab:7") == {"ab": 7}
 
 
-def test_given_more_certificates_than_are_remembered_when_read_then_those_that_end_last():
+def test_serial_limit_keeps_the_latest_expiry():
     many = {f"{n:x}": n for n in range(1, 100)}
     assert set(revocation.parse_unit_serials(revocation.to_text(many)).values()) < set(
         range(1, 100)
@@ -160,18 +152,18 @@ def test_given_more_certificates_than_are_remembered_when_read_then_those_that_e
     assert "abc" in kept
 
 
-# A unit's part
+# The CRL on each unit
 
 
 @functools.cache
-def own() -> Authorities:
+def cluster_cas() -> Authorities:
     return Authorities.create("etcd")
 
 
-def heed(juju, disk: store.Store, revoked: str) -> dict[str, str]:
-    """One hook of a unit; answers what its databag says of it."""
+def run_hook(juju, disk: store.Store, revoked: str) -> dict[str, str]:
+    """Run one hook with this list of revoked serial numbers, and return the unit's databag."""
     cluster = testing.PeerRelation("cluster", local_app_data={"revoked": revoked})
-    secret = testing.Secret(own().to_secret(), owner="app", label="authorities")
+    secret = testing.Secret(cluster_cas().to_secret(), owner="app", label="authorities")
     address = [testing.Address("198.18.0.10")]
     networks = {
         testing.Network(name, [testing.BindAddress(address)], ingress_addresses=["198.18.0.10"])
@@ -186,54 +178,48 @@ def heed(juju, disk: store.Store, revoked: str) -> dict[str, str]:
     return dict(juju.bag(cluster))
 
 
-def listed(disk: store.Store) -> set[str]:
+def crl_serials(disk: store.Store) -> set[str]:
     found = x509.load_der_x509_crl(disk.path("server").with_name("revoked.crl").read_bytes())
     return {f"{entry.serial_number:x}" for entry in found}
 
 
-def test_given_what_the_leader_revoked_when_a_unit_hears_then_etcd_reads_it_but_for_its_own(
-    juju, tmp_path: pathlib.Path
-):
+def test_crl_omits_the_units_own_certificates(juju, tmp_path: pathlib.Path):
     disk = store.Store(tmp_path / "tls", owner=None)
-    said = heed(juju, disk, "")
-    assert listed(disk) == set()
-    has = {facts.serial for name in inventory.NAMES if (facts := disk.load(name))}
-    assert len(has) == 5, "the gateway's is a client's, too"
-    for serial in has:
-        assert serial in said["extras"]
-    heed(juju, disk, text("abc", min(has)))
-    assert listed(disk) == {"abc"}
-    heed(juju, disk, text("abc", "def"))
-    assert listed(disk) == {"abc", "def"}
+    databag = run_hook(juju, disk, "")
+    assert crl_serials(disk) == set()
+    own_serials = {facts.serial for name in inventory.NAMES if (facts := disk.load(name))}
+    assert len(own_serials) == 5, "the gateway's certificate counts too"
+    for serial in own_serials:
+        assert serial in databag["extras"]
+    run_hook(juju, disk, text("abc", min(own_serials)))
+    assert crl_serials(disk) == {"abc"}
+    run_hook(juju, disk, text("abc", "def"))
+    assert crl_serials(disk) == {"abc", "def"}
 
 
-def test_given_a_leader_that_makes_the_authorities_meanwhile_when_a_first_hook_runs_then_it_waits(
+def test_cas_created_mid_hook_are_used_next_hook(
     juju, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ):
-    """Juju answers each question for a secret anew: the first finds none, the next ones do."""
-    disk, answers = store.Store(tmp_path / "tls", owner=None), iter([None])
-    monkeypatch.setattr(Peers, "authorities", lambda _: next(answers, own()))
-    heed(juju, disk, "")
+    """Within one hook, the first read of the secret finds nothing and later reads succeed."""
+    disk, results = store.Store(tmp_path / "tls", owner=None), iter([None])
+    monkeypatch.setattr(Peers, "authorities", lambda _: next(results, cluster_cas()))
+    run_hook(juju, disk, "")
     assert disk.load("peer") is None
-    heed(juju, disk, text("abc"))
-    assert listed(disk) == {"abc"}
+    run_hook(juju, disk, text("abc"))
+    assert crl_serials(disk) == {"abc"}
 
 
-def test_given_a_list_that_is_gone_when_a_hook_runs_then_etcd_has_one_again(
-    juju, tmp_path: pathlib.Path
-):
+def test_missing_crl_is_written_again(juju, tmp_path: pathlib.Path):
     disk = store.Store(tmp_path / "tls", owner=None)
-    heed(juju, disk, text("abc"))
+    run_hook(juju, disk, text("abc"))
     disk.path("server").with_name("revoked.crl").unlink()
-    heed(juju, disk, text("abc"))
-    assert listed(disk) == {"abc"}
+    run_hook(juju, disk, text("abc"))
+    assert crl_serials(disk) == {"abc"}
 
 
-def test_given_certificates_of_an_earlier_revision_when_settled_then_their_numbers_are_told(
-    juju, tmp_path: pathlib.Path
-):
+def test_serials_of_earlier_revision_are_published(juju, tmp_path: pathlib.Path):
     disk = store.Store(tmp_path / "tls", owner=None)
-    heed(juju, disk, "")
+    run_hook(juju, disk, "")
     facts = disk.path("peer") / "facts.json"
     before = disk.load("peer")
     assert before
@@ -241,5 +227,5 @@ def test_given_certificates_of_an_earlier_revision_when_settled_then_their_numbe
     reread = disk.load("peer")
     assert reread
     assert reread.serial == ""
-    said = heed(juju, disk, "")
-    assert before.serial in said["extras"]
+    databag = run_hook(juju, disk, "")
+    assert before.serial in databag["extras"]

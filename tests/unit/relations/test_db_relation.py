@@ -1,3 +1,5 @@
+"""The provider side of the `db` relation."""
+
 from __future__ import annotations
 
 import dataclasses
@@ -10,7 +12,7 @@ from ops import testing
 from etcd.server import config as etcd_config
 from relations import db
 
-GOOD = db.Credentials("cert", "key", "ca", "https://198.18.0.10:2379", "3.5.16")
+CREDENTIALS = db.Credentials("cert", "key", "ca", "https://198.18.0.10:2379", "3.5.16")
 KEYS = {"client_cert", "client_key", "client_ca", "connection_string", "version"}
 
 
@@ -20,7 +22,7 @@ def relation() -> testing.Relation:
 
 @settings(max_examples=300, deadline=None)
 @given(hosts=st.lists(st.ip_addresses().map(str), max_size=9), order=st.randoms())
-def test_given_members_in_any_order_when_joined_then_every_unit_says_the_same(hosts, order):
+def test_connection_string_ignores_order(hosts, order):
     urls = [etcd_config.url(host, 2379) for host in hosts]
     shuffled = urls[:]
     order.shuffle(shuffled)
@@ -30,33 +32,33 @@ def test_given_members_in_any_order_when_joined_then_every_unit_says_the_same(ho
 
 
 @pytest.mark.parametrize("field", sorted(KEYS))
-def test_given_a_part_is_missing_when_published_then_nothing_is(juju, field):
-    wanted = relation()
-    part = dataclasses.replace(GOOD, **{field: ""})
+def test_incomplete_credentials_are_not_published(juju, field):
+    db_relation = relation()
+    incomplete = dataclasses.replace(CREDENTIALS, **{field: ""})
     with (
-        juju.hook(testing.State(relations=[wanted])) as charm,
+        juju.hook(testing.State(relations=[db_relation])) as charm,
         pytest.raises(ValueError, match=field),
     ):
-        db.Db(charm).publish(part, wanted.id)
-    assert juju.bag(wanted) == {}
+        db.Db(charm).publish(incomplete, db_relation.id)
+    assert juju.bag(db_relation) == {}
 
 
-def test_given_consumers_when_published_twice_then_each_has_all_and_the_second_is_nothing(juju):
+def test_publish_is_idempotent_per_relation(juju):
     one, two = relation(), relation()
     with juju.hook(testing.State(relations=[one, two])) as charm:
-        ours = db.Db(charm)
-        assert ours.related
-        assert ours.relation_ids == tuple(sorted((one.id, two.id)))
+        provider = db.Db(charm)
+        assert provider.related
+        assert provider.relation_ids == tuple(sorted((one.id, two.id)))
         for each in (one, two):
-            assert ours.publish(GOOD, each.id)
-            assert not ours.publish(GOOD, each.id)
-        assert ours.publish(dataclasses.replace(GOOD, version="3.5.17"), two.id)
-    assert juju.bag(one) == GOOD.to_databag()
-    assert juju.bag(two) == {**GOOD.to_databag(), "version": "3.5.17"}
+            assert provider.publish(CREDENTIALS, each.id)
+            assert not provider.publish(CREDENTIALS, each.id)
+        assert provider.publish(dataclasses.replace(CREDENTIALS, version="3.5.17"), two.id)
+    assert juju.bag(one) == CREDENTIALS.to_databag()
+    assert juju.bag(two) == {**CREDENTIALS.to_databag(), "version": "3.5.17"}
 
 
-def test_given_consumers_in_other_models_when_asked_then_each_has_the_way_that_juju_opens(juju):
-    """No address of this machine: etcd listens on one. None for who is in this model."""
+def test_cross_model_addresses_are_public_only(juju):
+    """Addresses of this machine are left out, and so are clients in this model."""
     other = f"remote-{'0a' * 16}"
     relations = [
         testing.Relation(
@@ -72,21 +74,22 @@ def test_given_consumers_in_other_models_when_asked_then_each_has_the_way_that_j
         assert db.Db(charm).cross_model_addresses() == {"12": "203.0.113.7"}
 
 
-def test_given_a_consumer_whom_juju_does_not_name_when_asked_then_no_hook_fails(juju):
+def test_unnamed_application_is_skipped(juju):
     with juju.hook(testing.State(relations=[relation()])) as charm:
-        charm.model.relations["db"][0].app = None  # as ops has it for one that is half removed
+        # ops reports no application for a relation that is half removed.
+        charm.model.relations["db"][0].app = None
         assert db.Db(charm).cross_model_addresses() == {}
 
 
-def test_given_no_consumer_when_published_then_nothing_happens(juju):
+def test_publish_without_relation_does_nothing(juju):
     with juju.hook(testing.State()) as charm:
-        ours = db.Db(charm)
-        assert not ours.related
-        assert not ours.publish(GOOD, 1)
+        provider = db.Db(charm)
+        assert not provider.related
+        assert not provider.publish(CREDENTIALS, 1)
 
 
-def test_given_credentials_when_printed_then_the_key_is_not_shown():
-    assert "key=" not in repr(GOOD)
+def test_credentials_repr_hides_the_key():
+    assert "key=" not in repr(CREDENTIALS)
 
 
 def test_cross_model_relations_are_recognised(juju):
