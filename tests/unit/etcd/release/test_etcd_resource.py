@@ -54,7 +54,7 @@ def test_resource_is_reproducible_and_accepted(script: Any, tmp_path: pathlib.Pa
 @pytest.mark.parametrize(
     ("version", "damaged", "why"),
     [
-        ("3.6.99", True, "does not name"),
+        ("3.6.99", True, "does not list"),
         ("3.6.1", False, "lacks fixes"),
         ("3.4.45", False, "support"),
     ],
