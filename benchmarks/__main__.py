@@ -36,7 +36,7 @@ def select(words: Sequence[str]) -> list[Benchmark | SharedBenchmark]:
     """Return the benchmarks that `words` name, each once; all of them if there are no words.
 
     Raises:
-        ValueError: a word is neither the name nor a letter of a benchmark.
+        ValueError: a word is neither a benchmark's name nor one of its one-letter aliases.
     """
     known = {key: each for each in BENCHMARKS for key in (each.name, *each.letters)}
     if unknown := [word for word in words if word not in known]:
@@ -122,7 +122,11 @@ def _parse_arguments(words: list[str]) -> argparse.Namespace:
 
 
 def _choose_store(options: argparse.Namespace) -> pathlib.Path | None:
-    """Return the file for the figures. The manual gets only this charm's, on a quiet machine."""
+    """Return the file in which to record the figures, or None to only print them.
+
+    The output file given on the command line comes first. Otherwise the manual's results file is
+    used, but only if the machine is quiet and `$ETCD_CHARM` does not select another charm.
+    """
     if options.output or os.environ.get("ETCD_CHARM"):
         return options.output
     if results.is_machine_quiet():

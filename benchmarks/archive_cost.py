@@ -94,13 +94,18 @@ def measure(units: int, rate: int, pairs: int = 61, *, watch: bool = False) -> I
     yield Figure(
         f"{name}, median round", *latencies[pairs // 2], 1.1 if watch else None, "ms", against
     )
-    # This has no goal, because the few rounds in which the host stalled decide it.
+    # The p99 over all rounds has no goal, because it depends on the few rounds in which the host
+    # stalled.
     overall = writers.p99(archived.writes), writers.p99(plain.writes)
     yield Figure(f"{name}, all rounds", *overall, unit="ms", against=against)
 
 
 def _confidence_rank(count: int) -> int:
-    """Return the index from each end of sorted samples that bounds their median (sign test)."""
+    """Return the index of the lower bound of a 95% confidence interval for the median.
+
+    The index is into `count` sorted samples, and comes from the sign test. The upper bound is
+    equally far from the other end.
+    """
     tails = (sum(math.comb(count, n) for n in range(rank + 1)) for rank in range(count // 2))
     return max(sum(2 * tail / 2**count <= 0.05 for tail in tails) - 1, 0)
 
@@ -141,9 +146,10 @@ def _attach_watch(cluster: Cluster) -> str:
 
 
 def _lower_priority_of_bucket(juju: jubilant.Juju, machine: str) -> None:
-    """Give the S3 server the archiver's low priority, because a real one has its own cores.
+    """Run the S3 server at the archiver's low priority, so that it does not slow down etcd.
 
-    The time that it waits for a core counts as archive lag.
+    A real S3 server would not share etcd's cores. The time that this server waits for a core
+    counts as archive lag.
     """
     juju.ssh(machine, "echo 10 | sudo tee /proc/$(pidof rclone)/autogroup || true")
     namespace = juju.ssh(machine, "readlink /proc/self/ns/pid").strip()
@@ -155,9 +161,10 @@ def _lower_priority_of_bucket(juju: jubilant.Juju, machine: str) -> None:
 
 
 def _upload_times(juju: jubilant.Juju, machine: str) -> dict[archive.Segment, float]:
-    """Return when each segment was complete in the bucket, in monotonic seconds.
+    """Return when each archive segment finished uploading, in monotonic seconds.
 
-    That is the time of its file's last change. All machines use the host's clock.
+    This is the time at which the segment's file in the bucket last changed. Times from different
+    machines are comparable, because all machines use the host's clock.
     """
     found = juju.ssh(machine, f"sudo find {bucket.FOLDER} -name '*.seg' -printf '%C@ %p\\n'")
     offset = time.time() - time.monotonic()

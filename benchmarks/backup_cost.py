@@ -96,7 +96,11 @@ def _start_scheduler(cluster: Cluster, unit: str, bucket_address: str) -> None:
 
 
 def _compare(cluster: Cluster, unit: str, client: Client, size: int) -> Iterator[Figure]:
-    """Run a scheduled backup, a pause, the action and a backup by hand, while a client writes."""
+    """Compare backup methods by their duration and by their effect on write latency.
+
+    The methods are a scheduled backup, the `create-backup` action and a backup by hand. The
+    latency is compared with that of a period without a backup.
+    """
     scheduled, action, manual = (list[float]() for _ in range(3))
     writes: dict[str, list[writers.Write]] = collections.defaultdict(list)
     for _ in range(_ROUNDS[size]):
@@ -106,7 +110,9 @@ def _compare(cluster: Cluster, unit: str, client: Client, size: int) -> Iterator
                 scheduled.append(_time_scheduled(cluster, unit))
             os.sync()
             with writers.record_latencies(client, writes["idle"]):
-                time.sleep(scheduled[-1])  # Equally long, so that rare stalls count equally.
+                # Measure idle latency for as long as the backup took, so that a rare stall is
+                # equally likely in both measurements.
+                time.sleep(scheduled[-1])
         with writers.record_latencies(client, writes["`create-backup`"]):
             action.append(_time_action(cluster, unit))
         with writers.record_latencies(client, writes["a backup by hand"]), stopwatch() as seconds:

@@ -29,7 +29,7 @@ _TIMEOUT = 1800.0  # seconds for all members to be defragmented
 
 
 class RetryingClient(threading.Thread):
-    """Writes and reads in turn. When a member does not respond, it tries the next.
+    """A client that alternates writes and reads, and fails over if a member does not respond.
 
     Attributes:
         seconds: how long each request took, including its retries.
@@ -44,7 +44,7 @@ class RetryingClient(threading.Thread):
         self.failures: list[str] = []
 
     def run(self) -> None:
-        """Send requests until `stop` is called. They start at each endpoint in turn."""
+        """Send requests until `stop` is called. Each request tries a different endpoint first."""
         for number, endpoint in enumerate(itertools.cycle(self._online.endpoints)):
             if self._ended.wait(1 / writers.GAP_RATE):
                 return

@@ -27,7 +27,11 @@ def measure() -> Iterator[Figure]:
 
 
 def _deploy() -> tuple[float, float, float]:
-    """Return the seconds until all units are healthy, until all are idle, and by hand."""
+    """Deploy a cluster once, and return three durations in seconds.
+
+    The first two run from the end of the package installation until all units are healthy, and
+    until all units are idle. The third is the time to bootstrap a cluster by hand.
+    """
     with deployment.temporary_model() as juju:
         began = time.time()
         juju.deploy(deployment.charm_file(), "etcd", num_units=_UNITS)

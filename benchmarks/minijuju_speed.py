@@ -46,7 +46,7 @@ _REMOVE_CGROUP = 'find "$group" -depth -type d -exec rmdir {} +'
 
 
 def measure() -> Iterator[Figure]:
-    """Measure the median of each."""
+    """Measure the median time of a hook tool call and of a machine start in minijuju."""
     with deployment.temporary_model() as juju, tempfile.TemporaryDirectory() as folder:
         probe = packing.pack(ROOT / "minijuju" / "charms" / "probe", pathlib.Path(folder))
         juju.deploy(probe, "probe")

@@ -28,7 +28,8 @@ _SMALL, _LARGE = 64, 1024  # MiB
 _VALUE_SIZE = 1000  # bytes
 _SEGMENT_REVISIONS = 10_000
 _REPLAY_GOAL = 60_000  # revisions per second
-# Rolls a file forward or truncates it. Prints the seconds and the peak of its private memory.
+# A script that rolls a snapshot forward or truncates it. It prints the seconds that this took and
+# its own peak private memory.
 _CHILD = """\
 import json, pathlib, sys, threading, time
 sys.path.insert(0, sys.argv[1])

@@ -83,7 +83,8 @@ def measure_total_loss(shared: SharedCluster) -> Iterator[Figure]:
     with shared.probe() as probe:
         everywhere("systemctl stop etcd && rm -rf /var/lib/etcd/current")
         began = time.monotonic()
-        everywhere("touch /run/etcd-charm/wake")  # A new unit would run its first hook now.
+        # Trigger a hook now, as if these were new units that run their first hook.
+        everywhere("touch /run/etcd-charm/wake")
         _, first_write = probe.await_replacement()
     shared.await_healthy()
     yield Figure(

@@ -99,7 +99,7 @@ def _add_relations(cluster: Cluster, numbers: range) -> None:
 
 @contextlib.contextmanager
 def _hooks_skipped(cluster: Cluster) -> Iterator[None]:
-    """Make etcd's hooks do nothing during the block. Its next hook then handles all new relations.
+    """Make the charm's hooks do nothing in the block, so one later hook handles all new relations.
 
     This only shortens the preparation, which would otherwise run two full hooks for each relation.
     """

@@ -133,7 +133,8 @@ def _restore_by_hand(
             f"--initial-advertise-peer-urls={peers[unit]} && chown -R etcd: {_NEW}",
         )
 
-    # A plain etcd has no keeper, and does not compare its data with its peers' when it starts.
+    # Make the baseline behave like a plain etcd: stop the charm's background services, and turn
+    # off etcd's corruption check at start-up.
     everywhere(
         "systemctl stop etcd-keeper 'etcd-wake-*.timer'; "
         "sed -i 's/corrupt-check: true/corrupt-check: false/' /etc/etcd/etcd.conf.yaml"

@@ -23,7 +23,11 @@ _SERIAL = "openssl x509 -noout -serial -in /etc/etcd/tls/server/cert.pem"
 
 
 def measure() -> Iterator[Figure]:
-    """Count the restarts for new certificates, and the gaps and lost responses in rotations."""
+    """Measure how certificate renewal and CA rotation affect a cluster and its clients.
+
+    For a renewal, count the members that restart. For a rotation, measure the longest time between
+    two writes, and count the writes that get no response.
+    """
     for units in _CLUSTER_SIZES:
         with deployment.deploy(units) as cluster, tempfile.TemporaryDirectory() as name:
             if units == _CLUSTER_SIZES[0]:
@@ -47,7 +51,11 @@ def _rotate_peer_ca(cluster: Cluster, folder: pathlib.Path) -> list[Load]:
 
 
 def _rotate_client_ca(cluster: Cluster, folder: pathlib.Path) -> list[Load]:
-    """Write with an old certificate until the members trust the new CA, then with a new one."""
+    """Rotate the client CA while clients write, and return the two write loads.
+
+    The first load uses a certificate from the old CA, until the members trust the new CA. The
+    second uses a certificate from the new CA, until the rotation is finished.
+    """
     (later := folder / "later").mkdir()
     with cluster.writing(folder, rate=writers.GAP_RATE) as before:
         cluster.run("rotate-ca", domain="client", confirm=True)

@@ -13,7 +13,8 @@ if TYPE_CHECKING:
 
     from benchmarks.support.shared_cluster import Cost, SharedCluster
 
-_TIME_GOAL = 1.1  # times the growth of the database: 11 times the time for 10 times the size
+# The time may grow this much faster than the database: 11 times the time for 10 times the size.
+_TIME_GOAL = 1.1
 _MEMORY_GOAL = 1.2
 _DELETED_KEYS = [f"/deleted/{number}" for number in range(100)]
 

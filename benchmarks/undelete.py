@@ -62,7 +62,10 @@ def measure() -> Iterator[Figure]:
 
 @contextlib.contextmanager
 def _archived_member() -> Iterator[Any]:
-    """Yield the functional tests' `archive_site.Site`, with its archive in a local folder."""
+    """Yield a local etcd member whose changes are archived to a local folder.
+
+    The result is an `archive_site.Site`, a helper class from the functional tests.
+    """
     sys.path.append(str(ROOT / "tests/functional/backup"))
     with tempfile.TemporaryDirectory() as name:
         folder = pathlib.Path(name)

@@ -31,7 +31,9 @@ if TYPE_CHECKING:
     from benchmarks.support.manual_cluster import ManualCluster
 
 _UNITS = 3
-_ROUNDS = 3  # All members share one disk, and a single stall of it decides a round's longest gap.
+# Use the median of several rounds. All members share one disk, so a single disk stall can cause
+# the longest gap between writes in a round.
+_ROUNDS = 3
 _OLD, _NEW = "3.5", "3.6"
 _ACTIVE_RELEASE = "readlink -f /usr/local/lib/etcd"
 _TIMESTAMP = "systemctl show etcd --property={}TimestampMonotonic --value"
@@ -54,7 +56,10 @@ class _Change(NamedTuple):
 
 
 def measure() -> Iterator[Figure]:
-    """Change the release in both directions. Both methods wait equally long between members."""
+    """Measure an etcd upgrade and a downgrade, first by the charm and then by hand.
+
+    The charm and the manual procedure wait equally long between two members.
+    """
     up, down, manual_up, manual_down = (list[_Change]() for _ in range(4))
     with tempfile.TemporaryDirectory() as name:
         folder = pathlib.Path(name)

@@ -20,7 +20,9 @@ if TYPE_CHECKING:
 DOCS = ROOT / "docs"
 PAGE = "reference/performance.md"
 _SIZING = (1024, 4096, 8192)  # database sizes in MiB
-_DISK_FACTOR = 5  # the database, plus a backup and a verification at twice the database each
+# The disk space needed, as a multiple of the database size: 1 for the database, 2 for taking a
+# backup, and 2 for verifying a backup.
+_DISK_FACTOR = 5
 _PLOTS = {
     "images/restore-time.svg": (
         "Time from the restore command to the first write",

@@ -17,7 +17,7 @@ COLOURS = ("#0b62a4", "#b8500b")
 
 
 class Series(NamedTuple):
-    """One line: its label, its points as MiB and seconds, and how it is drawn."""
+    """A line in the chart: its label, its (MiB, seconds) points, and how it is drawn."""
 
     label: str
     points: Sequence[tuple[int, float]]

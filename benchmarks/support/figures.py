@@ -91,10 +91,10 @@ class Benchmark:
     """A benchmark that deploys what it needs.
 
     Attributes:
-        name: selects it on the command line.
-        summary: what it measures, for `make bench BENCH=list`.
-        measure: runs it.
-        letters: each of these selects it too. New benchmarks need none.
+        name: the name that selects the benchmark on the command line.
+        summary: what the benchmark measures, for `make bench BENCH=list`.
+        measure: the function that runs the benchmark and yields its figures.
+        letters: one-letter aliases for `name`, one per character. New benchmarks need none.
     """
 
     name: str
@@ -108,11 +108,11 @@ class SharedBenchmark:
     """A benchmark that runs on the shared cluster, once for each database size.
 
     Attributes:
-        name: as for `Benchmark`.
-        summary: as for `Benchmark`.
-        measure: runs it at the cluster's current size.
-        letters: as for `Benchmark`.
-        once: run it only at the smallest size.
+        name: the name that selects the benchmark on the command line.
+        summary: what the benchmark measures, for `make bench BENCH=list`.
+        measure: the function that runs the benchmark at the cluster's current database size.
+        letters: one-letter aliases for `name`, one per character. New benchmarks need none.
+        once: whether to run the benchmark only at the smallest database size.
     """
 
     name: str

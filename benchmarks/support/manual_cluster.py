@@ -115,7 +115,8 @@ def bootstrap(cluster: Cluster, release: str = "/usr/local/lib/etcd") -> Iterato
 
     Args:
         cluster: the application whose machines to use.
-        release: the folder of the etcd binary there. If it has none, the package's is used.
+        release: the folder on those machines that holds the etcd binary. If the folder has no
+            such binary, the etcd from the distribution's package is used.
     """
     units = list(cluster.units())
     binaries = f"$(test -e {release}/etcd && echo {release} || echo /usr/bin)"

@@ -116,7 +116,8 @@ class _Connection:
             [encoder.encode(headers)], itertools.repeat(encoder.encode(headers))
         )
         self._streams = itertools.count(1, 2)
-        self._due: dict[int, float] = {}  # when each stream without a response was due
+        # Maps the stream ID of each unanswered write to the time at which it was due to be sent.
+        self._due: dict[int, float] = {}
         self._queued: list[tuple[bytes, int]] = []  # requests, and their size for flow control
         self._window = _INITIAL_WINDOW
         self._outgoing, self._incoming = bytearray(), bytearray()

@@ -24,7 +24,8 @@ if TYPE_CHECKING:
 
 _DEFRAG_TIMEOUT = 600.0  # seconds, in addition to the time to copy the database
 _RECOVERY_TIMEOUT = 60.0  # seconds for a defragmented member to serve reads again
-_LOCK_LEASE = int.from_bytes(b"defrag", "big")  # the ID of the lease that is the cluster's lock
+# The ID of the lease that serves as the cluster-wide defragmentation lock.
+_LOCK_LEASE = int.from_bytes(b"defrag", "big")
 _LOCK_TTL = 600  # seconds after which the lock of a process that died is free again
 _LOCK_WAIT = 120.0  # seconds that an operator's command waits for the lock
 _MAX_REQUEST = 1536 << 10  # bytes; etcd's default limit for a request
@@ -179,8 +180,8 @@ def defragment(
     Args:
         client: a client of the cluster.
         which: the name or hexadecimal ID of a single member, or "" for all.
-        alone: returns a context manager that blocks the charm's snapshots of a member. It provides
-            False if a snapshot is already running.
+        alone: returns a context manager that keeps the charm from taking a snapshot of a member.
+            The context manager yields False if a snapshot is already running.
         say: called with a progress message after each member.
         free: free disk space in bytes by member name, where it is known.
         drained: returns a context in which the named member is out of the load balancer.

@@ -32,7 +32,8 @@ class Endpoints:
     """Where clients reach a cluster.
 
     Attributes:
-        stable: the URLs of the stable address, if there is one.
+        stable: the URLs of a single address for the whole cluster, such as a load balancer's.
+            Empty if the cluster has no such address.
         members: the client URL of each voting member, by member name.
     """
 

@@ -127,11 +127,11 @@ class Health:
             yield "the alarms could not be listed"
 
     def reason(self, last_status: str) -> str:
-        """Return the status reason key that matches this result.
+        """Return the machine-readable status reason, such as `degraded`, for this health check.
 
         Args:
-            last_status: the reason of the unit's Juju status, which dates from its last hook. It
-                is returned unless this result contradicts it.
+            last_status: the reason in the unit's Juju status, which was set by the last hook. It
+                is returned unchanged unless this health check contradicts it.
         """
         if self.healthy:
             return "healthy" if last_status in ("", *_OUTAGES) else last_status

@@ -42,7 +42,7 @@ def has_started(peer_url: str, generation: GenerationId, tls: TLSFiles) -> bool:
 
 
 def _read_members(peer_url: str, tls: TLSFiles) -> tuple[GenerationId, list[dict[str, Any]]]:
-    """Return the generation in a member's certificate, and its own copy of the member list."""
+    """Return the cluster generation that a member's certificate names, and its member list."""
     url = urllib.parse.urlsplit(peer_url)
     context = https.context(tls.ca, tls.cert, tls.key)
     with contextlib.closing(

@@ -33,7 +33,7 @@ _TYPE, _KV = 0x08, 0x12  # tags of Event
 _KEY, _CREATED, _MODIFIED = 0x0A, 0x10, 0x18  # tags of mvccpb.KeyValue, which etcd writes in order
 
 _LEASE_FIELD = 6  # of mvccpb.KeyValue
-_LEASE = b"\x30"  # its encoded tag
+_LEASE = b"\x30"  # the encoded tag of the lease field
 _CONTINUATION_BYTES = bytes(range(0x80, 0x100))  # any byte of a varint except its last
 
 
@@ -140,7 +140,7 @@ class Packer:
         self._revision_size = 0
 
     def add(self, revision: int, event: bytes) -> bytes | None:
-        """Add a serialized `mvccpb.Event`. Return the previous response if it is now complete.
+        """Add a serialized `mvccpb.Event`. If it starts a new response, return the finished one.
 
         Raises:
             OversizedError: the event's revision is too large.

@@ -46,7 +46,11 @@ def matches_hash(path: pathlib.Path, revision: int, compact_revision: int, expec
 
 
 def _hash(file: bbolt.File, end: bytes, kept: bytes, newest: dict[int, int]) -> int:
-    """Hash the rows before `end`. A row before `kept` counts only if it is in `newest`."""
+    """Return the CRC-32C of the rows whose row key sorts before `end`.
+
+    Rows before the row key `kept` are subject to compaction. Such a row is hashed only if
+    `newest`, the result of `_latest_rows`, lists it as the latest row of its key.
+    """
     result = wal.crc32c(0, b"key")
     for key, value in file.items(file.bucket(b"key")):
         if key >= end:

@@ -42,7 +42,7 @@ MAX_MESSAGE_SIZE = 256 << 20
 
 The limit is high because the deletion of millions of keys can be a single revision.
 """
-MAX_LEASES = 100_000  # in a header
+MAX_LEASES = 100_000  # the most leases that a segment's header may list
 _BLOCK = 1 << 20
 _RECORD = struct.Struct(">IQ")
 # gzip level 1 halves the size at 100 MB/s. Level 6 is three times slower, and saves only a tenth
@@ -97,8 +97,8 @@ class Header:
         cluster_id: hexadecimal in JSON, as `etcdctl` prints it.
         member_id: the member that was watched.
         etcd_version: that member's version, such as `3.5.16`.
-        generation: the number of the cluster's generation.
-        token: the generation's token. Revisions of different generations must not be mixed.
+        generation: the number of the cluster generation. A restore starts a new generation.
+        token: that generation's token. Revisions of different generations must not be mixed.
         previous: the SHA-256 of the previous segment, or "" if this one follows a full snapshot.
         leases: granted TTLs in seconds by hexadecimal lease ID, for the leases discovered since
             the previous segment.

@@ -310,7 +310,7 @@ class ResponseReader:
     def __init__(self) -> None:
         self._buffer = bytearray()
         self._splitter: Splitter | None = None
-        self._missing = 0  # bytes of the response that is being split
+        self._missing = 0  # bytes still to arrive of the response that is being split
 
     def feed(self, data: bytes) -> Iterator[bytes]:
         """Take the next bytes of the stream and yield the responses that they complete.

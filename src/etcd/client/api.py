@@ -340,8 +340,8 @@ class Client:
             request = messages().MemberListRequest()
             if linearizable:
                 request.MergeFromString(_MEMBER_LIST_LINEARIZABLE)
-                # etcd 3.4 ignores that field and returns its local state. So first wait until the
-                # member has caught up with the leader.
+                # etcd 3.4 ignores the `linearizable` field and returns its local state. So first
+                # wait until the member has caught up with the leader.
                 began = time.monotonic()
                 self._catch_up(url, timeout)
                 timeout = time_left(began, timeout)
@@ -477,7 +477,7 @@ class Client:
             member_id: the member to change.
             peer_urls: its new URLs.
             deadline: see `add_learner`.
-            vacated: if another voter is registered with these URLs, it is known to have moved.
+            vacated: the caller knows that any other voter registered with these URLs has moved.
                 That voter then gets a placeholder URL until its own URLs are updated. This lets
                 two members swap addresses, although etcd requires peer URLs to be unique.
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 _PAGE_BYTES = 4 << 20  # the intended size of a page; etcd can limit only the number of keys
 _PAGE_KEYS = 400  # keys in a page, at most
 _GROWTH = 4  # a page has at most this many times the keys of the previous page
-_WIDE_RANGE = 5000  # keys in a range above which `iter_prefix` narrows it
+_WIDE_RANGE = 5000  # `iter_prefix` narrows a range that has more keys than this
 _LARGEST_VALUE = 10 << 20  # bytes: the upper limit of the option max-request-bytes
 _BASE_TIMEOUT = 20.0  # seconds; etcd serves nothing while it applies a large delete
 _SLOW_RATE = 2 << 20  # bytes per second that a busy member is expected to manage

@@ -28,7 +28,7 @@ _OPTIONS = (
     ("grpc.enable_http_proxy", 0),
     ("grpc.max_receive_message_length", -1),
     ("grpc.max_send_message_length", -1),
-    # Otherwise a new channel would inherit the connection, and the back-off, of an earlier one.
+    # Keep a new channel from inheriting an earlier channel's connection and reconnect back-off.
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.keepalive_time_ms", 20000),
     ("grpc.keepalive_timeout_ms", 10000),

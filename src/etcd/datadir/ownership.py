@@ -94,7 +94,10 @@ def set_owner_and_mode(descriptor: int, mode: int, owner: str | None) -> bool:
 
 
 def grant_to_etcd(part: pathlib.Path, owner: str | None) -> None:
-    """Let the etcd user traverse `part` and own its `etcd/`, then flush everything to disk."""
+    """Give the etcd user access to the data directory `part`, and flush it to disk.
+
+    The user may traverse `part`, and becomes the owner of its `etcd/` subdirectory.
+    """
     with files.open_directory(part) as descriptor:
         set_owner_and_mode(descriptor, GROUP_TRAVERSE, owner)
         if lstat(inspection.ETCD_DIR, descriptor):

@@ -44,7 +44,7 @@ def write_metadata(folder: pathlib.Path, stamp: Stamp | None, reason: str) -> st
 
 
 def read(path: pathlib.Path) -> RetainedData:
-    """Return the description of retained data, omitting an unreadable stamp or metadata file."""
+    """Return the description of retained data, without any details that cannot be read."""
     note: dict[str, Any] = {}
     with contextlib.suppress(OSError, ValueError):
         note = untrusted.json_object(files.read(path / METADATA_FILE))
@@ -74,7 +74,7 @@ def copy(source: pathlib.Path, directory_fd: int, owner: str | None) -> None:
     try:
         files.copy_tree(source, part, target_fd=directory_fd)
     except (OSError, errors.DataError):
-        # Free the space: etcd may use this disk.
+        # Delete the partial copy to free its space, because etcd may use the same disk.
         files.remove(files.descriptor_path(directory_fd) / part)
         raise
     with files.open_directory(part, directory_fd) as made:

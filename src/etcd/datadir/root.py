@@ -39,7 +39,10 @@ WORK_DIRS = ("fetched", "backup", "trial")
 def locate_data(
     machine: pathlib.Path, storage: pathlib.Path | None
 ) -> tuple[pathlib.Path, pathlib.Path | None]:
-    """Return the data root in use, and the storage that the data must still move to, or None.
+    """Return the data root that is in use, and the data root that the data must move to.
+
+    The second value is None unless storage is attached while the data is still on the machine's
+    own disk.
 
     Args:
         machine: the data root on the machine's own disk.
@@ -125,7 +128,7 @@ class DataRoot:
                     changed = True
                     if known:
                         files.remove(self.path / name)
-                    else:  # it came with the storage and may be someone's only copy
+                    else:  # The file came with the storage and may be the only copy, so keep it.
                         files.rename(self.path / name, self.path / f"{name}.found")
             for folder in (self.prepared_dir, self.kept_dir):
                 changed = ownership.reclaim_all(folder, descriptor, self.owner) or changed
@@ -142,7 +145,7 @@ class DataRoot:
             os.close(descriptor)
 
     def stamp(self) -> Stamp | None:
-        """Return the stamp of the current data, or None if there is no current data.
+        """Return the current data's stamp (its generation and member), or None without data.
 
         Raises:
             errors.EtcdError: the stamp is missing or unreadable; see `read_stamp`.
@@ -152,10 +155,11 @@ class DataRoot:
         return data_stamp.read_stamp(self.current)
 
     def fence(self, token: str, fence: Fence) -> bool:
-        """Prevent systemd from starting etcd on the current data, if it belongs to `token`.
+        """Write the fence file, which prevents systemd from starting etcd on the current data.
 
-        One directory descriptor is used both to read the stamp and to write the fence file. So if
-        the directory is renamed meanwhile, the fence cannot end up on different data.
+        The file is written only if the data belongs to the cluster generation with this `token`.
+        One directory descriptor is used both to check that in `stamp.json` and to write the file.
+        So if the directory is renamed meanwhile, the file cannot end up on different data.
 
         Returns:
             False if the current data belongs to another generation.
@@ -190,7 +194,8 @@ class DataRoot:
             return None
         except (OSError, ValueError):
             stamp = data_stamp.read_stamp(self.current)
-            return Fence(stamp.generation + 1, "", "")  # assume the next generation
+            # The fence file is unreadable. Assume that the next generation replaces the data.
+            return Fence(stamp.generation + 1, "", "")
 
     def unfence(self) -> None:
         """Remove the fence file, so that etcd can start on the current data again.
@@ -200,7 +205,7 @@ class DataRoot:
         (self.current / data_stamp.FENCE_FILE).unlink(missing_ok=True)
 
     def create_current(self, stamp: Stamp, *, closed: bool = False) -> pathlib.Path:
-        """Create an empty, stamped `current/` and return etcd's directory in it.
+        """Create `current/` with a `stamp.json` and no data, and return etcd's directory in it.
 
         An existing `current/` is replaced only if etcd never wrote data there.
 
@@ -286,7 +291,7 @@ class DataRoot:
         return tuple(sorted(p.name for p in _folders(self.prepared_dir) if p.suffix != _PART))
 
     def begin_prepare(self, stamp: Stamp) -> pathlib.Path:
-        """Create and return a stamped directory to restore into, with client access blocked.
+        """Create and return a directory to restore into, with `stamp.json` and clients blocked.
 
         Its `etcd/` subdirectory does not exist yet, as the restore tool requires. Afterwards, call
         `finish_prepare` or `discard_prepared`.

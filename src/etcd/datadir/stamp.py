@@ -22,10 +22,12 @@ FENCE_FILE = "fenced"
 
 @dataclasses.dataclass(frozen=True)
 class Stamp:
-    """The generation and member that a data directory belongs to.
+    """The contents of `stamp.json`: the cluster generation and member that data belongs to.
+
+    A bootstrap, a restore or a recovery starts a new generation of the cluster.
 
     Attributes:
-        token: the generation's token.
+        token: the generation's token, which is etcd's `initial-cluster-token`.
         generation: the generation's number.
         cluster_id: etcd's cluster ID, or None until it is known.
         member: the name of the member that the data was created for.
@@ -48,12 +50,13 @@ class Stamp:
 
 @dataclasses.dataclass(frozen=True)
 class Fence:
-    """The reason why etcd must no longer run on a data directory.
+    """The contents of the fence file, which says why etcd must no longer run on a data directory.
 
     Attributes:
-        number: the generation that replaces the data, or 0 if the unit was removed.
-        where: a peer URL that serves that generation, or "".
-        at: when the data was fenced, in UTC and ISO 8601.
+        number: the number of the cluster generation that replaces the data, or 0 if the unit was
+            removed.
+        where: the peer URL of a member of that generation, or "".
+        at: when the fence file was written, in UTC and ISO 8601.
     """
 
     number: int

@@ -33,7 +33,7 @@ class DivergedError(errors.EtcdError):
 def compare_hashes(
     client: Client, base: Comparison, leader: int, subject: int | None = None
 ) -> Comparison:
-    """Return `base` extended by a comparison of hashes.
+    """Compare the members' hashes, and return a copy of `base` with the results added.
 
     A difference counts only if a second pass shows it too, because a hash can depend on how far a
     running compaction has got.

@@ -35,7 +35,7 @@ _RAFT_SNAPSHOT = re.compile(r"[0-9a-f]{16}-([0-9a-f]{16})\.snap")
 def confirm_failure(
     failure: Failure, data_dir: pathlib.Path, listed: Collection[int] | None
 ) -> bool:
-    """Return whether the member list or the data on disk confirms the failure.
+    """Return whether the member list or the files confirm etcd's claim that its data is unusable.
 
     Args:
         failure: a failure whose `blames_data` is true.

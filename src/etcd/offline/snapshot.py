@@ -72,7 +72,11 @@ class SnapshotInfo:
 
 
 def read_extra_state(file: bbolt.File) -> str:
-    """Return `authentication`, `alarms`, both joined by a comma, or "" if it has neither."""
+    """Return the state other than keys that a restore of this snapshot would bring back.
+
+    The result is `authentication` if that is enabled, `alarms` if any are active, both words
+    joined by a comma, or "" if neither applies.
+    """
     facts = _facts(file)
     return _format_extra_state(facts.auth_enabled, facts.alarms) if facts else ""
 
@@ -98,7 +102,8 @@ def verify(
         allow_missing_hash: accept a copy of `member/snap/db`, which has no trailing hash.
         sha256: the file's digest, if the caller has just written the file and checked its trailing
             hash, as `Client.snapshot` does. This saves reading it again.
-        empty: no unit has data, which changes the advice for a snapshot that is too new.
+        empty: whether the cluster has no data on any unit. This changes the advice in the error
+            for a snapshot from a newer etcd.
 
     Raises:
         errors.SnapshotError: the file cannot be restored. The message is for the operator.
@@ -211,7 +216,7 @@ def restore(
         directory: the new `--data-dir`. It must be empty or not exist.
         name: this member's name.
         initial_cluster: all initial members, as `etcd-0=https://...,etcd-1=https://...`.
-        token: the generation's token, which is new for each restore.
+        token: the `initial-cluster-token`, which is new for each restore.
         peer_url: this member's peer URL.
         bump: raise the revision by this amount and mark older revisions compacted, unless 0.
         skip_hash_check: the file has no trailing hash, or it was already checked.

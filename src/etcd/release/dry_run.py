@@ -60,8 +60,9 @@ def find_problem(
         config: the member's configuration for that release. Its data directory is only read.
         snapshot_file: a fresh snapshot of the member. A live database cannot be copied safely.
         folder: a temporary directory on a disk with space for the data. It is created and removed.
-        present: the configuration of the installed etcd, if that must convert the copy first. See
-            `needs_raft_snapshot` and the `downgrade` module.
+        present: the configuration of the installed etcd. If given, the installed etcd runs on the
+            copy first, to take a raft snapshot (see `needs_raft_snapshot`) or to downgrade the
+            storage version (see the `downgrade` module).
         earlier_raft_snapshot: the result of calling `raft_snapshot` before `snapshot_file` was
             taken.
 
@@ -244,7 +245,10 @@ def _copy_sparse(source: pathlib.Path, target: pathlib.Path) -> None:
 def _run_release(
     program: pathlib.Path, config: etcd_config.Config, folder: pathlib.Path, downgrade_to: str = ""
 ) -> str:
-    """Return why a release fails on the copy, or "". Also downgrade the storage if requested."""
+    """Run an etcd binary on the copied data. Return why it fails, or "" if it works.
+
+    If `downgrade_to` is a version, also downgrade the copy's storage to that version.
+    """
     loopback = temporary.make_config(config.name, folder)
     isolated = dataclasses.replace(
         config,

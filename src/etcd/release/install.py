@@ -23,7 +23,8 @@ if TYPE_CHECKING:
 
 INSTALL_UNIT = "etcd-install.service"
 _PROBLEM = files.MEMORY / "install-problem"  # holds the error of the last attempt
-_BEGUN = pathlib.Path("/var/lib/etcd-charm/installing")  # survives a reboot
+# This file marks an unfinished installation. It is on disk, so that it survives a reboot.
+_BEGUN = pathlib.Path("/var/lib/etcd-charm/installing")
 _INSTALL_WAIT = 900.0  # seconds that a hook waits for the installation
 _APT_LOCK_TIMEOUT = 600  # seconds; a new machine may be upgrading itself
 _RETRY_SECONDS = 240.0  # seconds before a retry; less than the default update-status interval

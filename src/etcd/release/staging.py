@@ -287,7 +287,8 @@ def _update_tools(working: pathlib.Path, target: pathlib.Path) -> None:
 
     The `etcd` file is left alone, because a new mtime would trigger a restart.
     """
-    with contextlib.suppress(errors.InstallError):  # the tools are newer than the etcd package
+    # Skip the update if the check fails, as it does when the tools are newer than etcd's package.
+    with contextlib.suppress(errors.InstallError):
         release_tarball.check_binaries(working)
         for name in _PROGRAMS[1:]:
             if (working / name).exists():

@@ -30,7 +30,7 @@ _ARCHITECTURES = {
 """The architecture names that etcd releases use, by ELF machine number (elf.h)."""
 _LARGEST_PROGRAM = 512 << 20  # bytes; releases have 15 to 30 MiB
 _LARGEST_ARCHIVE = 2 << 30  # bytes, unpacked
-_LARGEST_READ = 4 << 20  # bytes at once
+_LARGEST_READ = 4 << 20  # the most bytes that a single read from the archive may ask for
 _BLOCK = 1 << 20  # bytes
 _ARCHIVE_ERRORS = (
     tarfile.TarError,

@@ -187,7 +187,7 @@ def digest(config: Config) -> str:
 
 
 def matches_file(config: Config) -> bool:
-    """Return whether the file on disk matches, without its start-up options."""
+    """Return whether the configuration file matches `config`, ignoring start-up-only options."""
     with contextlib.suppress(OSError):
         return strip_startup_options(CONFIG.read_text()) == strip_startup_options(render(config))
     return False
@@ -251,7 +251,7 @@ def auto_compaction() -> tuple[str, str]:
 
 
 def _places(path: pathlib.Path) -> dict[str, tuple[str, ...]]:
-    """Return the listen URLs in a file. It is untrusted, as the `etcd` user may write to it."""
+    """Return the listen URLs in a configuration file, which the `etcd` user may have altered."""
     with contextlib.suppress(OSError, ValueError):
         found = {kind: tuple(urls.split(",")) for kind, urls in _LISTEN.findall(files.read(path))}
         if all(_PLACE.fullmatch(url) for urls in found.values() for url in urls):

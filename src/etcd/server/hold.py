@@ -32,9 +32,10 @@ CRL_LINK = pathlib.Path("/run/etcd/clients.crl")
 
 
 def request(token: str) -> None:
-    """Ask for etcd to start with clients on hold, on the restored data with this token.
+    """Ask for etcd to start on restored data with all clients blocked until `release` is called.
 
-    This does nothing if the unit has no CRL, because the hold is released by linking to the CRL.
+    `token` identifies the cluster generation of that data. This does nothing if the unit has no
+    CRL, because `release` lets clients in by creating a link to the CRL.
     """
     if etcd_config.CRL.exists():
         files.ensure_dir(REQUEST.parent)
@@ -42,14 +43,14 @@ def request(token: str) -> None:
 
 
 def requested_for() -> str:
-    """Return the token that was given to `request`, or "" if no hold is requested."""
+    """Return the generation token that was given to `request`, or "" if there is no request."""
     with contextlib.suppress(OSError):
         return REQUEST.read_text()
     return ""
 
 
 def seconds_since_request() -> float:
-    """Return the age of the request, which must exist."""
+    """Return the seconds since `request` was called. The request file must still exist."""
     return time.time() - REQUEST.stat().st_mtime
 
 
@@ -59,24 +60,30 @@ def cancel_request() -> None:
 
 
 def was_used() -> bool:
-    """Return whether the running etcd started on hold, even if it has been released since."""
+    """Return whether the running etcd started with clients blocked by `request`.
+
+    This stays true after `release` has let the clients in.
+    """
     return os.path.lexists(CONFIG)
 
 
 def is_active() -> bool:
-    """Return whether the running etcd is on hold."""
+    """Return whether the running etcd blocks all clients until `release` is called."""
     return was_used() and not os.path.lexists(CRL_LINK)
 
 
 def release() -> None:
     """Let clients reach the running etcd."""
-    # Ignore the errors that mean that etcd has exited, or that the hold was already released.
+    # Ignore the errors that mean that etcd has exited, or that clients were already let in.
     with contextlib.suppress(FileNotFoundError, FileExistsError):
         CRL_LINK.symlink_to(etcd_config.CRL)
 
 
 def write_config_command() -> str:
-    """Return shell code for the unit file that derives `CONFIG` from the configuration `$c`."""
+    """Return shell code for the systemd unit that writes the client-blocking `CONFIG`.
+
+    The code derives it from the configuration file whose path is in the shell variable `c`.
+    """
     return (
         f'( sed "/^ClientTLSInfo:/d" $$c && echo "ClientTLSInfo: {{CRLFile: {CRL_LINK}}}" ) '
         f"> {CONFIG}"

@@ -289,7 +289,10 @@ def _trusted_ca_files() -> tuple[pathlib.Path, ...]:
 
 
 def _fingerprint_command() -> str:
-    """Return shell code for the unit file that computes `_fingerprint` for the file `$c`."""
+    """Return shell code for the systemd unit that computes the same digest as `_fingerprint`.
+
+    The shell variable `c` must hold the path of the configuration file.
+    """
     trust = " ".join(str(path) for path in _trusted_ca_files())
     program = binary("etcd", must_exist=False)
     return (

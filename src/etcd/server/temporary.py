@@ -44,7 +44,8 @@ class TemporaryEtcdError(errors.EtcdError):
     """The temporary etcd exited. The message gives the cause.
 
     Attributes:
-        machine: the cause is a lack of disk space, memory or ports, and not the data.
+        machine: True if the machine lacked disk space, memory or ports, so the data is not at
+            fault.
     """
 
     def __init__(self, sentence: str, machine: bool = False) -> None:
@@ -170,7 +171,9 @@ def start(
 ) -> Member:
     """Start etcd on `config.data_dir`, and write its configuration and log next to that directory.
 
-    With `folder`, the log goes one level higher, where the unprivileged user cannot plant a link.
+    If `folder` is given, etcd runs as an unprivileged user who can write to the parent of
+    `config.data_dir`. The log then goes in the directory above that parent, so that this user
+    cannot replace the log with a symbolic link.
 
     Args:
         config: see `make_config`.

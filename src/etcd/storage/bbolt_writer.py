@@ -63,7 +63,7 @@ class Editor:
         self._trees: dict[bytes, Tree] = {}
 
     def open_right_edge(self, name: bytes, before: bytes = _LAST) -> Tree:
-        """Remove the keys from `before` onwards from a bucket, and return it for appending.
+        """Remove a bucket's keys that sort at or after `before`; return its tree for appending.
 
         Raises:
             FormatError: there is no such bucket.
@@ -154,7 +154,7 @@ class Tree:
         return page
 
     def _open(self, page: bytes, before: bytes) -> None:
-        """Descend to the last key that sorts before `before`, and make that path the edge."""
+        """Make the path from `page` to the last key before `before` the tree's right edge."""
         while not bbolt.is_leaf(page):
             children = bbolt.read_branch(page)
             inside = [child for child in children if child[0] < before] or children[:1]
@@ -165,7 +165,10 @@ class Tree:
             pass
 
     def _rebalance(self) -> bool:
-        """Fix a level that has no entry to the left of the edge. Return whether there was one."""
+        """Repair one tree level that has no entry to the left of the tree's right edge.
+
+        Return False if no level needed a repair.
+        """
         levels, file = self._levels, self._editor.file
         if not levels[-1]:  # a root with one child: the child is the root
             levels.pop()

@@ -38,7 +38,7 @@ def find(client: Client, top: int = 3) -> tuple[list[PrefixUsage], int]:
 
 
 def _split(sizes: Tally, group: PrefixUsage, top: int) -> list[PrefixUsage]:
-    """Return the largest parts of a group if they make up most of it, and otherwise the group."""
+    """Return a prefix's largest sub-prefixes if they make up most of its size, or else itself."""
     if not group.prefix.lstrip(b"/").endswith(b"/"):
         return [group]
     parts = [

@@ -124,7 +124,7 @@ class Tally:
         self._database = database
 
     def add_current(self, entries: Iterable[KeyValue]) -> None:
-        """Count the sizes of keys as etcd's API returns them."""
+        """Add the sizes of keys that were read through etcd's API, and so have no history."""
         sizes = ((each.key, len(each.key) + len(each.value)) for each in entries)
         self._database.executemany(_ADD_ROW, ((k, size, None, size, 0, 0, 0) for k, size in sizes))
 
