@@ -46,13 +46,15 @@ _PREFIX = "etcd-backup-"
 
 @dataclasses.dataclass(frozen=True)
 class Origin:
-    """The unit and the generation that a backup comes from.
+    """The unit and the cluster generation that a backup comes from.
+
+    A generation is one incarnation of the cluster. Each restore or recovery starts a new one.
 
     Attributes:
         unit: the Juju unit, such as `etcd/0`.
         generation: the number of the committed generation.
-        token: that generation's token.
-        high: the highest revision in that generation's record.
+        token: that generation's `--initial-cluster-token`.
+        high: the highest etcd revision at which a restored cluster has started so far.
     """
 
     unit: str
@@ -102,9 +104,10 @@ def snapshot_lock(wait: float = 0.0) -> Generator[None]:
 
 
 def local_member_lock(name: str) -> Callable[[Member], contextlib.AbstractContextManager[bool]]:
-    """Return a function that takes `member_lock` if its argument is the member `name`.
+    """Return a function that locks a member against snapshots, if it is the local member `name`.
 
-    For any other member, the function takes no lock and reports success.
+    For that member, the returned function takes `member_lock`. For any other member, it takes no
+    lock and reports success.
     """
 
     def lock(member: Member) -> contextlib.AbstractContextManager[bool]:
@@ -241,7 +244,8 @@ def _remove_stale(workdir: pathlib.Path) -> None:
         with contextlib.suppress(OSError), _directory_lock(stale) as acquired:
             if acquired:
                 for place in stale.iterdir():
-                    # Some files may belong to the unprivileged user.
+                    # Some files may belong to `etcd-worker`, the user that runs the temporary etcd
+                    # of a verification.
                     verify.remove_directory(place)
                 shutil.rmtree(stale, ignore_errors=True)
 

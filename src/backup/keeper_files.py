@@ -53,13 +53,16 @@ NO_REMOTE = (
 METRICS_HOST = "127.0.0.1"  # where the keeper serves metrics, over TLS
 METRICS_PATH = "/metrics"
 _VERIFICATION_OVERDUE = 2 * 86400.0  # seconds after which the daily verification counts as overdue
-_OVERDUE = 600.0  # seconds that pruning may take after a backup
+# Seconds after a backup by which the expired backups should have been deleted.
+_OVERDUE = 600.0
 _RELOAD_TIMEOUT = 120.0  # seconds within which a running keeper reads a new configuration
-_TAKEOVER_REPORTED = 86400.0  # seconds for which a client's write to the election key is reported
+# Seconds for which a warning is shown after an etcd client has written to the key that elects the
+# backup unit.
+_TAKEOVER_REPORTED = 86400.0
 
 
 def read_reason() -> str:
-    """Return the reason key of this unit's status, or "" if it is unknown."""
+    """Return the machine-readable reason for this unit's Juju status, or "" if it is unknown."""
     with contextlib.suppress(OSError):
         return untrusted.printable(REASON.read_text(), 40)
     return ""
@@ -77,9 +80,10 @@ class Config:
         ca: path of the CA bundle that verifies servers.
         cert: path of the administrator's client certificate.
         key: path of its private key.
-        generation: the number of the committed generation.
-        token: that generation's token.
-        high: the highest revision in that generation's record.
+        generation: the cluster's committed generation number, which rises with each restore or
+            recovery.
+        token: that generation's `--initial-cluster-token`.
+        high: the highest etcd revision at which a restored cluster has started so far.
         folder: the cluster's folder on the remote.
         interval: seconds between backups, or 0 to disable them.
         retention: the `backup-retention` option.
@@ -92,7 +96,8 @@ class Config:
         units: the number of Juju units.
         leads: this unit was the Juju leader in its last hook.
         certificates: when each of this unit's certificates expires, in seconds since the epoch.
-        certificates_from: when each becomes valid, in seconds since the epoch.
+        certificates_from: when each of those certificates becomes valid, in seconds since the
+            epoch.
         believed: a fingerprint of the CAs in `ca`. The keeper reconnects when it changes.
         metrics_port: the loopback port for metrics, or 0 to disable them.
         tls_min_version: for the metrics server, `TLS1.2` or `TLS1.3`.
@@ -100,7 +105,8 @@ class Config:
         application: the Juju application's name; "" if an earlier charm revision wrote the file.
         model: the model's name.
         model_uuid: the model's UUID.
-        continues: the hexadecimal ID of the cluster from whose backup this one was bootstrapped.
+        continues: if this cluster was bootstrapped from a backup, the hexadecimal ID of the
+            cluster that the backup was taken from.
         compact: omit the database's free pages from backups.
         archive_interval: seconds between segments of the change archive, or 0 to disable it.
         archive_retention: seconds for which recovery points are kept, or 0 for no limit.
@@ -268,7 +274,7 @@ class Status:
         newest: the ID of this cluster's newest backup.
         newest_at: when that backup was taken.
         newest_revision: that backup's revision.
-        newest_seconds: how long it took to take and upload.
+        newest_seconds: the seconds needed to take and upload that backup.
         revision: the cluster's current revision.
         proven: the ID of the newest verified backup.
         proven_at: when that backup was taken.
@@ -287,10 +293,11 @@ class Status:
         foreign: why this application may not write to the folder, or "".
         stays: why the store does not delete expired backups, or "".
         overdue: the number of expired backups that still exist.
-        overdue_at: since when `overdue` has been above zero without decreasing.
+        overdue_at: when `overdue` last rose above zero or last decreased while above zero.
         hindered: why the last verification was inconclusive, or "". The backup may be good.
         full: etcd rejects writes, so backups are taken without an election.
-        usurper: the quoted value that a client wrote to the election key.
+        usurper: the value, in quotes, that another etcd client wrote to the key that elects the
+            backup unit.
         usurped_at: when the keeper noticed that value and took the key back.
         copies: the number of backups on the secondary remote.
         copied_at: when the newest of those was taken.
@@ -352,7 +359,7 @@ class Status:
 
     @property
     def worst_case(self) -> float:
-        """The most seconds of writes that are lost if every unit is lost.
+        """The longest period of recent writes, in seconds, that is lost if every unit is lost.
 
         This is the backup interval plus the time that one backup takes.
         """

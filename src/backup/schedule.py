@@ -22,9 +22,10 @@ MIN_INTERVAL = 10.0  # shortest interval; a backup could hardly finish in less
 MAX_CLOCK_SKEW = 60.0  # clock difference between machines that is tolerated
 MAX_UNCHANGED_AGE = 86400.0  # age at which a backup is replaced even if no key has changed
 _JITTER = 0.1  # share of the interval by which a backup may start early; it never starts late
-# Rates, in bytes per second, that have little effect on etcd's writes. The snapshot is read
-# faster, because etcd cannot reuse its pages during the read. Transfers are slower, because they
-# come in bursts and put load on two machines.
+# The rate limits, in bytes per second, for reading a snapshot from etcd and for transferring it to
+# or from the remote. Both have little effect on etcd's writes. The read limit is higher, because
+# etcd cannot reuse its pages during the read. The transfer limit is lower, because transfers come
+# in bursts and put load on two machines.
 _READ, _MOVED = 16 << 20, 4 << 20
 _SHARE = 0.25  # share of the interval that a backup may take
 _RETRY = (15.0, 900.0)  # delay after the first failure, and the longest delay

@@ -25,9 +25,10 @@ class ArchiveDiff(NamedTuple):
     """The work that brings the archive on the secondary remote up to date.
 
     Attributes:
-        needed: IDs of the copied backups that its archive starts from. They must be kept.
+        needed: IDs of the backups on the secondary remote that its archived changes are replayed
+            onto. These backups must be kept.
         missing: the segments to copy, sorted by cluster and revision.
-        old: the segments to delete from it.
+        old: the expired segments to delete from the secondary remote.
     """
 
     needed: frozenset[str]

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
 
-_ETCD_DIRECTORY = "etcd"  # the subdirectory in which the unprivileged user works
+_ETCD_DIRECTORY = "etcd"  # the subdirectory for the temporary etcd, which runs as `etcd-worker`
 _REMOVE_TIMEOUT = 300.0  # seconds
 _POLL_INTERVAL = 1.0  # seconds between memory checks
 _POLL_TIMEOUT = 5.0  # seconds
@@ -113,7 +113,8 @@ def verify_snapshot(
     directory.mkdir(mode=0o700, parents=True)
     try:
         with _temporary_etcd(path, directory, limits, started) as (client, endpoint, monitor):
-            # Read the revision from the file: etcd's own advances as restored leases expire.
+            # Read the revision from the file. The temporary etcd's revision may already be higher,
+            # because it rises when restored leases expire.
             revision = snapshot.revision(path)
             if manifest is not None and revision != manifest.revision:
                 raise VerificationError(
@@ -168,7 +169,11 @@ def serve_snapshot(path: pathlib.Path, directory: pathlib.Path) -> Generator[Cli
 
 
 def remove_directory(directory: pathlib.Path) -> None:
-    """Remove a work directory. The unprivileged user's files can be removed only as that user."""
+    """Remove the work directory of a verification.
+
+    The temporary etcd's files belong to the user `etcd-worker`, and can be removed only as that
+    user.
+    """
     etcd_directory = directory / _ETCD_DIRECTORY
     with (
         contextlib.suppress(OSError, subprocess.SubprocessError),
@@ -227,7 +232,9 @@ def _temporary_etcd(
     for each in dataclasses.astuple(config.server_tls):
         each.chmod(0o644)
     with files.open_directory(etcd_directory) as folder:
-        os.fchmod(folder, 0o777)  # for the unprivileged user; the parent directory is private
+        # The temporary etcd runs as `etcd-worker` and must be able to write here. This is safe
+        # because the parent directory is private.
+        os.fchmod(folder, 0o777)
         try:
             snapshot.restore_untrusted(path, folder, "proof", config.token, peer_url)
         except errors.TargetError as error:
@@ -254,7 +261,7 @@ def _temporary_etcd(
 
 
 def _allocated(pid: int) -> int:
-    """Return the bytes that a process of the unprivileged user has allocated, or 0 if unknown.
+    """Return the bytes that a process of the user `etcd-worker` has allocated, or 0 if unknown.
 
     `/proc` is read as that user, because the keeper's sandbox hides other users' processes.
     """

@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 
 _SNAPSHOT_TIMEOUT = 3600.0  # seconds for the whole stream
 _MIN_DOWNLOAD_RATE = 1e5  # bytes per second; the slowest download that the timeouts allow for
-_GRACE = 60.0  # seconds after its own timeout at which a child is killed
+_GRACE = 60.0  # seconds that a child process may exceed its timeout before it is killed
 # Make malloc return freed memory to the kernel at once. With gRPC's threads, this cuts the child's
 # peak memory by a fifth.
 _MALLOC_SETTINGS = {"MALLOC_ARENA_MAX": "1", "MALLOC_TRIM_THRESHOLD_": "131072"}

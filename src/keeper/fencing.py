@@ -48,7 +48,10 @@ _ETCD_TIMEOUT = 2.0  # seconds for a request to this unit's etcd
 
 @dataclasses.dataclass(frozen=True)
 class KnownPeers:
-    """The fencing configuration that the charm writes: current and former members.
+    """The current and former members, which the keeper asks whether the cluster was restored.
+
+    The charm writes this file. The keeper uses it to stop an etcd whose data is outdated or whose
+    unit was removed, which is called fencing.
 
     Attributes:
         home: the unit's directory on the machine. Juju deletes it when the unit is removed.
@@ -191,7 +194,7 @@ class FenceGuard:
         return now - self._missing_since >= REMOVAL_GRACE
 
     def _own_generation(self, stamp: Stamp) -> GenerationId:
-        """Return the generation that this unit serves.
+        """Return the cluster generation that this unit serves. Each restore starts a new one.
 
         This is normally the generation in the data's stamp. But after a restore is rolled back,
         the old data is served under a higher generation number, which is read from the peer
@@ -215,7 +218,11 @@ class FenceGuard:
         return len(dialled) >= len(known.members)
 
     def _fence(self, root: DataRoot, stamp: Stamp | None, number: int, where: str) -> None:
-        """Mark the data of `stamp` as fenced, so that it cannot start again, and stop etcd."""
+        """Stop etcd, and write a file that keeps it from starting on its outdated data again.
+
+        `stamp` identifies that data. `number` is the newer generation of the cluster, and `where`
+        names the peer that serves that generation. They are 0 and "" if the unit was removed.
+        """
         now = datetime.datetime.now(datetime.timezone.utc).isoformat(timespec="seconds")
         try:
             if stamp and not root.fence(stamp.token, Fence(number, where, now)):

@@ -19,7 +19,10 @@ from etcd.faults import consistency
 
 
 def check(config: keeper_files.Config) -> tuple[Fault | None, float]:
-    """Return the fault of this unit's member, or None if it is unknown, and the seconds taken."""
+    """Compare this unit's data hash with the other members'. Return (fault, seconds taken).
+
+    The fault is `Fault.NONE` if the hash is confirmed, and None if there is no verdict.
+    """
     grpc_channel.etcd3()  # The import is slow, and must not count as time spent hashing.
     with Client([config.local], config.tls) as online:
         try:

@@ -32,7 +32,8 @@ _PROBE_TIMEOUT = 2.0  # seconds for probing all other members
 _MAX_AGE = 30.0  # seconds for which the result of a poll is valid
 _BACKOFF = (15.0, 120.0)  # seconds between triggered hooks: initial and maximum backoff
 _RECHECK_INTERVAL = 40.0  # seconds between hooks on the Juju leader while a member is unreachable
-_RECHECK_PERIOD = 3600.0  # seconds after which those repeated hooks stop
+# Seconds after which the Juju leader stops triggering repeated hooks for an unreachable member.
+_RECHECK_PERIOD = 3600.0
 
 
 @dataclasses.dataclass(frozen=True)

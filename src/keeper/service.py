@@ -83,13 +83,14 @@ def main() -> int:
         exporter.apply_config()
         while not stop.wait(keeper.step()):
             exporter.apply_config()
-            # 0 means that the charm was removed, which the fence guard handles.
+            # A ctime of 0 means that the charm was removed rather than refreshed. `keeper.fencing`
+            # handles that case.
             if _code_ctime() not in (started_with, 0):
                 log.info("The charm was refreshed; exiting so that systemd starts the new code")
                 return 0
     finally:
         keeper.close()
-    # Only the fence guard ends the loop, when the unit is removed.
+    # The loop ends only when `keeper.fencing` sets `stop`, because the unit was removed.
     return systemd_unit.ORPHANED_EXIT_CODE
 
 

@@ -37,12 +37,17 @@ _WINDOW = 60.0  # seconds of samples on which a diagnosis is based
 _WAKE_GAP = 15.0  # seconds between two hooks, so that a flapping member cannot starve Juju events
 _REVISION_INTERVAL = 15.0  # seconds between two comparisons of revisions
 _HASH_INTERVAL = 600.0  # minimum seconds between two comparisons of hashes
-_HASH_COST = 1000  # the interval is at least this many times as long as the hashing took
+# The interval between two comparisons of hashes is at least this many times as long as the last
+# hashing took.
+_HASH_COST = 1000
 _RECHECK = 10  # while a fault is reported, hashes are compared this many times as often
 
 
 def run(check: Callable[[], float], stop: threading.Event) -> None:
-    """Call `check` until `stop` is set. It returns the seconds to wait before the next call."""
+    """Call `check` repeatedly until `stop` is set.
+
+    `check` returns the seconds to wait before it is called again.
+    """
     pause = _INTERVAL
     while not stop.wait(pause):
         try:
@@ -114,7 +119,7 @@ class StallWatchdog:
 
 
 def _sample_if_stalled(config: keeper_files.Config) -> stall.Sample | None:
-    """Return a sample of this unit's member if a request to it times out, otherwise None.
+    """Return data for diagnosing a stall if a request to this unit's member times out, else None.
 
     A learner and a member without a leader never serve reads, so they do not count as stalled.
     """

@@ -151,11 +151,11 @@ def differences(
 
 
 def summarise(found: Iterable[Difference], count: int, path: str = "") -> DiffSummary:
-    """Count differences, and optionally write them all to a file.
+    """Count the keys that were added, changed or deleted, and optionally list them in a file.
 
     Args:
         found: the differences.
-        count: how many of them to return.
+        count: how many of the first differences to include in the returned summary.
         path: a new file, or "". Each line is a JSON object with the key and the values in base64,
             as etcdctl prints them.
 

@@ -48,7 +48,8 @@ class Operations:
     Attributes:
         remote: the root of the primary remote, which several clusters may share.
         folder: this cluster's folder.
-        about: this unit and its generation, or None if there is no cluster.
+        about: this unit's name and the cluster's identity, which a new backup records in its
+            manifest. None if there is no cluster.
         workdir: a directory on a disk with room for a snapshot.
         cluster: etcd's endpoints and the client certificate.
         retention: the `backup-retention` option.
@@ -146,7 +147,7 @@ class Operations:
         return secondary.read(self._catalog(cluster_name), copy)
 
     def _undeleted_copies(self, listing: Listing) -> frozenset[str]:
-        """Return the IDs of expired backups that the secondary remote should no longer have."""
+        """Return the IDs of the expired backups that still exist on the secondary remote."""
         current = listing.without({m.id for m in listing.manifests} - (listing.copied or set()))
         now = time.time()
         if current.newest is None or now - current.time_of(current.newest) < _PRUNING_TIME:
@@ -307,7 +308,10 @@ class Operations:
     def remotes_for(
         self, listing: Listing, wanted: str
     ) -> tuple[rclone.Remote, rclone.Remote | None]:
-        """Return the remote that has a backup, preferring the primary, and the other remote."""
+        """Return two remotes: the remote to read the backup `wanted` from, then the other remote.
+
+        The primary remote comes first, unless only the secondary remote has the backup.
+        """
         if self.copy and wanted in listing.secondary_only:
             return self.copy, self.remote
         return self.remote, self.copy

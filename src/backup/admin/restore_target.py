@@ -26,12 +26,13 @@ class RestoreTarget:
     """A point in time that can be restored.
 
     Attributes:
-        way: the backup and the segments that produce its revision.
+        way: the backup and the archive segments from which the target revision is built.
         found: all recovery points in the folder.
         later_revisions: how many later revisions of the same cluster the restore omits.
         at: the requested time in seconds since the epoch, or None if a revision was requested.
         uncertainty: the possible error of that time, in seconds.
-        auth: the auth state to restore.
+        auth: the state of etcd's authentication (users, roles, and whether it is enabled) that the
+            restore should produce.
     """
 
     way: RebuildPlan
@@ -165,7 +166,8 @@ def parse_point(revision: int, time_text: str) -> float | None:
     """Return the requested time in seconds since the epoch, or None if a revision is requested.
 
     Raises:
-        BackupError: the time is invalid, or not exactly one of the two is given.
+        BackupError: `time_text` is invalid, or both or neither of `revision` and `time_text` are
+            given.
     """
     with _as_backup_error():
         if bool(revision) == bool(time_text):

@@ -39,12 +39,13 @@ class Listing:
         problems: a message for each problem found in the folder.
         leftovers: names of objects from failed uploads, relative to the folder. They are over a
             day old by both this unit's clock and the store's.
-        times: when each backup was taken, by ID. See `plausible_time`.
+        times: maps each backup's ID to the time at which it was taken. See `plausible_time`.
         authentic: IDs of the backups whose manifests this application signed.
         store_time: the modification time of the newest object, or 0 if the store reports none.
         owner: the folder's owner, or None if owner.json is missing or unreadable.
         has_owner_file: owner.json exists, even if it is unreadable.
-        pins: the pins, by backup ID. Retention neither counts nor deletes pinned backups.
+        pins: maps the ID of each pinned backup to the record of who pinned it and why. Retention
+            neither counts nor deletes pinned backups.
         archive_bases: IDs of the backups that the change archive starts from. They are kept.
         copied: IDs of the backups on the secondary remote, or None if that is unknown.
         secondary_only: IDs of the backups that only the secondary remote has.
@@ -89,7 +90,10 @@ class Listing:
         return "yes" if wanted in self.copied else "no"
 
     def with_backup(self, manifest: Manifest) -> Listing:
-        """Return this listing with a backup that this application just stored or updated."""
+        """Return a copy of this listing that includes the given backup.
+
+        The backup is marked as authentic, so this application must have just stored or updated it.
+        """
         others = tuple(m for m in self.manifests if m.id != manifest.id)
         if len(others) < len(self.manifests):
             manifests = tuple(manifest if m.id == manifest.id else m for m in self.manifests)
@@ -146,7 +150,7 @@ class Listing:
 
     @property
     def newest_archive_verified(self) -> Manifest | None:
-        """The newest backup that a replay of the change archive was verified against."""
+        """The newest backup that was reproduced exactly by replaying the change archive."""
         return next((m for m in self.manifests if m.archive_proven_at is not None), None)
 
     @property

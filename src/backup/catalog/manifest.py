@@ -33,8 +33,8 @@ class Manifest:
         id: unique in its folder. It starts with the time, so IDs sort by age.
         file: the name of the snapshot object.
         cluster_id: etcd's cluster ID; hexadecimal in JSON.
-        generation: the number of the cluster's generation.
-        token: the token of that generation.
+        generation: the cluster's generation number, which rises with each restore or recovery.
+        token: the `--initial-cluster-token` of that generation.
         revision: the newest revision in the snapshot.
         raft_index: the applied raft index when the backup was taken.
         etcd_version: the version of the member that it was taken from.
@@ -52,9 +52,10 @@ class Manifest:
         hash: etcd's HashKV at `revision`, or 0 if it is unknown.
         hash_compacted: the compact revision that `hash` was computed with.
         proven_at: when the backup was last verified, or None.
-        carries: what it holds in addition to keys: `authentication`, `alarms`, both, or "".
-        high: the highest revision that the application knew of, at least `revision`. 0 in
-            manifests of earlier charm revisions.
+        carries: what the snapshot holds in addition to keys: `authentication`, `alarms`, both, or
+            "".
+        high: the highest etcd revision that the application knew of, at least `revision`. It is 0
+            in manifests that earlier versions of the charm wrote.
         full_size: the snapshot's size in bytes before its free pages were removed, or 0 if
             removing them was not requested.
         archive_proven_at: when replaying the archive from the previous backup last reproduced this

@@ -21,7 +21,7 @@ class Owner:
         model: the model's name.
         model_uuid: the model's UUID.
         cluster_id: etcd's cluster ID, in hexadecimal.
-        token: the token of the cluster's generation.
+        token: the cluster's `--initial-cluster-token`.
     """
 
     application: str

@@ -25,12 +25,12 @@ MAX_LABEL = 200  # characters
 
 @dataclasses.dataclass(frozen=True)
 class Pin:
-    """Who pinned a backup, and why.
+    """Who pinned a backup to protect it from deletion, and why.
 
     Attributes:
         label: the operator's reason, or "" if the pin cannot be read.
         by: the unit on which it was pinned, such as `etcd/0`, and the user if one is known.
-        at: when, in seconds since the epoch.
+        at: when the backup was pinned, in seconds since the epoch.
     """
 
     label: str = ""

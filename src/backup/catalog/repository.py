@@ -197,7 +197,8 @@ class Catalog:
             at: the time of the verification, in seconds since the epoch.
             keys: the number of live keys found in it.
             hashed: HashKV at its revision, and the compact revision of that hash.
-            sign: as for `write_manifest`.
+            sign: add this application's signature to the manifest. Pass False unless this
+                application created the backup.
 
         Raises:
             RemoteError: as for `update_manifest`.

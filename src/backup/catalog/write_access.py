@@ -20,8 +20,9 @@ class Claimant:
         application: its Juju name. If this is "" (unknown), ownership is not checked or recorded.
         model: the model's name.
         model_uuid: the model's UUID.
-        token: the token of its cluster's generation.
-        continues: the hexadecimal ID of the cluster from whose backup it was bootstrapped, or "".
+        token: the `--initial-cluster-token` of the application's cluster.
+        continues: if the application was bootstrapped from a backup, the hexadecimal ID of the
+            cluster that the backup was taken from. Otherwise "".
     """
 
     application: str = ""

@@ -29,7 +29,8 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 FOLDER = "archive"
-SIGNATURE_KIND = "segment"  # the kind of object, which is part of what is signed
+# Included in the signed data, so that a signature is valid only for a segment.
+SIGNATURE_KIND = "segment"
 NEWEST_LISTED = 150_000
 """How many of the newest segments a listing keeps.
 
@@ -53,7 +54,9 @@ _PART = re.compile(r"[0-9a-f]{1,16}/[0-9a-z.-]{1,255}\.partial")  # rclone short
 
 @dataclasses.dataclass(frozen=True)
 class Segment:
-    """The metadata of a segment, taken from its name and the remote's listing.
+    """The metadata of a segment: an archive file with the changes of a range of revisions.
+
+    The metadata is taken from the file's name and from the remote's listing.
 
     Attributes:
         cluster_id: etcd's cluster ID, which changes with every restore.
@@ -259,7 +262,10 @@ class Archive:
     def _download(
         self, segments: Sequence[Segment], folder: pathlib.Path
     ) -> tuple[list[Segment], RemoteError | None]:
-        """Try both remotes. Return the segments that are still missing, and the first error."""
+        """Download missing segments from the primary remote, and then from the secondary remote.
+
+        Return the segments that are still missing afterwards, and the first error or None.
+        """
         missing, refused = _missing(segments, folder), None
         for remote in filter(None, (self.remote, self._copy)):
             if not missing:

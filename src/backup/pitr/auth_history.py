@@ -92,7 +92,10 @@ def state_of(manifest: Manifest) -> auth.AuthState:
 
 
 def with_authentication(carries: str) -> str:
-    """Return the value of a `carries` field with authentication added."""
+    """Add `authentication` to a comma-separated list of what a snapshot holds besides keys.
+
+    The list is the value of a `carries` field, as in `Manifest`. Return the new list.
+    """
     return ",".join(dict.fromkeys(filter(None, (AUTHENTICATION, *carries.split(",")))))
 
 
@@ -171,7 +174,11 @@ def _readings(
 def _bracket(
     readings: Sequence[segment.AuthReading], revision: int, at: float | None
 ) -> tuple[auth.AuthState | None, auth.AuthState | None]:
-    """Return the last state known to precede a recovery point and the first known to follow it."""
+    """Return the auth states that were polled just before and just after a recovery point.
+
+    Only readings that are known to be on one side of the point count. A state is None if there is
+    no such reading on its side.
+    """
     if at is None:
         before = (r for r in readings if r.revision_after < revision)
         after = (r for r in readings if r.revision_before >= revision)

@@ -22,7 +22,9 @@ if TYPE_CHECKING:
 
 
 _AT_ONCE = 50  # segments downloaded at a time
-_MAX_UNCERTAINTY = 120.0  # seconds between the polls before and after a time in an archive gap
+# A time in a gap of the archive is converted to a revision only if the revision polls before and
+# after that time are at most this many seconds apart.
+_MAX_UNCERTAINTY = 120.0
 _VALUE = 5  # field of mvccpb.KeyValue
 
 
@@ -32,8 +34,10 @@ class RecoveryPoint:
 
     Attributes:
         revision: the revision. A time is matched against when each change reached the archiver.
-        cluster_id: the cluster whose history it is in, or None for the newest one that has it.
-        uncertainty: in seconds. A write this close to the time may be on either side.
+        cluster_id: the ID of the cluster that the revision belongs to, or None for the newest
+            cluster that has the revision.
+        uncertainty: the possible error of the time, in seconds. A write this close to the
+            requested time may or may not be included.
     """
 
     revision: int

@@ -33,7 +33,9 @@ MAX_SEGMENTS = 120_000
 
 `archive.NEWEST_LISTED` is higher, so a listing still works if pruning is a few hours late.
 """
-_MAX_CHAIN = 20_000  # maximum segments between two backups that are kept as replay bases
+# Pruning keeps extra backups from which a replay of the archive can start, so that at most this
+# many segments lie between two of them.
+_MAX_CHAIN = 20_000
 _REPLAY_COST = 4  # time to replay a byte of changes, relative to restoring a byte of snapshot
 
 
@@ -72,10 +74,10 @@ class RebuildPlan:
 
 @dataclasses.dataclass(frozen=True)
 class Window:
-    """A range of revisions in one timeline that can all be restored.
+    """A range of revisions of one cluster ID that can all be restored.
 
     Attributes:
-        cluster_id: the timeline.
+        cluster_id: etcd's cluster ID, which changes with every restore.
         first: the first revision.
         last: the last revision.
         began: the earliest known Unix time in the range.
@@ -267,7 +269,8 @@ class RecoveryPoints:
         for timeline, own in reversed(self.timelines.items()):
             if cluster_id not in (None, timeline):
                 continue
-            # The revision just before a segment counts too: the segment has its next changes.
+            # Also accept the revision just before a segment, because the segment holds the changes
+            # that follow that revision.
             if any(segment.first - 1 <= revision <= segment.last for segment in own):
                 first, last = revision - count, revision + count
                 return tuple(s for s in own if max(s.first, first) <= min(s.last, last))
@@ -323,7 +326,10 @@ class RecoveryPoints:
         return max(newest.began, runs[-1][0].began) if runs else newest.ended
 
     def revisions_lost_without(self, base: Manifest) -> str:
-        """Describe the revisions that can be restored only from this backup, or return ""."""
+        """Return the revisions that can be restored only from the backup `base`, as text.
+
+        The result looks like `5 to 9, 12`. It is "" if there are no such revisions.
+        """
         others = tuple(m for m in self.listing.manifests if m.id != base.id)
         left = dataclasses.replace(
             self, listing=dataclasses.replace(self.listing, manifests=others)
@@ -342,7 +348,9 @@ class RecoveryPoints:
     def _base_for(
         self, own: list[archive.Segment], run: list[archive.Segment]
     ) -> tuple[Manifest | None, tuple[archive.Segment, ...]]:
-        """Return the base backup for a run of segments, and the segments that connect the two.
+        """Return the backup to replay consecutive segments onto, and the segments in between.
+
+        `run` holds the consecutive segments, and `own` holds all segments of their cluster.
 
         If a gap precedes the run, the base is the first later backup that overlaps the run, or
         None if there is no such backup yet.

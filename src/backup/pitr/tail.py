@@ -74,7 +74,7 @@ def archive_missing_revisions(
 
     Args:
         data_dir: the member's data directory. It is only read.
-        stamp: the stamp of that data.
+        stamp: the record of which cluster and member the data directory belongs to.
         catalog: the backups.
         recorded: the archive.
         keys: the application's signing keys.

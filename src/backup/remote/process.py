@@ -191,7 +191,10 @@ class Process:
         report: Callable[[int], None] = lambda _: None,
         descriptors: tuple[int, ...] = (),
     ) -> None:
-        """Run rclone while it makes progress, as measured by `moved` or by its own statistics."""
+        """Run an rclone transfer, and abort it if it makes no progress for `STALL_TIMEOUT`.
+
+        Progress is the byte count that `moved` returns, or else the count in rclone's statistics.
+        """
         arguments = [*arguments, "--stats", "1s", "--stats-log-level", "NOTICE"]
         with self._prepared(arguments, descriptors) as (command, inherited, environment):
             process = self._start(command, inherited, environment, stdout=stdout)
@@ -209,7 +212,7 @@ class Process:
         moved: Callable[[], int] | None,
         report: Callable[[int], None],
     ) -> str:
-        """Report progress until rclone closes its standard error. Return its last messages."""
+        """Report progress until rclone closes its stderr, and return rclone's last messages."""
         assert process.stderr is not None  # noqa: S101
         last, counted, before = "", 0, -1
         pending = b""

@@ -41,13 +41,17 @@ _MAX_OVERSIZED = 5  # oversized objects after which `mirror` fails
 _ATTEMPTS = 4  # consecutive download attempts without progress
 _MIN_PROGRESS = 1 << 20  # bytes that an attempt must download to count as progress
 _BULK_TIMEOUT = 1800.0  # seconds for a command that makes many small requests
-_MAX_NAME_PREFIX = 80  # characters kept in a temporary name; rclone's `crypt` doubles that
+# Characters of an object's name that are kept in its temporary upload name. rclone's `crypt`
+# backend doubles the length of a name.
+_MAX_NAME_PREFIX = 80
 _NO_MD5 = ("--ignore-checksum",)  # rclone still compares sizes
 UPLOAD_OPTIONS = ("--no-check-dest", "--copy-links", *_NO_MD5)
 """Options for every upload. Object names are unique, so the destination need not be checked."""
 _UPLOAD = ("copyto", *UPLOAD_OPTIONS)
 _LIST = ("lsjson", "--files-only", "--no-mimetype", "--use-server-modtime")
-_OLD_PROBES = (  # a recent probe may belong to a check that another unit is running
+# The rclone options that select test objects left by earlier calls of `Remote.check`. Recent test
+# objects are excluded, because another unit may be running a check.
+_OLD_PROBES = (
     *("--max-depth", "1", "--include", "/.probe-" + "[0-9a-f]" * 16),
     *("--min-age", "24h", "--use-server-modtime"),
 )
@@ -338,7 +342,10 @@ class Remote(Process):
         count, deadline = 0, time.monotonic() + _BULK_TIMEOUT
 
         def progress() -> int:
-            """Return the number of entries so far, which resets the timeout until the deadline."""
+            """Return the number of entries so far. Each new value restarts rclone's timeout.
+
+            After the deadline, always return -1, so that the timeout expires.
+            """
             return count if time.monotonic() < deadline else -1
 
         def on_line(line: bytes) -> None:

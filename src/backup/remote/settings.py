@@ -369,7 +369,8 @@ def _parse_config(config: str) -> configparser.RawConfigParser | None:
     try:
         # Collapse long runs of white space, on which the parser takes quadratic time.
         parser.read_string(re.sub(r"[^\S\n]{64,}", " ", config))
-    except (configparser.Error, AttributeError):  # the latter: a continuation line without a value
+    # The parser raises AttributeError if a continuation line follows an option that has no value.
+    except (configparser.Error, AttributeError):
         return None
     return parser
 

@@ -116,13 +116,17 @@ class Fetched:
 
 
 def to_detail(source: Stored) -> generation.RemoteBackup:
-    """Return a backup in the form that the generation record stores. It holds no credentials."""
+    """Convert a backup to the form in which the charm records the source of a restore.
+
+    The result is stored in the generation record, which describes the restored cluster. It holds
+    no credentials.
+    """
     kind = generation.PointInTime if isinstance(source, PointInTime) else generation.RemoteBackup
     return kind(**dataclasses.asdict(source))
 
 
 def from_detail(detail: generation.SourceDetail) -> Source:
-    """Return where to fetch the snapshot that a generation record describes.
+    """Convert the recorded source of a restore to a `Source` that `fetch` accepts.
 
     Raises:
         ValueError: the record has no usable source.

@@ -27,10 +27,13 @@ def with_changes(
     recorded: Iterable[archive.Segment],
     keys: Keys,
 ) -> RemoteBackup:
-    """Extend a backup with the unbroken run of signed segments that follows it.
+    """Return a restore source that adds the later archived changes to a backup.
+
+    The changes end at the first gap or the first segment that this application did not sign. If
+    there are no such changes, return `detail` unchanged.
 
     Args:
-        detail: the backup, as the generation record stores it.
+        detail: the backup, in the form in which the charm records the source of a restore.
         recorded: the segments of its cluster.
         keys: the application's signing keys.
     """
@@ -113,7 +116,7 @@ def auth_last_enabled(listing: Listing, recorded: archive.Archive, since: int) -
 
 
 def with_authentication(detail: RemoteBackup) -> RemoteBackup:
-    """Return the same source, changed so that it is restored with authentication enabled."""
+    """Return a copy of a restore source that will be restored with authentication enabled."""
     if auth_history.AUTHENTICATION in detail.carries:
         return detail
     carries = auth_history.with_authentication(detail.carries)

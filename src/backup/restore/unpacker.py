@@ -49,14 +49,16 @@ MAX_ENTRIES = 10_000
 MAX_DEPTH = 5  # formats nested in each other; a .db.zst in a .tar.gz has three
 
 _CHUNK = 1 << 20
-_BASE_BUDGET = 1 << 30  # bytes; a data directory has several WAL files of 64 MB, mostly zeros
-_BUDGET_RATIO = 20  # bytes of further budget for each byte of input
+# Bytes that any input may unpack to; the limit guards against decompression bombs. It is this high
+# because a data directory has several WAL files of 64 MB, mostly zeros.
+_BASE_BUDGET = 1 << 30
+_BUDGET_RATIO = 20  # further bytes that may be unpacked for each byte of input
 _DATABASE_SLACK = 128 << 20  # bytes by which a live database file may exceed its declared size
 _MAX_TAR_HEADER = 1 << 20  # bytes, with long names and extended attributes
 _MAX_ZIP_DIRECTORY = 4 << 20  # bytes
 _MAX_MEMORY = 512 << 20  # bytes of heap
 _PR_SET_NO_NEW_PRIVS = 38
-_LISTED = 10  # names in one message
+_LISTED = 10  # the most file names that one message lists
 _ZSTD_EXIT = 30.0  # seconds
 
 _SIGNATURES = (

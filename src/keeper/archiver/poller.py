@@ -22,7 +22,7 @@ POLL_INTERVAL = 1.0  # seconds between linearizable reads
 _SCRAPE_INTERVAL = 5.0  # seconds between auth readings if they need the metrics page (etcd 3.4)
 _HASH_INTERVAL = 3600.0  # seconds between HashKV requests, which block that member's writes
 _LEASE_BATCH = 200  # TTLs fetched per call
-_MAX_LEASES = 100_000  # TTLs that are cached, and that fit in a segment's header
+_MAX_LEASES = 100_000  # the most lease TTLs that are cached, or stored in a segment's header
 _MAX_SAMPLES = 1000  # polled revisions in a segment's header, at most
 _MAX_READINGS = 1000  # auth readings in a segment's header, at most
 
@@ -88,8 +88,8 @@ class Poller:
         self.fetch_lease_ttls(self._client)
         if time.monotonic() - self._hashed_at >= _HASH_INTERVAL:
             follower, before = self._follower(), self._hashed_at
-            # Set this first, so that a request that times out is not retried: etcd may still be
-            # computing that hash.
+            # Record the time before sending the request, so that a request that times out is not
+            # retried: etcd may still be computing the hash.
             self._hashed_at = time.monotonic()
             try:
                 hashed = self._client.hash_kv(follower, head)
@@ -140,7 +140,10 @@ class Poller:
         return readings
 
     def _follower(self) -> str:
-        """Return the endpoint to hash. A follower is preferred, because hashing blocks writes."""
+        """Return the endpoint of the member to ask for a HashKV.
+
+        A follower is preferred, because hashing blocks that member's writes.
+        """
         answers = [probe.status for probe in self._client.statuses() if probe.status]
         voters = [member for member in answers if not member.learner]
         if not voters:

@@ -52,7 +52,7 @@ MAX_LAG_REVISIONS = 20_000  # above this lag, catching up costs etcd more than a
 _HUGE_REVISION = 10_000  # changes in one revision; time spent receiving it does not count as lag
 _SEGMENT_SIZE = 16 << 20  # uncompressed bytes at which a segment is finished
 _IDLE_INTERVAL = 60.0  # seconds after which an empty segment records that nothing was written
-_BACKLOG_INTERVAL = 60.0  # seconds per segment while uploads are behind
+_BACKLOG_INTERVAL = 60.0  # seconds of changes in each segment while uploads are behind
 _BLOCKED_READ = 0.001  # seconds; a read that takes longer had to wait for new data
 _BATCH_DELAY = 0.1  # seconds to let changes accumulate, which saves the CPU cost of wake-ups
 _DRAIN = 6.0  # seconds for the last segment to be written and uploaded before the process exits
@@ -101,17 +101,24 @@ class Archiver:
         self._previous = ""  # SHA-256 of the previous segment
         self._head = 0  # the cluster's revision when the watch started
         self._behind = False  # the watch was abandoned, so skip to the newest revision
-        self._catch_up = (0, 0)  # the revision to catch up from, and the first attempt in Unix ns
-        self._huge_at = 0  # when the last huge revision was received, in Unix ns
-        self._began = self._checked_at = 0.0  # monotonic times: segment opened, progress checked
-        # When the first change of each pending segment arrived, by the segment's last revision.
-        # Key 0 is the open segment.
+        # The revision from which the watch is catching up, and the time of the first attempt to
+        # catch up from it, in Unix nanoseconds.
+        self._catch_up = (0, 0)
+        # When the archiver last received a revision of `_HUGE_REVISION` size, in Unix nanoseconds.
+        self._huge_at = 0
+        # The monotonic times at which the open segment was started, and at which `_check_progress`
+        # last ran.
+        self._began = self._checked_at = 0.0
+        # Maps the last revision of each segment that is not uploaded yet to the time at which its
+        # first change arrived. Key 0 stands for the segment that is being written.
         self._arrivals: dict[int, float] = {}
         self._auth = auth.AuthState(base[2], base[4])
-        self._header_due = False  # write the next segment for its header, even without changes
+        # Whether the next segment must be written even if it has no changes, because its header
+        # has data to record.
+        self._header_due = False
         self._error = ""
         self._stopping = threading.Event()
-        self._final = 0  # the cluster's revision when the stop was noticed
+        self._final = 0  # the cluster's revision when the archiver noticed the request to stop
         self._unwritten = False  # a segment is open, so changes may not be in the spool yet
         self.status = archiver_status.Status(
             cluster_id=self._here.cluster_id, interval=config.archive_interval
@@ -275,7 +282,10 @@ class Archiver:
         return True
 
     def _is_full_behind(self, writer: Writer) -> bool:
-        """Return whether a segment must be finished although the watch is still catching up."""
+        """Return whether a segment has reached its size limit while the watch is catching up.
+
+        The caller must then finish the segment without waiting for the watch to catch up.
+        """
         if writer.size < _SEGMENT_SIZE:
             return False
         self._check_not_compacted()
@@ -394,7 +404,9 @@ class Archiver:
         status = dataclasses.replace(
             self.status,
             at=now,
-            wanted=min(self.status.wanted, now),  # no backup could satisfy a future time
+            # Limit the time of the backup request to now. Only a later backup satisfies the
+            # request, so a future time would keep it open.
+            wanted=min(self.status.wanted, now),
             head=max(self._poller.head, self._head),
             stored=stored,
             waiting_since=min(self._arrivals.values(), default=0.0),
@@ -433,7 +445,7 @@ def main() -> int:
     except _ERRORS as error:
         log.warning("The archiver is exiting after an error: %s", error)
         return 1
-    closed.join()  # it exits the process when the spool is drained
+    closed.join()  # that thread exits the process once the spool is drained
     return 0
 
 

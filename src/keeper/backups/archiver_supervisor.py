@@ -31,7 +31,8 @@ log = logging.getLogger("etcd-keeper")
 
 _STOP_TIMEOUT = 10.0  # seconds that the archiver has to exit
 _PRUNE_INTERVAL = 3600.0  # seconds between prunings of the archive
-_MIN_BACKUP_GAP = 60.0  # seconds between a backup and an extra one that the archiver asks for
+# Minimum seconds between a backup and an extra backup that the archiver asks for.
+_MIN_BACKUP_GAP = 60.0
 
 
 class ArchiverSupervisor:

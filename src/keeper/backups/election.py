@@ -21,9 +21,13 @@ if TYPE_CHECKING:
 
 
 KEY = "/etcd-charm/keeper"
-TTL = 15  # seconds after which a dead unit loses the key
-_LEADER_DELAY = 4 * TTL  # seconds of vacancy after which the etcd leader campaigns too
-_LEADER_TERM = 3600.0  # seconds after which the etcd leader resigns, to let a follower take over
+TTL = 15  # seconds after which a dead unit loses the election key
+# Seconds for which no unit must hold the election key before the unit of the etcd leader campaigns
+# for it too.
+_LEADER_DELAY = 4 * TTL
+# Seconds after which the unit of the etcd leader gives up the election key, so that a follower's
+# unit can take over the backups.
+_LEADER_TERM = 3600.0
 _RECONNECT = 3600.0  # seconds between reconnections, which reload the certificates
 
 
@@ -98,7 +102,11 @@ class BackupElection:
         return held, False
 
     def _campaign(self, preferred: bool, eligible: bool, now: float) -> bool:
-        """Campaign if this unit is preferred, or if it is eligible and the key stays vacant."""
+        """Try to win or keep the election key, and return whether this unit holds it.
+
+        A `preferred` unit (an etcd follower) campaigns at once. A unit that is only `eligible`
+        (the etcd leader) campaigns after the key has been vacant for `_LEADER_DELAY` seconds.
+        """
         if self._election is None:
             return False
         if preferred:

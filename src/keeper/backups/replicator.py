@@ -163,7 +163,10 @@ class Replicator:
         return {**fields, "copy_error": next(iter(damaged.values()), "")}
 
     def _recently_damaged(self, lacks: Iterable[Manifest]) -> dict[str, str]:
-        """Return the errors of backups recently found damaged, by ID. Copying skips these."""
+        """Map the ID of each backup in `lacks` that was recently found damaged to its error.
+
+        These backups are not copied until `_DAMAGED_RETRY` seconds have passed.
+        """
         since, found = time.time() - _DAMAGED_RETRY, self._damaged
         return {m.id: found[m.id][1] for m in lacks if m.id in found and found[m.id][0] > since}
 

@@ -22,7 +22,9 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("etcd-keeper")
 
-_RESTORE_TIMEOUT = 6 * 3600.0  # seconds to prepare the largest database over a slow link
+# The longest time, in seconds, that a restore is assumed to need to download and prepare its
+# snapshot. It allows for the largest database over a slow link.
+_RESTORE_TIMEOUT = 6 * 3600.0
 _MIN_TIME_LIMIT = 10.0  # seconds that pruning may take, however short the backup interval is
 _UNREADABLE_GRACE = 86400.0  # seconds for which an unreadable manifest blocks archive pruning
 _MAX_LOCKED = 3  # consecutive locked backups after which pruning stops
@@ -120,7 +122,8 @@ def delete_backups(
         others = waiting[next_index : next_index + _BATCH_SIZE]
         if batching and len(removed) + 1 >= _SINGLE_DELETES and len(others) > 1:
             gone |= catalog.delete_all(others, listing.authentic)
-            # If any backup remains, delete singly from now on to get its error.
+            # If the batch left a backup undeleted, delete one backup at a time from now on,
+            # because only a single delete reports why it failed.
             batching = len(gone) > len(others)
         removed |= gone
         for each in sorted(gone):

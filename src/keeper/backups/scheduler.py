@@ -122,14 +122,16 @@ class BackupScheduler:
         self._swept = 0.0
         self._cluster, self._version = 0, ""  # as reported by this unit's member
         self._verifier = Verifier()
-        self._fewest_overdue = 0  # the number of expired backups after it last decreased
+        # The lowest count of expired but undeleted backups since that count was last zero.
+        self._fewest_overdue = 0
         self._failed_at = 0.0
         self._backup_pending = False  # a due backup has not succeeded yet
         self._polled_at = 0.0
         self._has_keys = False
         self._problem = ""
         self._written_at = 0.0
-        self._written_status: keeper_files.Status | None = None  # without volatile fields
+        # The status as last written, without the fields that change on every poll.
+        self._written_status: keeper_files.Status | None = None
         self.status = keeper_files.Status.read(status)
 
     def step(self) -> float:
@@ -343,9 +345,9 @@ class BackupScheduler:
         return self._archiver.needed_backups | self._verifier.backups_in_use
 
     def _archive_since(self, now: float) -> float:
-        """Return the last time at which it was too early to verify the archive.
+        """Return the last Unix time at which there were too few backups to verify the archive.
 
-        It is too early until there are two backups with different revisions. Return 0 if archiving
+        Verifying the archive needs two backups with different revisions. Return 0 if archiving
         is off.
         """
         if self._config is None or not self._config.archive_interval:
@@ -400,7 +402,9 @@ class BackupScheduler:
             self._verify_if_due(config)
             return min(max(due - time.time(), 0.1), _POLL_INTERVAL)
         if self.status.full and self._listed < now:
-            # Without an election, a unit of lower rank may just have taken this backup.
+            # While an alarm prevents the election, every voter runs the schedule. List the remote
+            # again, because a unit that comes earlier in the fallback order may just have taken
+            # this backup.
             self._use_listing(self._catalog(config).read(), now)
             if now < self._next_backup_at(config, now):
                 return 0.1

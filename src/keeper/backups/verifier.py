@@ -94,7 +94,7 @@ class Verifier:
         base = next((m for m in before if m.revision < manifest.revision), manifest)
         self.backups_in_use, self._attempted_id = frozenset({manifest.id, base.id}), manifest.id
         self._cancelled, self._child, self._error = False, None, None
-        self._disk_tight = True  # until the free space has been checked
+        self._disk_tight = True  # assume that disk space is short until it has been checked
         args = (config, listing, manifest)
         self._thread = threading.Thread(target=self._run, args=args, daemon=True)
         self._thread.start()

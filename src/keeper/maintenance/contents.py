@@ -20,7 +20,9 @@ log = logging.getLogger("etcd-keeper")
 _TOP = 3  # prefixes
 _PREFIX_LENGTH = 48  # characters
 _PAGE_TIMEOUT = 60.0  # seconds to read one page of keys
-_FIRST_WAIT = 5.0  # seconds to wait for a scan, so that a quick result makes the first status
+# Seconds to wait for a new scan, so that the result of a quick scan is included in the first
+# status message.
+_FIRST_WAIT = 5.0
 
 
 class ContentsScanner:
@@ -40,7 +42,11 @@ class ContentsScanner:
         self._in_use, self._contents = 0, Contents()
 
     def latest(self, config: keeper_files.Config, options: Options, in_use: int) -> Contents:
-        """Return the last result, and scan again if the size in use has changed by a tenth."""
+        """Return the result of the latest scan of the keys.
+
+        Start a new scan if `in_use`, the bytes in use in the database, has changed by more than a
+        tenth since the last scan.
+        """
         running = self._thread is not None and self._thread.is_alive()
         if not running and 10 * abs(in_use - self._in_use) > in_use:
             self._in_use = in_use

@@ -44,9 +44,13 @@ log = logging.getLogger("etcd-keeper")
 
 _INTERVAL = 10.0  # seconds between polls
 _ACTIVE_INTERVAL = 2.0  # seconds between polls while work is in progress
-_RECHECK = 60.0  # seconds between surveys while a planned defragmentation is postponed
-_REFRESH = 300.0  # seconds after which the sizes are refreshed again under NOSPACE
-_SAVE_INTERVAL = 300.0  # seconds between writes of the timeline
+# Seconds between two measurements of all members while a planned defragmentation is postponed.
+_RECHECK = 60.0
+# Seconds between two calls of `survey.refresh_sizes`, which makes the members count their freed
+# pages during a NOSPACE alarm.
+_REFRESH = 300.0
+# Seconds between two writes of the file that records when the cluster reached its revisions.
+_SAVE_INTERVAL = 300.0
 _JITTER = 1 << 20  # bytes by which the size in use may fall without a compaction
 _WAITING = (State.QUEUED, State.STALLED, State.SNAPSHOT, State.COMPACTING)
 _UNKNOWN = Contents()
@@ -193,7 +197,7 @@ class Maintainer:
         instructions: store.Instructions,
         here: EndpointStatus,
     ) -> Situation:
-        """Return the policy's input."""
+        """Measure the cluster, and return the facts from which the maintenance policy decides."""
         found, options = survey.take_survey(client, here), instructions.options
         history = History()
         if found.full:
@@ -218,7 +222,7 @@ class Maintainer:
         return dataclasses.replace(now, settled=self._has_settled(client, found, now))
 
     def _has_settled(self, client: Client, found: survey.Survey, now: Situation) -> bool:
-        """Return whether the size in use is up to date, and has stopped falling."""
+        """Return whether the database's size in use is up to date, and has stopped falling."""
         last, self._last, self._surveyed_at = self._last, found, time.monotonic()
         settled = (
             last is not None
@@ -329,8 +333,8 @@ class Maintainer:
             return
         stopped = messages.needs_operator(before)
         if stopped and before.full and full and decision.state is State.COMPACTING:
-            # While an operator deletes keys, each deletion is compacted. Do not report that, or
-            # the status would flap.
+            # While an operator deletes keys to free space, the keeper compacts after each
+            # deletion. Do not report these compactions, or the unit's status would flap.
             return
         self._save(in_use=in_use, **changes)
         log.info(

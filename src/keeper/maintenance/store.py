@@ -26,7 +26,11 @@ TIMELINE = keeper_files.STATUS.with_name("revisions.json")
 
 @dataclasses.dataclass(frozen=True)
 class Instructions:
-    """The operator's options, and the operation of the charm that maintenance must wait for."""
+    """The charm's instructions for automatic maintenance.
+
+    `options` holds the operator's settings. `hold` names the charm operation, if any, that
+    maintenance must wait for.
+    """
 
     options: Options
     hold: Hold = Hold.NONE
@@ -60,7 +64,7 @@ def read_report(path: pathlib.Path = REPORT) -> Report:
 
 
 def write_timeline(timeline: Timeline, path: pathlib.Path) -> None:
-    """Write the timeline of revisions."""
+    """Write the record of when the cluster reached its revisions."""
     _write(path, _TIMELINE.to_json(timeline))
 
 

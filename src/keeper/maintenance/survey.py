@@ -68,7 +68,11 @@ def take_survey(client: Client, here: EndpointStatus) -> Survey:
 
 
 def _measure(client: Client, member: Member, *, ready: bool) -> tuple[Database, str]:
-    """Return a member's database and its metrics page. A member that fails is not ready."""
+    """Return the sizes and quota of a member's database, and the member's metrics page.
+
+    If the member is unhealthy or a request fails, the database is marked as not ready and the page
+    is "".
+    """
     unknown = Database(member.id, member.name), ""
     if not member.healthy:
         return unknown

@@ -22,12 +22,18 @@ if TYPE_CHECKING:
     from etcd.client.api import Client
     from etcd.client.responses import KeyValue
 
-_PROBE_RATIO = 100  # each step back is 1/100 of the distance from the newest revision
+# The search for a deleted key goes back in growing steps. Each step is the distance from the
+# newest revision, divided by this number.
+_PROBE_RATIO = 100
 _CLOCK_SKEW = 600.0  # seconds by which an API server's clock may be ahead of the archiver's
 
 
 class Rewound(NamedTuple):
-    """An object's last version without a deletion timestamp, and the revision that replaced it."""
+    """A Kubernetes object as it was just before its deletion began.
+
+    `entry` is the object's last version without a deletion timestamp. `began` is the revision at
+    which that version was replaced.
+    """
 
     entry: KeyValue
     began: int
@@ -71,7 +77,7 @@ def find_in_cluster(client: Client, key: bytes) -> int:
 
 
 def _find_start(client: Client, entry: KeyValue, present: int, absent: int) -> int:
-    """Return the revision at which the deletion began, or 0 if that history is gone.
+    """Return the revision at which a key's deletion began, or 0 if etcd has compacted it.
 
     The key exists at revision `present`, and no longer exists at the later revision `absent`.
     """

@@ -21,7 +21,8 @@ from etcd import protowire
 DEFAULT_ROOT = b"/registry/"
 _PROTOBUF = b"k8s\0"
 _ENCRYPTED = b"k8s:enc:"
-_RAW, _METADATA = 2, 1  # fields of runtime.Unknown, and of every object
+# Protobuf field numbers: `raw` in runtime.Unknown, and `metadata` in every Kubernetes object.
+_RAW, _METADATA = 2, 1
 _UID, _DELETION_TIMESTAMP, _GRACE_PERIOD, _OWNER_REFERENCES = 5, 9, 10, 13  # fields of ObjectMeta
 _SECONDS = 1  # field of Time
 _OWNER_UID = 4  # field of OwnerReference
@@ -47,7 +48,11 @@ def namespace_key(root: bytes, namespace: bytes) -> bytes:
 
 
 def has_subdirectories(name: bytes) -> bool:
-    """Return whether a directory below the root holds resources rather than namespaces."""
+    """Return whether keys under `<--etcd-prefix>/<name>/` continue with a resource type.
+
+    That is the case for API groups and for `services`. Under other names, the next part of a
+    namespaced object's key is its namespace.
+    """
     return b"." in name or name == b"services"
 
 

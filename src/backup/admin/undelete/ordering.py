@@ -26,7 +26,9 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 _MAX_DEPTH = 6  # levels of ownership that are followed; this also ends a cycle of owners
-_OPAQUE_WAVE = _MAX_DEPTH + 1  # for objects whose chain of owners cannot be read
+# Objects are written in numbered groups, called waves. This wave is for objects whose chain of
+# owners cannot be read.
+_OPAQUE_WAVE = _MAX_DEPTH + 1
 _NAMESPACE_WAVE = _OPAQUE_WAVE + 1
 
 
@@ -34,9 +36,10 @@ class Position(NamedTuple):
     """The place of a key in the order of writing.
 
     Attributes:
-        wave: keys of different waves are written with a pause in between.
+        wave: the number of the group of keys that this key is written with. There is a pause
+            between two groups.
         revision: the creation revision of the key, or of its newest owner if that is later.
-        depth: the length of its chain of restored owners.
+        depth: the length of the key's chain of owners, counting only owners that are restored too.
     """
 
     wave: int

@@ -44,7 +44,7 @@ class Plan:
         self._database = database
 
     def add(self, entry: NewKey, position: Position) -> int:
-        """Add a key to restore, and return its number."""
+        """Add a key to restore, and return the row number that identifies it in this plan."""
         number = self._database.execute(
             "INSERT INTO keys VALUES (NULL, ?, NULL, ?, ?, ?)", (entry.key, *position)
         ).lastrowid
@@ -84,7 +84,10 @@ class Plan:
         return (key for (key,) in self._database.execute(query, (reason and reason.value,)))
 
     def iter_writes(self) -> Iterator[tuple[int, int, NewKey]]:
-        """Yield the number, the wave and the entry of each key to restore, in writing order."""
+        """Yield (row number, wave, entry) for each key to restore, in the order of writing.
+
+        A wave is a group of keys that are written without a pause in between.
+        """
         rows = self._database.execute(
             "SELECT id, wave, key, value, lease FROM keys INDEXED BY write_order "
             "CROSS JOIN contents USING (id) WHERE skipped IS NULL "

@@ -41,8 +41,9 @@ class Findings:
     Attributes:
         existed: the number of selected keys at the chosen revision.
         size: bytes of the keys and values to restore.
-        terminating: the deleted objects whose deletion had already begun.
-        unusable_namespaces: namespaces that get objects back, but are absent or terminating.
+        terminating: the deleted objects whose deletion had already begun at the chosen revision.
+        unusable_namespaces: the namespaces into which objects are restored, but which do not exist
+            or are terminating.
         encrypted_namespace: a namespace object to restore is encrypted, so it may have a deletion
             timestamp that cannot be seen.
     """

@@ -27,8 +27,8 @@ if TYPE_CHECKING:
 
     from etcd.client.api import Client
 
-_MAX_NAMED = 20  # restored keys in the outcome
-_MAX_NAMED_SKIPPED = 1000  # skipped keys in the outcome, for each reason
+_MAX_NAMED = 20  # the most restored keys that an `Outcome` lists by name
+_MAX_NAMED_SKIPPED = 1000  # the most skipped keys that an `Outcome` lists by name, per reason
 _ROW_OVERHEAD = 50  # minimum bytes per key in etcd's database, in addition to name and value
 
 
@@ -180,7 +180,7 @@ def _write(client: Client, plan: Plan) -> None:
 
 
 def _save(plan: Plan, path: str) -> None:
-    """Write a line of JSON for each key."""
+    """Write a new file with one JSON line per key: its name, and any reason for skipping it."""
     with diff.create_private(path) as file:
         for reason in (None, *Reason):
             for key in plan.iter_keys(reason):

@@ -115,7 +115,11 @@ class Selection:
         return bool(self.exclude) and _matches(self.exclude, key)
 
     def is_transient(self, key: bytes) -> bool:
-        """Return whether a key is an event or a leader-election lease that was not asked for."""
+        """Return whether a key is skipped by default because it is short-lived.
+
+        This applies to Kubernetes events and leader-election leases, unless the operator asked for
+        them explicitly.
+        """
         return key.startswith(self._transient_prefixes)
 
     @functools.cached_property
@@ -132,7 +136,10 @@ class Selection:
 
 
 def _parse_patterns(texts: Iterable[str]) -> tuple[bytes, ...]:
-    """Split at commas. A pattern that ends in a slash stands for everything below it."""
+    """Return the shell-style key patterns in these comma-separated lists.
+
+    A pattern that ends in a slash gets a `*` appended, so that it matches every key below it.
+    """
     patterns = (part.strip() for text in texts for part in text.split(","))
     return tuple(
         (f"{each}*" if each.endswith("/") else each).encode() for each in patterns if each

@@ -14,13 +14,15 @@ from etcd.client.bulk import NewKey
 if TYPE_CHECKING:
     from etcd.client.api import Client
 
-_MAX_KEYS = 128  # in a transaction: the default of max-txn-ops
-_MAX_BYTES = 1 << 20  # in a transaction: below the default of max-request-bytes
+_MAX_KEYS = 128  # the most keys in one transaction; etcd's default for max-txn-ops
+_MAX_BYTES = 1 << 20  # the most bytes in one transaction; below etcd's default max-request-bytes
 _OVERHEAD = 40  # bytes that a key needs in a request, apart from its name and value
-_WAVE_PAUSE = 2.0  # seconds for Kubernetes' controllers to see a wave; see `ordering`
+# Seconds to pause after each group of keys, so that Kubernetes' controllers see owners before
+# their dependents. See `ordering`.
+_WAVE_PAUSE = 2.0
 _TOO_LARGE = ("request is too large", "larger than max")  # etcd's text, and gRPC's
 
-_Batch = dict[int, NewKey]  # by number in the plan
+_Batch = dict[int, NewKey]  # maps a key's row number in the plan to the key and its value
 
 
 class Writer:
@@ -70,7 +72,11 @@ class Writer:
             batch = self._without_existing(batch)
 
     def _without_existing(self, batch: _Batch) -> _Batch:
-        """Return the keys that still do not exist."""
+        """Return the keys of a batch that do not exist in the cluster.
+
+        A key that exists with the planned value counts as written. A key that exists with another
+        value is marked as skipped in the plan.
+        """
         left: _Batch = {}
         for number, entry in batch.items():
             current = bulk.get(self._transport, entry.key)
@@ -111,5 +117,8 @@ class Writer:
 
 
 def _size(entry: NewKey) -> int:
-    """Return the bytes of a key in a request. Its name is in the condition and in the put."""
+    """Return how many bytes a key adds to a transaction request.
+
+    The key's name counts twice, because it appears both in the condition and in the put.
+    """
     return 2 * len(entry.key) + len(entry.value) + _OVERHEAD
