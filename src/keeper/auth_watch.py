@@ -22,11 +22,15 @@ if TYPE_CHECKING:
 log = logging.getLogger("etcd-keeper")
 
 _POLL = 5.0  # seconds between two polls while authentication is recorded as disabled
-_SLOW = 60.0  # seconds between two triggered hooks, and between two polls while it is enabled
+# Seconds between two triggered hooks, and between two polls while authentication is enabled.
+_SLOW = 60.0
 
 
 class AuthWatch:
-    """Compares the enabled flag with its record while this unit is the Juju leader."""
+    """Triggers a hook when etcd's authentication setting differs from what the charm recorded.
+
+    It does so only while this unit is the Juju leader.
+    """
 
     def __init__(
         self, wake: Callable[[], object], config: pathlib.Path = keeper_files.CONFIG
@@ -51,7 +55,9 @@ class AuthWatch:
                 log.debug("cannot tell whether authentication is enabled: %s", error)
 
     def poll(self) -> None:
-        """Read the flag if that is due, and trigger a hook if it differs from the record.
+        """Ask etcd whether authentication is enabled, unless polling is paused.
+
+        Trigger a hook if the answer differs from what the charm has recorded.
 
         Raises:
             errors.EtcdError: etcd does not respond, or the hook cannot be triggered.
@@ -69,7 +75,8 @@ class AuthWatch:
         if enabled != recorded:
             keeper_files.AUTH_CHANGED.touch()
             self._wake()
-        # etcd 3.4 logs a warning for each poll while authentication is enabled. Noticing late
-        # that it was disabled exposes no data.
+        # Poll less often while authentication is enabled, because etcd 3.4 then logs a warning for
+        # each poll. No data is exposed if the charm is late to notice that authentication was
+        # disabled.
         self._recorded = recorded
         self._paused_until = time.monotonic() + _SLOW if enabled or recorded else -math.inf
