@@ -7,11 +7,12 @@ LEASE = 30.0
 
 
 class Leadership:
-    """The results of the `is-leader` checks in one hook, starting before any record is read.
+    """The results of the `is-leader` checks in one hook.
 
-    If two checks are more than `LEASE` seconds apart, another unit may have been the leader in
-    between and written records. This hook's copies would be out of date, and writing from them
-    would undo the other unit's changes. The hook therefore stops acting as the leader.
+    The first check is made before the hook reads any of the leader's records. If two checks are
+    more than `LEASE` seconds apart, another unit may have been the leader in between and changed
+    those records. This hook's copies would be out of date, and writing from them would undo the
+    other unit's changes. The hook therefore stops acting as the leader.
     """
 
     def __init__(self) -> None:

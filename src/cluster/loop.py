@@ -156,7 +156,7 @@ def run(
             if not leaves:
                 break
         if any(step.ends_hook for step in done):
-            if commits_restore(plan):  # Clients wait for the next hook.
+            if commits_restore(plan):  # Clients are blocked until the next hook, so run it now.
                 yield ScheduleHook(0.0, exactly=True)
             elif _needs_follow_up(plan):
                 yield ScheduleHook(RETRY_DELAY, exactly=True)
@@ -167,7 +167,9 @@ def run(
     else:
         yield ScheduleHook(RETRY_DELAY)
     stays = leaves and bool(plan.steps)
-    if stays:  # A failed hook writes nothing, so schedule an extra hook that can.
+    # If the unit must stay, this hook fails and Juju discards its databag writes. So schedule an
+    # extra hook, which can succeed and publish them.
+    if stays:
         yield ScheduleHook(RETRY_DELAY, exactly=True)
     return Outcome(plan, stays)
 
@@ -212,7 +214,7 @@ def _execute_steps(
 
 
 def _starts_data(plan: Plan) -> bool:
-    """Return whether the plan starts etcd, or puts data in place, for the committed generation."""
+    """Return whether the plan starts etcd on the current cluster's data, or installs that data."""
     return any(step.starts_data for step in plan.steps)
 
 
@@ -236,7 +238,7 @@ def _needs_follow_up(plan: Plan) -> bool:
 
 
 def bootstrap_token(step: steps.Step) -> str:
-    """Return the token of the generation that the step prepares or activates, or "".
+    """Return the token of the new cluster whose data the step prepares or starts, or "".
 
     If such a step fails, the unit publishes the failure so that the leader can cancel or roll
     back.

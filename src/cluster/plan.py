@@ -175,7 +175,8 @@ def _schedule_poll(view: View, state: State) -> Steps:
         return (steps.ScheduleReconcile(SLOW),) if view.leader else ()
     preparing = proposal is not None and proposal.source is generation.Source.BACKUP
     if state is State.UPGRADING and rolling_restart.another_holds_lock(view):
-        # The lock holder triggers an event when it has restarted.
+        # Slow polling is enough: the unit that holds the restart lock triggers a relation event
+        # when it has restarted.
         return (steps.ScheduleReconcile(SLOW),)
     seconds = SLOW if preparing or state in _SLOW_POLL_STATES else QUICK
     deadlines = (rollout.settles_in, restore.hold_time_left, bootstrap.loss_wait_left)
@@ -185,8 +186,8 @@ def _schedule_poll(view: View, state: State) -> Steps:
 def only_awaits_new_units(view: View) -> bool:
     """Return whether this non-leader only waits for new units to join.
 
-    It need not poll: a new unit triggers a relation event, and the Juju leader watches the
-    timeouts.
+    Such a unit need not poll: a new unit triggers a relation event, and the Juju leader watches
+    the timeouts.
     """
     members, own = view.etcd.members, queries.own_member(view)
     if view.leader or members is None or own is None or own.id != view.etcd.local_id:

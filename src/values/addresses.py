@@ -29,7 +29,8 @@ def parse(text: str, default_port: int) -> tuple[str, ...]:
     text = text.strip()
     if text.startswith("[") and text.endswith("]") and not _is_ipv6(text[1:-1]):
         inner = text[1:-1]
-        text = inner if inner.find("[") <= inner.find("]") else text  # not `[::1], [::2]`
+        # Strip the brackets of a YAML list, but not those of IPv6 addresses, as in `[::1], [::2]`.
+        text = inner if inner.find("[") <= inner.find("]") else text
     words = (word.strip("\"'") for word in re.split(r"[\s,]+", text))
     urls = {parse_entry(word, default_port) for word in words if word not in ("", "-")}
     if len(urls) > MAX_ENTRIES:

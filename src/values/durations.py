@@ -43,9 +43,10 @@ def parse(text: str, *, bare_unit: int | None = None, months_in: str = "M") -> f
 
     Args:
         text: numbers with units, such as `1h 30min`, or a period, such as `daily` or `@daily`.
-        bare_unit: the unit of a whole number that has none, in seconds. None requires a unit.
-        months_in: which of the letters `m` and `M` could mean months in this context. A duration
-            whose only unit is such a letter is rejected as ambiguous.
+        bare_unit: the seconds in the unit that is assumed for a whole number without a unit, such
+            as 3600 for hours. If it is None, such a number is rejected.
+        months_in: the letters, out of `m` and `M`, that could mean months as well as minutes for
+            this option. A duration whose only unit is such a letter is rejected as ambiguous.
 
     Raises:
         AmbiguousValueError: the unit is missing, or could be minutes or months.

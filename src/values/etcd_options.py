@@ -31,7 +31,9 @@ _ETCD_DURATION = re.compile(r"[0-9]+|(?:[0-9]+[hms])+")
 
 @dataclasses.dataclass(frozen=True)
 class Option:
-    """How one option is parsed: by exactly one of `limits`, `choices`, `normalize`, `switch`.
+    """How one charm option is parsed.
+
+    Exactly one of `limits`, `choices`, `normalize` and `switch` is set.
 
     Attributes:
         name: the option's name in `config.yaml`, and usually also in etcd's configuration file.
@@ -40,8 +42,8 @@ class Option:
         normalize: validates a text, given all other options, and returns its canonical spelling.
         convert: turns the canonical spelling into the value of the field.
         switch: the option is a boolean that is off by default. While it is off, it is left out of
-            the fingerprint and the file. Both then stay the same as in a charm revision without
-            the option.
+            the options' fingerprint and etcd's configuration file. A refresh from a charm revision
+            without the option then changes neither of them, and so does not restart etcd.
     """
 
     name: str

@@ -77,7 +77,8 @@ def parse(text: str, now: float) -> float:
 
     Args:
         text: the operator's input.
-        now: the current Unix time. It completes a relative time, or a missing date or year.
+        now: the current Unix time. It is the base of a relative time, and supplies a missing date
+            or year.
 
     Raises:
         AmbiguousValueError: the zone is missing, or the text has several meanings.
@@ -209,6 +210,9 @@ def _parse_named_month(words: list[str], today: datetime.date) -> datetime.date:
 
 
 def _position(word: str, names: tuple[str, ...]) -> int:
-    """Return the position, from 1, of the name that a word spells or abbreviates, or else 0."""
+    """Return the 1-based position of the month or weekday that a word names, or 0 if none.
+
+    The word may be abbreviated.
+    """
     found = (i for i, name in enumerate(names, 1) if len(word) >= 3 and name.startswith(word))
     return next(found, 0)

@@ -104,7 +104,10 @@ def active_clients(
 
 
 def wanted_accounts(view: AccessView, record: AccessRecord) -> dict[str, Account]:
-    """Return the users that should exist, given the updated record."""
+    """Return the etcd users that should exist, by name.
+
+    `record` is the newly planned access record, not the previous hook's `view.record`.
+    """
     managed = bool(record.managed_since)
     accounts = {
         user: operator_account(clients, managed=managed)
@@ -132,7 +135,8 @@ def plan_changes(
     Args:
         etcd: the current users and roles.
         accounts: the users that should exist.
-        stale_passwords: users whose password in etcd may not be the right one.
+        stale_passwords: the users whose password in etcd may differ from the one that the charm
+            holds.
     """
     stale = set(stale_passwords)
     changes: list[Change] = []

@@ -31,11 +31,12 @@ _OTHER_PREFIX = "Configure the application with another prefix"
 
 
 def _continuing_grants(view: AccessView) -> Iterator[Grant]:
-    """Yield the recorded grants that an application still asks for.
+    """Yield each previously accepted request (`Grant`) that its application still makes.
 
     Some applications renew a certificate by replacing the whole request, which changes its ID. So
     a new request takes over the grant of a withdrawn request with the same relation and prefix.
-    The old certificate then keeps working for the overlap, as in any other renewal.
+    The old certificate then keeps working for the time in the option `authority-overlap`, as in
+    any other renewal.
     """
     requested = {request.key for request in view.requests}
     recorded = {grant.key for grant in view.record.grants}

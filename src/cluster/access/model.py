@@ -30,7 +30,7 @@ class Permission(NamedTuple):
     @classmethod
     def for_prefix(cls, prefix: str, *, read_only: bool = False) -> Permission:
         """Return the permission for all keys with a prefix. An empty prefix means every key."""
-        key = prefix.encode()  # UTF-8 has no byte 0xff, so the last byte can always be raised.
+        key = prefix.encode()  # UTF-8 has no byte 0xff, so the last byte can be incremented.
         end = key[:-1] + bytes([key[-1] + 1]) if key else b"\0"
         return cls(key or b"\0", end, READ if read_only else READWRITE)
 
@@ -124,9 +124,10 @@ class ClientCertificate:
     Attributes:
         user: its common name.
         fingerprint: its SHA-256, in hexadecimal.
-        trust_pem: what the members must add to their trusted CAs to accept it, or "" if one of
-            those CAs signed it.
-        name_bytes: how much `trust_pem` adds to the list of CA names in each TLS handshake.
+        trust_pem: the PEM that the members must add to their trusted CAs to accept this
+            certificate. It is "" if a CA that they already trust signed the certificate.
+        name_bytes: the number of bytes that `trust_pem` adds to the list of CA names in each TLS
+            handshake.
         issued_by_operator: it came from `generate-client-certificates`.
     """
 
@@ -184,7 +185,8 @@ class Grant:
         relation: the relation's ID.
         request: the request's ID.
         prefix: the keys that all of its credentials may read and write.
-        current: the credential in the published answer, or None before the first answer.
+        current: the credential that the charm's published response names, or None before the first
+            response.
         pending: a credential that not every member accepts yet.
         previous: replaced credentials. They keep working for the time in `authority-overlap`.
     """
@@ -211,6 +213,9 @@ class Grant:
 class Pin:
     """A client certificate that the members trust without its CA. This is a stored record.
 
+    Each change to the set of these certificates gets a number, the trust version
+    (`Trust.version`).
+
     Attributes:
         user: its common name. No other application may use it for as long as the pin exists.
         relation: the relation that sent it.
@@ -229,24 +234,26 @@ class Pin:
 
     @property
     def listed(self) -> bool:
-        """Whether the current trust version includes this certificate."""
+        """Whether the current list of individually trusted certificates includes this one."""
         return bool(self.added) and not self.dropped
 
     def may_be_loaded(self, loaded_version: int) -> bool:
         """Return whether any member may trust this certificate.
 
         Args:
-            loaded_version: the oldest trust version that any member runs with.
+            loaded_version: the oldest version of the trusted certificates (`Trust.version`) that
+                any running member has loaded.
         """
         return self.listed or self.dropped > loaded_version
 
 
 @dataclasses.dataclass(frozen=True)
 class Trust:
-    """The pinned certificates. This is a stored record.
+    """The stored record of the client certificates that members trust without their CA ("pins").
 
     Attributes:
-        version: increases with every change of `bundle`. Each version costs a rolling restart.
+        version: increases with every change of `bundle`. Members load a new version only by a
+            rolling restart.
         pins: the pins by fingerprint.
         queued: the fingerprints that the next version will add or drop.
         first_queued_at: when `queued` stopped being empty, in Unix seconds.
@@ -270,13 +277,14 @@ class AccessRecord:
     """What the leader keeps in the peer relation. It holds no secret.
 
     Attributes:
-        managed_since: when the charm announced that it turns authentication on, in Unix seconds.
-            It is 0 if authentication is off, or was turned on by hand.
+        managed_since: when the charm recorded its decision to turn authentication on, in Unix
+            seconds. It is 0 if authentication is off, or was turned on by hand.
         grants: the accepted requests.
-        trust: the pinned certificates.
-        passwords: a fingerprint of the password that was set for each operator client's user.
-        released: for a user that a relation has stopped using, when that happened. Certificates
-            that were issued for that user until then no longer give access.
+        trust: the client certificates that the members trust without their CA.
+        passwords: maps the user of each certificate that an operator issued to a fingerprint of
+            the password that the charm set for that user.
+        released: maps a user name to the Unix time at which a relation stopped using that user.
+            Certificates that were issued for the user up to that time no longer give access.
         secrets: the labels of the Juju secrets that were created for the relations.
     """
 
@@ -289,7 +297,7 @@ class AccessRecord:
 
     @property
     def relation_users(self) -> dict[str, int]:
-        """The relation ID for each user name that a grant or a pinned certificate uses."""
+        """Maps each user name in `grants` or `trust` to the ID of the relation that uses it."""
         pinned = {pin.user: pin.relation for pin in self.trust.pins.values()}
         return pinned | {
             c.user: grant.relation for grant in self.grants for c in grant.credentials
@@ -307,13 +315,15 @@ class AccessView:
         record: the record as of the previous hook.
         etcd: the users and roles, or None if they cannot be read or changed now.
         clients: the valid certificates that operators have issued.
-        password_fingerprints: for each user in `clients`, what `AccessRecord.passwords` should be.
+        password_fingerprints: maps each user in `clients` to the fingerprint of the password that
+            the user should have. It is compared with `AccessRecord.passwords`.
         db_related: an application is related on `db`.
         unrecorded_clients: certificates for `DB_USER` may exist that the charm has no record of.
         related: an application is related on `etcd-client`.
-        requests: the requests of those applications.
+        requests: the requests of the applications that are related on `etcd-client`.
         unreadable: relations whose requests cannot be read. They keep what they were granted.
-        loaded_version: the lowest trust version that any member runs with.
+        loaded_version: the oldest version of the trusted client certificates (`Trust.version`)
+            that any running member has loaded.
         overlap: how long a replaced certificate keeps working.
     """
 

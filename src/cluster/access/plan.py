@@ -82,13 +82,17 @@ def plan_access(view: AccessView) -> AccessPlan:
 
 
 def affected_users(view: AccessView) -> list[str]:
-    """Return the common names of the issued certificates that the JSON gateway would reject."""
+    """Return the users whose certificates etcd's JSON gateway rejects if authentication is on.
+
+    These are the users of the issued certificates that have a common name, plus the shared user of
+    the `db` relation if an application is related there.
+    """
     names = {client.user for client in view.clients if not client.gateway}
     return sorted(names | {DB_USER} if view.db_related else names)
 
 
 def _managed_since(view: AccessView) -> float:
-    """Return the new value of `AccessRecord.managed_since`."""
+    """Return when the charm decided to turn authentication on (`AccessRecord.managed_since`)."""
     since = min(view.record.managed_since, view.now)
     if view.option is False:
         return 0.0
@@ -111,11 +115,11 @@ def _enable_time(view: AccessView, since: float) -> float | None:
 
 
 def _released(view: AccessView, record: AccessRecord) -> dict[str, float]:
-    """Return the new value of `AccessRecord.released`.
+    """Return when relations stopped using each user, as the new `AccessRecord.released`.
 
-    An application may send a certificate from `generate-client-certificates` on its relation.
-    Such a certificate normally has full access. This record keeps it from getting that access when
-    the relation is removed.
+    An application may send a certificate from `generate-client-certificates` on its relation. Such
+    a certificate normally has full access, but the relation limits it to a prefix. The recorded
+    time keeps the certificate from getting full access when the relation is removed.
     """
     ended = view.record.relation_users.keys() - record.relation_users.keys()
     released = view.record.released | dict.fromkeys(ended, view.now)

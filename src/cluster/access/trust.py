@@ -27,7 +27,10 @@ MAX_PREVIOUS = 2
 
 
 def expire_previous(view: AccessView, grant: Grant) -> Grant:
-    """Return the grant without credentials that were replaced over `authority-overlap` ago."""
+    """Return the grant without credentials that were replaced and whose overlap has ended.
+
+    A replaced credential keeps working for the time in the option `authority-overlap`.
+    """
     kept = tuple(c for c in grant.previous if not view.overlap.is_over(c.replaced_at, view.now))
     return dataclasses.replace(grant, previous=kept)
 
@@ -39,7 +42,10 @@ def update_pins(
     *,
     enforced: bool,
 ) -> Trust:
-    """Queue the certificates to add or drop, and make a new trust version of them when it is due.
+    """Return the updated record of the client certificates that members trust individually.
+
+    Certificates to add or drop are queued first. When the queue is due, all of its changes become
+    one new `Trust.version`, which the members load in a rolling restart.
 
     Args:
         view: the policy's input.
@@ -80,7 +86,10 @@ def update_pins(
 
 
 def release_time(trust: Trust, loaded_version: int) -> float:
-    """Return the Unix time at which the queued changes are released, if no more are queued."""
+    """Return the Unix time at which the queued changes to the trusted certificates are due.
+
+    Queueing another change can postpone this time, up to `MAX_DELAY` after the first change.
+    """
     latest = trust.first_queued_at + MAX_DELAY
     restarting = loaded_version < trust.version
     return latest if restarting else min(latest, trust.last_queued_at + SETTLE)

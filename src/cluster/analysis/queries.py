@@ -54,9 +54,10 @@ def unreported_units(view: View) -> tuple[Unit, ...]:
 
 
 def token_of(view: View, unit: Unit) -> str | None:
-    """Return the token that identifies which generation the unit's data belongs to, if any.
+    """Return the cluster token of the unit's data, or None if the unit has no data.
 
-    For this unit it is read from the disk, and for other units from their databags.
+    The token identifies the generation (one start of the cluster from some data) that the data
+    belongs to. For this unit it is read from the disk, and for other units from their databags.
     """
     return view.disk.token if unit.name == view.me else unit.token
 
@@ -69,7 +70,8 @@ def has_committed_data(view: View, unit: Unit) -> bool:
 def is_member_of(member: Member, unit: Unit) -> bool:
     """Return whether the member belongs to the unit, by member ID, name or peer URL.
 
-    A unit with another unit's storage runs as a member that still has the other unit's name.
+    A unit that was given another unit's storage runs the member on that storage, and this member
+    keeps the other unit's name.
     """
     if unit.member_id == member.id:
         return True
@@ -248,10 +250,10 @@ def voters_to_publish(
 ) -> KnownVoters:
     """Return the voter list that a unit should publish.
 
-    Every change triggers a hook on all other units, so the list changes as rarely as possible:
-    only when a voter has left, when this unit has become a voter, or when quorum is lost. The
-    lists are read only after quorum is lost. A list may lack a newer voter, because that voter
-    publishes its own list.
+    Every change to the published list triggers a hook on all other units, so the list changes as
+    rarely as possible: only when a voter has left, when this unit has become a voter, or when
+    quorum is lost. Units read each other's lists only after quorum is lost. It is safe for a list
+    to lack a voter that joined later, because that voter publishes its own list.
 
     Args:
         told: the list that the unit published last.
@@ -274,8 +276,9 @@ def reported_voter_lists(view: View, token: str) -> tuple[tuple[str, ...], ...]:
 def is_preparing_restore(view: View) -> bool:
     """Return whether a restore is being prepared.
 
-    No voter may be added meanwhile. The published voter lists decide whether the old cluster could
-    keep serving after the new one starts.
+    No voter may be added while a restore is being prepared. The charm uses the voter lists that
+    units have published to decide whether the old cluster could keep serving after the new one
+    starts, and a new voter would be missing from those lists.
     """
     proposal = view.proposal
     return proposal is not None and proposal.source is generation_model.Source.BACKUP
@@ -295,8 +298,8 @@ def data_owner(view: View, unit: Unit) -> str:
 def voter_lists(view: View, token: str) -> tuple[tuple[str, ...], ...]:
     """Return the published voter lists of the cluster `token`.
 
-    If no unit has published a list for the committed generation, return its initial members as the
-    only list.
+    If `token` is that of the current cluster (the committed generation) and no unit has published
+    a list for it, return the cluster's initial members as the only list.
     """
     told, generation = reported_voter_lists(view, token), view.generation
     if told or generation is None or generation.token != token:
@@ -305,7 +308,7 @@ def voter_lists(view: View, token: str) -> tuple[tuple[str, ...], ...]:
 
 
 def no_quorum_timer_key(generation: Generation) -> str:
-    """Return the key of the timer that runs while no quorum of the generation responds."""
+    """Return the key of the timer that measures how long the cluster has had no quorum."""
     return f"silent:{generation.number}"
 
 
@@ -317,7 +320,7 @@ def quorum_timed_out(view: View) -> bool:
 
 
 def others_saw_quorum(view: View) -> bool:
-    """Return whether another running unit has seen a quorum of the committed generation."""
+    """Return whether another running unit has seen the current cluster reach quorum."""
     generation = view.generation
     return generation is not None and any(
         u.started and u.voters_of == generation.token for u in view.units if u.name != view.me
@@ -327,7 +330,8 @@ def others_saw_quorum(view: View) -> bool:
 def facts_of(view: View, unit: Unit) -> DiskFacts | None:
     """Return the raft position and revision of the unit's data.
 
-    Return None unless they were read while etcd was stopped, because only then are they final.
+    Return None unless these values were read while the unit's etcd was stopped, because a running
+    etcd can still change them.
     """
     if unit.name == view.me:
         running = view.etcd.service is Service.RUNNING
@@ -336,17 +340,17 @@ def facts_of(view: View, unit: Unit) -> DiskFacts | None:
 
 
 def next_number(view: View) -> int:
-    """Return the number of the next generation."""
+    """Return the number for the next bootstrap, restore, recovery or rollback (a generation)."""
     return (view.generation.number if view.generation else 0) + 1
 
 
 def ready_founders(view: View) -> tuple[Founder, ...]:
-    """Return a `Founder` for each live unit that has published its peer URL."""
+    """Return an initial member (`Founder`) for each live unit that has published its peer URL."""
     return tuple(Founder(u.name, u.peer_url) for u in alive_units(view) if u.peer_url is not None)
 
 
 def _is_founder(generation: Generation, unit: Unit) -> bool:
-    """Return whether the generation names the unit as a founder at its current address."""
+    """Return whether the unit, at its current peer URL, is an initial member of `generation`."""
     founder = generation.founder(unit.name)
     return founder is not None and founder.peer_url == unit.peer_url
 
@@ -363,17 +367,19 @@ def may_have_data(view: View, unit: Unit) -> bool:
 
 
 def may_start(view: View, unit: Unit) -> bool:
-    """Return whether the unit could start the committed generation at any time, without notice.
+    """Return whether the unit could start the current cluster before other units learn of it.
 
-    There are three cases. An initial member of an empty cluster needs no data to start. An initial
-    member of a restore downloads the backup again if it has lost the data. After a rollback, any
-    unit that kept the old data starts it again.
+    The current cluster is the committed generation. There are three cases. An initial member of an
+    empty cluster needs no data to start. An initial member of a restore downloads the backup again
+    if it has lost the data. After a rollback, any unit that kept the old data starts etcd on that
+    data again.
     """
     generation = view.generation
     if generation is None or unit.last_started >= generation.number:
         return False
     own = unit.name == view.me
-    # A unit publishes only one prepared token, which may hide data prepared for this generation.
+    # Another unit may have several prepared data directories, but it publishes the token of only
+    # one. So if it publishes any token, assume that it also has this generation's data.
     ready = is_ready_for(view.disk, generation) if own else unit.prepared is not None
     if generation.source is generation_model.Source.PREVIOUS:
         return ready
@@ -384,23 +390,26 @@ def may_start(view: View, unit: Unit) -> bool:
 
 
 def is_ready_for(disk: Disk, record: Generation) -> bool:
-    """Return whether the disk has the prepared or retained data that the generation needs."""
+    """Return whether the disk has the data from which the cluster in `record` starts.
+
+    A rollback starts from the retained old data. Any other start needs data in `prepared/`.
+    """
     back = record.source is generation_model.Source.PREVIOUS
     return record.token in (disk.kept if back else disk.prepared)
 
 
 def confirm_timer_key(generation: Generation) -> str:
-    """Return the key of the timer that runs while the generation is unconfirmed."""
+    """Return the key of the timer that runs until the leader confirms a new cluster as healthy."""
     return f"confirm:{generation.number}"
 
 
 def confirm_timeout(generation: Generation, policy: Policy) -> float:
-    """Return the seconds that a committed generation may take to become healthy."""
+    """Return the seconds that a newly started or restored cluster may take to become healthy."""
     return policy.confirm_deadline + generation.detail.size / DISK_READ_RATE
 
 
 def is_confirm_overdue(view: View) -> bool:
-    """Return whether the committed generation is still unconfirmed after `confirm_timeout`."""
+    """Return whether a new cluster is still not confirmed as healthy after `confirm_timeout`."""
     if view.generation is None or view.generation.confirmed:
         return False
     bound = confirm_timeout(view.generation, view.policy)
@@ -430,10 +439,11 @@ def holds_lock(view: View) -> bool:
 def another_may_be_restarting(view: View) -> bool:
     """Return whether another unit may be restarting now, so that no voter may be removed.
 
-    A leaving unit checks the restart lock, and the lock holder checks for leaving units. The unit
-    that checks second sees the other, so a removal and a restart never overlap. The holder gives
-    way by releasing the lock, and the leader revokes an unused lock after a timeout. A holder
-    whose member is already down is ignored, because the quorum checks count it as down.
+    A leaving unit checks the restart lock, and the lock holder checks for leaving units. Whichever
+    unit checks second sees the other, so a removal and a restart never overlap. If the lock holder
+    sees a leaving unit, it releases the lock. The leader also revokes an unused lock after a
+    timeout. A lock holder whose member is already down is ignored, because the quorum checks
+    already count that member as down.
     """
     turn = view.restart_lock
     unit = view.unit(turn.unit)
@@ -468,7 +478,7 @@ def any_unit_leaving(view: View) -> bool:
 
 
 def reported_failure(view: View) -> bool:
-    """Return whether this unit has reported that it cannot start the unconfirmed new cluster."""
+    """Return whether this unit has reported a failure to start a new, unconfirmed cluster."""
     generation, failure = view.generation, own_unit(view).failure
     return (
         generation is not None

@@ -28,7 +28,7 @@ def old_cluster_may_serve(view: View, token: str, founders: tuple[Founder, ...])
     told = queries.voter_lists(view, token) if token else ()
     on_old_data |= {u.name for u in view.units if may_have_joined(view, u, token)}
     if token and not told and (unknown or any(u.name not in names for u in others)):
-        return True  # The voters are unknown, so a single disk may be a quorum.
+        return True  # The voters are unknown, so one unit with old data may have quorum.
     for voters in told:
         moved = max(0, queries.quorum(len(names)) - len(names - set(voters)))
         gone = {name for name in voters if view.unit(name) is None}
@@ -45,15 +45,20 @@ def old_cluster_may_serve(view: View, token: str, founders: tuple[Founder, ...])
 
 
 def _may_have_left(gone: set[str], on_old_data: set[str]) -> int:
-    """Return how many voters without a unit may since have been removed from the cluster."""
+    """Return how many voters in a published list may no longer be members of the cluster.
+
+    These are the voters whose Juju unit is gone (`gone`), except those whose data another unit may
+    be running (`on_old_data`).
+    """
     return len(gone - on_old_data)
 
 
 def may_have_joined(view: View, unit: Unit, token: str) -> bool:
-    """Return whether a unit that published no data may since have joined the cluster `token`.
+    """Return whether a unit that last reported having no data may now be in the cluster `token`.
 
-    Two reports rule that out. The unit may have reported a later generation. Or it may have
-    reported that it reaches no quorum, and a unit withdraws that report before it joins.
+    A unit can join before its databag shows that it has. Either of two reports rules this out. The
+    first is that the unit already knows of a newer cluster that replaced `token`. The second is
+    that the unit cannot reach a quorum, because a unit withdraws that report before it joins.
     """
     record = view.generation
     heard = record is not None and unit.heard == record.token != token
@@ -75,8 +80,8 @@ def majority_removed(view: View) -> bool:
     """Return whether a majority of the voters' units was removed from Juju.
 
     A network partition does not change Juju's list of units, so this is never true for a minority
-    that is merely cut off. Every published voter list must have lost its majority. A unit with a
-    removed unit's storage counts in its place.
+    that is merely cut off. The majority must be gone from every voter list that units have
+    published. A removed unit does not count as gone if another unit now has its storage.
     """
     if view.generation is None or view.etcd.members is not None:
         return False
@@ -90,9 +95,9 @@ def majority_removed(view: View) -> bool:
 def no_unit_sees_quorum(view: View) -> bool:
     """Return whether every unit reports that it cannot reach a quorum.
 
-    A unit that reports nothing does not count: its machine may be healthy and serving elsewhere.
-    A report of missing or broken data is not enough either, because that unit may have joined
-    since.
+    If any unit has reported nothing, the result is False: its machine may be healthy and serving
+    where this unit cannot reach it. A report of missing or broken data is not enough either,
+    because that unit may have joined the cluster after it made the report.
     """
     return queries.quorum_timed_out(view) and all(
         u.unanswered for u in view.units if u.name != view.me
@@ -102,7 +107,8 @@ def no_unit_sees_quorum(view: View) -> bool:
 def disks_form_quorum(view: View) -> bool:
     """Return whether the units with usable data would have quorum if they could reach each other.
 
-    If so, fixing the network loses nothing, whereas a recovery may lose writes.
+    In that case, fixing the network restores quorum and loses nothing, whereas a recovery from a
+    single disk may lose writes.
     """
     if view.generation is None:
         return False
@@ -119,8 +125,9 @@ def disks_form_quorum(view: View) -> bool:
 def units_with_new_addresses(view: View) -> tuple[Unit, ...]:
     """Return the units with data, if quorum is lost only because all their addresses changed.
 
-    No member can then find another. If one member still has its old address, the other members
-    connect to it, and it replies over those connections. The result is empty in that case.
+    When all addresses have changed, no member can find another. If even one member still has its
+    old address, the other members connect to it, and it replies over those connections. The result
+    is empty in that case.
     """
     if view.generation is None or view.etcd.members is not None:
         return ()
@@ -160,10 +167,11 @@ def never_served(view: View) -> bool:
 
 
 def is_choosing_survivor(view: View) -> bool:
-    """Return whether an automatic recovery is comparing disks, so etcd must stay stopped.
+    """Return whether an automatic recovery is looking for the unit with the newest data.
 
-    The comparison starts only after `Policy.quorum_wait`. The published voter lists can be out of
-    date, so a member that returns before then may still restore quorum.
+    etcd must stay stopped while the units' disks are compared. The comparison starts only after
+    `Policy.quorum_wait`, because the published voter lists can be out of date, so a member that
+    returns within that time may still restore quorum.
     """
     return (
         queries.quorum_timed_out(view)

@@ -39,8 +39,9 @@ def first_revision(
     Args:
         snapshot: the revision of the restored data.
         live: the revision of the cluster being replaced, 0 if it does not respond.
-        disks: the known positions of the units' data.
-        record: the last committed generation, which records where earlier stores started.
+        disks: the raft position and revision of each unit's data, where known.
+        record: the record of the cluster's last start (its committed generation). It holds the
+            first revision of earlier restores.
         backups: the highest revision in the backups' manifests.
     """
     on_disk = (facts.revision for facts in disks if facts is not None)
@@ -56,7 +57,8 @@ def first_revision_from_view(view: View, *, backups: int = 0) -> int:
 def highest_known(record: Generation | None) -> int:
     """Return the highest revision at which any restored store has started so far.
 
-    Older versions of the charm recorded it as `revision` plus `bump`, instead of as `high`.
+    `SourceDetail.high` holds this revision. Older versions of the charm recorded it as the sum of
+    `SourceDetail.revision` and `SourceDetail.bump` instead.
     """
     if record is None:
         return 0

@@ -34,7 +34,7 @@ class Backend:
         unit: the unit. It has a client URL.
         address: the IP address at which its etcd serves clients, "" if unknown.
         covers: the load balancer or `client-address` hosts that its server certificate includes.
-        drains: the names of the members that it wants drained.
+        drains: the names of the members that this unit asks to take out of the load balancer.
     """
 
     unit: Unit
@@ -67,7 +67,7 @@ def hosts_of(urls: Iterable[str]) -> frozenset[str]:
 
 
 def drain_requests(backends: Sequence[Backend], members: Sequence[Member] | None) -> set[str]:
-    """Return the names of the members to drain.
+    """Return the names of the members that units have asked to take out of the load balancer.
 
     Requests count only from units whose own member is serving, because a dead machine could never
     withdraw its request.

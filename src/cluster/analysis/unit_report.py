@@ -28,10 +28,12 @@ class LocalFacts:
         joins: how often it was added as a learner within the last hour.
         options: fingerprint of the options that its etcd was last started with.
         cut_off: its etcd cannot dial a member that other members can reach.
-        waited: seconds since a quorum last responded, 0 while one does.
+        waited: seconds since a quorum last responded, or 0 if a quorum responds now.
         releases: the etcd releases on its machine.
-        trusted_cas: short fingerprints of the CAs in rotation that are in its trust files on disk.
-        presented_cas: short fingerprints of the CAs in rotation that signed its certificates.
+        trusted_cas: short fingerprints of the CAs in its trust files on disk. Only the old and new
+            CAs of a rotation in progress are listed.
+        presented_cas: short fingerprints of the CAs that signed its certificates. Only the old and
+            new CAs of a rotation in progress are listed.
         hung_restarts: how often its hung etcd was restarted within the last hour.
         zone: its machine's availability zone, "" to keep the published one.
     """
@@ -62,14 +64,15 @@ def describe_unit(
 ) -> Unit:
     """Return this unit's record, updated with what it has just observed.
 
-    A failure stays in the record until a quorum responds and the failed generation is neither
-    proposed nor committed.
+    The record may hold a failure to prepare or start a new cluster (a generation). That failure is
+    cleared only when a quorum responds and the failed generation is neither proposed nor
+    committed.
 
     Args:
         me: the published record, with the changes that steps have made since.
         etcd: the cluster as seen from this unit.
         disk: this unit's data root.
-        known: the remaining local facts.
+        known: what else this unit knows about itself.
         committed: the committed generation.
         proposal: the proposed generation.
         quorum_wait: seconds without quorum before that is reported (`Policy.quorum_wait`).

@@ -25,10 +25,10 @@ def by_member(members: Sequence[Member], units: Sequence[Unit]) -> dict[int, str
 
 
 def warning(members: Sequence[Member], units: Sequence[Unit]) -> str:
-    """Return a warning if the voters are in several zones but need one of them for quorum.
+    """Return a warning if the voters span several zones, but losing one zone would cost quorum.
 
-    A cluster in a single zone gets no warning, because it does not appear to be any safer than it
-    is. Neither does a cluster with a voter whose zone is unknown.
+    A cluster in a single zone gets no warning, because the operator does not expect it to survive
+    the loss of that zone. There is also no warning if any voter's zone is unknown.
     """
     voters = [member for member in members if not member.learner]
     counts = collections.Counter(by_member(voters, units).values())

@@ -60,9 +60,10 @@ class TrackedCA:
     Attributes:
         pem: the CA certificate.
         begun: when the leader first saw it.
-        everywhere: since when every unit has published it, 0 before that.
+        everywhere: the time since which every unit has published the CA, or 0 if some unit has not
+            published it yet.
         learnt: clients trust it, so members may present certificates that it signed.
-        idle: since when no unit has needed it, 0 while one does.
+        idle: the time since which no unit has needed the CA, or 0 if a unit still needs it.
     """
 
     pem: str
@@ -94,7 +95,8 @@ class Context:
     Attributes:
         units: the live units that have published anything.
         applications: whether related applications have received a CA bundle.
-        issued_at: when each still trusted client certificate was issued to a person, Unix seconds.
+        issued_at: the issue time, in Unix seconds, of each client certificate that was issued to a
+            person and is still trusted.
         overlap: how long clients have to start trusting a new CA.
         now: the time in Unix seconds.
     """

@@ -60,10 +60,10 @@ def begin(view: View) -> Steps | None:
 
 
 def advance(view: View) -> Steps | None:
-    """Move to the next stage once every unit has reported that it finished the current one.
+    """Move a CA rotation to its next stage once every unit has finished the current stage.
 
-    If a stage's start time is in the future, because an earlier leader's clock was ahead, reset
-    it.
+    A stage's start time can be in the future if an earlier leader's clock was ahead. This rule
+    then resets the start time.
     """
     for record in view.rotations if view.rotations and is_stable(view) else ():
         if record.since > view.now + MAX_CLOCK_SKEW:
@@ -95,7 +95,7 @@ def needs_polling(view: View) -> bool:
 
 
 def pending_units(view: View, record: Rotation) -> list[str]:
-    """Return the units that have not finished the current stage, including departing units."""
+    """Return the units that have not finished the rotation's stage, including departing units."""
     return [unit.name for unit in view.units if not _is_done(unit, record)]
 
 
@@ -112,7 +112,7 @@ def _is_done(unit: Unit, record: Rotation) -> bool:
 
 
 def _earliest_end(view: View, record: Rotation) -> float:
-    """Return the earliest time at which the stage may end, in Unix seconds."""
+    """Return the earliest Unix time at which the rotation's current stage may end."""
     if record.domain == rotation_record.PEER or record.stage not in (Stage.LEARN, Stage.SHOW):
         return record.since
     least = record.since + RELATION_DELAY

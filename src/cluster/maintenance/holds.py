@@ -24,7 +24,10 @@ def current_hold(
     rotations: Sequence[Rotation],
     units: Sequence[Unit],
 ) -> Hold:
-    """Return the operation in progress. If there are several, return the most restrictive."""
+    """Return the cluster operation, such as a restore, that maintenance must wait for, if any.
+
+    If several operations are in progress, return the one that restricts maintenance most.
+    """
     if proposal is not None or committed is None or not committed.confirmed:
         return Hold.RESTORE
     if any(u.name == lock.unit and u.alive and u.turn_done < lock.number for u in units):

@@ -20,7 +20,8 @@ class Options:
         free_bytes: the threshold for its unused bytes.
         recover_nospace: free space and disarm the alarm under NOSPACE.
         keep_seconds: how much history a periodic `auto-compaction-retention` keeps, or 0.
-        keep_revisions: how many revisions that option keeps in revision mode, or 0.
+        keep_revisions: how many revisions `auto-compaction-retention` keeps in revision mode, or
+            0.
         max_request: the largest request that etcd accepts.
     """
 
@@ -39,7 +40,7 @@ class Hold(enum.Enum):
     """An operation of the charm that maintenance must wait for. The values are stored."""
 
     NONE = "none"
-    RESTORE = "restore"  # or a recovery, or a rollback
+    RESTORE = "restore"  # a restore, a recovery or a rollback is in progress
     RESTART = "restart"
     UPGRADE = "upgrade"
     ROTATION = "rotation"
@@ -92,15 +93,16 @@ class History:
 
 @dataclasses.dataclass(frozen=True)
 class Past:
-    """What this unit's keeper remembers.
+    """What this unit's keeper remembers of its earlier maintenance. Times are in seconds.
 
     Attributes:
         full_for: how long NOSPACE has been active.
-        queued_for: how long it has waited for another member that makes no progress.
-        since_compaction: the time since it last compacted.
-        since_defrag: the time since it last started a defragmentation.
-        failed: that defragmentation did not succeed.
-        recoveries: how often it has defragmented under NOSPACE within `policy.RECOVERY_PERIOD`.
+        queued_for: how long the keeper has waited for another member that makes no progress.
+        since_compaction: the time since the keeper last compacted.
+        since_defrag: the time since the keeper last started a defragmentation.
+        failed: whether the last defragmentation failed.
+        recoveries: how often the keeper has defragmented under NOSPACE within
+            `policy.RECOVERY_PERIOD`.
     """
 
     full_for: float = 0.0
@@ -158,7 +160,10 @@ class Compact:
 
 @dataclasses.dataclass(frozen=True)
 class Defragment:
-    """Defragment this unit's member, after moving raft leadership to `successor` unless 0."""
+    """Defragment this unit's member.
+
+    If `successor` is not 0, first move raft leadership to the member with that ID.
+    """
 
     successor: int = 0
 
@@ -175,9 +180,9 @@ class State(enum.Enum):
     """What maintenance is doing on a unit, or why it is not. The values are a metric label."""
 
     IDLE = "idle"
-    COMPACTING = "compacting"  # or waiting for a compaction to finish
+    COMPACTING = "compacting"  # compacting, or waiting for a compaction to finish
     DEFRAGMENTING = "defragmenting"
-    QUEUED = "queued"  # another member goes first
+    QUEUED = "queued"  # another member must be defragmented first
     SNAPSHOT = "snapshot"  # a snapshot of this member must finish first
     DISABLED = "disabled"
     SINGLE_MEMBER = "single-member"
@@ -188,7 +193,7 @@ class State(enum.Enum):
     NO_DISK_SPACE = "no-disk-space"
     FAILED = "failed"
     # The remaining states occur only under NOSPACE.
-    STALLED = "stalled"  # the member that goes first makes no progress
+    STALLED = "stalled"  # the member that must be defragmented first makes no progress
     UNARCHIVED = "unarchived"  # the archive lacks the history that would be compacted
     REPEATED = "repeated"  # the database fills up again and again
     FULL = "full"  # live keys, or history within the retention, fill the database
@@ -201,7 +206,8 @@ class Decision:
     Attributes:
         state: what maintenance is doing, or why it is not.
         step: what to do now, if anything.
-        awaited: the name of the member that goes first, in the states QUEUED and STALLED.
+        awaited: the name of the member that must be defragmented before this one, in the states
+            QUEUED and STALLED.
     """
 
     state: State
@@ -236,14 +242,14 @@ class Report:
 
     Attributes:
         state: the state of the last decision.
-        full: that decision was made under NOSPACE.
+        full: whether a NOSPACE alarm was active at the last decision.
         awaited: see `Decision`.
         in_use: the bytes in use in this unit's database, roughly.
         contents: what fills the database, in the state FULL.
         started_at: when the last defragmentation started, as a Unix time, or 0.
         finished_at: when a defragmentation last succeeded, or 0.
         error: why the last defragmentation failed, or "".
-        recoveries: when the latest defragmentations under NOSPACE finished.
+        recoveries: the Unix times at which the latest defragmentations under NOSPACE finished.
     """
 
     state: State = State.IDLE

@@ -34,9 +34,11 @@ RECOVERY_LIMIT = 3
 RECOVERY_PERIOD = 3600.0  # seconds
 DEFRAG_GAP = 3600.0  # seconds between a defragmentation of a member and its next planned one
 RETRY_GAP = 600.0  # seconds until a failed defragmentation is tried again under NOSPACE
-QUEUE_TIMEOUT = 900.0  # seconds to wait for a member that goes first but does not start
+QUEUE_TIMEOUT = 900.0  # seconds to wait for the member ahead in the queue to start defragmenting
 COMPACTION_GAP = 30.0  # seconds between compactions; expiring leases keep adding revisions
-ARCHIVE_WAIT = 90.0  # seconds that the archive gets to catch up before recovery tries without it
+# Seconds that recovery from NOSPACE waits for the change archive to catch up, so that more history
+# can be compacted. After that, recovery continues with what could be compacted so far.
+ARCHIVE_WAIT = 90.0
 _COPIES = 16  # see `target_size`
 _WAL_MARGIN = 64 << 20  # bytes by which the WAL may grow during a defragmentation
 
@@ -53,7 +55,7 @@ def is_fragmented(size: int, in_use: int, options: Options) -> bool:
 
 
 def disk_needed(in_use: int) -> int:
-    """Return the free disk space for a defragmentation, which writes a copy of the database."""
+    """Return the bytes of free disk space that a defragmentation needs to copy the database."""
     return in_use + _WAL_MARGIN
 
 
@@ -123,16 +125,19 @@ def _defragment(now: Situation, queue: list[Database]) -> Decision:
 
 
 def _recover(now: Situation) -> Decision:
-    """Compact, defragment and disarm.
+    """Return the next step of recovery from NOSPACE: compact, defragment, then disarm the alarm.
 
-    Upgrades, CA rotations and the time window do not delay this. They can last for days, and an
-    upgrade itself waits for the alarm to clear.
+    Upgrades, CA rotations and the defragmentation window do not delay the recovery. Waiting for
+    any of them could take days, and an upgrade itself waits for the alarm to clear.
     """
     return _decide_without_shrinking(now) or _compact(now) or _shrink_files(now)
 
 
 def _decide_without_shrinking(now: Situation) -> Decision | None:
-    """Return the decision if no compaction or defragmentation is needed or allowed, else None."""
+    """Return the decision under NOSPACE if shrinking the database is unnecessary or not allowed.
+
+    Return None if the recovery should continue with compaction and defragmentation.
+    """
     if not now.options.recover_nospace:
         return Decision(State.DISABLED)
     if now.hold is Hold.RESTORE:
@@ -149,7 +154,11 @@ def _decide_without_shrinking(now: Situation) -> Decision | None:
 
 
 def _compact(now: Situation) -> Decision | None:
-    """Compact, or wait for a compaction. Return None once the sizes in use are up to date."""
+    """Return the decision to compact, or to wait for a compaction to finish.
+
+    Return None if there is nothing to compact or wait for. etcd's figure for the bytes in use is
+    then up to date.
+    """
     history, past = now.history, now.past
     if _needs_compaction(now):
         archived = history.expired if history.archived is None else history.archived
@@ -162,7 +171,7 @@ def _compact(now: Situation) -> Decision | None:
 
 
 def _needs_compaction(now: Situation) -> bool:
-    """Return whether to discard history. It is kept if no member uses over half of its quota."""
+    """Return whether there is expired history and a member uses more than half of its quota."""
     crowded = any(2 * member.in_use > member.quota for member in now.members)
     return crowded and now.history.expired > now.history.compacted
 
@@ -195,7 +204,7 @@ def _shrink_files(now: Situation) -> Decision:
 
 
 def _least_room(quota: int, options: Options) -> int:
-    """Return the bytes that must be free below the quota, or the next writes raise NOSPACE."""
+    """Return the bytes that must be free below the quota to avoid an immediate new NOSPACE."""
     return max(quota // 100, options.max_request + (1 << 20))
 
 

@@ -29,9 +29,10 @@ class Timeline:
 
     Attributes:
         cluster_id: the cluster. A restore creates another, whose revisions mean something else.
-        clock: the seconds for which the keeper has watched it. Unlike the wall clock, this cannot
-            jump ahead and make recent history look old.
-        samples: oldest first. Old samples are further apart, so a year takes a few hundred.
+        clock: the seconds for which the keeper has watched this cluster. Unlike the wall clock,
+            this count cannot jump ahead and make recent history look old.
+        samples: the observed revisions, oldest first. Old samples are further apart, so a few
+            hundred samples cover a year.
     """
 
     cluster_id: int = 0
@@ -61,7 +62,8 @@ def expired_revision(options: Options, revision: int, timeline: Timeline) -> int
     """Return the highest revision to which the history may be compacted, or 0 for none.
 
     Args:
-        options: the configured retention. Without one, no history is protected.
+        options: holds the configured retention. If none is configured, all history may be
+            compacted.
         revision: the cluster's current revision.
         timeline: when the cluster reached its revisions.
     """

@@ -59,7 +59,7 @@ class SourceDetail:
     A value that is unknown or does not apply is 0 or "".
 
     Attributes:
-        source: the stored name of the kind of snapshot.
+        source: the name that identifies the kind of snapshot in the stored record.
         size: size of the snapshot or database in bytes.
         revision: the data's revision before it is restored.
         high: the revision at which the new store starts. A rollback keeps the value of the failed
@@ -80,12 +80,13 @@ class SourceDetail:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Snapshot(SourceDetail):
-    """A snapshot that every founder restores.
+    """A snapshot that every initial member of the new cluster restores.
 
     Attributes:
         sha256: digest of the snapshot, or of the backup that it is built from.
-        carries: what it contains besides keys: `authentication`, `alarms`, or both with a comma.
-            With `authentication`, the founders turn it on if the snapshot has it off.
+        carries: what the snapshot contains besides keys: `authentication`, `alarms`, or both,
+            separated by a comma. If `authentication` is listed, the initial members turn
+            authentication on even if it is off in the snapshot.
     """
 
     sha256: str = ""
@@ -106,7 +107,7 @@ class LocalFile(Snapshot):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class SharedFile(LocalFile):
-    """A snapshot file that its unit serves to the other founders at `url`."""
+    """A snapshot file that its unit serves at `url` to the new cluster's other initial members."""
 
     source: ClassVar[str] = "share"
     url: str = ""
@@ -162,10 +163,10 @@ class Survivor(SourceDetail):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Rollback(SourceDetail):
-    """The retained data of an earlier generation.
+    """The data that a failed restore or recovery had replaced, and that a rollback starts again.
 
     Attributes:
-        number: that generation's number.
+        number: the number of the generation that this data belongs to.
         reason: why the restore or recovery was rolled back.
     """
 
@@ -199,7 +200,7 @@ class Generation:
     confirmed: bool = False
 
     def founder(self, unit: str) -> Founder | None:
-        """Return the unit's founder record, or None if it is not a founder."""
+        """Return the unit's entry in `founders`, or None if it is not an initial member."""
         return next((f for f in self.founders if f.unit == unit), None)
 
     @property
@@ -214,18 +215,18 @@ class Generation:
 
     @property
     def initial_cluster(self) -> str:
-        """The founders as `--initial-cluster`: `etcd-0=https://...,etcd-1=https://...`."""
+        """The value of `--initial-cluster`: `etcd-0=https://...,etcd-1=https://...`."""
         return ",".join(f"{f.member}={f.peer_url}" for f in self.founders)
 
 
 def detail_to_json(detail: SourceDetail) -> dict[str, str]:
-    """Return the stored form of a detail: only the fields that are set, all as strings."""
+    """Return a `SourceDetail` as it is stored: only the fields that are set, all as strings."""
     fields = {"source": detail.source, **vars(detail)}
     return {name: str(value) for name, value in fields.items() if value}
 
 
 def detail_from_json(source: Source, raw: Mapping[str, str]) -> SourceDetail:
-    """Parse the stored form of a detail. Unknown keys are ignored.
+    """Parse the stored form of a `SourceDetail`. Unknown keys are ignored.
 
     Raises:
         ValueError: a number is malformed. The message is the field's name.

@@ -1,7 +1,8 @@
 """The record of a CA rotation. The Juju leader publishes it before any unit acts on it.
 
-The cluster has a CA of its own for each of two domains, `peer` and `client`. A CA is identified by
-its short fingerprint: the start of its certificate's SHA-256.
+The cluster has two CAs of its own, the peer CA and the client CA. A record's `domain` says which
+of them is rotated. A CA is identified by its short fingerprint: the start of its certificate's
+SHA-256.
 """
 
 from __future__ import annotations

@@ -26,9 +26,10 @@ class Step:
         needs_etcd: the step cannot run before etcd is installed.
         final: the step cannot be undone. The loop observes and plans again just before it, and
             skips it if it is no longer planned.
-        starts_data: the step activates data that the generation record names. Juju shows a hook
-            only one version of that record. So once a hook has run for long, the loop leaves such
-            a step to the next hook.
+        starts_data: the step puts in place, or starts etcd on, the data that the leader's
+            `Generation` record names. A hook does not see changes that are made to that record
+            while it runs. So if a hook has been running for a long time, its copy may be out of
+            date, and the loop leaves the step to the next hook.
     """
 
     ends_hook: ClassVar[bool] = False
@@ -49,7 +50,10 @@ class Propose(Step):
 
 @dataclasses.dataclass(frozen=True)
 class Commit(Step):
-    """Leader: publish the generation, and clear the proposal if it has the same token."""
+    """Leader: publish `Generation` as the cluster that all units must now run.
+
+    If the published proposal has the same token, it is cleared.
+    """
 
     ends_hook: ClassVar[bool] = True
     needs_etcd: ClassVar[bool] = False
@@ -110,7 +114,7 @@ class SetAside(Step):
 class Adopt(Step):
     """Rename `prepared/<token>/` to `current/`, which must not exist.
 
-    etcd will start on this data on hold: it rejects all clients until the `Open` step.
+    etcd will reject all clients when it starts on this data, until the `Open` step.
     """
 
     starts_data: ClassVar[bool] = True
@@ -155,7 +159,7 @@ class Start(Step):
 
     Attributes:
         compare: run etcd's initial corruption check against its peers. This is off when all
-            founders start the same restored data, because each would wait for the others.
+            initial members start the same restored data, because each would wait for the others.
     """
 
     starts_data: ClassVar[bool] = True
@@ -229,7 +233,10 @@ class YieldLeadership(Step):
 
 @dataclasses.dataclass(frozen=True)
 class Open(Step):
-    """Let clients reach this unit's restored data. After `EndHold`, this restarts etcd."""
+    """Let clients reach this unit's restored data.
+
+    If `EndHold` has already restarted etcd to accept only the charm, etcd must restart again.
+    """
 
 
 @dataclasses.dataclass(frozen=True)
@@ -258,7 +265,7 @@ class Disarm(Step):
 
 @dataclasses.dataclass(frozen=True)
 class Finish(Step):
-    """Delete or move the data that a confirmed generation replaced, as the operator requested."""
+    """Delete or move the old data after a confirmed restore or recovery, as the operator asked."""
 
     generation: Generation
 
@@ -292,9 +299,9 @@ class Rotate(Step):
     """Leader: start a CA rotation or advance it to the next stage.
 
     Attributes:
-        domain: `peer` or `client`.
+        domain: which CA is rotated: `peer` or `client`.
         done: the stage that has finished, None to start a rotation.
-        again: restart that stage's timer instead of advancing.
+        again: restart the timer of the stage in `done` instead of advancing to the next stage.
     """
 
     ends_hook: ClassVar[bool] = True
@@ -306,7 +313,7 @@ class Rotate(Step):
 
 @dataclasses.dataclass(frozen=True)
 class Fail(Step):
-    """Publish that this unit could not prepare or start the generation with this token."""
+    """Publish that this unit could not prepare or start the new cluster with this token."""
 
     ends_hook: ClassVar[bool] = True
     needs_etcd: ClassVar[bool] = False
@@ -368,14 +375,14 @@ class Switch(Step):
 
 @dataclasses.dataclass(frozen=True)
 class RequestRelease(Step):
-    """Publish that this unit needs the members' release."""
+    """Publish that this joining unit needs a copy of the etcd release that the members run."""
 
     release: str
 
 
 @dataclasses.dataclass(frozen=True)
 class FetchRelease(Step):
-    """Download a release from any of these offers, and select it for etcd's next start."""
+    """Download an etcd release from any unit that offers it, and select it for the next start."""
 
     loans: tuple[ReleaseOffer, ...]
 

@@ -27,7 +27,8 @@ class Minor:
             authentication.
         fault: what can go wrong below `safe`.
         upgrade_from: the lowest patch release that can be upgraded to the next minor version.
-            Skipping it can lose the cluster. For the newest minor version this equals `safe`.
+            Upgrading from an earlier patch release can destroy the cluster. For the newest minor
+            version this equals `safe`.
         end_of_life: the date when support ended, "" while it is supported.
     """
 
@@ -109,7 +110,9 @@ def upgrade_advice(text: str) -> str:
 
 
 def upgrade_path(installed: Version, wanted: MinorVersion) -> list[Version | MinorVersion]:
-    """Return the releases to run in order to reach a minor version, at the lowest patch of each.
+    """Return the etcd releases to install, in order, to reach the minor version `wanted`.
+
+    For each minor version on the way, the result has the lowest patch release that is suitable.
 
     Args:
         installed: the running version.

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 @dataclasses.dataclass(frozen=True, order=True)
 class DiskFacts:
-    """How far a data directory has progressed. Of two instances, the greater has newer data.
+    """The raft position and revision of a data directory. A greater instance has newer data.
 
     Attributes:
         term: last raft term in the log.
@@ -75,10 +75,12 @@ class RestartLock:
 
 @dataclasses.dataclass(frozen=True)
 class Fenced:
-    """A newer generation that this unit found running, which made it stop its own etcd.
+    """The reason why this unit stopped its own etcd: it found a newer cluster running.
+
+    The newer cluster is a later generation, which a restore or a recovery started.
 
     Attributes:
-        number: the generation's number, 0 if the data is not fenced.
+        number: the newer generation's number, or 0 if none was found.
         where: a peer URL that serves the generation, "" if unknown.
     """
 
@@ -136,12 +138,13 @@ class Unit:
             outlives the data, so a unit with a wiped disk cannot bootstrap a second time.
         voters: the voters that it last published; see `queries.voters_to_publish`.
         voters_of: token of the cluster that `voters` describes.
-        member: the member name in its data's stamp; see `Disk.member`.
+        member: the member name that is stored with its data; see `Disk.member`.
         joins: how often it was added as a learner within the last hour.
         turn_done: number of the last `RestartLock` that it has released.
         registered_peer_url: its peer URL in the last member list that it saw, "" before the first.
-        heard: token of the committed generation that it knew when it published this record. If
-            that generation has since been replaced, this record is out of date.
+        heard: token of the generation that the unit knew as committed when it published this
+            record. If a newer generation has been committed since then, this record is out of
+            date.
         broken: etcd cannot use the data in its `current/`.
         unanswered: it has not reached a quorum for longer than `Policy.quorum_wait`. A unit
             without data does not join until it has cleared this flag in its databag.
@@ -155,8 +158,10 @@ class Unit:
         unfit: an upgrade whose release failed there, in the dry run or at start.
         borrows: the release that it is requesting from the members before it joins, "" for none.
         lends: the release that it serves to other units.
-        believes: short fingerprints of the CAs in rotation that its running etcd trusts.
-        shows: short fingerprints of the CAs in rotation that signed the certificates it presents.
+        believes: short fingerprints of the CAs that its running etcd trusts. Only the old and new
+            CAs of a rotation in progress are listed.
+        shows: short fingerprints of the CAs that signed the certificates that it presents. Only
+            the old and new CAs of a rotation in progress are listed.
         fault: what is wrong with its running member.
         hung_restarts: how often its hung etcd was restarted within the last hour.
         replay_failed: `failure` arose because archived changes could not be replayed.
@@ -271,20 +276,22 @@ class Disk:
     """This unit's data root.
 
     Attributes:
-        token: generation token in the stamp of `current/`, None if there is no data. A stamp
-            without a write-ahead log is left from an unfinished bootstrap or join, and is not
-            data.
+        token: the generation token in the stamp, which is the charm's identity file for
+            `current/`. It is None if there is no data. A stamp without a write-ahead log is left
+            from an unfinished bootstrap or join, and does not count as data.
         prepared: tokens under `prepared/`.
         kept: tokens under `kept/`.
-        facts: the position of `current/`, None if it was not read or there is no data.
+        facts: the raft position and revision of `current/`, None if they were not read or there is
+            no data.
         broken: why etcd cannot use `current/`, such as a corrupt database, a damaged WAL or a
             removed member. "" if no problem is known.
-        differs: if etcd exited because its data differs from its peers', the number of those
-            peers.
+        differs: the number of peers whose data differs from this member's, if etcd exited for that
+            reason.
         finished: number of the newest generation for which `Finish` has run on this unit.
         member: the member name in the stamp. It is another unit's name if that unit's storage was
             attached here.
-        fenced: the newer generation that stopped etcd on `current/`.
+        fenced: the newer generation that this unit found running, which made it stop etcd on
+            `current/`.
         closed: client access to `current/` is blocked until `Open`.
         wal_damaged: `broken` is due to the write-ahead log, so the database file may be intact.
     """
@@ -349,8 +356,9 @@ class Policy:
         learner_deadline: how long a learner may make no progress before it is removed. The time to
             receive the database is added.
         prepare_deadline: how long units may take to prepare a proposal.
-        prepare_lag: how long the other units may take after the first is prepared. If the first
-            unit took longer than this, they get as long as it took.
+        prepare_lag: how much longer the other units may take to prepare a proposal once the first
+            unit has prepared it. If the first unit needed more time than this, the others get that
+            much extra time instead.
         confirm_deadline: how long a committed restore may take to become healthy. The time to read
             its database is added.
         queue_wait: how long a joining unit waits for each unit ahead of it in the queue.
@@ -431,10 +439,11 @@ class View:
         upgrade: the leader's record of the last upgrade, None before the first.
         releases: the etcd releases on this machine.
         rotations: the CA rotations in progress.
-        expiring_cas: domains whose CA is due for rotation. Only the Juju leader checks this.
+        expiring_cas: which of the cluster's CAs (`peer`, `client`) are due for rotation. Only the
+            Juju leader checks this.
         overlap: how long clients have to start trusting a new CA.
-        founders_started: every founder of the unconfirmed generation runs and has been part of a
-            quorum, according to its peer port. Only the Juju leader checks this.
+        founders_started: every initial member of the unconfirmed generation is running and has
+            been part of a quorum, according to its peer port. Only the Juju leader checks this.
         prefetched: this unit has executed `Prefetch` for the committed generation.
         balanced: a load balancer is related.
     """

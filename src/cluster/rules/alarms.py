@@ -37,7 +37,7 @@ def is_disputed(view: View) -> bool:
 
 
 def compare_members(view: View) -> Steps | None:
-    """Leader: find the member behind an unattributed CORRUPT alarm, if a majority is healthy."""
+    """Leader: find the corrupt member if a CORRUPT alarm names none and a majority is healthy."""
     if view_model.UNATTRIBUTED_CORRUPT not in view.etcd.alarms:
         return None
     voters = queries.voters(view)
@@ -76,8 +76,8 @@ def start_and_arm(view: View) -> Steps:
 def corruption_reason(view: View, member: Member) -> str:
     """Return why this unit's data is known to be wrong, or "" if it is not.
 
-    The data counts as wrong only if a majority is against it: most voters have no CORRUPT alarm
-    while this member has one, or its data differs from that of most voters.
+    The data counts as wrong only if a majority of the voters disagrees with it. Either this member
+    has a CORRUPT alarm and most voters have none, or its data differs from that of most voters.
     """
     if member.diverged:
         return DIVERGED

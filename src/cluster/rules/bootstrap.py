@@ -23,7 +23,7 @@ REFETCH_DELAY = 300.0
 
 
 def bootstrap(view: View) -> Steps | None:
-    """Commit the first generation when all planned units are ready or the wait has timed out."""
+    """Create the first cluster when all planned units are ready or the wait has timed out."""
     if view.generation is not None or view.proposal is not None or data_without_record(view):
         return None
     founders = queries.ready_founders(view)
@@ -72,7 +72,7 @@ def can_never_start(view: View) -> bool:
 
 
 def recover_from_survivor(view: View) -> Steps | None:
-    """Propose a new generation from the data of one surviving unit.
+    """Propose a new cluster that starts from the data of one surviving unit.
 
     The operator can name the unit (`View.recover`). Otherwise the unit with the newest data is
     used, once a majority of units was removed and all remaining units have stopped and reported
@@ -124,17 +124,18 @@ def loss_wait_left(view: View) -> float:
 
 
 def data_without_record(view: View) -> bool:
-    """Return whether a unit has data although this application never committed a generation."""
+    """Return whether a unit has data although this application has never created a cluster."""
     return view.generation is None and any(
         queries.token_of(view, u) is not None for u in view.units
     )
 
 
 def pending_conditions(view: View) -> tuple[str, ...]:
-    """Return what must happen before a survivor is chosen, as phrases to follow "waiting for".
+    """Return what must happen before a recovery can choose the unit with the newest data.
 
-    A new unit may bring a disk with data, and a leaving unit may still serve the current
-    generation.
+    Each item is a phrase to follow "waiting for". The recovery waits for new units because they
+    may bring a disk with data, and for leaving units because they may still serve the current
+    cluster.
     """
     coming = [f"{u.name} to be installed" for u in queries.alive_units(view) if u.peer_url is None]
     leaving = [f"{u.name} to leave" for u in view.units if not u.alive and view.generation]
@@ -160,7 +161,11 @@ def _units_with_data(view: View) -> list[Unit]:
 
 
 def _units_with_unknown_data(view: View) -> list[Unit]:
-    """Return the units whose data is unknown: it is unreported, or they may have joined since."""
+    """Return the live units for which the charm does not know how new their data is.
+
+    Such a unit has data but has not reported its raft position with etcd stopped. Or it last
+    reported having no data, but may have joined the cluster after that report.
+    """
     token = view.generation.token if view.generation is not None else ""
     return [
         u
@@ -195,7 +200,8 @@ def _propose_survivor(view: View, unit: Unit) -> Steps | None:
     if unit.peer_url is None:
         return None
     facts = queries.facts_of(view, unit)
-    reported = view.disk.facts if unit.name == view.me else unit.facts  # its etcd may run by now
+    # `facts` is None if the unit's etcd is running again, so also take the last reported values.
+    reported = view.disk.facts if unit.name == view.me else unit.facts
     detail = Survivor(
         unit=unit.name,
         size=reported.size if reported is not None else 0,

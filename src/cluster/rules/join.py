@@ -19,7 +19,7 @@ IN_SYNC = 0.9
 
 
 def may_join(view: View) -> bool:
-    """Return whether this unit needs to join and its release allows it to join now."""
+    """Return whether this unit needs to join, and can do so now with its etcd release."""
     return (
         _needs_to_join(view)
         and not rollout.blocks_joining(view)
@@ -91,7 +91,7 @@ def remove_previous_member(view: View) -> Steps | None:
     if join_limit_reached(view) or not queries.may_remove(view, member):
         return None
     if queries.storage_heir(view, member) is not None:
-        return None  # Another unit has its storage and now runs this member.
+        return None  # The member's storage has moved to another unit, which now runs it.
     return (steps.RemoveMember(member.id),)
 
 
@@ -144,7 +144,10 @@ def join_queue(view: View) -> tuple[str, ...]:
 
 
 def queue_timer_key(view: View) -> str:
-    """Return the key of the queue timer, which restarts whenever a new unit reaches the front."""
+    """Return the key of the timer that measures how long the first unit in the join queue takes.
+
+    The timer restarts whenever another unit reaches the front of the queue.
+    """
     return f"queue:{join_queue(view)[0]}"
 
 
@@ -190,7 +193,8 @@ def stuck_timer_key(member: Member) -> str:
 def remove_stuck_learner(view: View) -> Steps | None:
     """Leader: remove a learner that makes no progress, because it blocks all other joins.
 
-    A learner does not respond while it receives the database, so the transfer time is added.
+    A learner does not respond while it receives the database, so the time to transfer the database
+    is added to the deadline.
     """
     member = queries.learner(view)
     if member is None:

@@ -31,11 +31,12 @@ def set_aside_old_data(view: View) -> Steps | None:
 
 
 def start_generation(view: View) -> Steps | None:
-    """Start the committed generation on this unit for the first time, if the record allows it.
+    """Start etcd on this unit for a newly bootstrapped, restored or rolled-back cluster.
 
-    A unit that has started this generation before and now has an empty disk has lost its raft
-    votes. It must never bootstrap again (etcd documentation, op-guide/failures), and rejoins as a
-    learner.
+    The rule applies only if the leader's record of that cluster (the committed generation) allows
+    this unit to start. A unit that has started this generation before and now has an empty disk
+    has lost its raft votes. It must never bootstrap again (etcd documentation, op-guide/failures),
+    and rejoins as a learner.
     """
     generation = view.generation
     if generation is None or not view.ready or view.disk.token is not None:
@@ -99,7 +100,7 @@ def _old_may_serve(view: View, generation: Generation) -> bool:
 
 
 def start(view: View) -> Steps | None:
-    """Start etcd on data of the committed generation."""
+    """Start etcd if this unit's data belongs to the current cluster (the committed generation)."""
     if view.etcd.service is not Service.STOPPED or not _startable(view):
         return None
     return (steps.Start(),)
@@ -197,7 +198,8 @@ def _must_prepare_again(view: View, generation: Generation) -> bool:
 def _is_held_for_recovery(view: View) -> bool:
     """Return whether a proposed recovery requires this unit's etcd to stay stopped.
 
-    That applies to the survivor, and to every other unit while there is no quorum.
+    That applies to the unit whose data the recovery uses. While there is no quorum, it also
+    applies to every other unit.
     """
     proposal = view.proposal
     return (

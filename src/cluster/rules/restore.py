@@ -60,7 +60,9 @@ def prepare_timeout(proposal: Generation, policy: Policy) -> float:
 def _prepare_timed_out(view: View, proposal: Generation) -> bool:
     """Return whether preparing the restore has timed out.
 
-    Once one unit is ready, the limit also depends on how long that unit took.
+    The limit is `prepare_timeout`. Once the first unit has prepared its data, the limit can shrink
+    to twice the time that this unit took plus `Policy.prepare_lag`, but not below
+    `Policy.prepare_deadline`.
     """
     waited, limit = (
         view.elapsed(proposal_timer_key(proposal)),
@@ -112,7 +114,7 @@ def withdraw(view: View) -> Steps | None:
 
 
 def commit(view: View) -> Steps | None:
-    """Leader: commit the proposal once every founder has prepared its data."""
+    """Leader: commit a proposed restore or recovery once all initial members have its data."""
     proposal = view.proposal
     if proposal is None or not all(is_prepared(view, f.unit) for f in proposal.founders):
         return None
@@ -124,11 +126,11 @@ def commit(view: View) -> Steps | None:
 
 
 def _rollback_target(old: Generation) -> tuple[str, int]:
-    """Return the token and number of the last generation that served clients.
+    """Return the token and number of the generation that a failed restore would roll back to.
 
-    An unconfirmed generation served no clients and may never have started. The data that it
-    replaced is then the rollback target, and may still be running. If it replaced nothing, there
-    is no target.
+    That is the last generation that served clients. An unconfirmed generation served no clients
+    and may never have started. So if the current generation is unconfirmed, the target is the data
+    that it replaced, which may still be running. If it replaced nothing, there is no target.
     """
     if old.closed:
         return old.detail.previous_token, old.detail.previous_number
@@ -181,7 +183,7 @@ def roll_back(view: View) -> Steps | None:
 
 
 def units_on_old_data(view: View) -> list[str]:
-    """Return the other units that still report the data that the committed generation replaces."""
+    """Return the other units that still report having the data from before the restore."""
     token = view.generation.detail.previous_token if view.generation else ""
     return [u.name for u in view.units if u.name != view.me and token and u.token == token]
 
@@ -201,12 +203,13 @@ def _timeout_reason(view: View) -> str:
 
 
 def confirm(view: View) -> Steps | None:
-    """Leader: confirm the generation once it is healthy. After this it cannot be rolled back.
+    """Leader: confirm a newly started cluster once it is healthy, which rules out a rollback.
 
-    Normally every founder must have started, or every live founder must be a healthy voter. After
-    the timeout, a quorum is enough, and missing members join or return later. The leader then also
-    accepts another unit's report of a quorum, so that the timeout always ends in a confirmation or
-    a rollback. A recovery has a single founder, so such a report confirms it at once.
+    Normally every initial member must have started, or every initial member whose unit is alive
+    must be a healthy voter. After the timeout, a quorum is enough, and missing members join or
+    return later. The leader then also accepts another unit's report of a quorum, so that the
+    timeout always ends in a confirmation or a rollback. A recovery has a single initial member, so
+    a report of a quorum confirms it without waiting for the timeout.
 
     Confirmation lets clients in, so it waits until reachable members of earlier generations have
     stopped. Those members stop by themselves when they see the new generation.
@@ -230,7 +233,7 @@ def confirm(view: View) -> Steps | None:
 
 
 def prepare(view: View) -> Steps | None:
-    """Founder: prepare the proposal's data alongside the running cluster's.
+    """On an initial member, prepare a proposed restore's data alongside the running cluster's.
 
     In a recovery, the surviving unit must stop its etcd first. It refuses if it still reaches a
     quorum, because the leader that proposed the recovery may merely be cut off.
@@ -257,7 +260,7 @@ def prepare(view: View) -> Steps | None:
 
 
 def report_unusable_data(view: View) -> Steps | None:
-    """Founder: report unusable restored data, so that the leader rolls back at once."""
+    """Report that this unit's restored data is unusable, so that the leader rolls back at once."""
     generation = view.generation
     if (
         generation is None
@@ -296,7 +299,8 @@ def open_to_clients(view: View) -> Steps | None:
 def hold_time_left(view: View) -> float:
     """Return the seconds until this unit's restored etcd stops rejecting the charm.
 
-    Return infinity if etcd is not on hold. The module's docstring explains the hold.
+    A restored etcd starts "on hold": it rejects every client, including the charm, until the
+    restore is confirmed or this time runs out. Return infinity if etcd is not on hold.
     """
     generation = view.generation
     if generation is None or not generation.closed or not view.etcd.held:
@@ -346,10 +350,10 @@ def _drop_founders(
     left: tuple[Founder, ...],
     reason: str,
 ) -> steps.Propose:
-    """Withdraw the proposal after losing a founder, or propose it again with the remaining ones.
+    """Withdraw a proposal that has lost an initial member, or propose it again with the rest.
 
-    It is proposed again only if the old cluster has no quorum, and the omitted units are too few
-    to be running the old cluster behind a network partition.
+    A restore is proposed again only if the old cluster has no quorum, and the units that are left
+    out are too few to keep the old cluster running behind a network partition.
     """
     old = view.generation.token if view.generation is not None else ""
     alone = view.etcd.members is None and not quorum_loss.old_cluster_may_serve(view, old, left)
@@ -360,14 +364,14 @@ def _drop_founders(
 
 
 def any_prepared(view: View) -> bool:
-    """Return whether any founder has prepared the proposal's data."""
+    """Return whether any initial member of the proposed cluster has prepared its data."""
     return view.proposal is not None and any(
         is_prepared(view, f.unit) for f in view.proposal.founders
     )
 
 
 def ready_timer_key(proposal: Generation) -> str:
-    """Return the key of the timer that starts when the first founder is prepared."""
+    """Return the key of the timer that starts when the first unit has prepared the restore."""
     return f"ready:{proposal.token}"
 
 

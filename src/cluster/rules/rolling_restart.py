@@ -42,7 +42,9 @@ def grant_lock(view: View) -> Steps | None:
     # A hung member goes first: every other change waits for it to be healthy.
     for candidate in sorted(rotation.restart_order(view, waiting), key=lambda u: u not in hung):
         if candidate not in hung and any(u is not candidate for u in cut_off):
-            continue  # A cut-off member would lose its only connections if another restarted.
+            # A member that cannot dial its peers depends on the connections that they have
+            # opened to it. It would lose those connections if another member restarted.
+            continue
         if candidate not in hung and not rollout.may_get_lock(view, candidate):
             continue
         member = queries.member_of(view, candidate)

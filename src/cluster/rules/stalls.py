@@ -37,8 +37,8 @@ def needs_restart(view: View, unit: Unit) -> bool:
 def can_spare(view: View, member: Member) -> bool:
     """Return whether the other voters keep the cluster going while this hung member restarts.
 
-    Other stalled members count if their raft log is current. Otherwise two hung members of three
-    would wait for each other forever.
+    Another stalled member counts towards quorum if its raft log is current. Otherwise, if two of
+    three members were hung, each would wait for the other forever.
     """
     others = [m for m in queries.voters(view) if m.id != member.id]
     newest = max((m.raft_index for m in others), default=0)

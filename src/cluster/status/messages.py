@@ -138,7 +138,7 @@ def _describe_attached_disks(view: View) -> Status:
 
 
 def _describe_survivor_choice(view: View, headline: str) -> Status:
-    """Report the progress of choosing the disk to recover from."""
+    """Report the progress of choosing which unit's data a recovery starts from."""
     waiting, best = bootstrap.pending_conditions(view), bootstrap.best_survivor(view)
     if waiting:
         return State.RECOVERING, (
@@ -280,7 +280,8 @@ def _describe_old_members(view: View, generation: Generation) -> str:
 def _describe_survivor_preparation(view: View, proposal: Generation) -> str:
     """Return the message for a recovery whose data is being prepared on the surviving unit.
 
-    After a timeout it suggests removing that unit. Only the operator can know that it is lost.
+    After a timeout, the message suggests removing that unit. The charm does not do this itself,
+    because only the operator can know that the machine is permanently lost.
     """
     name = proposal.founders[0].unit
     timeout = view.policy.prepare_lag + _PASSES * proposal.detail.size / queries.DISK_READ_RATE

@@ -23,8 +23,9 @@ if TYPE_CHECKING:
 def switch_empty_unit(view: View) -> Steps | None:
     """Switch a unit without data to the attached release, if other units already run that release.
 
-    During an upgrade, the unit switches only if it could not join otherwise. If no unit has data,
-    all units switch, because new machines have only the attached release.
+    During an upgrade, the unit switches only if its current release could not join the members. If
+    no unit has data, all units switch, so that they match any new units, which have only the
+    attached release.
     """
     here = view.releases
     if view.disk.token is not None or here.offered in ("", here.active):
@@ -47,7 +48,8 @@ def switch_empty_unit(view: View) -> Steps | None:
 def has_startable_data(view: View) -> bool:
     """Return whether this unit may still start prepared or retained data.
 
-    It must then keep its release, because no other release was tested on that data.
+    Such a unit must keep its current etcd release, because no other release was tested on that
+    data.
     """
     record, proposal, disk = view.generation, view.proposal, view.disk
     if proposal is not None and proposal.token in disk.prepared:

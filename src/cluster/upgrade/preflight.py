@@ -38,7 +38,7 @@ class Check:
 
 
 def staged_release(view: View) -> str:
-    """Return the new release that every unit has staged or runs, or "" if there is none."""
+    """Return the new etcd release that every unit has unpacked or runs, or "" if there is none."""
     if not any(unit.staged for unit in view.units):
         return ""
     units = upgrade_units(view)
@@ -57,7 +57,7 @@ def run_checks(view: View) -> tuple[Check, ...]:
 
 
 def upgrade_units(view: View) -> list[Unit]:
-    """Return the units in an upgrade: those with data of the committed generation."""
+    """Return the units that take part in an upgrade: those with the current cluster's data."""
     return [unit for unit in queries.alive_units(view) if queries.has_committed_data(view, unit)]
 
 

@@ -27,7 +27,8 @@ def is_known_good(view: View, release: str) -> bool:
 def members_release(view: View) -> str:
     """Return the release that a joining unit should get from the members, or "" if there is none.
 
-    It has the lowest minor version in use. A release that passes `is_known_good` is preferred.
+    The result is a release of the lowest minor version that the members run. A release that is not
+    the target of an unfinished or failed upgrade is preferred.
     """
     lowest = _lowest_minor(view)
     members = [m for m in view.etcd.members or () if versions.minor_of(m.version) == lowest]

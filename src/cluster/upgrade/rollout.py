@@ -46,7 +46,7 @@ def current_record(view: View) -> Upgrade | None:
 
 
 def _was_tried(record: Upgrade | None, release: str) -> bool:
-    """Return whether the last upgrade was to this release. One ended by a restore is ignored."""
+    """Return whether the last upgrade was to this release and was not interrupted by a restore."""
     return record is not None and record.to == release and record.reason != _REPLACED
 
 
@@ -85,7 +85,8 @@ def _can_roll_back(view: View) -> bool:
 def needs_restart(view: View, unit: Unit) -> bool:
     """Return whether the unit's voter must restart with another release.
 
-    This is false while the upgrade is paused: a held lock would block units that join or leave.
+    This is false while the upgrade is paused. Otherwise the unit would hold the restart lock for
+    the whole pause, which would block units that join or leave.
     """
     record = current_record(view)
     if record is None or record.paused:
@@ -170,12 +171,15 @@ def healthy_timer_key(view: View) -> str:
 
 
 def start_timer_key(record: Upgrade) -> str:
-    """Return the key of the timer that runs while this member is not up with the new release."""
+    """Return the key of the timer that limits how long etcd takes to start on the new release."""
     return f"upgrade-down:{record.number}"
 
 
 def preparation_timer_key(record: Upgrade) -> str:
-    """Return the key of the timer that limits the CHECKING or LOWERING phase."""
+    """Return the key of the timer that limits an upgrade's dry run or a downgrade's conversion.
+
+    These are the phases CHECKING and LOWERING, which come before the first restart.
+    """
     return f"upgrade-{record.phase.value}:{record.number}"
 
 
@@ -316,7 +320,7 @@ def _next_phase(view: View, record: Upgrade) -> tuple[Phase, str]:
 
 
 def _next_after_preparation(view: View, record: Upgrade, units: list[Unit]) -> tuple[Phase, str]:
-    """Return the phase that follows CHECKING or LOWERING, and the reason if that is a failure."""
+    """Return the phase after the dry run or data conversion, and the reason for any failure."""
     if any(record.to not in (u.staged, u.release) for u in units):
         return Phase.FAILED, "another release was attached meanwhile"
     checks = record.phase is Phase.CHECKING
@@ -411,8 +415,8 @@ def _start_timeout(view: View) -> float:
 def _is_not_up(view: View) -> bool:
     """Return whether the local etcd runs but does not respond, and is itself the likely cause.
 
-    That is so if the other members have quorum, or if there are at most two voters, which cannot
-    have quorum without this member.
+    The local etcd is the likely cause if the other members have quorum. It is also assumed to be
+    the cause if there are at most two voters, because they cannot have quorum without this member.
     """
     running = view.etcd.service is Service.RUNNING and view.etcd.local_id is None
     return running and (view.etcd.members is not None or len(queries.own_unit(view).voters) <= 2)

@@ -234,7 +234,8 @@ def run_task(owner: protocols.UnitAgent, task_id: str) -> None:
 def _late_parameter_errors(owner: protocols.UnitAgent, task: records.Task) -> str:
     """Validate a task's parameters just before it runs, and return the errors or "".
 
-    Juju 4 validates them only then, whereas Juju 3.6 does so when the task is queued.
+    Juju 4 validates parameters only at this point. Juju 3.6 has already validated them when the
+    task was queued, so the result is always "" for that version.
     """
     if owner.state.behaviour.checks_parameters:
         return ""

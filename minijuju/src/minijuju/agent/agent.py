@@ -267,7 +267,8 @@ class Agent(threading.Thread):
     def _forget_peers(self) -> None:
         """Drop removed units from the agent's list of peers when the agent starts.
 
-        This is only needed on Juju versions that run no `relation-departed` hook for peers.
+        This is only needed on Juju versions that run no `relation-departed` hook for peers. On
+        other versions, that hook updates the list.
         """
         if self.state.behaviour.peer_departed:
             return

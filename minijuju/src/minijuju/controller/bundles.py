@@ -177,7 +177,8 @@ class BundleDeployment:
     def _ensure_unit(self, name: str, index: int, waiting: tuple[str, ...]) -> records.Unit:
         """Add units to an application until it has one at `index`, and return that unit.
 
-        `waiting` lists the units whose placement depends on this one, to detect a cycle.
+        `waiting` lists the units that cannot be placed until this unit exists. It is used to
+        detect a cycle in the bundle's placement directives.
         """
         record = self._state.applications[name]
         while (count := len(self._live_units(name))) <= index:

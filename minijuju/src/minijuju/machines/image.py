@@ -61,8 +61,9 @@ def ensure(
 def select(home: pathlib.Path, *, progress: image_builder.Progress | None = None) -> None:
     """Build the image for the working directory, and make it the image of a controller.
 
-    The controller runs in ``/`` and cannot see the user's project, so the command line records
-    the choice in the controller's home. Outside a project, the earlier choice stays.
+    The image depends on the project's `pyproject.toml`. The controller runs in ``/`` and cannot
+    see that project, so the command line records the image's recipe in the controller's home. If
+    the working directory is not in a project, the previously recorded recipe is kept.
 
     Raises:
         system.Error: as `ensure` does.

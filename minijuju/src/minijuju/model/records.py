@@ -330,7 +330,8 @@ class Grant:
 class Secret:
     """A secret. `owner` is an application, a unit, or "" for a user secret.
 
-    `rotate_told` is the time at which `secret-rotate` last ran without causing a rotation, or 0.
+    `rotate_told` is the last time that `secret-rotate` ran and the secret was still due for
+    rotation afterwards, or 0.
     """
 
     id: str

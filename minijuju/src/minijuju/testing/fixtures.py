@@ -60,7 +60,8 @@ def juju_binary(
     if not found:
         pytest.exit(f"{chosen or 'minijuju'} is not installed", returncode=3)
     link = pathlib.Path(found).absolute()
-    # Do not link to a binary that is already named `juju`. A snap is recognised by its path.
+    # Create a link named `juju` only if the binary has another name. The Juju snap must keep its
+    # own path, because it is recognised as a snap by that path.
     if link.name != "juju":
         link = tmp_path_factory.mktemp("bin") / "juju"
         link.symlink_to(pathlib.Path(found).absolute())

@@ -126,7 +126,10 @@ class Disk:
         group.limit("io", f"{self.device} riops={limit} wiops={limit}")
 
     def clear_limit(self) -> None:
-        """Remove the cgroup v1 I/O limit, or the next disk on this loop device would get it."""
+        """Remove the disk's cgroup v1 I/O limit.
+
+        The limit belongs to the loop device, so the next disk on that device would inherit it.
+        """
         if self.mounted and _BLKIO.exists():
             self._limit(0)
 

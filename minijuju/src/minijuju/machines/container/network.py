@@ -116,7 +116,7 @@ class Network:
         return self.ipv4[1]
 
     def address(self, number: int) -> ipaddress.IPv4Address:
-        """Return the IPv4 address of machine `number`. Machine 0 has offset 10 in the subnet.
+        """Return the IPv4 address of machine `number`: the subnet's address plus 10 + `number`.
 
         Raises:
             system.Error: the subnet has too few addresses.
@@ -247,7 +247,8 @@ class Network:
     def mute(self, machine: Port, others: Iterable[Port]) -> None:
         """Drop the packets that a machine sends to `others`, but not those that it receives.
 
-        ARP and neighbour discovery still pass, because the open direction needs them.
+        ARP and neighbour discovery still pass, because `others` need them to send packets to the
+        machine.
         """
         with system.locked(_HOST_LOCK):
             state = self._require_state()

@@ -264,7 +264,10 @@ def destroy(state: store.ModelState, relation: records.Relation, *, force: bool 
 def _has_other_container_relation(
     state: store.ModelState, relation: records.Relation, unit: records.Unit, host: str
 ) -> bool:
-    """Return whether a subordinate must stay, because of another relation to its principal."""
+    """Return whether a subordinate has another container-scoped relation to its principal.
+
+    If it has, the subordinate unit stays when `relation` is removed.
+    """
     return any(
         r.id != relation.id and r.life == records.ALIVE and r.scope == "container"
         for r in state.relations_of(unit.application)
