@@ -96,7 +96,8 @@ class EtcdCharm(ops.CharmBase):
             s3.ENDPOINT,
         ):
             if endpoint not in self.meta.relations:
-                continue  # The charm was packed without it, for a refresh on Juju 4.0.
+                # The charm can be packed without this endpoint, to allow a refresh on Juju 4.0.
+                continue
             on = self.on[endpoint]
             for event in (
                 on.relation_created,
@@ -109,7 +110,8 @@ class EtcdCharm(ops.CharmBase):
         framework.observe(self.on.collect_unit_status, self._on_collect_unit_status)
         framework.observe(framework.on.pre_commit, self._on_pre_commit)
         if "JUJU_ACTION_NAME" in os.environ or admin_command.REQUEST_VARIABLE in os.environ:
-            from commands import actions  # Hooks need none of its many imports.
+            # Imported only here, because it loads many modules that hooks do not need.
+            from commands import actions
 
             self.actions = actions.Actions(self, self)
 

@@ -105,7 +105,8 @@ class Actions(action_base.ActionGroup):
         except action_base.EXPECTED_ERRORS as error:
             reply = {"refused": str(error)}
         else:
-            with contextlib.suppress(OSError):  # the next hook writes it, or reports the error
+            # If the file cannot be written now, the next hook writes it or reports the error.
+            with contextlib.suppress(OSError):
                 node = self._charm.build_node()
                 # Update the file that `etcd-admin restore --wait` polls.
                 admin_command.ensure(node.charm_dir, AdminConfig.from_node(node))
@@ -229,7 +230,9 @@ class Actions(action_base.ActionGroup):
         node = self._charm.build_node()
         try:
             with node.client() as client:
-                if params["confirm"]:  # The planner checks again, and waits for an election.
+                # A quick check for quorum is enough here, because the planner checks again and
+                # allows time for an election.
+                if params["confirm"]:
                     client.transport.timeout = _QUICK_QUORUM_CHECK
                 client.health()
         except errors.EtcdError:
@@ -256,7 +259,8 @@ class Actions(action_base.ActionGroup):
         ]
         if not disks:
             raise RefusedError(recover_preview.describe_missing_data(unreported))
-        broken = {u.name for u in current if u.broken}  # etcd cannot start on their data
+        # These are the units on whose data etcd cannot start.
+        broken = {u.name for u in current if u.broken}
         best = max(disks, key=lambda name: (name not in broken, disks[name]))
         # Accept the member name too, because the result lists the disks under that name.
         unit = re.sub(r"-([0-9]+)$", r"/\1", params["unit"].strip().lower()) or best

@@ -71,7 +71,7 @@ class BackupActions(ActionGroup):
         snapshot, save_to = operations.resolve_diff_paths(
             *moment, params["path"], params.get("save-to", "")
         )
-        if snapshot:  # this needs no remote
+        if snapshot:  # Comparing with a snapshot file needs no backup remote.
             node = self._charm.build_node()
             workdir = node.root.path / "backup"
             result = operations.file_diff(node.client, workdir, snapshot, *keys, save_to)

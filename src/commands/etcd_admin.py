@@ -40,7 +40,8 @@ if TYPE_CHECKING:
 
 _START_WAIT = 20.0  # seconds to wait for etcd to be ready after a restart
 _CHARM_TIMEOUT = 600.0  # seconds for the charm to handle a request, apart from reading a file
-_PASSES = 6  # how often the charm reads or writes a snapshot file to copy and verify it
+# The number of times that the charm reads or writes a whole snapshot file to copy and verify it.
+_PASSES = 6
 _INTERRUPTED = 130  # the shell's exit code for Ctrl-C
 _SNAPSHOTS = "/home/ubuntu/etcd-snapshots"  # the default target of the snapshot action
 _GROUPS = {
@@ -157,7 +158,7 @@ def _backup_diff(
     save_to: str,
 ) -> CommandResult:
     snapshot, save_to = operations.resolve_diff_paths(revision, time_text, path, save_to)
-    if snapshot:  # this needs no remote
+    if snapshot:  # Comparing with a snapshot file needs no backup remote.
         workdir = _data_root().path / "backup"
         return operations.file_diff(place.client, workdir, snapshot, prefix, count, save_to)
     return operations.backup_diff(_backups(), revision, time_text, prefix, count, save_to)
@@ -165,7 +166,8 @@ def _backup_diff(
 
 def _backup_list(backups: Operations, cluster_name: str) -> CommandResult:
     result = operations.backup_list(backups, cluster_name)
-    if not result.data and "problems" in result.results:  # the JSON output would omit them
+    # An empty JSON list has no record to carry the problems, so print them separately.
+    if not result.data and "problems" in result.results:
         _progress(result.results["problems"])
     return result
 
@@ -250,7 +252,7 @@ def _restore(
     dry_run: bool,
     **arguments: Any,
 ) -> CommandResult:
-    """Ask the charm to restore, because only the Juju leader can propose a generation."""
+    """Ask the charm to restore, because only the Juju leader can start a restore."""
     params = {name.replace("_", "-"): value for name, value in arguments.items()}
     params |= {"path": path, "time": time_text}
     params = {name: value for name, value in params.items() if value is not None}
@@ -416,7 +418,11 @@ def build_parser() -> argparse.ArgumentParser:
 
 
 def _add_output(cmd: argparse.ArgumentParser, default: str = argparse.SUPPRESS) -> None:
-    """Accept `-o` at this level. Only the top level has a default, so any level can set it."""
+    """Add the `-o` flag to the main parser or to the parser of a subcommand.
+
+    Only the main parser has a default. A subcommand's default would overwrite a value given
+    earlier on the command line.
+    """
     cmd.add_argument(
         "-o", "--output", type=str.lower, choices=("table", "json"), default=default,
         help="output format (default: table)",
@@ -686,10 +692,10 @@ def _integer(least: int, most: int = (1 << 63) - 1) -> Callable[[str], int]:
 
 
 def text(argument: str) -> str:
-    """Return an argument that must be valid UTF-8.
+    """Return a command-line argument unchanged, after checking that it is valid UTF-8.
 
     Raises:
-        UnicodeEncodeError: it is not. `argparse` reports that as an invalid value.
+        UnicodeEncodeError: the argument is not UTF-8. `argparse` reports it as an invalid value.
     """
     argument.encode()
     return argument

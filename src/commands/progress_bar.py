@@ -15,7 +15,8 @@ if TYPE_CHECKING:
 
 _INTERVAL = 0.25  # seconds between redraws
 _CLEAR_LINE = "\r\x1b[K"
-_BAR_WIDTHS = (5, 30)  # characters between the brackets: the least that is drawn, and the most
+# The minimum and maximum width of the bar, in characters between its brackets.
+_BAR_WIDTHS = (5, 30)
 _DEFAULT_COLUMNS = 80
 
 

@@ -69,10 +69,10 @@ _NO_KEYS = "the snapshot holds no keys. Keys written with the etcd 2 API are nev
 
 @dataclasses.dataclass(frozen=True)
 class Source:
-    """What will be restored.
+    """The backup, point in time or file that will be restored.
 
     Attributes:
-        detail: its description for the generation record.
+        detail: the description of this source that is published to the other units.
         notes: sentences for the operator. The first names the source.
         unpacked: a temporary file to serve to the other units instead of `detail.path`.
     """
@@ -134,7 +134,8 @@ def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:
 def _keep_authentication(node: Node, source: Source) -> Source:
     """Return the source, changed so that authentication stays on if the charm manages it.
 
-    Turning it on after the restore would give every client all keys in the meantime.
+    If authentication were turned on only after the restore, every client could access all keys
+    until then.
     """
     detail, managed = source.detail, node.settings.authentication
     if managed is None:

@@ -24,10 +24,12 @@ class WaitTimeoutError(errors.Error):
 
 
 def is_confirmed(progress: Progress, number: int) -> bool:
-    """Return whether generation `number` is confirmed, or False while it is under way.
+    """Return whether a restore is confirmed as healthy, or False while it is in progress.
+
+    `number` is the number of the generation (the new cluster) that the restore creates.
 
     Raises:
-        NotRestoredError: it never will be.
+        NotRestoredError: the restore was cancelled, rolled back or replaced by a later one.
     """
     if progress.committed == number and not progress.rolled_back:
         return progress.confirmed
@@ -45,7 +47,9 @@ def is_confirmed(progress: Progress, number: int) -> bool:
 
 
 def wait(number: int, timeout: float) -> None:
-    """Return when generation `number` is confirmed and open to clients on this unit.
+    """Wait until a restore is confirmed as healthy and this unit's etcd accepts clients.
+
+    `number` is the number of the generation (the new cluster) that the restore creates.
 
     Raises:
         NotRestoredError: the restore failed.

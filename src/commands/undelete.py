@@ -163,7 +163,10 @@ def _warnings(outcome: Outcome, selection: Selection) -> Iterator[str]:
 
 
 def _first_deletion(findings: Findings, selection: Selection) -> Terminating | None:
-    """Return the terminating object whose deletion matters most: a namespace, or the earliest."""
+    """Return the terminating Kubernetes object to name in a warning, or None if there is none.
+
+    Namespaces are preferred. After that, the object whose deletion began earliest is chosen.
+    """
 
     def rank(each: Terminating) -> tuple[bool, int, int]:
         is_namespace = each.key.startswith(selection.root + b"namespaces/")

@@ -18,7 +18,9 @@ from machine import juju_exec
 from relations.peer import direct_read
 
 _SKIPPABLE_HOOKS = ("hooks/cluster-relation-changed", "hooks/update-status")
-_SKIP_PERIOD = 15.0  # seconds from the start of a hold; well below its timeout in the planner
+# Hooks may be skipped for this many seconds after etcd starts to block clients. This is well below
+# the time that the planner allows for the block.
+_SKIP_PERIOD = 15.0
 _RETRY_DELAY = 5.0  # seconds
 
 

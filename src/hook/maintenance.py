@@ -15,7 +15,10 @@ if TYPE_CHECKING:
 
 
 def instruct_keeper(node: Node) -> None:
-    """Give the keeper the options, and the operation that it must wait for.
+    """Write the options of automatic maintenance for the keeper service.
+
+    The file also names any operation in progress, such as a restore or an upgrade, that
+    maintenance must wait for.
 
     Raises:
         OSError: the file cannot be written.
@@ -36,7 +39,7 @@ def instruct_keeper(node: Node) -> None:
 
 
 def amend_status(node: Node, status: UnitStatus) -> UnitStatus:
-    """Return the unit's status, with the reason if maintenance cannot continue by itself."""
+    """Return `status`, amended if automatic maintenance has a problem that needs the operator."""
     report = store.read_report(store.REPORT)
     if not messages.needs_operator(report):
         return status

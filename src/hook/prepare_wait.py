@@ -21,7 +21,7 @@ MARKER = files.MEMORY / "prepared"
 
 
 def record(token: str) -> None:
-    """Note that this unit has nothing to do until the proposal with this token is decided."""
+    """Record that this unit only waits for the proposed restore with this token to be decided."""
     with contextlib.suppress(OSError):  # Without the marker, hooks run in full.
         files.write(MARKER, token)
 
@@ -32,7 +32,7 @@ def clear() -> None:
 
 
 def can_skip_hook() -> bool:
-    """Return whether this hook would find the same proposal, and nothing to do about it."""
+    """Return whether this unit still only waits for the same restore, so the hook can end."""
     if os.environ.get("JUJU_DISPATCH_PATH") != "hooks/cluster-relation-changed":
         return False
     this_unit = os.environ["JUJU_UNIT_NAME"]

@@ -135,7 +135,8 @@ def run(
         config_rollout.retry_rejected(node)
     _check_storage_size(node)
 
-    # The planner loop. It can take minutes, so the keeper first learns of any new operation.
+    # The planner loop. It can take minutes, so first tell the keeper about any new operation that
+    # its automatic maintenance must wait for.
     with contextlib.suppress(OSError):  # `_configure_tools` tries again, and reports the error.
         maintenance.instruct_keeper(node)
     state.leads = leader = charm.peers.is_leader()
@@ -187,9 +188,10 @@ def run(
 
 
 def _restore_awaits_hook_end(node: Node, plan: Plan) -> bool:
-    """Return whether the plan commits a restore, or confirms one whose members are on hold.
+    """Return whether a restore can only continue once this hook has ended.
 
-    The other units see such a record only after this hook has ended.
+    This is the case if the plan commits a restore, or confirms a restore whose members are still
+    blocking clients. The other units see either change only after this hook has ended.
     """
     if not loop.commits_restore(plan):
         return False
@@ -198,7 +200,7 @@ def _restore_awaits_hook_end(node: Node, plan: Plan) -> bool:
 
 
 def _note_if_waiting(node: Node, plan: Plan) -> None:
-    """Let the next hooks end early if this unit has prepared a restore and now only polls."""
+    """Let the next hooks end early if this unit has prepared a restore and is only waiting."""
     proposal = node.peers.proposal()
     polls = [type(step) for step in plan.steps] == [steps.ScheduleReconcile]
     if polls and proposal is not None and node.state.me.prepared == proposal.token:

@@ -41,9 +41,10 @@ class DiagnosticActions(ActionGroup):
 
     @action_base.action_handler
     def _on_report(self, event: ops.ActionEvent) -> dict[str, Any]:
-        # This builds no node, which would fail if the options are invalid or the disk is missing.
+        # Do not call `build_node`: it fails if the options are invalid or the disk is missing.
         sections = {
-            "juju/status.json": self._statuses,  # first, before progress appears in it
+            # Collect the status first, before this action adds its own progress to it.
+            "juju/status.json": self._statuses,
             "juju/options.json": self._options,
             "juju/peers.json": self._peers,
         }
@@ -64,7 +65,8 @@ class DiagnosticActions(ActionGroup):
                 for relation in relations
             ],
         }
-        if found["leader"]:  # ops returns only the application's own status
+        # Call `status-get` directly, because ops omits the statuses of the other units.
+        if found["leader"]:
             command = ["status-get", "--application", "--include-data", "--format=json"]
             done = processes.hook_tool(command, _STATUS_TIMEOUT)
             found |= {} if done.returncode else json.loads(done.stdout)

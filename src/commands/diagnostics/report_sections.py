@@ -110,7 +110,7 @@ def _endpoints() -> str:
 
 
 def _maintenance() -> str:
-    """Return the state of automatic maintenance, without the prefixes that fill the database."""
+    """Return the keeper's report on automatic maintenance, without clients' key prefixes."""
     if not maintenance_store.REPORT.exists():
         return f"{maintenance_store.REPORT} does not exist"
     found = json.loads(maintenance_store.REPORT.read_text())
@@ -160,7 +160,7 @@ def _journal(unit: str, start: float) -> str:
 def _juju_log(unit: str, start: float) -> str:
     with (JUJU_LOGS / f"unit-{unit.replace('/', '-')}.log").open("rb") as file:
         if file.seek(max(os.fstat(file.fileno()).st_size - _MAX_LOG_BYTES, 0)):
-            file.readline()  # the rest of a line
+            file.readline()  # Skip the partial line in which the seek ended.
         lines = file.read().decode(errors="replace").split("\n")[-_MAX_LINES:]
     oldest = f"{datetime.datetime.fromtimestamp(max(start, 0), datetime.timezone.utc):%F %T}"
     old = [n for n, line in enumerate(lines) if _LOG_TIME.match(line) and line < oldest]

@@ -45,7 +45,7 @@ class Request:
     sample: str = "5s"
 
     def order(self) -> str:
-        """Return `sort` as a key of `tally.ORDERS`."""
+        """Return the normalised `sort` parameter, which must be a key of `tally.ORDERS`."""
         if (order := self.sort.strip().lower()) not in tally.ORDERS:
             raise RequestError(f"Cannot sort by {self.sort!r}. Use {', '.join(tally.ORDERS)}")
         return order
@@ -69,10 +69,10 @@ class Request:
 
 @dataclasses.dataclass(frozen=True)
 class _Database:
-    """The database as a whole.
+    """The size and growth of the whole database, from which to forecast when it will be full.
 
     Attributes:
-        found: the scan.
+        found: the result of scanning the database.
         total: the sums over all keys.
         limits: the quota and the compaction options.
         status: the status of this unit's member, or None if it does not respond.
@@ -103,7 +103,10 @@ class _Database:
         return max(self.limits.quota - self.in_use, 0) / self.growth.rate
 
     def seconds_to_quota(self) -> int | None:
-        """Return the seconds until the quota is reached, by the earlier of the two forecasts.
+        """Return the seconds until the database is expected to reach its quota.
+
+        One forecast uses the sampled write rate, and another uses the long-term trend. The earlier
+        of the two is returned.
 
         Return None if neither forecast reaches the quota within a year.
         """

@@ -18,7 +18,8 @@ if TYPE_CHECKING:
 
 _COLUMNS = ("USER", "SOURCE", "ACCESS", "GRPC", "JSON GATEWAY")
 _KEYS = ("user", "source", "access", "grpc", "json-gateway")
-_BY_NAME = ("works", "rejected")  # a certificate with a common name
+# The GRPC and JSON GATEWAY columns for a client whose certificate has a common name.
+_BY_NAME = ("works", "rejected")
 _BY_PASSWORD = ("password", "password")
 _FOREIGN = "as set in etcd"
 

@@ -42,7 +42,8 @@ def check_other_members(node: Node) -> tuple[dict[str, str], str]:
 def _members_from_databags(node: Node) -> tuple[dict[str, str], list[str]]:
     """Return the other members according to the peer databags.
 
-    A unit that has just joined may never have read the member list from etcd.
+    The databags are used because a unit that has just joined may never have read the member list
+    from etcd.
 
     Returns:
         The unit of each peer URL, and the units whose address is no longer published.
@@ -104,7 +105,7 @@ def describe_missing_data(others: Sequence[str]) -> str:
 
 
 def damage_warning(node: Node, unit: str, facts: DiskFacts) -> str:
-    """Return what a recovery from the damaged data of `unit` loses, or "" if it is not damaged."""
+    """Return a warning about recovering from the data of `unit`, or "" if it is not damaged."""
     if unit == node.unit:
         # A running etcd has read its log successfully, and is still writing to it.
         damaged = node.peers.me().broken or (

@@ -15,7 +15,10 @@ if TYPE_CHECKING:
 
 
 def blocking_reason(node: Node, domain: str) -> str:
-    """Return why the CA of a domain cannot be rotated now, or "" if it can."""
+    """Return why a CA cannot be rotated now, or "" if it can be.
+
+    `domain` selects the peer CA or the client CA.
+    """
     if any(record.domain == domain for record in node.peers.rotations()):
         return f"The {domain} CA is being replaced already. See juju status for the current stage"
     record = node.peers.generation()

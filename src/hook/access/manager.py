@@ -107,7 +107,8 @@ class _Reconcile:
         if plan.record.trust.version != self._stored.trust.version:
             node.schedule_reconcile_exactly(0)  # Juju sends the leader no event for its own write.
         elif plan.recheck_at is not None:
-            # This replaces any hook that the planner has scheduled, so keep the delay short.
+            # Keep the delay short, because this call replaces any reconcile that the planner has
+            # scheduled.
             node.schedule_reconcile(max(plan.recheck_at - time.time(), 1.0), within=_RETRY)
         if plan.enables_at is not None and not self._stored.managed_since:
             log.warning("%s", _announcement(view, plan.enables_at, most=None))
@@ -161,10 +162,11 @@ class _Reconcile:
         return fingerprints | {u: old for u, old in self._stored.passwords.items() if u in lost}
 
     def _read_store(self, view: AccessView) -> AuthStore | None:
-        """Return etcd's users and roles, or None if they cannot be changed now.
+        """Return etcd's users and roles, or None during an upgrade or if etcd cannot be read.
 
-        Each of these reads goes through the raft log. So the result is an empty store, without any
-        read, if authentication is off and the charm needs no user.
+        Reading users and roles is costly, because each read goes through the raft log. So if
+        authentication is off and the charm needs no user, they are not read, and an empty store is
+        returned.
         """
         members = self._node.state.members
         minors = {member.version.rpartition(".")[0] for member in members or () if member.version}
@@ -183,7 +185,7 @@ class _Reconcile:
     # Acting
 
     def _plan_with_loadable_pins(self, view: AccessView) -> tuple[AccessView, AccessPlan]:
-        """Plan, and reject each new certificate that etcd could not start with."""
+        """Plan client access, rejecting new client certificates that would stop etcd starting."""
         checked = set(self._stored.trust.pins)
         while True:
             plan = access_plan.plan_access(view)
@@ -235,7 +237,7 @@ class _Reconcile:
             passwords.write_passwords(self._node.peers, kept)
 
     def _publish(self, relation: ClientRelation, plan: AccessPlan) -> set[str]:
-        """Publish one relation's answers and rejections. Return the labels of its secrets."""
+        """Publish the answers and rejections on one relation, and return its secrets' labels."""
         node, rejections = self._node, self._rejections(relation, plan)
         urls = client_endpoints.client_urls(node, relation.id, relation.published_urls())
         ca = operator_clients.server_ca(node).decode()

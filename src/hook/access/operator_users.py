@@ -29,12 +29,12 @@ log = logging.getLogger(__name__)
 
 @dataclasses.dataclass(frozen=True)
 class Issued:
-    """The result of `issue`.
+    """A client certificate that was issued to an operator.
 
     Attributes:
         path: the archive with the credentials.
         certificate: the record of the certificate.
-        warning: why its access differs from what the operator may expect, or "".
+        warning: why the certificate's access differs from what the operator may expect, or "".
     """
 
     path: pathlib.Path

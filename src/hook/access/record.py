@@ -43,18 +43,23 @@ def write_record(peers: Peers, record: AccessRecord) -> None:
 
 
 def report_loaded_version(node: Node, version: int) -> None:
-    """Report this unit's trust version, unless its etcd must first restart to load that version.
+    """Publish which version of the trusted client certificate list this unit's etcd has loaded.
+
+    `version` is not reported while etcd must still restart to load it.
 
     Args:
         node: this unit.
-        version: the trust version whose certificates are on this unit's disk.
+        version: the version of the list that is on this unit's disk.
     """
     if _reported(node, node.unit) != version and node.state.ready and not service.needs_restart():
         node.peers.set_extra(_LOADED, str(version))
 
 
 def loaded_versions(node: Node) -> list[int]:
-    """Return the trust version of each unit that has data and is not being removed."""
+    """Return the version of the trusted client certificate list that each unit has loaded.
+
+    Units that have no data or are being removed are left out.
+    """
     return [_reported(node, unit.name) for unit in node.peers.units() if unit.alive and unit.token]
 
 

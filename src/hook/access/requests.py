@@ -40,7 +40,7 @@ class RequestReader:
 
     Args:
         node: the leader unit.
-        trust: the certificates that are already pinned.
+        trust: the client certificates that are already pinned, which means trusted individually.
     """
 
     def __init__(self, node: Node, trust: Trust):

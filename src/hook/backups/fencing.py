@@ -54,7 +54,10 @@ def _other_members(
 
 
 def old_members_still_serving(node: Node) -> tuple[str, ...]:
-    """Return the reachable members of an earlier generation that are still serving."""
+    """Return the members that still serve data that a restore or a recovery has replaced.
+
+    Members that cannot be reached are left out.
+    """
     known, committed = KnownPeers.read(), node.peers.generation()
     if known is None or committed is None:
         return ()
@@ -72,7 +75,10 @@ def old_members_still_serving(node: Node) -> tuple[str, ...]:
 
 
 def query_generations(node: Node, urls: Iterable[str]) -> dict[str, GenerationId]:
-    """Return the generation that each peer URL serves. Unreachable peers are left out."""
+    """Map each peer URL to the generation of the data that its member serves.
+
+    Each restore or recovery starts a new generation. Unreachable peers are left out.
+    """
     try:
         return generation_uri.probe_peers(urls, node.certificates.path("peer"))
     except OSError as error:

@@ -254,7 +254,7 @@ class Backups:
         )
 
     def select_backup(self, wanted: str, cluster_name: str = "") -> tuple[Manifest, RemoteBackup]:
-        """Return a backup's manifest, and its description for the generation record.
+        """Return a backup's manifest, and the description from which the units restore it.
 
         Args:
             wanted: a backup ID, part of one, `latest` or `proven`.
@@ -274,11 +274,11 @@ class Backups:
     def select_point_in_time(
         self, revision: int, named: str, cluster_name: str = ""
     ) -> tuple[PointInTime, str]:
-        """Return a point in time, described for the generation record and for the operator.
+        """Choose a point in time to restore. Return its record for the units, and a description.
 
         Args:
             revision: the revision to restore, as in `backup.admin.restore_target`.
-            named: the time or the pin label to restore, as in the same module.
+            named: the time to restore, or the label of a pinned backup. See `restore_target`.
             cluster_name: another cluster's folder, or "" for this application's.
         """
         found = restore_target.choose(self.build_operations(), revision, named, cluster_name)
@@ -330,7 +330,7 @@ class Backups:
             why = listing.primary_error or listing.problems[-1]
             return None, f"the backups in {self._folder} cannot be checked: {why}"
         application = self._node.application
-        # An empty cluster is an option only if the application has never had a cluster.
+        # Suggest starting an empty cluster only if the application has never had a cluster.
         other = _START_EMPTY if self._node.peers.generation() is None else ""
         if not listing.manifests and listing.unreadable:
             return None, (
@@ -364,8 +364,9 @@ class Backups:
         detail = self._detail(listing, proven, listing.highest_revision)
         # A replay that has failed would fail on every retry, so recover the backup alone.
         failed = any(unit.failure and unit.replay_failed for unit in self._node.peers.units())
-        # If the newest backup is of another cluster, an operator has deliberately restored an
-        # earlier state since, so the later changes must not be replayed.
+        # If the newest backup has a different cluster ID than the verified backup, an operator has
+        # deliberately restored an earlier state in between. The changes archived after the
+        # verified backup must then not be replayed.
         if not failed and listing.manifests[0].cluster_id == proven.cluster_id:
             recorded = archive.Archive(
                 self.remote(), self._folder, self.secondary_remote(), self._keys

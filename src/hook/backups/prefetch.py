@@ -26,7 +26,10 @@ ATTEMPTED = files.MEMORY / "prefetched"
 
 
 def was_attempted(node: Node) -> bool:
-    """Return whether this unit has tried the download for the committed generation."""
+    """Return whether this unit has already tried the early download of the newest backup.
+
+    An attempt from before the last restore or recovery does not count.
+    """
     record = node.peers.generation()
     with contextlib.suppress(OSError):
         return record is not None and ATTEMPTED.read_text() == record.token

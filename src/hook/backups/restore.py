@@ -62,7 +62,9 @@ if TYPE_CHECKING:
 
 MARGIN = 64 * 1024**2  # bytes that must stay free
 _LOGIN_USER = "ubuntu"  # the user of `juju scp` and `juju ssh`
-_LARGEST_REQUEST = 1536 << 10  # bytes; etcd rejects a write that would cross its quota
+# The bytes of quota to leave for one write, because etcd rejects a write that would exceed the
+# quota.
+_LARGEST_REQUEST = 1536 << 10
 _GIB = 1 << 30
 
 
@@ -186,7 +188,10 @@ def _display_name(shown: pathlib.Path | str, path: pathlib.Path) -> Generator[No
 
 @contextlib.contextmanager
 def _private_dir(parent_fd: int) -> Generator[int]:
-    """Yield a temporary directory that the parent's owner can rename or remove, but not enter."""
+    """Yield the descriptor of a temporary directory that only the current user can enter.
+
+    The owner of the parent directory can still rename or remove the temporary directory.
+    """
     name = f".snapshot-{secrets.token_hex(8)}"
     os.mkdir(name, 0o700, dir_fd=parent_fd)
     with processes.exit_on_sigterm(), files.open_directory(name, parent_fd) as own:
@@ -195,7 +200,8 @@ def _private_dir(parent_fd: int) -> Generator[int]:
         finally:
             for left in os.listdir(own):
                 os.unlink(left, dir_fd=own)
-            with contextlib.suppress(OSError):  # It may have been moved, but it is empty.
+            # The parent's owner may have moved the directory. It then stays behind, empty.
+            with contextlib.suppress(OSError):
                 os.rmdir(name, dir_fd=parent_fd)
 
 
@@ -265,7 +271,8 @@ def verified_file(
         yield VerifiedFile(copy, info)
     finally:
         shutil.rmtree(folder, ignore_errors=True)
-        with contextlib.suppress(OSError):  # a restore that is under way has files there
+        # Removing the directory fails if a restore in progress has files in it.
+        with contextlib.suppress(OSError):
             node.download_dir.rmdir()
 
 
@@ -297,7 +304,7 @@ def check_quota(node: Node, size: int) -> None:
 
 
 def file_detail(node: Node, path: str, info: SnapshotInfo) -> LocalFile:
-    """Return the generation record's description of a verified file on this unit.
+    """Return the record that tells the units to restore a verified file on this unit.
 
     If there are other units, the caller must serve the file to them with `start_share`.
     """
@@ -353,7 +360,7 @@ def stop_share_if_unused(node: Node) -> None:
 
 
 def _file_shared_by(node: Node, record: Generation) -> SharedFile | None:
-    """Return the file that this unit serves for `record`, if there is one."""
+    """Return the snapshot file that this unit serves for the restore in `record`, or None."""
     detail = record.detail
     return detail if isinstance(detail, SharedFile) and detail.unit == node.unit else None
 
@@ -425,7 +432,11 @@ def _first_revision(
     committed: Generation | None,
     known: Callable[[], int],
 ) -> int:
-    """Return the first revision after the restore, higher than any that this unit can find."""
+    """Return the revision at which the restored cluster starts.
+
+    It is higher than any revision that this unit finds in the snapshot, the running cluster, the
+    units' disks or the backups.
+    """
     live, backups = 0, detail.high
     disks = [unit.facts for unit in node.peers.units()]
     try:
@@ -449,7 +460,7 @@ def _is_pending(node: Node, committed: Generation, unknown: float = 0.0) -> bool
     Args:
         node: this unit.
         committed: the committed generation.
-        unknown: the start time to assume if this unit has no timer for it.
+        unknown: the start time to assume if this unit has no timer for the confirmation.
     """
     if committed.confirmed or committed.source is generation.Source.NEW:
         return False
@@ -502,7 +513,7 @@ def prepare(
     Args:
         node: this unit.
         proposal: the generation to prepare.
-        founder: this unit's entry among its initial members.
+        founder: this unit's entry in the proposal's list of initial members.
         backups: needed if the source is on a remote.
 
     Raises:
@@ -615,7 +626,7 @@ def _fetch(
 
 
 def _has_current_data(node: Node) -> bool:
-    """Return whether a living unit holds data of the committed generation."""
+    """Return whether a unit that is not being removed holds the current cluster's data."""
     committed = node.peers.generation()
     return committed is not None and any(
         unit.alive and unit.token == committed.token for unit in node.peers.units()

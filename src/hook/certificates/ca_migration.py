@@ -85,8 +85,8 @@ class CaMigration:
 
         Args:
             chain: the new certificate's chain.
-            shown: the CAs above the current certificate as PEM, or None if there is no
-                certificate.
+            shown: the CAs in the current server certificate's chain as PEM, or None if there is no
+                server certificate.
         """
         return migration.may_present(
             chain.root[:_FINGERPRINT_LENGTH],
@@ -112,7 +112,10 @@ class CaMigration:
         return migration.describe_unused(names, until, self._leader)
 
     def next_check(self) -> float | None:
-        """On the leader, return the seconds until a check that no Juju event will trigger."""
+        """Return the seconds until the leader must check the CA migration again.
+
+        Return None on other units, or if a Juju event or `update-status` will come soon enough.
+        """
         if not self._known or not self._cluster.is_leader():
             return None
         scene = self._policy_input()

@@ -55,7 +55,11 @@ class _Issued(NamedTuple):
 
 @dataclasses.dataclass(frozen=True)
 class _Record:
-    """The certificates by relation ID. A renewed one has the key "RELATION_ID SERIAL"."""
+    """The certificates issued on `db` relations.
+
+    The key of a relation's current certificate is the relation ID. The key of an earlier
+    certificate that a renewal has replaced is "RELATION_ID SERIAL".
+    """
 
     given: dict[str, _Issued] = dataclasses.field(default_factory=dict[str, _Issued])
 
@@ -69,7 +73,8 @@ def publish(node: Node, relation: db.Db, *, leader: bool) -> None:
     An application may read any unit's databag. So every unit publishes the same data, even if it
     has not joined yet or its member is down.
     """
-    # A unit that is being removed loses relations that the application keeps.
+    # A leader that is being removed no longer sees all of the application's relations, so it would
+    # revoke certificates that are still in use.
     if leader and not node.peers.dying:
         _sync_certificates(node, relation)
     if not relation.related:

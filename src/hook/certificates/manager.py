@@ -196,9 +196,10 @@ class Keyring:
             self._sign_generation((GenerationId.of(record.number, record.token).uri,))
 
     def announce_generation(self) -> None:
-        """Put the committed generation into the peer certificate. Call this before starting etcd.
+        """Name the current generation in the peer certificate. Call this before starting etcd.
 
-        A member of an older generation stops when it sees this certificate (`keeper.fencing`).
+        Each restore or recovery starts a new generation. A member that still runs an older
+        generation stops when it sees this certificate (`keeper.fencing`).
         """
         facts, uris = self._disk.load("peer"), self._generation_uris()
         if facts is None or uris is None or facts.uris == uris:
@@ -254,9 +255,13 @@ class Keyring:
         self._peers.publish_certificates(revocation.to_text(self._own_serials()))
 
     def _generation_uris(self) -> tuple[str, ...] | None:
-        """Return the generation URI for the peer certificate, or None to keep the current one.
+        """Return the URIs that name this unit's generation in its peer certificate.
 
-        A unit without data gets the committed generation, because it can start no other.
+        A generation is the cluster that a bootstrap, restore or recovery creates. Return None if
+        the certificate should keep its current URIs.
+
+        A unit without data gets the committed generation, because that is the only one it can
+        start.
         """
         record, token = self._peers.generation(), self._token()
         if record is None or token not in (None, record.token):
@@ -283,8 +288,9 @@ class Keyring:
             return CertificateStatus(
                 False, "Waiting for the leader to create the cluster's certificate authorities"
             )
-        # While client access is blocked, etcd serves the other units' charms with the peer
-        # certificate, so it needs the client addresses too.
+        # While client access is blocked, etcd presents the peer certificate on its client port, to
+        # which the charm on other units connects. So the peer certificate must also include the
+        # client addresses.
         known = {*addresses.peer_sans, *addresses.client_sans, *self._peers.source_addresses()}
         peer_sans = tuple(sorted({*known, self._member}))
         signer = authorities.peer
@@ -297,8 +303,8 @@ class Keyring:
         trust = self._server_ca_bundle(authorities.client, answer.ca)
         clients = authorities.client.client_signer
         self._sign("client", clients, ADMIN, (), trust)
-        # The gateway certificate has no common name. For an HTTP request without an Accept header,
-        # etcd would take that name as the user.
+        # The gateway certificate must have no common name. If it had one, etcd would use that name
+        # as the user of any HTTP request without an Accept header.
         external_trust = trust if self._trust_clients and self._relation.related else None
         client_cas = (external_trust or authorities.client.ca) + self._pinned
         self._sign(etcd_config.GATEWAY, clients, "", (), client_cas)
@@ -324,7 +330,9 @@ class Keyring:
     def _install_external(
         self, answer: certificates.Response, ours: Authority, sans: tuple[str, ...]
     ) -> str:
-        """Install the external CA's certificate. Return why it has to wait, or "" if installed.
+        """Install the server certificate from the external CA, if it may be served already.
+
+        Return "" if the certificate is installed. Otherwise return the reason for the delay.
 
         Raises:
             CertificateError: the certificate is unusable. The current one stays in use.

@@ -27,7 +27,10 @@ _SIGNED_BY = {
 
 
 def trusted_cas(disk: store.Store, rotations: Iterable[Rotation]) -> tuple[str, ...]:
-    """Return the short fingerprints of the rotating CAs that etcd would trust if started now."""
+    """Return the short fingerprints of the CAs that etcd would trust if it started now.
+
+    Only the old and new CAs of `rotations` are considered.
+    """
     named = {mark for each in rotations for mark in (each.old, each.new)}
     if not named:
         return ()
@@ -41,7 +44,10 @@ def trusted_cas(disk: store.Store, rotations: Iterable[Rotation]) -> tuple[str, 
 
 
 def signing_cas(disk: store.Store, rotations: Iterable[Rotation]) -> tuple[str, ...]:
-    """Return the short fingerprints of the rotating CAs that signed this unit's certificates."""
+    """Return the short fingerprints of the CAs that signed this unit's certificates.
+
+    Only the old and new CAs of `rotations` are considered.
+    """
     found: set[str] = set()
     for each in rotations:
         facts = filter(None, map(disk.load, _SIGNED_BY[each.domain]))
@@ -53,7 +59,7 @@ def signing_cas(disk: store.Store, rotations: Iterable[Rotation]) -> tuple[str, 
 
 
 def expiring_domains(disk: store.Store) -> tuple[str, ...]:
-    """Return the trust domains whose CA is due for rotation, judging by the local certificates."""
+    """Return which CAs (`peer`, `client`) are due for rotation, judging by local certificates."""
     held = {domain: disk.load(domain) for domain in rotation_record.DOMAINS}
     now = time.time()
     return tuple(
@@ -68,8 +74,12 @@ def _due_at(facts: certificate.Facts) -> float:
 
 
 def certificates_signed_by(disk: store.Store, domain: str) -> list[str]:
-    """Return the names of this unit's certificates that a domain's CA signed."""
+    """Return the names of this unit's certificates that were signed by one of the cluster's CAs.
+
+    `domain` selects the peer CA or the client CA.
+    """
     held = {name: disk.load(name) for name in _SIGNED_BY[domain]}
-    # Compare with a certificate that is always ours. `server` may be from an external CA.
+    # Identify the CA by a certificate that the cluster always signs itself. `server` cannot be
+    # used for this, because it may be from an external CA.
     own = held["peer" if domain == rotation_record.PEER else "client"]
     return [name for name, facts in held.items() if facts and own and facts.signer == own.signer]

@@ -122,7 +122,8 @@ def apply_options(node: Node, *, options_only: bool) -> None:
 
 def _reject(node: Node, reason: str) -> None:
     """Publish that etcd cannot use the current options, and revert to the previous ones."""
-    # A leader of an earlier revision reads the unit's name from the end of the reason.
+    # The reason must end with the unit's name, because a leader that runs an earlier charm
+    # revision reads the name from there.
     rejection = Failure(node.settings.fingerprint, f"{reason} ({node.unit})")
     node.state.update_me(refused=rejection)
     _revert(node, rejection)
@@ -179,7 +180,8 @@ def revert_if_failed(node: Node, wait: float) -> None:
         _reject(node, failure.message)
     except SettingsError as error:
         log.warning("Cannot revert, because there are no previous options: %s", error)
-        # A published rejection would leave every unit without usable options.
+        # Withdraw the rejection. With no previous options to revert to, it would leave every unit
+        # without usable options.
         node.state.update_me(refused=None)
         return
     EtcdConfigurator(node).configure()
@@ -206,7 +208,8 @@ def record_outcome(node: Node, *, healthy: bool) -> None:
 def _record_rejection(peers: Peers, wanted: str, living: list[Unit]) -> None:
     """Record or clear the rejection of the options with the fingerprint `wanted`.
 
-    A rejection outlives its unit. Otherwise, removing that unit would roll the options out.
+    A rejection stays recorded after the unit that reported it is removed. Otherwise, removing that
+    unit would make the other units apply the rejected options.
     """
     for unit in sorted(living, key=lambda unit: unit.name):
         if unit.refused and unit.refused.of == wanted:

@@ -28,7 +28,8 @@ TRUST_OPTION = "trust-client-authority"
 COMMON_NAME = "operator"
 LEGACY_COMMON_NAME = "client"
 
-# Keys in the application's state. `_TRUSTED_RELATION` is set only while trust is inherited.
+# Keys in the application's state. `_TRUSTED_RELATION` is set only while the cluster keeps the
+# first release's default of trusting client certificates from the related CA.
 _DEFAULT_COMMON_NAME = "default-common-name"
 _TRUSTED_RELATION = "inherited-client-trust"
 
@@ -49,7 +50,8 @@ def effective_config(
         databag.PeerError: the peer relation or the CA secret cannot be read.
     """
     inherited = inherits_client_trust(config, cluster, relation_id)
-    # A unit that is being removed loses relations that the application keeps.
+    # A leader that is being removed records nothing, because it may no longer see the
+    # `certificates` relation although the application still has it.
     if cluster.is_leader() and not cluster.dying:
         cluster.set_state(_DEFAULT_COMMON_NAME, default_common_name(cluster))
         changed = cluster.set_state(_TRUSTED_RELATION, str(relation_id) if inherited else "")
@@ -75,8 +77,8 @@ def inherits_client_trust(
     state = cluster.state()
     if _DEFAULT_COMMON_NAME in state:
         return state.get(_TRUSTED_RELATION) == str(relation_id)
-    # `AGREED` shows that a later version of the charm has already restarted every member without
-    # the inherited trust. That trust must not be turned on again.
+    # If `AGREED` is recorded, a charm version after the first release has already restarted every
+    # member without trusting the related CA's clients. Do not start trusting them again.
     return config_rollout.AGREED not in state and _is_from_first_release(cluster)
 
 
@@ -90,7 +92,7 @@ def default_common_name(cluster: Peers) -> str:
         return recorded
     if not _is_from_first_release(cluster):
         return COMMON_NAME
-    # If the cluster has already issued certificates under the newer default, people rely on it.
+    # Keep the newer default name if unexpired certificates have it, because people rely on it.
     issued = tls_issued.unexpired(cluster.client_certificates(), time.time())
     in_use = any(each.name == COMMON_NAME for each in issued)
     return COMMON_NAME if in_use else LEGACY_COMMON_NAME

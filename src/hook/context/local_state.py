@@ -21,7 +21,8 @@ recorded data as damaged when they merely lacked the memory to read it.
 """
 JOINS_FILE = files.MEMORY / "joins.json"
 STATE_DIR = pathlib.Path("/var/lib/etcd-charm")
-JOIN_WINDOW = 3600  # seconds for which an attempt to join counts
+# An attempt to join the cluster counts towards the limit on attempts for this many seconds.
+JOIN_WINDOW = 3600
 MOUNT_WAIT = 60.0  # seconds
 MISSING_MOUNT_FILE = files.MEMORY / "missed"
 """Names the storage that a hook waited for without success. Later hooks do not wait for it."""
@@ -70,7 +71,7 @@ class LocalState:
             TIMERS_FILE.write_text(json.dumps({**wanted, _BOOT_KEY: _boot_time()}))
 
     def cached_data_check(self, key: str) -> bool | None:
-        """Return whether the check with this key found damage, or None if it is not cached."""
+        """Return whether the data check cached under `key` found damage, or None if not cached."""
         try:
             recorded, _, found = DATA_CHECK_FILE.read_text().rpartition("\n")
         except (OSError, ValueError):
@@ -97,7 +98,7 @@ class LocalState:
     # Kept on the machine's root disk.
 
     def read_counters(self) -> dict[str, int]:
-        """Return the counters `begun`, `turn_done` and `restarted`, as far as they are set.
+        """Return those of the counters `begun`, `turn_done` and `restarted` that are set.
 
         `begun` is the last generation started here. `turn_done` is the number of the last restart
         lock that this unit used. `restarted` is the number of the last lock under which etcd was

@@ -13,7 +13,8 @@ from hook.context import progress_file
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
-_POLL_INTERVAL = 2.0  # seconds; a shorter operation leaves the status alone
+# Seconds between polls for progress. An operation that ends sooner never changes the status.
+_POLL_INTERVAL = 2.0
 _JUJU_INTERVAL = 5.0  # seconds between reports of one phase; each is a call to the controller
 
 

@@ -95,9 +95,9 @@ class Settings(EtcdOptions):
         authentication: whether etcd's authentication must be on or off, or None for no preference.
         trust_client_authority: whether the related CA's client certificates are trusted.
         certificate_key_type: `rsa` or `ec`, for signing requests to the related CA.
-        upgrades: see `Policy`.
-        recover_quorum_loss: see `Policy`.
-        recover_total_loss: see `Policy`.
+        upgrades: which upgrades start automatically: `patch`, `minor` (and patch) or `none`.
+        recover_quorum_loss: whether to recover automatically from a surviving disk.
+        recover_total_loss: whether to recover automatically from the newest verified backup.
         maintenance: the options of automatic defragmentation and of recovery from NOSPACE.
         raw: the options that these settings were parsed from, in canonical spelling.
         problem: why the options set in Juju are not in use, or "". It blocks the unit.
@@ -218,7 +218,7 @@ def resolve(raw: Raw, agreed: Raw, refused: Mapping[str, str], application: str)
     Args:
         raw: the output of `config-get`.
         agreed: the options that all units last ran with, or {} if none are recorded.
-        refused: for each fingerprint that etcd cannot start with, the reason.
+        refused: maps the fingerprint of options that etcd cannot start with to the reason.
         application: the application's name, for the commands in messages.
 
     Raises:
@@ -234,7 +234,10 @@ def resolve(raw: Raw, agreed: Raw, refused: Mapping[str, str], application: str)
 
 
 def _require_units(raw: Raw, agreed: Raw, application: str) -> tuple[Raw, list[str], list[str]]:
-    """Replace dangerous numbers without a unit by the previous value, or else by the default.
+    """Reject bare numbers in the duration options that require a unit of time.
+
+    A bare number means seconds, which is dangerous if the operator meant days. Such a value is
+    replaced by the option's previous value, or else by its default.
 
     A number of 86400 (one day in seconds) or more can only mean seconds, and is accepted. A
     smaller number that is already in use stays in use, so that a refresh does not block the

@@ -83,7 +83,7 @@ class Node:
 
     @property
     def in_removal_hook(self) -> bool:
-        """Whether this hook is part of the unit's removal, which continues if it succeeds."""
+        """Whether this hook is part of the unit's removal, so Juju proceeds if it succeeds."""
         return self.state.real_hook and self.peers.dying
 
     @property
@@ -92,7 +92,11 @@ class Node:
         return generation.member_name(self.unit)
 
     def data_token(self) -> str | None:
-        """Return the generation token of this unit's data: None without data, "" if unreadable."""
+        """Return the token that identifies the generation of this unit's data.
+
+        Each bootstrap, restore or recovery starts a new generation. Return None if the unit has no
+        data, and "" if the token cannot be read.
+        """
         try:
             stamp = self.root.stamp()
         except errors.DataError:
@@ -141,11 +145,12 @@ class Node:
         return self._tls("client")
 
     def current_admin_tls(self) -> pem_files.TLSFiles:
-        """Return the administrator's certificate that the committed generation trusts now.
+        """Return the certificate with which the charm can connect to the cluster now.
 
-        While a restore blocks client access, that is the `founder` certificate. If an operator has
-        opened this unit's etcd by hand, it is the normal client certificate again. Otherwise the
-        charm could not reach a cluster that is serving clients, and would roll it back.
+        While a restore blocks client access, this is the `founder` certificate, which the peer CA
+        signs. If an operator has unblocked this unit's etcd by hand, it is the normal client
+        certificate again. Without that exception, the charm could not reach a cluster that is
+        serving clients, and would roll the restore back.
         """
         committed = self.peers.generation()
         closed = committed is not None and committed.closed and not self._is_open(committed.token)

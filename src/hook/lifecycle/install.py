@@ -32,7 +32,9 @@ def ensure(
     event: ops.EventBase,
     fresh: bool = False,
 ) -> None:
-    """Install whatever this event requires. `install_error` reports a failure until it is fixed.
+    """Install the packages and services that this event requires.
+
+    If the installation fails, `install_error` returns the reason until the problem is fixed.
 
     If this unit has the machine to itself, the first installation runs in the background while
     hooks continue. On a shared machine it runs inside the hook, because Juju lets only one unit
@@ -41,7 +43,7 @@ def ensure(
     Args:
         charm: the charm.
         event: the event of this hook.
-        fresh: this unit has only now claimed the machine, after its `install` hook.
+        fresh: this unit became the owner of the machine's etcd in this hook, later than `install`.
     """
     if isinstance(event, ops.InstallEvent):
         charm.unit.status = ops.MaintenanceStatus("Installing etcd")

@@ -34,7 +34,9 @@ FILE = STATE_DIR / "owner.json"
 AGENTS = service.UNIT_DIR.parent
 ASIDE = pathlib.Path("/var/lib/etcd-before")
 """Where the status suggests moving an existing etcd's files."""
-_COPY = "/root/found.db"  # on the leader's machine, because `restore` reads local files
+# Where the status suggests copying an existing etcd's database. The path is on the leader's
+# machine, because the `restore` action reads only local files.
+_COPY = "/root/found.db"
 _CONFIGS = (etcd_config.CONFIG, etcd_config.CLOSED_CONFIG, etcd_config.TLS, keeper_files.CONFIG)
 _CLEANUP_TIMEOUT = 900.0  # seconds; the clean-up waits for an installation and for etcd to stop
 _KEEPER = keeper_files.STATUS.parent

@@ -93,8 +93,9 @@ def _run_checks(node: Node, record: Upgrade) -> str:
         members, begins, sha256 = _take_snapshot(node, online)
         running, to = service.version(), service.version(program)
         if to[:2] > running[:2] and dry_run.membership_mismatches(saved, members):
-            # A patched etcd corrects a member's stored record when that member starts. Members
-            # that started earlier need their records rewritten.
+            # A patched etcd corrects a member's entry in the stored member list only when that
+            # member starts. Rewrite the entries, to also correct those of members that started
+            # before the patch.
             online.rewrite_voters()
             members, begins, sha256 = _take_snapshot(node, online)
     info = snapshot.verify(saved, sha256=sha256)

@@ -138,8 +138,9 @@ class Reconciler:
 def _load_counters(node: Node) -> None:
     """Merge the counters saved on the machine into this unit's record from the databag.
 
-    A hook may have been killed after it recorded a start, but before it started the data. So a
-    generation whose data is still only prepared does not count as started.
+    A hook may have been killed after it recorded the start of a restored cluster (a generation),
+    but before it started etcd on that data. So a generation does not count as started while its
+    data is still only prepared.
     """
     me, saved, committed = node.state.me, node.local_state.read_counters(), node.peers.generation()
     last_started = max(me.last_started, saved.get("begun", 0))

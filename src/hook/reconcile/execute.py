@@ -102,7 +102,7 @@ class Executor:
                 restore.check_retention_dir(self._node, proposal.keep)
             restore.prepare(self._node, proposal, founder, self._backups)
         except (errors.EtcdError, OSError):
-            # Free the space, in case the disk is full.
+            # Delete the partly restored data, because the failure may be due to a full disk.
             self._node.root.discard_prepared(proposal.token)
             raise
         self._node.root.finish_prepare(proposal.token)
@@ -198,7 +198,8 @@ class Executor:
         service.ensure_unit(self._node.root.path)
         self._configure(compare=step.compare)
         service.start(wait=START_WAIT)
-        if self._node.state.leads and hold.is_active():  # Confirm in this hook if possible.
+        # Wait for the other restored members, so that this hook can also confirm the restore.
+        if self._node.state.leads and hold.is_active():
             founders.all_started(self._node, FOUNDERS_WAIT)
 
     def _configure(self, *, compare: bool = True) -> None:
@@ -213,7 +214,8 @@ class Executor:
     def _record_generation(self) -> None:
         """Record permanently that this unit has started the committed generation.
 
-        Its peers, including members of earlier generations, read this in its peer certificate.
+        A generation is the cluster that a bootstrap, restore or recovery creates. The other
+        members, including those of earlier generations, read it from this unit's peer certificate.
         """
         committed = self._node.peers.generation()
         if committed is not None:

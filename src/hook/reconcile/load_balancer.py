@@ -101,7 +101,8 @@ class LoadBalancer:
         own = [node.member] if self._wants_own_drain() else []
         node.peers.set_extra(_DRAINS, " ".join(sorted({*drain.collect_requests(), *own})))
         if node.state.leads and node.peers.is_leader():
-            # A departing unit loses relations that the application keeps.
+            # A leader that is being removed may no longer see the load balancer's relation,
+            # although the application still has it.
             if not node.peers.dying:
                 node.peers.set_state(_BALANCED, "true" if self._relation.related else "")
                 self._publish_stable_address()
@@ -145,11 +146,13 @@ class LoadBalancer:
         return True
 
     def _wants_own_drain(self) -> bool:
-        """Return whether this unit's member is about to leave, or runs but serves no reads.
+        """Return whether the load balancer should stop sending clients to this unit's member.
 
-        The leader can detect a member that serves no reads, but only in a hook. This request
-        triggers that hook. No keeper would, because a member that has lost its peers still
-        responds to the other keepers.
+        This is the case if the member is about to leave, or if it runs but serves no reads.
+
+        The leader can detect a member that serves no reads, but only while it runs a hook.
+        Publishing this unit's drain request triggers such a hook. The keepers on the other units
+        would not trigger one, because a member that has lost its peers still responds to them.
         """
         node = self._node
         if node.peers.dying and _leaving_since() is not None:

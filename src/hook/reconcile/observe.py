@@ -58,7 +58,8 @@ class Observer:
         """
         node = self._node
         etcd = observe_etcd(node, ready=node.state.ready, moving=node.state.storage is not None)
-        # Read Juju after etcd, so that a new member is never mistaken for one that lost its unit.
+        # Read Juju's units after etcd's members. In the opposite order, a member that has just
+        # joined could be mistaken for a member whose unit was removed.
         node.peers.refresh_units()
         failure = _diagnose_failure(node, etcd) if etcd.service is Service.FAILED else None
         if failure is not None and not failure.blames_data:
