@@ -27,7 +27,10 @@ GROUPS = ("dev", "charm-reactive", "charm-data", "charm-tls")
 
 
 def digest_line() -> str:
-    """Return the first line of each file: a digest of the requirements in pyproject.toml."""
+    """Return the first line for requirements/*.txt: a digest of the declared requirements.
+
+    The digest covers the Python version, dependencies and dependency groups in pyproject.toml.
+    """
     pyproject = tomllib.loads((ROOT / "pyproject.toml").read_text())
     project = pyproject["project"]
     wanted = [project["requires-python"], project["dependencies"], pyproject["dependency-groups"]]
@@ -35,7 +38,7 @@ def digest_line() -> str:
 
 
 def outdated_files() -> list[str]:
-    """Return the files that are missing or were generated from another pyproject.toml."""
+    """Return the requirements files that are missing or no longer match pyproject.toml."""
     files = [FOLDER / f"{name}.txt" for name in ("charm", *GROUPS)]
     line = digest_line()
     return [

@@ -4,7 +4,8 @@ A packed virtual environment fits only the Python that built it. So charmcraft r
 copy of the image that minijuju's machines use. The result is put in the charm's own directory.
 
 Juju 4.0 rejects a refresh to a charm that has new endpoints. `--without-new-endpoints` writes a
-copy of a charm without them. It also accepts a packed file, and then needs no root.
+copy of a charm without those endpoints. With this option, the input may also be a packed .charm
+file, in which case the script does not need root.
 """
 
 from __future__ import annotations

@@ -29,20 +29,24 @@ if TYPE_CHECKING:
 
 _Record = TypeVar("_Record", bound="DataclassInstance")
 _HEXADECIMAL = re.compile(r"[0-9a-f]{1,16}")
-# msgspec's messages may quote the value, so only the field's name is taken from them.
+# msgspec's error messages may quote the rejected value, which must not appear in our errors.
+# These patterns extract only the field's name from such a message.
 _MISSING_FIELD = re.compile(r"Object missing required field `(\w+)`")
 _INVALID_FIELD = re.compile(r"\.(\w+)(?:\[[0-9.]+\])*`$")
 
 
 @dataclasses.dataclass(frozen=True)
 class Form:
-    """The bounds of one field. For a tuple or a dict, they also apply to each value in it.
+    """The limits on one field of a stored record, such as its maximum length.
+
+    If the field is a tuple or a dict, the limits also apply to each value in it.
 
     Attributes:
         pattern: a string must match this pattern in full. If None, a string must be printable.
         allow_empty: accept "" even if it does not match `pattern`.
         any_text: accept unprintable characters, such as newlines.
-        sanitize: for messages. Replace unprintable characters and truncate, instead of rejecting.
+        sanitize: replace unprintable characters and truncate, instead of rejecting the string.
+            Use this for fields that hold a message.
         max_length: in characters.
         max_items: the most entries in a tuple or a dict.
         hexadecimal: store an integer as a hexadecimal string. Top-level fields only.
@@ -122,7 +126,9 @@ class Codec(Generic[_Record]):
         return json.dumps(self.to_object(record), indent=indent, sort_keys=True) + end
 
     def read(self, raw: object, **given: Any) -> _Record:
-        """Return the record in the parsed JSON `raw`. `given` supplies the fields not stored.
+        """Validate the parsed JSON `raw`, and return it as a record.
+
+        `given` supplies the values of the fields that are not stored in the JSON.
 
         Raises:
             InputError: a field is missing or invalid. The message never includes its value.

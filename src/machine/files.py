@@ -408,7 +408,10 @@ def replace_symlink(link: pathlib.Path, target: pathlib.Path) -> None:
 
 
 def keep_in_memory(path: pathlib.Path, name: str) -> None:
-    """Make `path` a symlink to the file `name` in `MEMORY`. The old content of `path` is lost."""
+    """Make `path` a symlink to the file `name` in the tmpfs directory `MEMORY`.
+
+    The old content of `path` is lost.
+    """
     file = MEMORY / name
     ensure_dir(file.parent)
     file.touch(mode=0o600)

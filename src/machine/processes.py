@@ -39,7 +39,9 @@ _SCHED_SETATTR = {"x86_64": 314, "aarch64": 274}  # syscall numbers; no wrapper 
 _SCHED_ATTR = struct.Struct("=IIQiIQQQ")  # size, policy, flags, nice, priority, three durations
 _KEEP_POLICY = 8  # SCHED_FLAG_KEEP_POLICY
 _UMASK = 0o077
-_WORKER_UMASK = 0o022  # Root may lack the capability to read another user's private files.
+# Files that the unprivileged `WORKER` user creates must be world-readable, because root may lack
+# the capability to read another user's private files.
+_WORKER_UMASK = 0o022
 _SOURCES = pathlib.Path(__file__).resolve().parents[1]
 _HOOK_VARIABLE_PREFIXES = ("JUJU_", "CHARM_")
 
@@ -273,7 +275,7 @@ def hook_tool(arguments: Sequence[str], timeout: float) -> subprocess.CompletedP
 
 
 def proxies() -> tuple[tuple[str, str], ...]:
-    """Return the Juju model's proxy settings, which are meant only for backup remotes.
+    """Return the Juju model's proxy settings. Use them only to reach remote backup storage.
 
     The settings come from the hook's environment. Values with unprintable characters are omitted.
     """
@@ -288,7 +290,10 @@ def _environment(more: Mapping[str, str] | None) -> dict[str, str]:
 
 
 def worker_user() -> pwd.struct_passwd | None:
-    """Return the `WORKER` user, or None if this process is not root or the user is missing."""
+    """Return the unprivileged user (`WORKER`) that runs programs which read untrusted input.
+
+    Return None if this process is not root, or if the user does not exist.
+    """
     try:
         return None if os.geteuid() else pwd.getpwnam(WORKER)
     except KeyError:

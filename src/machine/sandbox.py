@@ -9,7 +9,8 @@ if TYPE_CHECKING:
 
 STRICT: Mapping[str, str] = {
     "UMask": "0077",
-    # These variables would affect `env -i` itself, before it can clear the environment.
+    # Services start through `env -i`, which clears their environment. These variables must be
+    # unset earlier, because they would affect the `env` program itself.
     "UnsetEnvironment": "LD_PRELOAD LD_LIBRARY_PATH LD_AUDIT",
     "NoNewPrivileges": "yes",
     "CapabilityBoundingSet": "",

@@ -63,7 +63,10 @@ def restart_service(name: str) -> None:
 
 
 def service_has_cgroup(name: str) -> bool:
-    """Return whether a unit has a control group. This is 20 times faster than asking systemd."""
+    """Return whether a systemd unit has a control group, which suggests that it is running.
+
+    This check is 20 times faster than asking systemd.
+    """
     return (SLICE / name).is_dir()
 
 

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 
 _MAX_CN_LENGTH = 64
-_MAX_ENTRIES = 1000  # in a CA's responses to all units of this application
+_MAX_ENTRIES = 1000  # certificates or errors that a CA lists for all units of this application
 _MAX_ENTRIES_BYTES = 4 << 20
 _MAX_REASON_LENGTH = 200  # characters of a CA's reason for denying a request
 _NOT_AVAILABLE = 201

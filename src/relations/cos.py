@@ -42,7 +42,7 @@ class Cos:
         """Publish the monitoring configuration to every agent, and return whether it changed.
 
         Args:
-            port: the keeper's metrics port, or 0 if metrics are off.
+            port: the metrics port of the charm's etcd-keeper service, or 0 if metrics are off.
             ca: the PEM bundle that verifies the certificate on that port.
             served: whether this unit serves metrics yet. Alert rules are published either way,
                 because an agent takes the application's rules from any one unit.

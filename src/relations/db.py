@@ -144,7 +144,10 @@ class Db:
         return changed
 
     def publish_first_unit(self, units: Iterable[str], relation_id: int) -> None:
-        """Publish the lowest unit number in `units`, which names the units that are staying."""
+        """Publish the lowest unit number as `first_unit`, so that clients can find a live unit.
+
+        `units` holds the names of the etcd units that are not being removed.
+        """
         first = min(int(unit.rpartition("/")[2]) for unit in units)
         for relation in (each for each in self._relations if each.id == relation_id):
             bag = relation.data[self._charm.unit]

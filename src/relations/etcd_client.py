@@ -124,11 +124,11 @@ class ClientRelation:
             ) from error
 
     def published_urls(self) -> tuple[str, ...]:
-        """Return the client URLs in the current answers, or () if there is no answer."""
+        """Return the client URLs last published to this application, or () if there are none."""
         return tuple(f"https://{at}" for at in self._published("endpoints").split(",") if at)
 
     def published_version(self) -> str:
-        """Return etcd's version in the current answers, or "" if there is no answer."""
+        """Return the etcd version last published to this application, or "" if there is none."""
         return self._published("version")
 
     def _published(self, field: str) -> str:
@@ -138,7 +138,10 @@ class ClientRelation:
     def publish(
         self, answers: Sequence[tuple[RawRequest, Answer]], rejections: Iterable[Rejection]
     ) -> set[str]:
-        """Replace all answers and rejections. Juju commits them together with their secrets.
+        """Publish the answers to accepted requests, and the rejections of the other requests.
+
+        They replace all earlier answers and rejections. Juju commits the databag together with
+        the secrets that the answers refer to.
 
         Returns:
             The labels of the secrets that the relation now uses.
@@ -164,7 +167,11 @@ class ClientRelation:
         return self._write(bag)
 
     def publish_status(self, rejections: Iterable[Rejection]) -> set[str]:
-        """Replace only the rejections. Return the labels of the secrets that the relation uses."""
+        """Publish which requests are rejected, and leave the published answers unchanged.
+
+        Returns:
+            The labels of the secrets that the relation uses.
+        """
         return self._write(schema.add_rejections(self._ours, rejections, self._ours))
 
     def _write(self, bag: dict[str, str]) -> set[str]:

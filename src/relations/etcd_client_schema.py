@@ -114,7 +114,9 @@ def _parse_v1(text: str) -> list[RawRequest]:
         request_id = _text(fields, "request-id") or derived
         if not _REQUEST_ID.fullmatch(request_id) or request_id in requests:
             raise InputError("each request-id must be unique, with 1 to 64 letters and digits")
-        if request_id == "status":  # That key of `data` holds the rejections that have ended.
+        # The provider's field `data` is keyed by request ID, but reserves the key "status" for
+        # rejections that no longer apply.
+        if request_id == "status":
             raise InputError("request-id must not be the word status")
         if len(salt) > _MAX_SALT:
             raise InputError(f"salt must have at most {_MAX_SALT} characters")
@@ -134,7 +136,9 @@ def _text(fields: Mapping[str, Any], key: str) -> str:
 def split_answer(
     request: RawRequest, answer: Answer
 ) -> tuple[dict[str, str], dict[str, dict[str, str]]]:
-    """Return an answer's plain fields, and the content of each of its secrets by group.
+    """Split an answer into the fields for the databag and the fields for Juju secrets.
+
+    The second result maps each group in `SECRET_GROUPS` that is used to its secret's content.
 
     The field `mtls-cert-sha256` is this charm's addition to the interface. It names the client
     certificate that every member accepts. After a renewal, the change of this field gives the
@@ -201,7 +205,7 @@ def add_rejections(
     """Return the provider's databag with the rejections in its `status` field.
 
     The version 1 library emits `status_resolved` only for a code that is in `data` and not in
-    `status`. So the entry of a rejection that has ended moves to `data`.
+    `status`. So when a rejection no longer applies, its entry moves to `data`.
 
     Args:
         bag: the new databag, with the answers.
@@ -233,7 +237,7 @@ def _status_entries(rejections: Iterable[Rejection]) -> dict[str, dict[str, Any]
 
 
 def _published_entries(bag: Mapping[str, str]) -> dict[str, dict[str, Any]]:
-    """Return the entries of current and ended rejections in the provider's databag, by code."""
+    """Map each status code in the provider's databag to its current or resolved rejection."""
     try:
         current = {str(entry["code"]): entry for entry in json.loads(bag.get("status", "[]"))}
         return json.loads(bag.get("data", "{}")).get("status", {}) | current

@@ -24,7 +24,8 @@ _OPTIONS: Mapping[str, object] = {
     "tls_terminate": False,
     # A dead member is noticed after three failed checks, which take at most six seconds.
     "check": {"interval": 1, "rise": 2, "fall": 3},
-    # Clients keep their connections open, so send new ones to a member that has just returned.
+    # Clients keep their connections open, so a restarted member has the fewest connections.
+    # Sending new connections to that member evens out the load.
     "load_balancing": {"algorithm": "leastconn"},
     # Until the checks notice a dead member, retry its connections on another member.
     "retry": {"count": 3, "redispatch": True},

@@ -44,7 +44,8 @@ class S3:
         self._endpoint = endpoint
         self._requirer: object_storage.S3Requirer | None = None
         if os.environ.get("JUJU_DISPATCH_PATH") != "hooks/update-status":
-            # The library must observe its events, but `update-status` emits none of them.
+            # Create the library's requirer now, so that it observes its events. `update-status`
+            # emits none of those events, so that hook can skip the library's slow import.
             self._ensure_requirer()
 
     def _ensure_requirer(self) -> None:
@@ -192,7 +193,8 @@ def _unapplied_settings(given: Mapping[str, str]) -> Generator[str]:
     """Yield a warning for each setting of the provider that the charm does not apply."""
     if _signature_version(given) not in ("2", "4"):
         yield "The s3 relation's s3-api-version is neither 2 nor 4. Version 4 is used."
-    # The provider may serve other applications too, so its retention must not delete etcd backups.
+    # The provider's retention period is not applied to etcd's backups, because it may be meant
+    # for other applications that use the same provider.
     if days := given.get("delete-older-than-days", "").strip():
         age = f"{days}d" if days.isascii() and days.isdigit() and len(days) < 8 else "DAYSd"
         yield (

@@ -131,10 +131,10 @@ class Authority:
     ) -> Authority:
         """Return this CA with its rotation started or advanced by one stage.
 
-        The CA is returned unchanged if `done` is not its current stage.
+        The CA is returned unchanged if `done` is not the rotation's current stage.
 
         Args:
-            domain: `peer` or `client`.
+            domain: `peer` if this is the peer CA, or `client` if it is the client CA.
             done: the stage that has finished, or None to start a rotation.
             common_name: the name of a new client CA. A new peer CA keeps the name of the old one.
             now: Unix seconds.
@@ -180,7 +180,11 @@ class Authority:
         return key
 
     def _links_to(self, successor: bytes) -> bytes:
-        """Sign a link certificate for the successor, and return it with the earlier links."""
+        """Sign the next CA's public key with this CA, producing a link certificate.
+
+        A machine that trusts only this CA can verify the next CA (`successor`) through the link.
+        Return the new link certificate together with those from earlier rotations.
+        """
         from cryptography import x509
         from cryptography.hazmat.primitives import hashes
 
@@ -210,7 +214,10 @@ class Authority:
 
     @property
     def fingerprint(self) -> str:
-        """The hexadecimal SHA-256 of `cert`. This is `Facts.signer` of the CA's certificates."""
+        """The hexadecimal SHA-256 of the CA's own certificate.
+
+        Every certificate that this CA signs has this value in `Facts.signer`.
+        """
         return certificate.fingerprint(self.cert)
 
     @classmethod
@@ -324,7 +331,10 @@ class Authorities:
         *,
         again: bool = False,
     ) -> Authorities:
-        """Return both CAs after advancing the rotation of `domain`; see `Authority.rotated`."""
+        """Return both CAs after starting or advancing the rotation of one of them.
+
+        `domain` selects the CA: `peer` or `client`. See `Authority.rotated` for the rest.
+        """
         own: Authority = getattr(self, domain)
         after = own.rotated(domain, done, _name(application, domain), now, again=again)
         return dataclasses.replace(self, **{domain: after})

@@ -30,7 +30,9 @@ if TYPE_CHECKING:
 
 TIMEOUT = 1.5  # seconds per peer; an unreachable machine takes the full time
 _PREFIX = "urn:etcd-charm:generation"
-_TOKEN_LENGTH = 8  # characters; enough to tell tokens apart, and the same as in `kept/` folders
+# How many characters of a generation's random token go into the URI. This is enough to tell
+# tokens apart. The names of the retained data folders in `kept/` use the same length.
+_TOKEN_LENGTH = 8
 _MAX_PARALLEL_PROBES = 32
 _REQUEST = b"GET /version HTTP/1.1\r\nHost: peer\r\nConnection: close\r\n\r\n"
 
@@ -54,7 +56,7 @@ class GenerationId:
 
     @classmethod
     def read(cls, uris: Iterable[str]) -> GenerationId:
-        """Return the ID in a certificate's URIs, or the empty ID if there is none."""
+        """Return the ID in a certificate's URI SANs, or an ID with number 0 if there is none."""
         for uri in uris:
             prefix, _, rest = uri.rpartition(f"{_PREFIX}:")
             number, _, token = rest.partition(":")
@@ -79,7 +81,10 @@ class GenerationId:
 def probe_peers(
     urls: Iterable[str], folder: pathlib.Path, timeout: float = TIMEOUT
 ) -> dict[str, GenerationId]:
-    """Return the generation of each peer that responds. Peers are probed in parallel.
+    """Map the URL of each peer that responds to the generation named in its certificate.
+
+    A generation is one start of the cluster from some data, such as a restored backup.
+    The peers are probed in parallel.
 
     Args:
         urls: peer URLs.

@@ -129,7 +129,9 @@ def read(certificates: store.Store) -> list[Entry]:
         own, *chain = details(published[0])
         found.append(Entry(name, own, _NEEDED_BY[name], renewal.due_at(facts)))
         if name == "peer":
-            chain = []  # Skip link certificates: only machines that trust a retired CA use them.
+            # The peer chain holds only link certificates, in which an old CA signs its successor.
+            # Skip them, because only machines that still trust a retired CA use them.
+            chain = []
         for authority in (*chain, *details(published[2])):
             if name == "gateway" and "sign" not in authority.usages:
                 continue  # This is a client certificate that is trusted directly, not a CA.

@@ -19,7 +19,8 @@ _SIGNER = re.compile(r"[0-9a-f]{0,64}")
 _MAX_NAME_LENGTH = 64  # characters of a common name
 _MAX_PER_UNIT = 100  # entries that one unit publishes
 _MAX_ENTRIES = 500  # entries that the application keeps
-_MAX_TEXT_LENGTH = 4096 * _MAX_ENTRIES  # characters; JSON escapes each non-ASCII letter with six
+# In characters. An entry can be long, because JSON needs six characters for a non-ASCII letter.
+_MAX_TEXT_LENGTH = 4096 * _MAX_ENTRIES
 
 
 class Access(NamedTuple):

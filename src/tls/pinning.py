@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 MAX_CHAIN_BYTES = 32 * 1024
 MAX_LEAF_BYTES = 8 * 1024  # as PEM
-MAX_NAME_BYTES = 512  # of the subject, and of the issuer, as DER
+MAX_NAME_BYTES = 512  # limit on each of a certificate's subject and issuer, encoded as DER
 _WHAT = "the client certificate"
 
 

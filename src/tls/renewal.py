@@ -53,21 +53,24 @@ def reason(
 
 
 def is_due(facts: certificate.Facts, now: float) -> bool:
-    """Return whether less than `FRACTION` of the lifetime is left at `now`, in Unix seconds."""
+    """Return whether a certificate is due for renewal at `now`, given in Unix seconds.
+
+    A certificate is due when less than `FRACTION` of its lifetime is left.
+    """
     return now > due_at(facts)
 
 
 def due_at(facts: certificate.Facts) -> float:
-    """Return the time at which only `FRACTION` of the lifetime is left, in Unix seconds."""
+    """Return the Unix time at which only `FRACTION` of a certificate's lifetime is left."""
     return facts.not_after - (facts.not_after - facts.not_before) * FRACTION
 
 
 def next_due(certificates: Iterable[certificate.Facts], since: float) -> float:
     """Return the first renewal time from `since` on, in Unix seconds; infinity if there is none.
 
-    Each certificate has two such times. The first is its regular renewal. The second is shortly
-    before it expires: if it was not renewed by then, the charm replaces it with any certificate
-    that clients trust.
+    Each certificate has two renewal times: the regular one, and a last one shortly before expiry.
+    If the certificate has not been renewed by the second time, the charm replaces it with any
+    certificate that clients trust.
     """
     times = (at for each in certificates for at in (due_at(each), migration.replace_at(each)))
     return min((at for at in times if at >= since), default=math.inf)

@@ -24,7 +24,8 @@ _MAX_ENTRY_LENGTH = 64  # characters, including the separator
 _MAX_PER_UNIT = 32  # If a unit has more certificates, those that expire last are kept.
 _MAX_REVOKED = 2000  # etcd reads the whole list on every handshake.
 # Seconds to keep an entry after its certificate expires, in case this machine's clock is ahead.
-# A year is enough: to a clock that is further ahead, every member's certificate has expired.
+# A year is enough. If the clock were further ahead, every member's certificate would appear to
+# have expired anyway.
 _CLOCK_ALLOWANCE = 365 * 86400
 
 

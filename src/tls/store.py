@@ -192,7 +192,10 @@ class Store:
         return (details.st_uid, mode) == expected and readers in (None, details.st_gid)
 
     def _is_cached(self, name: str, published: tuple[bytes, bytes, bytes]) -> bool:
-        """Return whether the cache matches the files and has all fields of this revision."""
+        """Return whether `facts.json` matches the PEM files and is complete.
+
+        A `facts.json` that an earlier charm revision wrote may lack some fields.
+        """
         facts = self._cached_facts(name, published)
         return facts is not None and facts.serial != "" and facts.chain_ends > 0
 
@@ -213,7 +216,7 @@ _FACTS = codec.Codec(
     },
     otherwise=codec.Form(sanitize=True),  # A CA can put any characters into a name.
     # Earlier charm revisions stored a `chain_ends` that ignored the CAs above a trusted
-    # intermediate. A new key keeps that value from being read.
+    # intermediate. The field is now stored under another JSON key, so that value is never read.
     names={"chain_ends": "ends_to_root"},
 )
 

@@ -21,6 +21,8 @@ _TIMEOUT = 10.0  # seconds
 def read_record(application: str, key: Literal["generation", "proposal"]) -> Generation:
     """Return the committed or the proposed generation from the application databag.
 
+    A generation is one start of the cluster from some data, such as a restored backup.
+
     Raises:
         PeerError: the record is missing or cannot be read.
     """
@@ -52,7 +54,8 @@ def is_leader() -> bool:
 
 
 def _read_databag(*arguments: str) -> Any:
-    # Juju names the relation in its hooks, which saves a call.
+    # In a hook of the peer relation, Juju sets the relation ID in the environment. Using it saves
+    # a call to `relation-ids`.
     if os.environ.get("JUJU_RELATION") == "cluster":
         relation = os.environ["JUJU_RELATION_ID"]
     else:

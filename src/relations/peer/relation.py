@@ -107,25 +107,40 @@ class Peers:
     # The leader's records.
 
     def generation(self) -> Generation | None:
-        """Return the committed generation: the leader's record of the data that members run on."""
+        """Return the generation that the leader has committed, if any. Members run on its data.
+
+        A generation is one start of the cluster from some data, such as a restored backup.
+        """
         return self._read_generation("generation")
 
     def proposal(self) -> Generation | None:
-        """Return the generation that the leader has proposed but not committed yet, if any."""
+        """Return the generation that the leader has proposed but not committed yet, if any.
+
+        A generation is one start of the cluster from some data, such as a restored backup.
+        """
         return self._read_generation("proposal")
 
     def restored(self) -> Generation | None:
-        """Return the generation of the last confirmed restore. All later data descends from it."""
+        """Return the record of the last confirmed restore from a backup, or None.
+
+        All the data that the cluster has had since then descends from the restored data.
+        """
         return self._read_generation("restored")
 
     def set_generation(self, record: Generation) -> bool:
-        """Commit a generation, so that members start on its data. Leader only."""
+        """Commit a generation, so that members start on its data. Leader only.
+
+        A generation is one start of the cluster from some data, such as a restored backup.
+        """
         if record.confirmed and record.source is Source.BACKUP:
             self._bags.set_record("restored", schema.encode_generation(record))
         return self._bags.set_record("generation", schema.encode_generation(record))
 
     def set_proposal(self, record: Generation | None) -> bool:
-        """Propose a generation, or withdraw the proposal with None. Leader only."""
+        """Propose a generation, or withdraw the proposal if `record` is None. Leader only.
+
+        A generation is one start of the cluster from some data, such as a restored backup.
+        """
         text = schema.encode_generation(record) if record else ""
         return self._bags.set_record("proposal", text)
 
@@ -146,11 +161,14 @@ class Peers:
         return self._bags.set_record("upgrade", schema.encode_upgrade(record))
 
     def state(self) -> dict[str, str]:
-        """Return the application's small values, which share the databag key `state`."""
+        """Return the JSON object of strings under the key `state` of the application databag."""
         return schema.decode_strings(self._bags.get_app("state"), "The application's state")
 
     def set_state(self, key: str, value: str) -> bool:
-        """Set a value in `state`, or remove it with "". Leader only."""
+        """Set `key` in the JSON object `state` of the application databag. Leader only.
+
+        An empty `value` removes the key.
+        """
         return self._bags.set_app("state", _with_value(self.state(), key, value))
 
     def _read_generation(self, key: str) -> Generation | None:
@@ -315,7 +333,7 @@ class Peers:
         return schema.decode_strings(text, f"The peer databag of {unit}")
 
     def set_extra(self, key: str, value: str) -> bool:
-        """Set a value in this unit's `extras`, or remove it with ""."""
+        """Set a key in the JSON object `extras` of this unit's databag. "" removes the key."""
         return self._bags.set_unit("extras", _with_value(self.extras(self.name), key, value))
 
     def cross_model_addresses(self, unit: str) -> dict[str, str]:
@@ -401,11 +419,14 @@ class Peers:
         return self._bags.set_record(_CLIENT_CERTIFICATES, text)
 
     def client_access(self) -> str:
-        """Return the leader's record of client access. See `hook.access.record`."""
+        """Return the leader's record of the clients' grants and trusted certificates, as text.
+
+        `hook.access.record` parses the text.
+        """
         return self._bags.get_app("client-access")
 
     def set_client_access(self, text: str) -> bool:
-        """Write the record of client access. Leader only."""
+        """Write the record of the clients' grants and trusted certificates. Leader only."""
         return self._bags.set_record("client-access", text)
 
     def chains(self) -> dict[str, str]:
@@ -437,11 +458,11 @@ class Peers:
         return self.set_extra(_ADVERTISED_CAS, fingerprints)
 
     def issued(self) -> dict[str, str]:
-        """Return the leader's record of each unit's certificates."""
+        """Map each unit to its certificates' serial numbers, as the leader has recorded them."""
         return schema.decode_strings(self._bags.get_app("issued"), "The record of certificates")
 
     def set_issued(self, issued: Mapping[str, str]) -> bool:
-        """Write the record of each unit's certificates. Leader only."""
+        """Record the serial numbers of each unit's certificates. Leader only."""
         return self._bags.set_record("issued", json.dumps(dict(issued), sort_keys=True))
 
     def revoked(self) -> str:

@@ -87,13 +87,13 @@ def _read_unit(name: str, text: str) -> Unit:
 
 
 def encode_generation(record: Generation) -> str:
-    """Return a generation record for the application databag."""
+    """Encode a generation (one start of the cluster from some data) as JSON for the databag."""
     fields = {**_GENERATION.to_object(record), "detail": detail_to_json(record.detail)}
     return json.dumps(fields, sort_keys=True)
 
 
 def decode_generation(text: str) -> Generation:
-    """Parse a generation record from the application databag.
+    """Parse a generation (one start of the cluster from some data) from its databag value.
 
     The checks are strict, because the record's tokens, names and URLs end up in file paths and in
     etcd's options.
@@ -114,7 +114,7 @@ def decode_generation(text: str) -> Generation:
 
 @dataclasses.dataclass(frozen=True)
 class _StoredDetail:
-    """The `detail` of a generation record as it is stored: an object of strings."""
+    """The stored form of the field `Generation.detail`: a JSON object of strings."""
 
     detail: dict[str, str] = dataclasses.field(default_factory=dict[str, str])
 
