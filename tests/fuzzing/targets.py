@@ -414,7 +414,7 @@ def _read_etcd_log(raw: bytes, _: pathlib.Path) -> None:
 
 def _keeper_configs() -> list[bytes]:
     folder = pathlib.Path("/w")
-    config = keeper_config.told(folder=folder, interval=60.0, retention="7d")
+    config = keeper_config.build(folder=folder, interval=60.0, retention="7d")
     return [config.to_json().encode()]
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import io
 
 
-class Dead:
+class KilledProcess:
     """The parts of `subprocess.Popen` that the charm uses, for a process that died of SIGKILL."""
 
     pid = 1 << 30  # higher than any real process ID

@@ -44,8 +44,8 @@ class Peers:
         record: the committed generation.
         proposed: the proposed generation.
         others: the records of the other units.
-        told: the record that this unit last published.
-        free: the application's key-value state.
+        published: the record that this unit last published.
+        app_state: the application's key-value state.
         granted: the restart lock.
         rotating: the CA rotations in progress.
         keys: the keys that sign backup manifests.
@@ -60,8 +60,8 @@ class Peers:
     record: Generation | None = None
     proposed: Generation | None = None
     others: tuple[view.Unit, ...] = ()
-    told: view.Unit | None = None
-    free: dict[str, str] = dataclasses.field(default_factory=dict[str, str])
+    published: view.Unit | None = None
+    app_state: dict[str, str] = dataclasses.field(default_factory=dict[str, str])
     granted: RestartLock = dataclasses.field(default_factory=RestartLock)
     rotating: tuple[Rotation, ...] = ()
     keys: Keys | None = None
@@ -90,14 +90,14 @@ class Peers:
         return changed
 
     def state(self) -> dict[str, str]:
-        return dict(self.free)
+        return dict(self.app_state)
 
     def set_state(self, key: str, value: str) -> bool:
-        before = dict(self.free)
-        self.free.pop(key, None)
+        before = dict(self.app_state)
+        self.app_state.pop(key, None)
         if value:
-            self.free[key] = value
-        return self.free != before
+            self.app_state[key] = value
+        return self.app_state != before
 
     def restart_lock(self) -> RestartLock:
         return self.granted
@@ -126,13 +126,13 @@ class Peers:
         return Overlap(lasts)
 
     def units(self) -> tuple[view.Unit, ...]:
-        return (*((self.told,) if self.told else ()), *self.others)
+        return (*((self.published,) if self.published else ()), *self.others)
 
     def me(self) -> view.Unit:
-        return self.told or view.Unit(self.name)
+        return self.published or view.Unit(self.name)
 
     def publish(self, unit: view.Unit) -> bool:
-        changed, self.told = unit != self.told, unit
+        changed, self.published = unit != self.published, unit
         return changed
 
     def planned(self) -> int:
@@ -161,7 +161,7 @@ class Unit(Node):
         yield self.online
 
 
-def made(
+def create(
     folder: pathlib.Path, peers: Peers | None = None, *, online: Any = None, **changes: Any
 ) -> Unit:
     """Return a unit whose files are in `folder`.

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from tls import pem_files
 
 
-def told(
+def build(
     unit: str = "etcd/0",
     local: str = "https://127.0.0.1:2379",
     *,
@@ -44,7 +44,7 @@ def told(
     )
 
 
-def well(now: float, **changes: Any) -> keeper_files.Status:
+def healthy_status(now: float, **changes: Any) -> keeper_files.Status:
     """Return a healthy status: the newest backup is ten minutes old, and one is verified."""
     plain: dict[str, Any] = {
         "at": now, "unit": "etcd/0", "role": "holder", "interval": 3600.0, "count": 3,

@@ -37,7 +37,7 @@ TOKEN = "token"
 
 
 def wait_until(check: Callable[[], object]) -> None:
-    deadline = time.monotonic() + waiting.NEVER
+    deadline = time.monotonic() + waiting.TIMEOUT
     while not check():
         assert time.monotonic() < deadline
         time.sleep(0.2)
@@ -58,7 +58,7 @@ class Site:
         self.keys = Keys().rotated(time.time())
         (folder / "remote.json").write_text(remote.settings.to_json())
         (folder / "keys.json").write_text(self.keys.to_json())
-        self.config = keeper_config.told(
+        self.config = keeper_config.build(
             local=self.member.endpoint,
             tls=self.member.config.server_tls,
             folder=folder,
@@ -80,7 +80,7 @@ class Site:
         )
         self.peers = fake_unit.Peers(keys=self.keys)
         settings = Settings(recover_total_loss=True, archive=True)
-        self.node = fake_unit.made(folder, self.peers, online=self.online, settings=settings)
+        self.node = fake_unit.create(folder, self.peers, online=self.online, settings=settings)
         chosen = Choice(selection.State.READY, remote.settings)
         self.backups = Backups(self.node, chosen, FOLDER)
         self.backups.build_operations = lambda: self.operations
@@ -95,7 +95,7 @@ class Site:
         files = [f"--cacert={tls.ca}", f"--cert={tls.cert}", f"--key={tls.key}"]
         where = [f"--endpoints={self.member.endpoint}", "--command-timeout=60s"]
         command = [str(service.binary("etcdctl")), *files, *where, *words]
-        subprocess.run(command, check=True, capture_output=True, timeout=waiting.NEVER)
+        subprocess.run(command, check=True, capture_output=True, timeout=waiting.TIMEOUT)
 
     def back_up(self, *, verified: bool = False) -> Manifest:
         manifest = create.create_backup(
@@ -118,7 +118,7 @@ class Site:
     def wait_for(
         self, check: Callable[[archiver_status.Status], object]
     ) -> archiver_status.Status:
-        deadline = time.monotonic() + waiting.NEVER
+        deadline = time.monotonic() + waiting.TIMEOUT
         while not check(status := archiver_status.Status.read(self.status_file)):
             assert time.monotonic() < deadline, status
             time.sleep(0.1)

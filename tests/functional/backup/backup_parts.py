@@ -48,7 +48,7 @@ def modern_rclone() -> pathlib.Path:
 
 
 def wait_for(port: int, process: subprocess.Popen) -> None:
-    deadline = time.monotonic() + waiting.NEVER
+    deadline = time.monotonic() + waiting.TIMEOUT
     while time.monotonic() < deadline:
         if process.poll() is not None:
             raise RuntimeError(f"{process.args} ended with {process.returncode}")
@@ -258,7 +258,7 @@ def cluster(
     founders = ",".join(f"{c.name}={c.advertise_peer_urls[0]}" for c in configs)
     new = {"initial_cluster": founders, "initial": InitialClusterState.NEW}
     started = [temporary.start(dataclasses.replace(c, **new)) for c in configs]
-    deadline = time.monotonic() + waiting.NEVER
+    deadline = time.monotonic() + waiting.TIMEOUT
 
     def in_time() -> None:
         if time.monotonic() > deadline:

@@ -62,7 +62,7 @@ class Unit:
         self.cluster = worker.Cluster(
             tuple(member.endpoint for member in members), here.endpoint, here.config.server_tls
         )
-        self._config = keeper_config.told(
+        self._config = keeper_config.build(
             f"etcd/{number}",
             here.endpoint,
             tls=here.config.server_tls,
@@ -92,7 +92,7 @@ class Unit:
         process.wait()
 
     def until(self, what: Callable[[archiver_status.Status], bool]) -> archiver_status.Status:
-        deadline = time.monotonic() + waiting.NEVER
+        deadline = time.monotonic() + waiting.TIMEOUT
         while not what(status := archiver_status.Status.read(self.status)):
             assert time.monotonic() < deadline, status
             time.sleep(0.1)

@@ -74,7 +74,7 @@ class Site:
 
     def _config(self, number: int, folder: pathlib.Path) -> keeper_files.Config:
         member = self.members[number]
-        return keeper_config.told(
+        return keeper_config.build(
             f"etcd/{number}",
             member.endpoint,
             tls=member.config.server_tls,
@@ -110,7 +110,7 @@ class Site:
 
 
 def poll_until(keepers: list[Keeper], check: Callable[[], object]) -> None:
-    deadline = time.monotonic() + waiting.NEVER
+    deadline = time.monotonic() + waiting.TIMEOUT
     while not check():
         assert time.monotonic() < deadline, [each.maintainer.report for each in keepers]
         for keeper in keepers:

@@ -34,7 +34,7 @@ def worn(etcd) -> int:
         client.compact(oldest, physical=True)
         for number in range(20):
             client.put(f"/worn/{number}", "later")
-        before, deadline = client.status(etcd.endpoint), time.monotonic() + waiting.NEVER
+        before, deadline = client.status(etcd.endpoint), time.monotonic() + waiting.TIMEOUT
         while before.db_in_use > before.db_size / 3:  # etcd frees compacted pages gradually
             assert time.monotonic() < deadline, before
             time.sleep(0.2)

@@ -540,7 +540,7 @@ def test_peer_fetch_bypasses_the_model_proxy(authority, tmp_path, monkeypatch):
 
 def eventually(fetch):
     """Retry a call until the server listens, and return its result."""
-    until = time.monotonic() + waiting.NEVER
+    until = time.monotonic() + waiting.TIMEOUT
     while True:
         try:
             return fetch()

@@ -39,7 +39,7 @@ def full(
         for number in range(64):
             online.put(f"/fill/{number}", "x" * 250_000)
     with started[0].client() as online:
-        deadline = time.monotonic() + waiting.NEVER
+        deadline = time.monotonic() + waiting.TIMEOUT
         while not any(alarm.kind == "NOSPACE" for alarm in online.alarms()):
             assert time.monotonic() < deadline
         with pytest.raises(errors.NoSpaceError):
@@ -61,7 +61,7 @@ def test_one_keeper_takes_backups_under_nospace(full, local, tmp_path):
             status = online.status(full[0].endpoint)
             leader = online.members().by_id(status.leader).name
             revision = online.revision()
-        deadline = time.monotonic() + waiting.NEVER
+        deadline = time.monotonic() + waiting.TIMEOUT
         while not (taken := [unit.step() for unit in units])[0].newest:
             assert time.monotonic() < deadline, taken
             time.sleep(0.2)

@@ -42,7 +42,7 @@ class Unit:
         self.woken, self.closed = 0, False
         given = {"interval": 1.0, "workdir": str(self.folder / "work"), **changes}
         tls = etcd.config.server_tls
-        self.config = keeper_config.told(
+        self.config = keeper_config.build(
             f"etcd/{number}", etcd.endpoint, tls=tls, folder=folder, **given
         )
         self.write(self.config)
@@ -66,7 +66,7 @@ class Unit:
         return keeper_files.Status.read(self.folder / "status.json")
 
     def until(self, what) -> keeper_files.Status:
-        deadline = time.monotonic() + waiting.NEVER
+        deadline = time.monotonic() + waiting.TIMEOUT
         while not what(status := self.step()):
             assert time.monotonic() < deadline, status
             time.sleep(0.1)
@@ -391,7 +391,7 @@ def test_follower_is_elected_and_replaced(three, remote, tmp_path, monkeypatch):
         assert holders[0].replace("/", "-") != leader
         blind = next(u for u in units if u.keeper.status.role == "candidate")
         blind.keeper.status = dataclasses.replace(blind.keeper.status, error="x", failures=1)
-        deadline = time.monotonic() + waiting.NEVER
+        deadline = time.monotonic() + waiting.TIMEOUT
         while True:
             again = [unit.step() for unit in units]
             if len({s.holder for s in again}) == 1 and not any(
@@ -405,7 +405,7 @@ def test_follower_is_elected_and_replaced(three, remote, tmp_path, monkeypatch):
         write(three[0], "after the holder died")
         with three[0].client() as client:
             client.revoke(client.get(election.KEY).lease)  # as etcd does when its seconds are over
-        deadline = time.monotonic() + waiting.NEVER
+        deadline = time.monotonic() + waiting.TIMEOUT
         while True:
             statuses = [unit.step() for unit in living]
             taken = [s for s in statuses if s.role == "holder" and s.newest_revision]

@@ -49,7 +49,7 @@ def stored(settings: keeper_files.Config) -> Catalog:
 def config(etcd, folder: pathlib.Path, **changes) -> keeper_files.Config:
     tls = etcd.config.server_tls
     given = {"interval": 30.0, **changes}
-    return keeper_config.told(local=etcd.endpoint, tls=tls, folder=folder, **given)
+    return keeper_config.build(local=etcd.endpoint, tls=tls, folder=folder, **given)
 
 
 def tree(root: int) -> dict[int, str]:
@@ -69,7 +69,7 @@ def kill_when(process: subprocess.Popen, words: str, again: Callable[[], object]
 
     That command may finish between two polls, so `again` makes the keeper repeat it.
     """
-    deadline = time.monotonic() + waiting.NEVER
+    deadline = time.monotonic() + waiting.TIMEOUT
     for look in itertools.count(1):
         if any(words in command for command in tree(process.pid).values()):
             break
@@ -147,7 +147,7 @@ def test_killed_keeper_leaves_nothing_behind(request, etcd, tmp_path, monkeypatc
     before = {manifest.id for manifest in stored(settings).read().manifests}
 
     def until(done: Callable[[keeper_files.Status], object]) -> None:
-        deadline = time.monotonic() + waiting.NEVER
+        deadline = time.monotonic() + waiting.TIMEOUT
         while not done(keeper.status):
             keeper.step()
             assert time.monotonic() < deadline, keeper.status

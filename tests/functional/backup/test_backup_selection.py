@@ -29,8 +29,8 @@ class Told:
         self.remote: Settings | None = None
         self.chosen: Settings | None = None
         self.copy: Settings | None = None
-        peers = fake_unit.Peers(told=Unit("etcd/0", peer_url="https://198.18.0.1:2380"))
-        self.node = fake_unit.made(folder, peers)
+        peers = fake_unit.Peers(published=Unit("etcd/0", peer_url="https://198.18.0.1:2380"))
+        self.node = fake_unit.create(folder, peers)
         self.node.endpoints = lambda: self.endpoints  # type: ignore[method-assign]
 
     def ensure(

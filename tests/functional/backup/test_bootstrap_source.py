@@ -40,7 +40,7 @@ def origin(
     copy: Choice = selection.OFF,
 ):
     wanted = Settings(recover_total_loss=recover, cluster_name=named)
-    node = fake_unit.made(pathlib.Path("/nowhere"), PEERS, settings=wanted)
+    node = fake_unit.create(pathlib.Path("/nowhere"), PEERS, settings=wanted)
     return Backups(node, chosen, named or "model-1234/etcd", copy).find_recovery_source()
 
 
@@ -99,7 +99,7 @@ def test_recovery_ignores_unsigned_backups(ready, tmp_path, monkeypatch, keys):
     assert detail is None
     assert "none verified" in held and "restore backup-id=latest" in held
     monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 5, 16))
-    node = fake_unit.made(tmp_path, PEERS)
+    node = fake_unit.create(tmp_path, PEERS)
     chosen, by_hand = Backups(node, ready, "old").select_backup("proven")
     assert (chosen.id, by_hand.authentic) == (made.id, "no")
 
@@ -111,7 +111,7 @@ def test_highest_revision_covers_all_backups(ready, tmp_path, monkeypatch):
     detail, _ = origin(ready, recover=True)
     assert (detail.id, detail.revision, detail.high) == (old.id, 7, 9000)
     monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 5, 16))
-    node = fake_unit.made(tmp_path, PEERS)
+    node = fake_unit.create(tmp_path, PEERS)
     own = Backups(node, ready, "own")
     _, detail = own.select_backup(old.id, "old")
     assert detail.high == 9500, "clients remember what this application told them"
@@ -211,7 +211,7 @@ def test_backup_of_a_newer_etcd_is_rejected(ready, tmp_path, monkeypatch):
     made = publish(ready, tmp_path, proven=True)
     monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 4, 23))
     wanted = Settings(cluster_name="old")
-    node = fake_unit.made(tmp_path, PEERS, settings=wanted)
+    node = fake_unit.create(tmp_path, PEERS, settings=wanted)
     asked = Backups(node, ready, "old")
     with pytest.raises(
         operations.BackupError, match=r"from etcd 3\.5\.16, but 3\.4\.23 is installed"

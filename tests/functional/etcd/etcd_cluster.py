@@ -82,7 +82,7 @@ class Node:
 
     def wait_end(self) -> list[str]:
         assert self.process is not None
-        self.process.wait(waiting.NEVER)
+        self.process.wait(waiting.TIMEOUT)
         return self.log.read_text(errors="replace").splitlines()
 
 
@@ -134,7 +134,7 @@ class Cluster:
         ).stdout
 
     def await_healthy(self, nodes=()) -> None:
-        until = time.monotonic() + waiting.NEVER
+        until = time.monotonic() + waiting.TIMEOUT
         online = self.client(*nodes)
         while True:
             try:
@@ -179,7 +179,7 @@ def initial_cluster(online: Client, joiner: Node) -> str:
 
 
 def promote(online: Client, member_id: int) -> None:
-    until = time.monotonic() + waiting.NEVER
+    until = time.monotonic() + waiting.TIMEOUT
     while True:
         try:
             online.promote(member_id)

@@ -67,7 +67,7 @@ class Happens:
         lived, left = (
             NOW + sign * days * 86400 for sign, days in zip((-1, 1), self.certificate, strict=True)
         )
-        config = keeper_config.told(
+        config = keeper_config.build(
             f"etcd/{unit}",
             units=self.units + self.joining,
             certificates={self.called: left},
@@ -204,7 +204,7 @@ class Maintained(Happens):
             f"etcd_mvcc_db_total_size_in_bytes {1 << 30}\n"
             f"etcd_mvcc_db_total_size_in_use_in_bytes {self.in_use}\n"
         )
-        config, seen = keeper_config.told(units=1), metrics.EtcdMetrics(text, 1)
+        config, seen = keeper_config.build(units=1), metrics.EtcdMetrics(text, 1)
         return metrics.render(config, keeper_files.Status(), seen, NOW, maintenance=self.report)
 
 
@@ -291,7 +291,7 @@ class Grows:
         added = minute >= BEFORE
         joined = min((minute - BEFORE) // self.every, self.joins) if added else 0
         learners = int(added and joined < 4)
-        config = keeper_config.told(units=3 + 4 * added)
+        config = keeper_config.build(units=3 + 4 * added)
         text = LEADS.format(1) + VERSION.format("3.6.16")
         seen = metrics.EtcdMetrics(text, 3 + joined + learners, learners, {"NOSPACE": 0})
         return dict.fromkeys(range(3), metrics.render(config, keeper_files.Status(), seen, NOW))
@@ -333,10 +333,10 @@ class Archives:
         now, between = NOW + 60 * minute, self.hours * 3600.0
         begun = now - (now - NOW) % max(between, self.takes)
         newest = NOW if self.idle else max(begun - self.takes, NOW)
-        config = keeper_config.told(
+        config = keeper_config.build(
             remote="remote", copy="copy", interval=between, archive_interval=self.every, units=1
         )
-        status = keeper_config.well(
+        status = keeper_config.healthy_status(
             now,
             interval=between,
             newest_at=newest,

@@ -125,7 +125,7 @@ def test_member_joins_as_learner_first(cluster):
     with pytest.raises(errors.RefusedError, match="already has a learner"):
         online.add_learner([f"https://127.0.0.1:{closed_port()}"], deadline=0)
     node.start(initial_cluster=etcd_cluster.initial_cluster(online, node))
-    until = time.monotonic() + waiting.NEVER
+    until = time.monotonic() + waiting.TIMEOUT
     while not (by_id := online.observe().by_id(added.id)) or not by_id.healthy:
         assert time.monotonic() < until
         time.sleep(0.1)
@@ -292,7 +292,7 @@ def test_health_follows_the_loss_of_members(cluster):
     assert well.to_results()["cluster-version"] == shown.cluster_version == f"{major}.{minor}.0"
     stored = f"{major}.{minor}.0" if minor > 5 else ""
     # etcd 3.6 writes it down some seconds after the start.
-    until = time.monotonic() + waiting.NEVER
+    until = time.monotonic() + waiting.TIMEOUT
     while {p.status.storage_version for p in online.statuses() if p.status} != {stored}:
         assert time.monotonic() < until
         time.sleep(0.5)

@@ -83,7 +83,7 @@ class Restored:
 
     def await_members(self, tls: pem_files.TLSFiles, *nodes: etcd_cluster.Node) -> Client:
         """Return a client for these members, by default all, once they are healthy."""
-        until = time.monotonic() + waiting.NEVER
+        until = time.monotonic() + waiting.TIMEOUT
         online = self.reach(tls, *nodes)
         names = {node.name for node in nodes or self.nodes}
         while True:

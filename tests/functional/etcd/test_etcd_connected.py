@@ -93,7 +93,7 @@ def test_proxied_member_keeps_the_restart_lock(members, monkeypatch):
     node.stop()
     node.start()
     members.await_healthy(nodes=[node])
-    until = time.monotonic() + waiting.NEVER
+    until = time.monotonic() + waiting.TIMEOUT
     while look(members, unit) and time.monotonic() < until:
         time.sleep(0.2)
     assert not look(members, unit)

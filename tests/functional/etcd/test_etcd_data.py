@@ -448,7 +448,7 @@ def test_crafted_server_name_is_ignored(
 
 
 def eventually(check) -> None:
-    until = time.monotonic() + waiting.NEVER
+    until = time.monotonic() + waiting.TIMEOUT
     while not check():
         assert time.monotonic() < until
         time.sleep(0.05)
@@ -605,7 +605,7 @@ def test_rejected_joiner_has_no_data(cluster, tmp_path):
     there = f"{cluster.nodes[0].name}={cluster.nodes[0].peer_url}"
     node.start(
         data_dir=root.create_current(stamp), initial_cluster=f"{there},etcd-1={node.peer_url}"
-    ).process.wait(waiting.NEVER)
+    ).process.wait(waiting.TIMEOUT)
     assert [path.name for path in root.etcd_dir.rglob("*") if path.is_file()] == ["db"]
     assert root.inspect_disk().token is None
     root.create_current(stamp)

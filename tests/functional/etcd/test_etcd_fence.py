@@ -124,7 +124,7 @@ def test_old_majority_stops_for_later_generation(members, cluster, tmp_path, rot
         told.write_text(known.to_json())
         tls = cluster.tls
         config.write_text(
-            keeper_config.told(local=old[index].client_url, tls=tls, token=TOKENS[0]).to_json()
+            keeper_config.build(local=old[index].client_url, tls=tls, token=TOKENS[0]).to_json()
         )
         node = old[index]
         guards.append(
@@ -132,7 +132,7 @@ def test_old_majority_stops_for_later_generation(members, cluster, tmp_path, rot
                         lambda n=node: n.process is not None, node.stop)
         )  # fmt: skip
         roots[index] = root
-    until = time.monotonic() + waiting.NEVER
+    until = time.monotonic() + waiting.TIMEOUT
     while any(guard.check() != fencing.NORMAL_INTERVAL for guard in guards):
         assert time.monotonic() < until, "all take part"
         time.sleep(0.2)
@@ -148,7 +148,7 @@ def test_old_majority_stops_for_later_generation(members, cluster, tmp_path, rot
         initial_cluster=f"etcd-0={survivor}", token=TOKENS[1], initial=InitialClusterState.NEW
     )
     cluster.await_healthy(nodes=[old[0]])
-    until = time.monotonic() + waiting.NEVER
+    until = time.monotonic() + waiting.TIMEOUT
     while any(old[index].process for index in (1, 2)):
         assert time.monotonic() < until, "the old majority is to stop"
         for guard in guards:
@@ -200,7 +200,7 @@ def test_members_with_links_form_cluster_and_reject_old_ca(members, cluster):
 
 
 def _wait_until(condition) -> None:
-    deadline = time.monotonic() + waiting.NEVER
+    deadline = time.monotonic() + waiting.TIMEOUT
     while not condition():
         assert time.monotonic() < deadline
         time.sleep(0.1)

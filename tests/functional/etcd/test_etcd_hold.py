@@ -77,7 +77,7 @@ def held(cluster, tmp_path, monkeypatch):
 
 
 def wait_until(condition) -> None:
-    until = time.monotonic() + waiting.NEVER
+    until = time.monotonic() + waiting.TIMEOUT
     while not condition():
         assert time.monotonic() < until
         time.sleep(0.05)

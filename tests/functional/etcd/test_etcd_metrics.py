@@ -57,7 +57,7 @@ def exporter(cluster, tmp_path):
 def serve(cluster, folder) -> metrics.Exporter:
     (port,) = etcd_cluster.free_ports(1)
     tls = cluster.tls
-    config = keeper_config.told(
+    config = keeper_config.build(
         local=cluster.nodes[0].client_url,
         tls=tls,
         interval=60.0,

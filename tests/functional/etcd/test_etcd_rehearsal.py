@@ -63,7 +63,7 @@ def test_newer_raft_snapshots_are_skipped(
     before = dry_run.newest_snapshot(node.data_dir)
     for number in range(15):
         online.put(f"key-{number}", "newer")
-    until = time.monotonic() + waiting.NEVER
+    until = time.monotonic() + waiting.TIMEOUT
     while dry_run.newest_snapshot(node.data_dir) == before:
         assert time.monotonic() < until
         time.sleep(0.1)
@@ -216,7 +216,7 @@ def test_v2_keys_block_upgrade_to_3_6(monkeypatch: pytest.MonkeyPatch, tmp_path:
             (node,) = cluster.found(1).nodes
         tls = https.context(cluster.tls.ca, cluster.tls.cert, cluster.tls.key)
         put = urllib.request.Request(f"{node.client_url}/v2/keys/old", b"value=1", method="PUT")
-        urllib.request.urlopen(put, context=tls, timeout=waiting.NEVER).close()
+        urllib.request.urlopen(put, context=tls, timeout=waiting.TIMEOUT).close()
         taken, program = tmp_path / "taken.db", release((3, 6)) / "etcd"
         cluster.client().snapshot(taken, node.client_url)
         config = dataclasses.replace(node.config, version=service.version(program))

@@ -96,7 +96,7 @@ def test_peers_reject_a_revoked_member(cluster, trust):
     leaver = nodes[2]
     online = cluster.client(*nodes[:2])
     gone = next(m for m in online.members().members if m.name == leaver.name)
-    until = time.monotonic() + waiting.NEVER
+    until = time.monotonic() + waiting.TIMEOUT
     while True:
         try:
             online.remove(gone.id)

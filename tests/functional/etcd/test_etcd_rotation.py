@@ -222,7 +222,7 @@ def rotate(cluster: etcd_cluster.Cluster, units: list[Unit], domain: str) -> Any
             unit.node.stop()
             unit.start()
             cluster.await_healthy()
-        until = time.monotonic() + waiting.NEVER
+        until = time.monotonic() + waiting.TIMEOUT
         while not (steps := rotation.advance(look(cluster, units))):
             assert time.monotonic() < until, [unit.tell() for unit in units]
             time.sleep(0.2)

@@ -59,7 +59,7 @@ class Played:
             if self._write(write) > self.last:
                 while not (
                     told := protowire.get_repeated_bytes(
-                        watch.told.get(timeout=waiting.NEVER)[1], 11
+                        watch.told.get(timeout=waiting.TIMEOUT)[1], 11
                     )
                 ):
                     pass

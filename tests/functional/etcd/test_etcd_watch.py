@@ -32,7 +32,7 @@ def watch(node, folder: pathlib.Path, leads: bool = False) -> tuple[ClusterMonit
 
 def look_until(watched: ClusterMonitor, woken: list[str]) -> None:
     """Poll until a hook is triggered."""
-    until, known = time.monotonic() + waiting.NEVER, len(woken)
+    until, known = time.monotonic() + waiting.TIMEOUT, len(woken)
     while len(woken) == known:
         assert time.monotonic() < until
         watched.poll()

@@ -29,7 +29,7 @@ def _reports(tmp_path, monkeypatch):
 
 def keeper_file(cluster, node):
     path = cluster.folder / f"keeper-{node.name}.json"
-    path.write_text(keeper_config.told(local=node.client_url, tls=cluster.tls).to_json())
+    path.write_text(keeper_config.build(local=node.client_url, tls=cluster.tls).to_json())
     return path
 
 

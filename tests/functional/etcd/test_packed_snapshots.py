@@ -50,7 +50,7 @@ def online(cluster):
 
 @pytest.fixture
 def node(tmp_path, online):
-    return fake_unit.made(tmp_path / "unit", fake_unit.Peers(record=CURRENT), online=online)
+    return fake_unit.create(tmp_path / "unit", fake_unit.Peers(record=CURRENT), online=online)
 
 
 def restored(cluster, node, path: pathlib.Path, carries: str = "", **options):

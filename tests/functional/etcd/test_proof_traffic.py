@@ -27,7 +27,7 @@ def peers(cluster) -> list[clients.Peer]:
 
 def until(traffic: run.Traffic, seen: Callable[[Any], object]) -> None:
     """Until there is such a record."""
-    limit = time.monotonic() + waiting.NEVER
+    limit = time.monotonic() + waiting.TIMEOUT
     while not any(seen(record) for record in list(traffic.records)):
         assert time.monotonic() < limit
         time.sleep(0.2)

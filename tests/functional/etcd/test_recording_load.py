@@ -21,7 +21,7 @@ def writing(cluster):
 
 
 def until(running: load.Load, writes: int) -> None:
-    limit = time.monotonic() + waiting.NEVER
+    limit = time.monotonic() + waiting.TIMEOUT
     while len(running.writes) < writes:
         assert time.monotonic() < limit, f"{len(running.writes)} writes"
         time.sleep(0.05)
@@ -63,7 +63,7 @@ def test_unexpected_loss_is_reported(cluster, writing):
 def test_foreign_write_is_reported(cluster, writing):
     until(writing, 100)
     keys = {write.key for write in writing.writes[-20:]}  # a client may give one of them up
-    online, limit = cluster.client(), time.monotonic() + waiting.NEVER
+    online, limit = cluster.client(), time.monotonic() + waiting.TIMEOUT
     while not writing.refused and time.monotonic() < limit:
         for key in keys:
             online.put(key, "foreign")

@@ -47,7 +47,7 @@ def node(cluster):
     cluster.found(1)
     online = cluster.client()
     online.put("key", "value")
-    return fake_unit.made(pathlib.Path("/nowhere"), online=online, root=ROOT)
+    return fake_unit.create(pathlib.Path("/nowhere"), online=online, root=ROOT)
 
 
 def test_snapshot_in_home_belongs_to_user(node, home):

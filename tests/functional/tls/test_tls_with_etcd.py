@@ -106,7 +106,7 @@ def etcd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Etcd]:
     ):
         try:
             admin = server.admin()
-            deadline = time.monotonic() + waiting.NEVER
+            deadline = time.monotonic() + waiting.TIMEOUT
             while server.ctl(admin, "endpoint", "health").returncode:
                 assert process.poll() is None, server.log()
                 assert time.monotonic() < deadline, server.log()

@@ -157,7 +157,7 @@ def test_missing_remote_fails_like_the_action(
     monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path, chosen: Choice
 ):
     """The keeper may still use the previous remote, which must not be touched."""
-    mine = Backups(fake_unit.made(tmp_path), chosen, "here")
+    mine = Backups(fake_unit.create(tmp_path), chosen, "here")
     with pytest.raises(operations.BackupError) as refused:
         mine.build_operations()
     (tmp_path / "remote.json").write_text(Settings("", str(tmp_path)).to_json())

@@ -27,19 +27,21 @@ def test_new_leader_lists_members_from_databags(tmp_path, monkeypatch):
     record = Generation(1, "one", generation.Source.NEW, founders, confirmed=True)
     voters = ("etcd/1", "etcd/2", "etcd/3")
     old = Unit("etcd/1", peer_url="https://b:2380", voters=voters, voters_of="one")
-    peers = fake_unit.Peers(name="etcd/7", told=Unit("etcd/7"), record=record, others=(old,))
-    told, words = recover_preview.check_other_members(fake_unit.made(tmp_path, peers))
+    peers = fake_unit.Peers(name="etcd/7", published=Unit("etcd/7"), record=record, others=(old,))
+    told, words = recover_preview.check_other_members(fake_unit.create(tmp_path, peers))
     assert list(told.values()) == ["https://b:2380 answers", "https://c:2380 cannot be reached"]
     assert "etcd/7 cannot reach etcd/2 at c:2380, etcd/3." in words
     assert "etcd/1 at b:2380 can be reached" in words
     peers.others = (Unit("etcd/1"),)
-    assert "etcd/3" not in recover_preview.check_other_members(fake_unit.made(tmp_path, peers))[1]
+    assert (
+        "etcd/3" not in recover_preview.check_other_members(fake_unit.create(tmp_path, peers))[1]
+    )
 
 
 @pytest.mark.parametrize(("state", "warns"), [(Service.FAILED, True), (Service.RUNNING, False)])
 def test_missing_wal_gives_a_warning(tmp_path, monkeypatch, state, warns):
     monkeypatch.setattr(service, "state", lambda: state)
-    node = fake_unit.made(tmp_path, fake_unit.Peers(told=Unit("etcd/0")))
+    node = fake_unit.create(tmp_path, fake_unit.Peers(published=Unit("etcd/0")))
     (node.root.etcd_dir / "member" / "snap").mkdir(parents=True)
     warning = recover_preview.damage_warning(node, "etcd/0", DiskFacts(0, 0, 40))
     assert ("revision 40" in warning) is warns

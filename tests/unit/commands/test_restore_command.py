@@ -52,8 +52,8 @@ def charm(tmp_path, monkeypatch):
     me = Unit("etcd/0", peer_url="https://198.18.0.1:2380", token="one")
     online = types.SimpleNamespace(revision=lambda: 9, auth_enabled=lambda: False)
     settings = Settings(quota_bytes=64 * MIB)
-    node = fake_unit.made(
-        tmp_path, Peers(record=CURRENT, told=me), online=online, settings=settings
+    node = fake_unit.create(
+        tmp_path, Peers(record=CURRENT, published=me), online=online, settings=settings
     )
     made = types.SimpleNamespace(build_node=lambda: node, peers=node.peers, model=None)
     made.unit = types.SimpleNamespace()
@@ -172,7 +172,9 @@ def test_prepare_checks_quota_unless_all_data_is_lost(charm, monkeypatch, has_da
     run(charm, {"revision": 7})
     node, proposal, restored = charm.build_node(), charm.peers.proposal(), []
     node.state.settings = Settings(quota_bytes=MIB)
-    node.peers.told = dataclasses.replace(node.peers.told, token="one" if has_data else None)
+    node.peers.published = dataclasses.replace(
+        node.peers.published, token="one" if has_data else None
+    )
     monkeypatch.setattr(backups_restore, "_source", lambda *_: fetch.File(str(charm.file)))
     monkeypatch.setattr(snapshot, "restore", lambda *_, **__: restored.append(True))
     with pytest.raises(QuotaError) if has_data else contextlib.nullcontext():

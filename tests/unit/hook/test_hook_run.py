@@ -68,7 +68,7 @@ def wait(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
 def node(peers: Any) -> fake_unit.Unit:
     """Return a unit that has data."""
     root = types.SimpleNamespace(stamp=lambda: "stamp")
-    made = fake_unit.made(pathlib.Path("/nowhere"), root=root, ready=True)
+    made = fake_unit.create(pathlib.Path("/nowhere"), root=root, ready=True)
     return dataclasses.replace(made, peers=peers)
 
 

@@ -197,7 +197,7 @@ class Unit:
         self.known, self.config = at / "fence.json", at / "keeper.json"
         self.tell()
         self.config.write_text(
-            keeper_config.told(local="https://127.0.0.1:1", generation=7, token=TOKEN).to_json()
+            keeper_config.build(local="https://127.0.0.1:1", generation=7, token=TOKEN).to_json()
         )
         self.guard = FenceGuard(
             self.wake, self.known, self.config, certificate(at / "own"), lambda: self.runs,

@@ -12,7 +12,7 @@ from keeper import systemd_unit
 from support import keeper_config
 
 NOW = 1_795_000_000.0
-WELL = keeper_config.well(NOW)
+WELL = keeper_config.healthy_status(NOW)
 
 
 def changed(**changes) -> keeper_files.Status:
@@ -79,7 +79,7 @@ def test_unreadable_status_is_empty(tmp_path, text):
 def test_silent_keeper_is_not_reported_as_off(tmp_path, monkeypatch, role, interval, later, said):
     monkeypatch.setattr(keeper_files, "CONFIG", tmp_path / "keeper.json")
     monkeypatch.setattr(keeper_files, "STATUS", tmp_path / "status.json")
-    told = keeper_config.told(interval=interval, remote="/etc/etcd/remote.json")
+    told = keeper_config.build(interval=interval, remote="/etc/etcd/remote.json")
     keeper_files.CONFIG.write_text(told.to_json())
     if role:
         keeper_files.STATUS.write_text(keeper_files.Status(at=1.0, role=role).to_json())
@@ -96,7 +96,7 @@ def test_missing_backup_is_mentioned():
 
 
 def test_config_round_trips_without_secrets(tmp_path):
-    config = keeper_config.told(interval=30.0, retention="last=3")
+    config = keeper_config.build(interval=30.0, retention="last=3")
     (tmp_path / "keeper.json").write_text(config.to_json())
     assert keeper_files.Config.read(tmp_path / "keeper.json") == config
     with pytest.raises(ValueError, match="no backups are configured"):
@@ -163,5 +163,5 @@ def test_local_remotes_list_their_folders():
 
 def test_config_accepts_ca_from_before_1970():
     begins = {"server-authority": -62135596800.0}  # what Go writes where nobody gave a date
-    told = keeper_config.told(certificates_from=begins)
+    told = keeper_config.build(certificates_from=begins)
     assert keeper_files.Config.from_json(told.to_json()) == told

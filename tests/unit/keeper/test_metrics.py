@@ -21,14 +21,14 @@ from keeper.monitor import Reachability
 from support import keeper_config, memory_store
 
 NOW = 1_795_000_000.0
-CONFIG = keeper_config.told(
+CONFIG = keeper_config.build(
     interval=3600.0,
     retention="last=1",
     units=3,
     certificates={"peer": NOW + 20 * 86400, "server": NOW - 86400, "client": NOW + 86400},
     certificates_from={"peer": NOW - 60 * 86400, "server": NOW - 9 * 86400},
 )
-STATUS = keeper_config.well(NOW, count=4, unchanged_at=NOW - 60)
+STATUS = keeper_config.healthy_status(NOW, count=4, unchanged_at=NOW - 60)
 SEEN = metrics.EtcdMetrics("etcd_server_has_leader 1\n", 3, 1, {"CORRUPT": 0, "NOSPACE": 2})
 
 
@@ -142,7 +142,7 @@ def test_reason_is_exported_as_label():
 
 def test_archive_age_starts_at_second_revision(keeper, store):
     """Verifying the archive needs two backups with different revisions."""
-    config = keeper_config.told(remote="remote", interval=3600.0, archive_interval=10.0)
+    config = keeper_config.build(remote="remote", interval=3600.0, archive_interval=10.0)
     keeper._config, keeper._cluster = config, 7
     for hours, revision, age in ((0, 100, 0), (24, 100, 0), (25, 200, 3600), (26, 300, 7200)):
         memory_store.add(store, -hours / 24, revision)

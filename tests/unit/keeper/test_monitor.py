@@ -31,7 +31,7 @@ class World:
         self.watch = ClusterMonitor(self.wake, self.path, lambda: self.now)
 
     def lead(self, leads: bool) -> None:
-        self.path.write_text(keeper_config.told(leads=leads).to_json())
+        self.path.write_text(keeper_config.build(leads=leads).to_json())
 
     def see(self, _: keeper_files.Config) -> Reachability:
         if not self.answers:
@@ -176,7 +176,7 @@ def test_syncing_learner_is_not_missing(monkeypatch):
         statuses=lambda *_: (types.SimpleNamespace(status=types.SimpleNamespace(member_id=2)),),
     )
     monkeypatch.setattr(monitor, "Client", lambda *_: contextlib.nullcontext(online))
-    seen = monitor.probe_members(keeper_config.told())
+    seen = monitor.probe_members(keeper_config.build())
     assert seen.responds == {"etcd-1": True, "etcd-2": True, "etcd-3": False}
 
 

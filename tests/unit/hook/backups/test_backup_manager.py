@@ -60,7 +60,7 @@ def test_empty_cluster_can_skip_versions(tmp_path, monkeypatch, token):
     memory_store.add(store, 1, 10, etcd_version="3.7.3", storage_version="3.7.0")
     monkeypatch.setattr(Backups, "remote", lambda _: store)
     monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 5, 34))
-    node = fake_unit.made(tmp_path, fake_unit.Peers(told=Unit("etcd/0", token=token)))
+    node = fake_unit.create(tmp_path, fake_unit.Peers(published=Unit("etcd/0", token=token)))
     with pytest.raises(operations.BackupError, match="attach etcd 3") as refused:
         Backups(node, selection.OFF, "here").select_backup("latest")
     assert ("3.6" in str(refused.value)) is (token is not None)
@@ -73,8 +73,8 @@ def test_failed_replay_falls_back_on_backup(tmp_path, monkeypatch):
     since = archive.Segment(7, 11, 20, 1.0, 2.0, "0" * 32).signed(keys, 2.0)
     monkeypatch.setattr(archive.Archive, "list_segments", lambda *_: (since,))
     monkeypatch.setattr(Backups, "remote", lambda _: store)
-    peers = fake_unit.Peers(told=Unit("etcd/0"), keys=keys)
-    mine = Backups(fake_unit.made(tmp_path, peers), selection.OFF, "here")
+    peers = fake_unit.Peers(published=Unit("etcd/0"), keys=keys)
+    mine = Backups(fake_unit.create(tmp_path, peers), selection.OFF, "here")
     found = mine._latest_source(mine._listing(), proven)
     assert (found.source, found.revision) == ("moment", 20)
 
@@ -86,9 +86,9 @@ def test_failed_replay_falls_back_on_backup(tmp_path, monkeypatch):
     proposal = Generation(1, "x", generation.Source.BACKUP, (founder,), found)
     with pytest.raises(restore.ReplayFailedError) as caught:
         restore.prepare(mine._node, proposal, founder, mine)
-    peers.told = Unit("etcd/0", failure=Failure("x", str(caught.value)))
+    peers.published = Unit("etcd/0", failure=Failure("x", str(caught.value)))
     assert mine._latest_source(mine._listing(), proven).revision == 20, "the wording is ignored"
-    peers.told = dataclasses.replace(peers.told, replay_failed=True)
+    peers.published = dataclasses.replace(peers.published, replay_failed=True)
     found = mine._latest_source(mine._listing(), proven)
     assert (found.source, found.revision) == ("remote", 10)
 
@@ -117,8 +117,8 @@ def test_recovery_ignores_unsigned_segments(tmp_path, monkeypatch):
     for each in (ours, archive.Segment(7, 11, 99, 1.0, 2.0, "0" * 32)):
         store.put_bytes(f"here/archive/{each.name}", b"changes")
     monkeypatch.setattr(Backups, "remote", lambda _: store)
-    peers = fake_unit.Peers(told=Unit("etcd/0"), keys=keys)
-    mine = Backups(fake_unit.made(tmp_path, peers), selection.OFF, "here")
+    peers = fake_unit.Peers(published=Unit("etcd/0"), keys=keys)
+    mine = Backups(fake_unit.create(tmp_path, peers), selection.OFF, "here")
     assert mine._latest_source(mine._listing(), proven).segments == archive.chain_digest([ours])
 
 
@@ -127,7 +127,7 @@ def test_unreadable_manifest_blocks_bootstrap(tmp_path, monkeypatch):
     store = memory_store.Store()
     monkeypatch.setattr(Backups, "remote", lambda _: store)
     wanted = Settings(recover_total_loss=True, cluster_name="here")
-    node = fake_unit.made(tmp_path, settings=wanted)
+    node = fake_unit.create(tmp_path, settings=wanted)
     assert Backups(node, selection.OFF, "here").find_recovery_source() == (None, "")
     made = memory_store.add(store, 1, 10)
     monkeypatch.setattr(memory_store.Store, "mirror", lambda *_: None)
@@ -139,7 +139,7 @@ def test_unreadable_newer_manifest_blocks_recovery(tmp_path, monkeypatch):
     keys, store = Keys().rotated(1.0), memory_store.Store()
     monkeypatch.setattr(Backups, "remote", lambda _: store)
     wanted = Settings(recover_total_loss=True, cluster_name="here")
-    node = fake_unit.made(tmp_path, fake_unit.Peers(keys=keys), settings=wanted)
+    node = fake_unit.create(tmp_path, fake_unit.Peers(keys=keys), settings=wanted)
     for days, revision, unread in ((3, 10, False), (2, 20, True), (1, 30, False), (0.5, 40, True)):
         made = memory_store.add(store, days, revision, keys)
         if unread:
@@ -158,7 +158,7 @@ def test_recovery_repeats_last_restore(tmp_path, monkeypatch):
     source = RemoteBackup(folder="here", id=good.id, revision=10, high=1000)
     restored = generation.Source.BACKUP
     record = Generation(2, "new", restored, (), source, confirmed=True)
-    node = fake_unit.made(tmp_path, fake_unit.Peers(keys=keys, record=record), settings=wanted)
+    node = fake_unit.create(tmp_path, fake_unit.Peers(keys=keys, record=record), settings=wanted)
     mine = Backups(node, selection.OFF, "here")
     assert mine.find_recovery_source() == (source, "")
     since = memory_store.add(store, 0.5, 1001, keys, cluster_id=8, token="new")
@@ -180,7 +180,7 @@ def test_recovery_remembers_earlier_restore(tmp_path, monkeypatch):
     recovered = Generation(3, "newer", generation.Source.SURVIVOR, (), confirmed=True)
     peers = fake_unit.Peers(keys=keys, record=recovered, last_restore=restore)
     wanted = Settings(recover_total_loss=True, cluster_name="here")
-    node = fake_unit.made(tmp_path, peers, settings=wanted)
+    node = fake_unit.create(tmp_path, peers, settings=wanted)
     mine = Backups(node, selection.OFF, "here")
     assert mine.find_recovery_source() == (source, "")
     since = memory_store.add(store, 0.5, 2001, keys, cluster_id=9, generation=3, token="newer")
@@ -195,7 +195,7 @@ def test_empty_cluster_is_offered_only_at_first(tmp_path, monkeypatch, founded):
     lost = Generation(1, "t", generation.Source.NEW, (), confirmed=True)
     peers = fake_unit.Peers(record=lost if founded else None)
     wanted = Settings(recover_total_loss=True, cluster_name="here")
-    node = fake_unit.made(tmp_path, peers, settings=wanted)
+    node = fake_unit.create(tmp_path, peers, settings=wanted)
     _, held = Backups(node, selection.OFF, "here").find_recovery_source()
     assert "`juju run etcd/leader restore backup-id=latest`" in held
     assert ("cluster-name" in held) is not founded
@@ -215,7 +215,7 @@ def test_secondary_is_used_if_it_has_backup(tmp_path, monkeypatch, copied):
     monkeypatch.setattr(memory_store.Store, "get_bytes", fails)
     monkeypatch.setattr(Backups, "remote", lambda _: first)
     monkeypatch.setattr(Backups, "secondary_remote", lambda _: copy)
-    mine = Backups(fake_unit.made(tmp_path), selection.OFF, "here")
+    mine = Backups(fake_unit.create(tmp_path), selection.OFF, "here")
     detail = RemoteBackup(folder="here", id=made.id)
     assert mine.remotes_for(detail)[0] is (copy if copied else first)
 
@@ -232,7 +232,7 @@ def test_unreadable_secret_keeps_secondary(tmp_path, monkeypatch):
     for path in ("far:etcd", ""):
         second = selection.choose(selection.OFF, path, "")
         copy = selection.choose_copy(first, second)
-        Backups(fake_unit.made(tmp_path), first, "here", copy).configure_keeper()
+        Backups(fake_unit.create(tmp_path), first, "here", copy).configure_keeper()
     assert told == [before, None]
 
 
@@ -265,7 +265,7 @@ def test_unusable_remote_keeps_previous(
 
     monkeypatch.setattr(rclone.Remote, "check", check)
     chosen = selection.choose(selection.OFF, path, config)
-    problem = Backups(fake_unit.made(tmp_path), chosen, "here").configure_keeper()
+    problem = Backups(fake_unit.create(tmp_path), chosen, "here").configure_keeper()
     assert problem is not None and said in problem.message
     assert told == [before]
     assert problem.transient is again

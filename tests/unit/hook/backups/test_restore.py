@@ -60,14 +60,14 @@ def unit(
     facts = DiskFacts(1, 1, told)
     peers = fake_unit.Peers(
         record=record,
-        told=Unit("etcd/0", peer_url=URL),
+        published=Unit("etcd/0", peer_url=URL),
         others=(Unit("etcd/1", peer_url=URL, facts=facts),),
     )
     online = None if live is None else types.SimpleNamespace(revision=lambda: live)
     root = types.SimpleNamespace(
         inspect_disk=lambda *, facts: Disk(facts=DiskFacts(1, 1, disk) if facts else None)
     )
-    return fake_unit.made(folder, peers, online=online, root=root)
+    return fake_unit.create(folder, peers, online=online, root=root)
 
 
 def high_of(made: Generation) -> int:
@@ -143,7 +143,7 @@ def test_proposal_describes_verified_copy(tmp_path, monkeypatch):
 
     monkeypatch.setattr(snapshot, "verify", verify)
     monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
-    node = fake_unit.made(tmp_path)
+    node = fake_unit.create(tmp_path)
     monkeypatch.setattr(snapshot, "database_size", lambda _: len(GOOD))
     with restore.verified_file(node, str(path)) as file:
         detail = restore.file_detail(node, str(path), file.info)
@@ -155,7 +155,7 @@ def test_proposal_describes_verified_copy(tmp_path, monkeypatch):
 def test_errors_name_the_operators_path(tmp_path, monkeypatch):
     path = given(tmp_path)
     monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
-    node = fake_unit.made(tmp_path)
+    node = fake_unit.create(tmp_path)
     with pytest.raises(errors.SnapshotError) as caught:
         restore.verified_file(node, str(path)).__enter__()
     assert str(path) in str(caught.value) and "fetched" not in str(caught.value)
@@ -177,7 +177,7 @@ def test_file_swapped_after_check_is_not_used(tmp_path):
 def test_repeated_restore_needs_no_more_space(tmp_path, monkeypatch):
     """The files of a killed restore are reused or deleted."""
     path, disk = given(tmp_path), 2 * len(GOOD) + restore.MARGIN
-    node = fake_unit.made(tmp_path)
+    node = fake_unit.create(tmp_path)
     founder = Founder("etcd/0", URL)
     detail = LocalFile(unit=node.unit, path=str(path), sha256=sha256(GOOD), size=len(GOOD))
     proposal = Generation(2, "two", generation.Source.BACKUP, (founder,), detail)
@@ -228,7 +228,7 @@ def test_snapshot_is_rejected_during_defrag(tmp_path, monkeypatch):
     alone, lock = create.member_lock, tmp_path / "lock"
     monkeypatch.setattr(create, "member_lock", lambda *_, **__: alone(lock, shared=True))
     online = types.SimpleNamespace(status=lambda: types.SimpleNamespace(db_size=9))
-    node = fake_unit.made(tmp_path, online=online)
+    node = fake_unit.create(tmp_path, online=online)
     with alone(lock) as had, pytest.raises(errors.UnreachableError, match="defragment"):
         assert had
         restore.take_snapshot(node, str(tmp_path / "shared"))
@@ -253,7 +253,7 @@ def test_shared_directory_keeps_both_snapshots(tmp_path, monkeypatch):
             return types.SimpleNamespace(sha256=sha256(content))
 
         online = types.SimpleNamespace(status=lambda: status, snapshot=snapshot)
-        node = fake_unit.made(tmp_path, online=online)
+        node = fake_unit.create(tmp_path, online=online)
         taken.append(restore.take_snapshot(node, str(tmp_path / "shared")))
 
     take(GOOD, meanwhile=EVIL)
@@ -266,7 +266,7 @@ def test_target_inside_data_is_rejected(tmp_path, inside):
     root = DataRoot(tmp_path / "root")
     (tmp_path / "root" / "current").mkdir(parents=True)
     (tmp_path / "root" / "link").symlink_to(tmp_path / "root" / "current")
-    node = fake_unit.made(tmp_path, root=root)
+    node = fake_unit.create(tmp_path, root=root)
     before = sorted(tmp_path.rglob("*"))
     for ask in (restore.take_snapshot, restore.check_retention_dir):
         with pytest.raises(errors.TargetError, match="inside etcd's own data"):
@@ -277,7 +277,7 @@ def test_target_inside_data_is_rejected(tmp_path, inside):
 @pytest.mark.parametrize("inside", ["backup", "fetched/x", "trial", "rehearsal", "kept/x"])
 def test_target_in_working_folder_is_rejected(tmp_path, inside):
     """The next restore, or a package update, could delete a snapshot saved there."""
-    node = fake_unit.made(tmp_path, root=DataRoot(tmp_path / "root", owner=None))
+    node = fake_unit.create(tmp_path, root=DataRoot(tmp_path / "root", owner=None))
     node.root.ensure()
     before = sorted(tmp_path.rglob("*"))
     for ask in (restore.take_snapshot, restore.check_retention_dir):
@@ -291,7 +291,7 @@ def test_target_in_working_folder_is_rejected(tmp_path, inside):
 
 def test_prepare_without_remote_raises(tmp_path):
     """Any other exception type would fail the hook, and hide why the restore is waiting."""
-    node = fake_unit.made(tmp_path)
+    node = fake_unit.create(tmp_path)
     node.root.ensure()
     founder = Founder("etcd/0", URL)
     detail = RemoteBackup(folder="prod/etcd", id="any", revision=5)
@@ -303,11 +303,11 @@ def test_prepare_without_remote_raises(tmp_path):
 
 def test_restore_replaces_unusable_attached_data(tmp_path):
     told = Unit("etcd/0", peer_url=URL, token="old")
-    peers = fake_unit.Peers(told=told)
-    node, detail = fake_unit.made(tmp_path, peers), SourceDetail(revision=5)
+    peers = fake_unit.Peers(published=told)
+    node, detail = fake_unit.create(tmp_path, peers), SourceDetail(revision=5)
     with pytest.raises(errors.DataError, match="attached disks"):
         restore.build_proposal(node, detail)
-    peers.told = dataclasses.replace(told, failure=Failure("x", "the log is damaged"))
+    peers.published = dataclasses.replace(told, failure=Failure("x", "the log is damaged"))
     assert restore.build_proposal(node, detail).number == 1
 
 

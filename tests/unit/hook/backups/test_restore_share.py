@@ -58,7 +58,7 @@ def node(tmp_path, monkeypatch, proposal=None, committed=None, unit="etcd/0", be
     )
     monkeypatch.setattr(LocalState, "read_timers", lambda _: clocks)
     peers = fake_unit.Peers(unit, committed, proposal, address="fd00::1", bind="fd00::2")
-    return fake_unit.made(tmp_path, peers)
+    return fake_unit.create(tmp_path, peers)
 
 
 def test_file_is_served_at_proposed_url(served, tmp_path, monkeypatch):

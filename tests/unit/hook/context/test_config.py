@@ -271,7 +271,7 @@ def test_retention_rules_match_description(word):
 def test_multiline_retention_reaches_keeper():
     """As a bundle has it that writes `backup-retention: |`."""
     found = Settings.parse({**DEFAULTS, "backup-retention": "last=24\nage=90d\n"})
-    told = keeper_config.told(retention=found.backup_retention)
+    told = keeper_config.build(retention=found.backup_retention)
     assert keeper_files.Config.from_json(told.to_json()).retention == "last=24 age=90d"
 
 

@@ -83,10 +83,10 @@ class Application:
         self.monkeypatch.setattr(configurator, "FINGERPRINT_FILE", at / "run" / "configured")
         told = self.told.get(unit)
         others = tuple(each for name, each in self.told.items() if name != unit)
-        juju = fake_unit.Peers(unit, told=told, others=others, free=self.state)
+        juju = fake_unit.Peers(unit, published=told, others=others, app_state=self.state)
 
         settings = config_rollout.read_settings(self.raw, juju, "etcd")  # type: ignore[arg-type]
-        made = fake_unit.made(at, juju, options=self.raw, settings=settings, ready=True)
+        made = fake_unit.create(at, juju, options=self.raw, settings=settings, ready=True)
         made.state.leads = unit == "etcd/0"
         yield made
         self.told[unit] = made.state.me

@@ -28,7 +28,7 @@ RESTORED = Generation(2, "two", generation.Source.BACKUP, (Founder("etcd/0", "ht
 
 
 def unit(at: pathlib.Path, record: Generation | None) -> Node:
-    return fake_unit.made(at, fake_unit.Peers(record=record))
+    return fake_unit.create(at, fake_unit.Peers(record=record))
 
 
 def put(made: Node, token: str, *, closed: bool) -> None:

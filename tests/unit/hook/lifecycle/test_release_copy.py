@@ -55,7 +55,7 @@ def machine(folder: pathlib.Path, monkeypatch: pytest.MonkeyPatch, version: str)
     monkeypatch.setattr(staging, "COMMANDS", folder / "bin")
     monkeypatch.setattr(staging, "PACKAGED", folder / "packaged")
     staging.switch(staging.stage_packaged())
-    return fake_unit.made(folder, fake_unit.Peers(address="127.0.0.1", bind="127.0.0.1"))
+    return fake_unit.create(folder, fake_unit.Peers(address="127.0.0.1", bind="127.0.0.1"))
 
 
 @pytest.fixture

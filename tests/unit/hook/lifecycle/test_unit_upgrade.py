@@ -58,7 +58,7 @@ def test_releases_report_cluster_version(
     tmp_path: pathlib.Path, stopped: list[str], phase: upgrade_record.Phase, agreed: str, told: str
 ) -> None:
     online = types.SimpleNamespace(cluster_version=lambda: agreed)
-    node = fake_unit.made(tmp_path, upgraded(phase), online=online)
+    node = fake_unit.create(tmp_path, upgraded(phase), online=online)
     database = node.root.etcd_dir / "member" / "snap" / "db"
     database.parent.mkdir(parents=True)
     database.write_bytes(b"no database")
@@ -87,7 +87,7 @@ def test_rollback_needs_readable_data(
     """Otherwise the member could never start again: no upgrade begins while a member is down."""
     seen = {0: "3.5.0", 1: agreed}  # before it was stopped, and since
     online = types.SimpleNamespace(cluster_version=lambda: seen[min(len(stopped), 1)])
-    node = fake_unit.made(tmp_path, upgraded(upgrade_record.Phase.ROLLING), online=online)
+    node = fake_unit.create(tmp_path, upgraded(upgrade_record.Phase.ROLLING), online=online)
     monkeypatch.setattr(service, "start", lambda *_, **__: stopped.append("start"))
     monkeypatch.setattr(EtcdConfigurator, "configure", lambda *_, **__: False)
     step = steps.SwitchBack(1, OLD, "etcd was not ready within 60 s")
@@ -98,7 +98,7 @@ def test_rollback_needs_readable_data(
 
 
 def test_previous_release_is_kept_for_a_day(tmp_path: pathlib.Path, stopped: list[str]) -> None:
-    node = fake_unit.made(tmp_path, upgraded(upgrade_record.Phase.ROLLING))
+    node = fake_unit.create(tmp_path, upgraded(upgrade_record.Phase.ROLLING))
     node.root.path.mkdir()
     taken = node.root.path / upgrade.SNAPSHOT_NAME
     taken.write_bytes(b"a snapshot")
@@ -110,7 +110,7 @@ def test_previous_release_is_kept_for_a_day(tmp_path: pathlib.Path, stopped: lis
         (upgrade_record.Phase.FINISHED, long_ago, False),
     ):
         os.utime(link, (age, age), follow_symlinks=False)
-        upgrade.clean_up(fake_unit.made(tmp_path, upgraded(phase)))
+        upgrade.clean_up(fake_unit.create(tmp_path, upgraded(phase)))
         assert (staging.folder(OLD).exists(), taken.exists()) == (kept, kept)
     assert staging.active() == NEW and not stopped
 
@@ -119,7 +119,7 @@ def test_killed_log_rewrite_forces_reconfigure(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise etcd would keep writing a raft snapshot after every write."""
-    node = fake_unit.made(tmp_path)
+    node = fake_unit.create(tmp_path)
     monkeypatch.setattr(configurator, "FINGERPRINT_FILE", tmp_path / "configured")
     configurator.FINGERPRINT_FILE.write_text(node.settings.fingerprint)
     monkeypatch.setattr(service, "version", lambda: (3, 6, 16))
@@ -138,7 +138,7 @@ def test_killed_dry_run_is_cleaned_up(
     tmp_path: pathlib.Path, stopped: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Two copies of a large database could fill the data disk."""
-    node = fake_unit.made(tmp_path, upgraded(upgrade_record.Phase.CHECKING))
+    node = fake_unit.create(tmp_path, upgraded(upgrade_record.Phase.CHECKING))
     left = [node.root.path / "rehearsal", node.root.path / "before-upgrade.db.part"]
 
     def killed() -> None:
@@ -158,7 +158,7 @@ def test_killed_dry_run_is_cleaned_up(
     upgrade.dry_run_release(node, record)
     assert node.state.me.unfit and "0 MiB are free" in node.state.me.unfit.reason
     killed()
-    upgrade.clean_up(fake_unit.made(tmp_path, upgraded(upgrade_record.Phase.FAILED)))
+    upgrade.clean_up(fake_unit.create(tmp_path, upgraded(upgrade_record.Phase.FAILED)))
     assert not any(path.exists() for path in left)
 
 
@@ -171,7 +171,7 @@ def test_old_snapshot_is_deleted_for_space(
     tried: bool,
 ) -> None:
     """Otherwise the snapshot of an interrupted dry run would make the next one fail."""
-    node = fake_unit.made(tmp_path, upgraded(upgrade_record.Phase.CHECKING))
+    node = fake_unit.create(tmp_path, upgraded(upgrade_record.Phase.CHECKING))
     node.root.path.mkdir()
     taken = node.root.path / upgrade.SNAPSHOT_NAME
     taken.touch()
@@ -203,7 +203,7 @@ def test_member_change_does_not_fail_release(
     tmp_path: pathlib.Path, stopped: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Copying a large database takes minutes, and the member list can change meanwhile."""
-    node = fake_unit.made(tmp_path, upgraded(upgrade_record.Phase.CHECKING))
+    node = fake_unit.create(tmp_path, upgraded(upgrade_record.Phase.CHECKING))
     listed = [Member(number, f"etcd-{number}", ()) for number in range(3)]
 
     def take(*_: object) -> object:
@@ -237,7 +237,7 @@ def test_killed_restore_is_cleaned_up(
 ) -> None:
     """No planner step deletes incomplete data, so it would stay until the next restore."""
     monkeypatch.setattr(service, "INSTALLED", tmp_path / "lib" / "etcd")
-    node = fake_unit.made(tmp_path)
+    node = fake_unit.create(tmp_path)
     upgrade.clean_up(node)
     assert not node.root.path.exists(), "there is nothing to be made"
     left = [node.download_dir, node.root.path / "trial", node.root.prepared_dir / "two.part"]
@@ -255,7 +255,7 @@ def test_snapshot_of_failed_upgrade_expires(
 ) -> None:
     """After a failed dry run, no machine has a previous release to take the age from."""
     monkeypatch.setattr(service, "INSTALLED", tmp_path / "lib" / "etcd")
-    node = fake_unit.made(tmp_path, upgraded(upgrade_record.Phase.FAILED))
+    node = fake_unit.create(tmp_path, upgraded(upgrade_record.Phase.FAILED))
     node.root.path.mkdir()
     taken = node.root.path / upgrade.SNAPSHOT_NAME
     taken.write_bytes(b"a snapshot")
@@ -269,7 +269,7 @@ def test_snapshot_of_failed_upgrade_expires(
 
 def test_releases_report_database_size(tmp_path: pathlib.Path, stopped: list[str]) -> None:
     record = Upgrade(1, NEW, "3.7.3-c")
-    node = fake_unit.made(tmp_path, fake_unit.Peers(upgraded=record))
+    node = fake_unit.create(tmp_path, fake_unit.Peers(upgraded=record))
     database = node.root.etcd_dir / "member" / "snap" / "db"
     database.parent.mkdir(parents=True)
     database.write_bytes(b"a database")
@@ -296,7 +296,7 @@ def test_log_rewrite_waits_for_large_database(
         clock[0] += 1
 
     online = types.SimpleNamespace(grant=lambda _: 1, revoke=lambda _: None)
-    node = fake_unit.made(tmp_path, online=online)
+    node = fake_unit.create(tmp_path, online=online)
     config = etcd_config.Config("etcd-0", tmp_path, (3, 6, 16), (), (), (), ())
     monkeypatch.setattr(EtcdConfigurator, "config_for", lambda *_: config)
     monkeypatch.setattr(EtcdConfigurator, "configure", lambda _: False)

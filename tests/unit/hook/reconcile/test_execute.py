@@ -59,7 +59,7 @@ def _counted_here(monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path) -> No
 
 
 def unit(etcd: FakeEtcd) -> fake_unit.Unit:
-    return fake_unit.made(pathlib.Path("/nowhere"), online=etcd)
+    return fake_unit.create(pathlib.Path("/nowhere"), online=etcd)
 
 
 def add(error: errors.EtcdError | None = None) -> int:
@@ -92,7 +92,9 @@ def test_update_member_knows_if_url_is_vacated(moved: bool):
     """If two units report the same address, it is unknown which of them is wrong."""
     other = Unit("etcd/1", peer_url="https://198.18.0.2:2380" if moved else URL)
     etcd = FakeEtcd()
-    here = fake_unit.made(pathlib.Path("/nowhere"), fake_unit.Peers(others=(other,)), online=etcd)
+    here = fake_unit.create(
+        pathlib.Path("/nowhere"), fake_unit.Peers(others=(other,)), online=etcd
+    )
     fake_unit.executor(here).do(steps.UpdateMember(7, URL))
     assert etcd.vacated == [moved]
 
@@ -107,7 +109,7 @@ def test_catch_up_stops_if_etcd_failed(monkeypatch: pytest.MonkeyPatch):
 
 def test_start_takes_ownership_of_storage(monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path):
     """Storage from another machine has other user IDs, so etcd could not enter its directory."""
-    attached = fake_unit.made(tmp_path)
+    attached = fake_unit.create(tmp_path)
     attached.root.create_current(Stamp("one", 1, 77, "etcd-0"))
     (attached.root.etcd_dir / "file").write_text("x")
     given: list[tuple[pathlib.Path, int]] = []
@@ -132,7 +134,7 @@ def test_start_takes_ownership_of_storage(monkeypatch: pytest.MonkeyPatch, tmp_p
 def test_small_storage_leaves_data_in_place(
     monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path
 ):
-    node = fake_unit.made(tmp_path, storage=tmp_path / "storage")
+    node = fake_unit.create(tmp_path, storage=tmp_path / "storage")
     (node.root.create_current(Stamp("one", 1, 77, "etcd-0")) / "db").write_text("x" * 9000)
     calls: list[str] = []
     monkeypatch.setattr(service, "stop", lambda: calls.append("stop"))
@@ -150,7 +152,7 @@ def test_small_storage_leaves_data_in_place(
 
 @pytest.mark.parametrize("skip_backup", [True, False])
 def test_finish_removes_only_replaced_data(tmp_path: pathlib.Path, skip_backup: bool) -> None:
-    node = fake_unit.made(tmp_path)
+    node = fake_unit.create(tmp_path)
     for number, token in enumerate(("first", "second", "third"), 1):
         node.root.move_aside("replaced")
         etcd_dir = node.root.create_current(Stamp(token, number, None, "etcd-0"))
@@ -171,7 +173,7 @@ def test_finish_removes_only_replaced_data(tmp_path: pathlib.Path, skip_backup: 
 
 def test_finish_keeps_next_prepared_restore(tmp_path: pathlib.Path) -> None:
     """This unit has reported that it is ready, so the leader may stop all the others."""
-    node = fake_unit.made(tmp_path)
+    node = fake_unit.create(tmp_path)
     node.root.create_current(Stamp("second", 2, None, "etcd-0"))
     (node.root.begin_prepare(Stamp("third", 3, None, "etcd-0")) / "etcd").mkdir()
     node.root.finish_prepare("third")
@@ -189,4 +191,4 @@ def test_prepare_checks_space_for_old_data(tmp_path, monkeypatch):
     source, keep = generation.Source.BACKUP, str(tmp_path / "keep")
     proposal = Generation(2, "new", source, founders, keep=keep)
     with pytest.raises(errors.TargetError, match="has 0 MiB free"):
-        fake_unit.executor(fake_unit.made(tmp_path)).do(steps.Prepare(proposal))
+        fake_unit.executor(fake_unit.create(tmp_path)).do(steps.Prepare(proposal))

@@ -86,7 +86,7 @@ def start(monkeypatch, tmp_path, goals) -> Iterator[Any]:
         context = charm_context.context()
         before = testing.State(relations=relations, leader=True)
         made = stack.enter_context(context(context.on.update_status(), before)).charm
-        node = fake_unit.made(
+        node = fake_unit.create(
             tmp_path,
             made.peers,
             settings=Settings(client_urls=option),

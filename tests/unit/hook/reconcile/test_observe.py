@@ -36,7 +36,7 @@ def unit(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> fake_unit.U
     monkeypatch.setattr(local_state, "TIMERS_FILE", tmp_path / "since.json")
     monkeypatch.setattr(local_state, "JOINS_FILE", tmp_path / "joins.json")
     told = Unit("etcd/0", heard="one", unanswered=True)
-    return fake_unit.made(tmp_path, fake_unit.Peers(record=RECORD, told=told))
+    return fake_unit.create(tmp_path, fake_unit.Peers(record=RECORD, published=told))
 
 
 def build_view(unit: fake_unit.Unit) -> View:
@@ -52,7 +52,7 @@ def test_view_keeps_state_from_hook_start(unit, monkeypatch):
     answered(monkeypatch, MEMBERS)
     seen = [build_view(unit) for _ in range(2)]
     assert [each.published_no_quorum for each in seen] == [True, True]
-    assert not unit.peers.told.unanswered, "what the others read when the hook has ended"
+    assert not unit.peers.published.unanswered, "what the others read when the hook has ended"
 
 
 def test_late_alarm_marks_member_corrupt(monkeypatch):
@@ -76,10 +76,10 @@ def test_quorum_loss_is_published_after_a_minute(unit, monkeypatch):
     answered(monkeypatch, None)
     unit.local_state.update_timers((queries.no_quorum_timer_key(RECORD),), time.time() - 59)
     build_view(unit)
-    assert not unit.peers.told.unanswered
+    assert not unit.peers.published.unanswered
     unit.local_state.update_timers((queries.no_quorum_timer_key(RECORD),), time.time() - 61)
     build_view(unit)
-    assert unit.peers.told.unanswered
+    assert unit.peers.published.unanswered
 
 
 @pytest.mark.parametrize("ahead", [86400.0, -86400.0])
@@ -90,7 +90,7 @@ def test_clock_jump_does_not_advance_timers(unit, monkeypatch, ahead):
     unit.local_state.update_timers((queries.no_quorum_timer_key(RECORD),), real() - 30)
     monkeypatch.setattr(time, "time", lambda: real() + ahead)
     build_view(unit)
-    assert not unit.peers.told.unanswered
+    assert not unit.peers.published.unanswered
     assert unit.local_state.read_timers()[queries.no_quorum_timer_key(RECORD)] == pytest.approx(
         real() + ahead - 30, abs=5
     )
@@ -135,7 +135,7 @@ def test_retained_data_is_ready_for_rollback(unit, monkeypatch, source):
     monkeypatch.setattr(DataRoot, "inspect_disk", lambda *_, **__: Disk(kept=("one",)))
     build_view(unit)
     back = source is generation.Source.PREVIOUS
-    assert unit.peers.told.prepared == ("one" if back else None)
+    assert unit.peers.published.prepared == ("one" if back else None)
 
 
 @pytest.mark.parametrize(

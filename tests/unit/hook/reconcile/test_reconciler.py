@@ -53,7 +53,7 @@ def hook(tmp_path, monkeypatch: pytest.MonkeyPatch) -> Hook:
     monkeypatch.setattr(driver.install, "await_install", lambda: None)
     monkeypatch.setattr(driver.systemd, "service_has_cgroup", lambda _: False)
     monkeypatch.setattr(loop, "LEAVE_WAIT", 0.05)
-    return Hook(fake_unit.made(tmp_path, real_hook=True), monkeypatch)
+    return Hook(fake_unit.create(tmp_path, real_hook=True), monkeypatch)
 
 
 WAITS = Plan(
@@ -66,7 +66,7 @@ def test_blocked_removal_fails_hook(hook):
     with pytest.raises(RemovalBlockedError, match="it waits"):
         hook.run(WAITS)
     assert hook.juju.status == ops.MaintenanceStatus(WAITS.message)
-    assert hook.node.peers.told is None
+    assert hook.node.peers.published is None
     assert hook.scheduled[-1] == loop.RETRY_DELAY
 
 
@@ -78,8 +78,12 @@ def test_failed_bootstrap_step_is_published(hook, message):
 
     plan = Plan((steps.Adopt(TOKEN),), planner.State.HEALTHY, "")
     assert (message or "DataError") in hook.run(plan, fail).message
-    assert hook.node.peers.told.failure == Failure(TOKEN, message)
-    assert hook.node.peers.told.last_started == hook.node.local_state.read_counters()["begun"] == 0
+    assert hook.node.peers.published.failure == Failure(TOKEN, message)
+    assert (
+        hook.node.peers.published.last_started
+        == hook.node.local_state.read_counters()["begun"]
+        == 0
+    )
 
 
 @pytest.mark.parametrize("kind", [restore.ReplayFailedError, errors.DataError])
@@ -88,7 +92,7 @@ def test_replay_failure_is_flagged(hook, kind):
         raise kind("why")
 
     hook.run(Plan((steps.Adopt(TOKEN),), planner.State.HEALTHY, ""), fail)
-    assert hook.node.peers.told.replay_failed is (kind is restore.ReplayFailedError)
+    assert hook.node.peers.published.replay_failed is (kind is restore.ReplayFailedError)
 
 
 def test_boundary_surrounds_each_step(hook, monkeypatch):

@@ -88,7 +88,7 @@ def archiving(store: Any, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatc
     """Return an archiver at revision 10, whose cluster wrote more a minute ago."""
     monkeypatch.setattr(worker, "cluster_from_config", lambda _: Etcd())
     monkeypatch.setattr(watch_stream, "WatchStream", watch)
-    config = keeper_config.told(archive_interval=1.0)
+    config = keeper_config.build(archive_interval=1.0)
     made = Archiver(config, tmp_path / "spool", (10, 1.0, 3, 8, False), lambda _: None)
     minute = time.time_ns() - 60 * 10**9
     made._poller._samples.append(RevisionReading(minute, 12, minute))
@@ -300,7 +300,7 @@ def test_archiver_records_enabled_flag_without_any_write(archiving, monkeypatch)
     monkeypatch.setattr(Etcd, "newest", 10)
     monkeypatch.setattr(Etcd, "auth_enabled", lambda _: True)
     monkeypatch.setattr(watch_stream, "WatchStream", lambda *_: Stream([response()]))
-    archiving._config = keeper_config.told(archive_interval=1e-9)
+    archiving._config = keeper_config.build(archive_interval=1e-9)
     archiving._poller._samples.clear()
     archiving._poller.read_auth(Etcd(), 10)
     with pytest.raises(errors.UnreachableError):

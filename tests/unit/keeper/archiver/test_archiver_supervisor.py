@@ -19,7 +19,7 @@ DAY = memory_store.DAY
 
 def thin(store: memory_store.Store, folder: pathlib.Path) -> list[int]:
     """Prune to one week of changes, and return the remaining revisions."""
-    config = keeper_config.told(folder=folder, archive_retention=7 * DAY)
+    config = keeper_config.build(folder=folder, archive_retention=7 * DAY)
     listing = memory_store.folder(store).read()
     ArchiverSupervisor(folder / "archive.json").prune(config, listing, store)  # type: ignore[arg-type]
     return [segment.first for segment in archive.Archive(store, "here").list_segments()]  # type: ignore[arg-type]

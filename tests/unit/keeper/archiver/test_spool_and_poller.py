@@ -245,19 +245,19 @@ def test_late_archive_shows_in_juju_status():
 
 def test_crashing_archiver_is_reported(tmp_path, monkeypatch):
     """It writes no status, which looks the same as running on another unit."""
-    monkeypatch.setattr(processes, "start", dead_process.Dead)
+    monkeypatch.setattr(processes, "start", dead_process.KilledProcess)
     now, status = time.time(), tmp_path / "archive.json"
     base = memory_store.add(memory_store.Store(), 0, 10)
     followed = ArchiverSupervisor(status)
     for later in range(0, 600, 5):
         monkeypatch.setattr(time, "time", lambda later=later: now + later)
-        followed.ensure(keeper_config.told(archive_interval=1.0), base)
+        followed.ensure(keeper_config.build(archive_interval=1.0), base)
     told = archiver_status.Status.read(status)
     assert "behind: the archiver process exited" in told.problem_message(time.time())
 
 
 def test_keeper_uploads_spool_of_stopped_archiver(tmp_path, monkeypatch):
-    remote, config = memory_store.Store(), keeper_config.told()
+    remote, config = memory_store.Store(), keeper_config.build()
     monkeypatch.setattr(type(config), "root", lambda _: remote)
     add(spool.Spool(tmp_path / "archive", Store()), segment(1, 10), segment(11, 20))
     keeper = ArchiverSupervisor(tmp_path / "archive.json")

@@ -35,7 +35,7 @@ def test_deleted_base_keeps_older_segments(
     _, deleted, _ = (memory_store.add(store, *each) for each in ((5, 10), (3, 20), (0, 40)))
     record(store, 11, 20, 4)
     record(store, 21, 40, 0.5)
-    config = keeper_config.told(workdir=str(tmp_path / "backup"), archive_retention=DAY)
+    config = keeper_config.build(workdir=str(tmp_path / "backup"), archive_retention=DAY)
     keeper._config, keeper._listing = config, memory_store.folder(store).read()
     memory_store.folder(store).delete(deleted)
     keeper._prune(config)
@@ -52,7 +52,7 @@ def test_pruning_reports_restorable_window(
         memory_store.add(store, *each)
     record(store, 11, 20, 4)
     record(store, second, 40, 2)
-    config = keeper_config.told(
+    config = keeper_config.build(
         workdir=str(tmp_path / "backup"), remote="remote", interval=60.0, archive_interval=1.0
     )
     keeper._config, keeper._listing = config, memory_store.folder(store).read()

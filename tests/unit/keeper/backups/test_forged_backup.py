@@ -36,7 +36,7 @@ def store(store: memory_store.Store, monkeypatch: pytest.MonkeyPatch) -> memory_
 def keeper(keeper: BackupScheduler, tmp_path: pathlib.Path) -> BackupScheduler:
     """Return the scheduler of a unit that has just taken a backup."""
     (tmp_path / "keys").write_text(KEYS.to_json())
-    keeper._config = keeper_config.told(
+    keeper._config = keeper_config.build(
         folder=tmp_path, interval=3600.0, keys=str(tmp_path / "keys")
     )
     keeper._has_keys, keeper._cluster, keeper._version = True, 7, "3.5.16"

@@ -37,7 +37,7 @@ def second(monkeypatch: pytest.MonkeyPatch) -> memory_store.Store:
 
 @pytest.fixture
 def config(tmp_path: pathlib.Path) -> keeper_files.Config:
-    return keeper_config.told(
+    return keeper_config.build(
         folder=tmp_path, interval=3600.0, retention="last=1", archive_interval=10.0,
         archive_retention=7 * DAY, copy="far",
     )  # fmt: skip

@@ -23,7 +23,7 @@ def root(tmp_path: pathlib.Path) -> DataRoot:
 
 def thin(root: DataRoot, store: memory_store.Store, keeper: BackupScheduler) -> list[int]:
     """Prune to the newest backup as a keeper does, and return the remaining revisions."""
-    config = keeper_config.told(workdir=str(root.path / "backup"), retention="last=1")
+    config = keeper_config.build(workdir=str(root.path / "backup"), retention="last=1")
     keeper._config, keeper._listing = config, memory_store.folder(store).read()
     keeper._prune(config)
     return [manifest.revision for manifest in memory_store.folder(store).read().manifests]

@@ -35,7 +35,7 @@ class Copied:
     def round(self, needed: frozenset[str] = frozenset(), **changes: Any) -> dict[str, Any]:
         """Run one round, and return its status fields."""
         given = {"interval": 3600.0, "copy": "far", "archive_retention": 7 * DAY, **changes}
-        config = keeper_config.told(folder=self.folder, **given)
+        config = keeper_config.build(folder=self.folder, **given)
         listing = memory_store.folder(self.first).read()
         listing = dataclasses.replace(listing, archive_bases=needed)
         retention = schedule.Retention.parse(config.retention)

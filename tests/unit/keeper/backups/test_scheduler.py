@@ -105,7 +105,7 @@ class Unit:
         monkeypatch.setattr(keeper_files.Config, "root", lambda _: self.store)
         monkeypatch.setattr(scheduler, "back_up", lambda *_: self.take())
         monkeypatch.setattr(worker, "verify_backup", self.prove)
-        config = keeper_config.told(folder=folder, interval=6 * HOUR)
+        config = keeper_config.build(folder=folder, interval=6 * HOUR)
         (folder / "config").write_text(config.to_json())
         self.folder = folder
         self.start()
@@ -291,7 +291,7 @@ def test_full_status_disk_stops_no_backup(unit, monkeypatch, archived):
 
     config = dataclasses.replace(unit.keeper._config, archive_interval=archived)
     unit.keeper._config_file.write_text(config.to_json())
-    monkeypatch.setattr(processes, "start", dead_process.Dead)
+    monkeypatch.setattr(processes, "start", dead_process.KilledProcess)
     with monkeypatch.context() as full:
         unit.go_on(60)
         full.setattr(keeper_files, "write", refuse)
@@ -357,7 +357,7 @@ def test_large_backlog_delays_no_backup(store, keeper, tmp_path, monkeypatch):
 
     monkeypatch.setattr(memory_store.Store, "delete", slowly)
     monkeypatch.setattr(time, "monotonic", lambda: clock[0])
-    config = keeper_config.told(folder=tmp_path, interval=HOUR, retention="last=1")
+    config = keeper_config.build(folder=tmp_path, interval=HOUR, retention="last=1")
     left: list[int] = []
     for _ in range(3):
         began, keeper._config = clock[0], config
@@ -394,7 +394,7 @@ def test_lease_is_renewed_during_slow_remote(unit, monkeypatch):
         return read(*given)  # type: ignore[arg-type]
 
     monkeypatch.setattr(memory_store.Store, "list", listed)
-    monkeypatch.setattr(processes, "start", dead_process.Dead)
+    monkeypatch.setattr(processes, "start", dead_process.KilledProcess)
     config = dataclasses.replace(unit.keeper._config, archive_interval=1.0)
     unit.keeper._config_file.write_text(config.to_json())
     unit.go_on(2 * HOUR)

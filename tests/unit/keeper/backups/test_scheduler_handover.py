@@ -57,7 +57,7 @@ class Follower:
 @pytest.fixture
 def keeper(keeper: BackupScheduler, tmp_path: pathlib.Path) -> BackupScheduler:
     """Return the scheduler of a unit that was elected until now."""
-    keeper._config = keeper_config.told(folder=tmp_path, interval=3600.0, retention="last=1")
+    keeper._config = keeper_config.build(folder=tmp_path, interval=3600.0, retention="last=1")
     keeper._cluster, keeper._election = 7, Follower()  # type: ignore[assignment]
     keeper._update_status(time.time(), role="holder", interval=3600.0)
     return keeper
@@ -102,7 +102,7 @@ def test_new_archiver_is_due_for_pruning(tmp_path, monkeypatch):
     monkeypatch.setattr(processes, "start", lambda *_, **__: started)
     found = ArchiverSupervisor(tmp_path / "archive.json")
     base = memory_store.add(memory_store.Store(), 0, 30)
-    found.ensure(keeper_config.told(archive_interval=10.0), base)
+    found.ensure(keeper_config.build(archive_interval=10.0), base)
     assert found.pruning_due
 
 

@@ -23,7 +23,7 @@ def test_idle_cluster_archive_stays_verified(store, tmp_path):
     before = memory_store.add(store, 1, 30, archive_proven_at=1.0, hash=5)
     newest = memory_store.add(store, 0, 30, hash=5)
     folder = memory_store.folder(store)
-    config = keeper_config.told(folder=tmp_path, archive_interval=10.0)
+    config = keeper_config.build(folder=tmp_path, archive_interval=10.0)
     found = verifier.verify_archive(config, store, folder, folder.read(), newest)
     assert found.archive_proven_at and before.archive_proven_at
     assert folder.read().newest_archive_verified == found
@@ -33,7 +33,7 @@ def test_archive_with_gap_is_not_verified(store, tmp_path):
     memory_store.add(store, 12, 10, archive_proven_at=1.0, hash=5)
     newest = memory_store.add(store, 0, 30, hash=6)
     folder = memory_store.folder(store)
-    config = keeper_config.told(folder=tmp_path, archive_interval=10.0)
+    config = keeper_config.build(folder=tmp_path, archive_interval=10.0)
     found = verifier.verify_archive(config, store, folder, folder.read(), newest)
     assert found.archive_proven_at is None
 
@@ -44,7 +44,7 @@ def test_timeout_scales_with_backup_size(store, tmp_path, monkeypatch: pytest.Mo
     given = []
     found = dataclasses.asdict(Verification(30, 1, 5, 1, matched=True, seconds=1.0, memory=0))
     monkeypatch.setattr(worker, "_child", lambda *args, **_: given.append(args) or found)
-    config = keeper_config.told(folder=tmp_path)
+    config = keeper_config.build(folder=tmp_path)
     verifier.verify_backup(config, memory_store.folder(store), manifest)
     ((request, _, seconds),) = given
     least = 6 * manifest.size / snapshot.SLOW_DISK
@@ -60,7 +60,7 @@ def test_archive_timeout_covers_base_download(store, tmp_path, monkeypatch: pyte
     store.child("here/archive").put_bytes(segment.name, b"changes")
     given = []
     monkeypatch.setattr(worker, "_child", lambda *args, **_: given.append(args[2]) or {})
-    config = keeper_config.told(folder=tmp_path, archive_interval=10.0, interval=86400.0)
+    config = keeper_config.build(folder=tmp_path, archive_interval=10.0, interval=86400.0)
     folder = memory_store.folder(store)
     assert verifier.verify_archive(config, store, folder, folder.read(), newest).archive_proven_at
     assert given[0] > 2 * size / schedule.rate_limits(size, config.interval).transfer
@@ -76,7 +76,7 @@ def test_deleted_backup_leaves_no_manifest(store, tmp_path, monkeypatch):
     store.child("here/archive").put_bytes(segment.name, b"changes")
     listing = folder.read()
     monkeypatch.setattr(worker, "verify_archive", lambda *_: folder.delete(newest))
-    config = keeper_config.told(folder=tmp_path, archive_interval=10.0)
+    config = keeper_config.build(folder=tmp_path, archive_interval=10.0)
     with pytest.raises(RemoteError, match="was deleted during its verification"):
         verifier.verify_archive(config, store, folder, listing, newest)
     assert folder.read().problems == ()
@@ -94,7 +94,7 @@ def test_segments_expiring_midway_are_no_failure(store, tmp_path, monkeypatch):
         raise VerificationError("the archive is not what it was")
 
     monkeypatch.setattr(worker, "verify_archive", prove)
-    config = keeper_config.told(folder=tmp_path, archive_interval=10.0)
+    config = keeper_config.build(folder=tmp_path, archive_interval=10.0)
     folder = memory_store.folder(store)
     with pytest.raises(InconclusiveError, match="archive-retention"):
         verifier.verify_archive(config, store, folder, folder.read(), newest)
