@@ -36,7 +36,9 @@ log = logging.getLogger(__name__)
 _SOURCES = ("path", "backup-id", "revision", "time")
 _STATE_NOTES = {
     "authentication": (
-        "authentication will be on, with the users, passwords and roles of the restored data"
+        "authentication will be on, with the users, passwords and roles of the restored data. "
+        "Afterwards, restart each client that logs in with a password, such as Patroni, because "
+        "etcd does not respond to requests with a login token from before the restore"
     ),
     "alarms": "the restored data has an active alarm, which the charm disarms after the restore",
 }

@@ -102,7 +102,8 @@ def _run_checks(node: Node, record: Upgrade) -> str:
     if info.auth_enabled and running[:2] == (3, 4) < to[:2]:
         return (
             "authentication is enabled, and etcd 3.4 and 3.5 cannot read each other's users. "
-            "Run `etcdctl auth disable`, upgrade, then enable authentication again"
+            f"Run `juju config {node.application} authentication=false`, upgrade, then set it to "
+            "true. If you enabled authentication by hand, use `etcdctl auth disable` instead"
         )
     if to[:2] > running[:2] and (wrong := dry_run.membership_mismatches(saved, members)):
         return (

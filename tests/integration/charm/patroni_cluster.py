@@ -92,6 +92,10 @@ class Patroni:
         """Restart both nodes with other credentials, while PostgreSQL keeps running."""
         self.control("pause", "--wait")
         self._configure(credentials)
+        self.restart_and_resume()
+
+    def restart_and_resume(self) -> None:
+        """Restart both paused nodes, and end the pause."""
         for name in (REPLICA, PRIMARY):
             self._processes[name].terminate()
             self._processes[name].wait(60)

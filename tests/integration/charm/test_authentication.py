@@ -144,7 +144,6 @@ def test_patroni_switches_credentials(site: Site, patroni: Patroni):
     primary = patroni.primary_identity()
     patroni.switch_credentials(site.issue("patroni", json_gateway=True, prefix="/service/"))
     site.run("revoke-client-certificate", common_name="postgres")
-    print(site.juju.cli("run", "etcd/leader", "check-authentication"))
     assert site.run("check-authentication").results["affected"] == "alice, auditor, retired"
     patroni.await_renewals(3)
     assert patroni.primary_identity() == primary
@@ -154,20 +153,18 @@ def test_patroni_keeps_primary_as_auth_turns_on(site: Site, patroni: Patroni, pr
     site.early_backup = site.run("create-backup").results["backup"]["id"]
     processes, began = site.etcd_processes(), time.monotonic()
     site.juju.config("etcd", {"authentication": True})
-    print(site.says(site.leader(), "alice, auditor, retired", timeout=30))
+    site.says(site.leader(), "alice, auditor, retired", timeout=30)
 
     def enforced() -> bool:
         assert site.access("alice", "/other") == "rw"
         return site.access("auditor", "/other") == "denied"
 
     eventually(enforced, timeout=60)
-    print(f"authentication was on after {time.monotonic() - began:.0f} s")
     assert time.monotonic() - began > 30
     site.wait_healthy(UNITS)
     primary_is_kept()
     assert site.etcd_processes() == processes
     assert site.users() == {"root", "alice", "auditor", "retired", "patroni"}
-    print(patroni.control("list"))
 
 
 def test_limits_are_enforced(site: Site):
@@ -233,7 +230,6 @@ def test_early_backup_restores_with_current_users(site: Site, patroni: Patroni):
     primary = patroni.primary_identity()
     patroni.control("pause", "--wait")
     results = site.run("restore", backup_id=site.early_backup).results
-    print(results["message"])
     assert results["authentication"] == "on" and "warning" not in results
 
     def restored() -> bool:
@@ -250,10 +246,13 @@ def test_early_backup_restores_with_current_users(site: Site, patroni: Patroni):
     assert [site.access("late", key) for key in ("/late/a", "/app/a")] == ["rw", "denied"]
     assert site.access("auditor", "/app/a") == "r"
     assert len(site.hashes()) == 1
+
+    # The restored data is not paused, and Patroni's login is from before the restore.
+    patroni.control("edit-config", "--force", "--set", "pause=true")
+    patroni.restart_and_resume()
     patroni.await_renewals(3)
     patroni.assert_replicates()
-    print(f"primary before the restore: {primary}, after: {patroni.primary_identity()}")
-    print("\n".join(x for x in patroni.log(PRIMARY).splitlines() if "no action" not in x))
+    assert patroni.primary_identity() == primary
 
 
 def test_password_is_in_no_log_or_result(site: Site):
@@ -268,4 +267,3 @@ def test_password_is_in_no_log_or_result(site: Site):
     assert "add user with password patroni" in texts["debug-log"]
     assert [name for name, text in texts.items() if password in text] == []
     assert site.failed_hooks() == []
-    print(site.shell(site.leader(), "etcdctl version"))
