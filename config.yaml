@@ -52,8 +52,9 @@ options:
       duration such as 30m, 1h30m or 7d; a number without a unit means hours. In revision mode, give
       a number of revisions. 0 or off disables automatic compaction. Leave it off for Kubernetes,
       whose API server does its own compaction. This option also limits how much history the charm
-      discards when the database is full (see recover-nospace). With 0, the charm may then discard
-      all history. With any other value, the charm keeps the history that the value covers.
+      discards when the database is full (see recover-nospace). If this option is 0 or off, the
+      charm may discard all history of a full database. With any other value, the charm keeps the
+      history that the value covers.
   auto-defrag:
     type: boolean
     default: true

@@ -37,21 +37,23 @@ nav:
   - Home: index.md
   - tutorial.md
   - How-to guides:
-      - how-to/deploy.md
-      - how-to/bundle.md
-      - how-to/terraform.md
-      - how-to/scale.md
-      - how-to/zones.md
-      - how-to/storage.md
-      - how-to/networks.md
-      - how-to/load-balancer.md
-      - how-to/monitor.md
-      - how-to/usage.md
-      - how-to/lease-checkpoints.md
-      - how-to/progress.md
-      - how-to/report.md
-      - how-to/defragment.md
-      - how-to/full-database.md
+      - Deployment:
+          - how-to/deploy.md
+          - how-to/bundle.md
+          - how-to/terraform.md
+          - how-to/scale.md
+          - how-to/zones.md
+          - how-to/storage.md
+          - how-to/networks.md
+          - how-to/load-balancer.md
+      - Monitoring and maintenance:
+          - how-to/monitor.md
+          - how-to/usage.md
+          - how-to/progress.md
+          - how-to/report.md
+          - how-to/defragment.md
+          - how-to/full-database.md
+          - how-to/lease-checkpoints.md
       - Clients and certificates:
           - how-to/client-certificates.md
           - how-to/authentication.md

@@ -75,12 +75,12 @@ def measure_s3(shared: SharedCluster) -> Iterator[Figure]:
 
 
 def restore_from_file(shared: SharedCluster) -> RestoreCost:
-    """Return the cost of the `restore` action with a file, at the current size."""
+    """Return the cost of restoring a snapshot file, at the current database size."""
     return shared.cached("file-restore", lambda: _restore(shared, path=_snapshot(shared)))
 
 
 def restore_from_s3(shared: SharedCluster) -> RestoreCost:
-    """Return the cost of the `restore` action with a backup, at the current size."""
+    """Return the cost of restoring a backup from S3, at the current database size."""
     return shared.cached("s3-restore", lambda: _restore(shared, backup_id=shared.backup_id()))
 
 

@@ -1,4 +1,7 @@
-"""Memory and CPU time of the charm's processes. The host can see those of every machine."""
+"""Memory and CPU time of the charm's processes.
+
+The machines are containers, so their processes can be measured from the host.
+"""
 
 from __future__ import annotations
 

@@ -433,9 +433,9 @@ def resolve_diff_paths(revision: int, time_text: str, path: str, save_to: str) -
             raise BackupError("Nothing to compare. Give a time, a revision, or a snapshot's path")
         return path, save_to
     if path and (save_to or pathlib.Path(path).exists()):
+        problem = "Give either path or save-to" if save_to else f"{path} already exists"
         raise BackupError(
-            f"Cannot use the path {path}. When a time or a revision is given, path names the "
-            "output file, so it must not exist yet and cannot be combined with save-to. To "
+            f"{problem}. With a time or a revision, the path parameter is the file to write. To "
             "compare the cluster with a snapshot, leave out the time and the revision"
         )
     return "", path or save_to

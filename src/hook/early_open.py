@@ -49,7 +49,7 @@ def release_if_confirmed() -> bool:
 
 
 def _only_waits() -> bool:
-    """Return whether this hook can do nothing but wait for the leader's confirmation."""
+    """Return whether this hook has nothing to do until the leader confirms the restore."""
     return (
         os.environ.get("JUJU_DISPATCH_PATH") in _SKIPPABLE_HOOKS
         and not any(name.startswith("ETCD_ADMIN_") for name in os.environ)

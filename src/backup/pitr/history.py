@@ -158,7 +158,7 @@ class HistoryReader:
         return None
 
     def drop_if_damaged(self, moment: RecoveryPoint) -> None:
-        """Remove the segment that holds a recovery point from `points` if it is damaged.
+        """Check the segment that contains `moment`. If it is damaged, remove it from `points`.
 
         The revision may still be restorable from a later backup.
         """

@@ -26,10 +26,9 @@ class Step:
         needs_etcd: the step cannot run before etcd is installed.
         final: the step cannot be undone. The loop observes and plans again just before it, and
             skips it if it is no longer planned.
-        starts_data: the step puts in place, or starts etcd on, the data that the leader's
-            `Generation` record names. A hook does not see changes that are made to that record
-            while it runs. So if a hook has been running for a long time, its copy may be out of
-            date, and the loop leaves the step to the next hook.
+        starts_data: the step installs the data of the committed generation, or starts etcd on it.
+            A running hook does not see changes to the leader's `Generation` record. So a hook that
+            has been running for a long time leaves such a step to the next hook.
     """
 
     ends_hook: ClassVar[bool] = False

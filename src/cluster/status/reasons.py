@@ -279,7 +279,7 @@ REASONS: Mapping[str, Reason] = {
         ("Not started: the disks hold data of different clusters. …",),
         "The attached disks hold data of several clusters, and the charm cannot know which one "
         "you want.",
-        "It starts none of them.",
+        "It does not start etcd on any of the disks.",
         "Run `juju run etcd/leader recover unit=UNIT` with the unit whose data you want.",
     ),
     "data-lost": Reason(

@@ -337,7 +337,7 @@ def _facts_of(path: pathlib.Path, file: bbolt.File) -> _Facts:
 
 
 def _facts_without_hash(path: pathlib.Path, file: bbolt.File) -> _Facts:
-    """Read the facts of a file without a hash, which may have been copied during a write."""
+    """Read `_Facts` from a file that has no hash. It may have been copied while etcd wrote it."""
     try:
         return _facts_of(path, file)
     except (errors.BadHashError, errors.ForeignFileError) as error:

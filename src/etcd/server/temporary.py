@@ -171,9 +171,9 @@ def start(
 ) -> Member:
     """Start etcd on `config.data_dir`, and write its configuration and log next to that directory.
 
-    If `folder` is given, etcd runs as an unprivileged user who can write to the parent of
-    `config.data_dir`. The log then goes in the directory above that parent, so that this user
-    cannot replace the log with a symbolic link.
+    For untrusted data, pass the file descriptor `folder`. etcd then runs as an unprivileged user
+    who can write to that folder. The log is kept outside the folder, so that this user cannot
+    replace it with a symbolic link.
 
     Args:
         config: see `make_config`.

@@ -136,7 +136,8 @@ class Executor:
     @do.register
     def _(self, step: steps.Adopt) -> None:
         self._record_generation()
-        # Write the systemd unit first, so that clients stay blocked if the machine reboots now.
+        # The systemd unit starts unconfirmed data with client access blocked. Write it before the
+        # data is in place, in case the machine reboots during this step.
         service.ensure_unit(self._node.root.path)
         self._configurator.configure(compare=False)
         hold.request(step.token)
