@@ -18,8 +18,8 @@ from machine import juju_exec
 from relations.peer import direct_read
 
 _SKIPPABLE_HOOKS = ("hooks/cluster-relation-changed", "hooks/update-status")
-# Hooks may be skipped for this many seconds after etcd starts to block clients. This is well below
-# the time that the planner allows for the block.
+# After etcd starts to block clients for a restore, hooks may be skipped for this many seconds.
+# This is much shorter than the time for which the planner lets clients stay blocked.
 _SKIP_PERIOD = 15.0
 _RETRY_DELAY = 5.0  # seconds
 
@@ -28,9 +28,9 @@ def release_if_confirmed() -> bool:
     """Let clients in if this unit's etcd is blocking them and the restore is confirmed.
 
     Returns:
-        Whether the hook should end at once. A hook that started just before the confirmation can
-        never see it, because Juju gives each hook a fixed view of the databags. Such a hook would
-        only delay the next hook.
+        Whether the hook should end at once. A hook that started just before the leader confirmed
+        the restore never sees the confirmation, because Juju gives each hook a fixed view of the
+        databags. Such a hook would only delay the next hook.
     """
     token = hold.requested_for() if hold.is_active() else ""
     if not token:

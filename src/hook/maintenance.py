@@ -55,6 +55,7 @@ def amend_status(node: Node, status: UnitStatus) -> UnitStatus:
         return status  # The members are restarting, probably with the higher quota.
     settings = node.settings
     message = messages.describe_full(report, node.unit, settings.quota_bytes, settings.maintenance)
-    # A rejected option may be the higher quota that the message asks for.
+    # Also show any problem with the options. The message asks for a higher quota, and the operator
+    # may already have set one that was rejected.
     message = "; ".join(filter(None, [message, settings.problem]))
     return UnitStatus("database-full", "blocked", message)

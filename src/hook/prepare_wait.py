@@ -1,7 +1,8 @@
 """Ends a hook at its very start if the unit only waits for the others to prepare a restore.
 
 Each unit that becomes ready causes a hook on every other unit, and Juju runs them one after the
-other. Only the Juju leader's last one has work to do, so the rest would merely delay the restore.
+other. Only the last of these hooks on the Juju leader has work to do. The rest would merely delay
+the restore.
 
 Skipping a hook loses nothing. `record` is called only when a full reconcile is scheduled, and that
 reconcile reads all databags again.
@@ -21,7 +22,10 @@ MARKER = files.MEMORY / "prepared"
 
 
 def record(token: str) -> None:
-    """Record that this unit only waits for the proposed restore with this token to be decided."""
+    """Record that this unit has nothing to do until a proposed restore is decided.
+
+    `token` identifies the proposal.
+    """
     with contextlib.suppress(OSError):  # Without the marker, hooks run in full.
         files.write(MARKER, token)
 
@@ -32,7 +36,10 @@ def clear() -> None:
 
 
 def can_skip_hook() -> bool:
-    """Return whether this unit still only waits for the same restore, so the hook can end."""
+    """Return whether this hook can end at once, because the unit is waiting for a restore.
+
+    This requires that the restore passed to `record` is still the proposed one.
+    """
     if os.environ.get("JUJU_DISPATCH_PATH") != "hooks/cluster-relation-changed":
         return False
     this_unit = os.environ["JUJU_UNIT_NAME"]

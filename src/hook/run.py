@@ -152,8 +152,8 @@ def run(
     if node.settings is not settings:  # A failed restart has reverted the options.
         backups = charm.build_backups(node)
 
-    # Relations and the keeper. Even update-status publishes if this unit has changed, because no
-    # other event follows when etcd becomes ready or is promoted after its hook has ended.
+    # Update the relations and the keeper. Publish even in update-status if this unit's state has
+    # changed: Juju sends no event when etcd becomes ready, or is promoted, between two hooks.
     changed = not (state.quiet and periodic) or plan.steps or state.me != state.me_at_start
     changed = balancer.update() or changed
     if changed:
@@ -233,7 +233,7 @@ def _cross_model_addresses(charm: Charm) -> dict[str, str]:
 
 
 def _check_storage_size(node: Node) -> None:
-    """Cancel the move to attached storage that is too small, and report the problem.
+    """If the attached storage is too small for the data, cancel the move and report why.
 
     Otherwise etcd would be stopped again and again for a move that fails.
     """

@@ -1,4 +1,8 @@
-"""The leader's reconcile of client access: observe, plan, change etcd, publish the answers."""
+"""On the leader, updates etcd's users and answers the requests of client applications.
+
+Each reconcile observes the current client access, plans the changes, applies them to etcd, and
+publishes the answers on the relations.
+"""
 
 from __future__ import annotations
 
@@ -157,7 +161,8 @@ class _Reconcile:
             user: passwords.fingerprint(self._passwords.get(user, ""), token)
             for user in (DB_USER, *(client.user for client in clients))
         }
-        # If the secret has lost a password, leave the user's password in etcd as it is.
+        # If a user's password is missing from the Juju secret, keep its recorded fingerprint, so
+        # that the password in etcd is not changed.
         lost = needed - self._passwords.keys()
         return fingerprints | {u: old for u, old in self._stored.passwords.items() if u in lost}
 
@@ -185,7 +190,12 @@ class _Reconcile:
     # Acting
 
     def _plan_with_loadable_pins(self, view: AccessView) -> tuple[AccessView, AccessPlan]:
-        """Plan client access, rejecting new client certificates that would stop etcd starting."""
+        """Plan client access, and reject new client certificates that etcd cannot parse.
+
+        A pinned certificate, which is one that etcd trusts individually, would stop etcd from
+        starting if it could not be parsed. Return the view with any rejections added, and its
+        plan.
+        """
         checked = set(self._stored.trust.pins)
         while True:
             plan = access_plan.plan_access(view)
@@ -229,7 +239,7 @@ class _Reconcile:
         self._node.schedule_reconcile(_RETRY)
 
     def _forget_passwords(self, clients: Sequence[OperatorClient]) -> None:
-        """Remove the passwords that no valid certificate needs."""
+        """Delete the stored password of each user that has no valid JSON gateway certificate."""
         needed = {client.user for client in clients if client.gateway}
         known = passwords.read_passwords(self._node.peers)
         if known.keys() - needed:
@@ -237,7 +247,10 @@ class _Reconcile:
             passwords.write_passwords(self._node.peers, kept)
 
     def _publish(self, relation: ClientRelation, plan: AccessPlan) -> set[str]:
-        """Publish the answers and rejections on one relation, and return its secrets' labels."""
+        """Publish the answers to one relation's requests, and the reasons for any rejections.
+
+        Return the labels of the Juju secrets that the relation uses.
+        """
         node, rejections = self._node, self._rejections(relation, plan)
         urls = client_endpoints.client_urls(node, relation.id, relation.published_urls())
         ca = operator_clients.server_ca(node).decode()

@@ -107,7 +107,12 @@ def issue(
 def _check_access(
     node: Node, name: str, access: Access, stored: AccessRecord, same_user: list[OperatorClient]
 ) -> None:
-    """Raise BundleError if the user is reserved, or has a certificate with other limits."""
+    """Raise BundleError if the user `name` cannot get the requested access.
+
+    A user that belongs to the charm or to a related application can only get the default, full
+    access. Also, all valid certificates of one user must have the same key prefix and read-only
+    setting.
+    """
     reserved = name == DB_USER or accounts.is_reserved(name, node.application)
     if access != FULL_ACCESS and (reserved or name in stored.relation_users):
         raise BundleError(
@@ -126,9 +131,9 @@ def _check_access(
 
 
 def _read_store(node: Node, *, required: bool) -> AuthStore | None:
-    """Return etcd's users.
+    """Return etcd's users and roles.
 
-    Unless `required` is set, return None if authentication is off or etcd does not respond.
+    If `required` is false, return None when authentication is off or etcd does not respond.
     """
     try:
         with node.client() as client:
@@ -149,7 +154,7 @@ def _create_user(
     *,
     reset: bool,
 ) -> None:
-    """Create or update one user. On failure, the leader's next reconcile does so."""
+    """Create or update one etcd user. If that fails, the leader's next reconcile tries again."""
     if not password and not store.enabled and account.admin:
         return
     changes = accounts.plan_account(store, name, account, reset_password=reset)

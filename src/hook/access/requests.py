@@ -87,7 +87,7 @@ class RequestReader:
 
     @functools.cached_property
     def _lasting_cas(self) -> bytes:
-        """The CAs that the members trust for clients, without a CA that is being rotated out."""
+        """The CAs whose client certificates etcd trusts, except a CA that is being rotated out."""
         held = self._node.certificates.read(etcd_config.GATEWAY)
         others = certificate.without(held[2], self._client_ca.ca) if held else b""
         pinned = "".join(pin.pem for pin in self._trust.pins.values()).encode()

@@ -20,7 +20,9 @@ log = logging.getLogger(__name__)
 
 
 def archive_tail(kept: RetainedData, config_file: pathlib.Path = keeper_files.CONFIG) -> None:
-    """Upload the revisions in the replaced data that the change archive lacks, if it is on.
+    """Upload the replaced cluster's last revisions, which the change archive still lacks.
+
+    Do nothing if archiving is off.
 
     If the remote is unreachable, the segments are left for the keeper to upload. Other errors are
     logged and not raised, because they must not hold up the new cluster.

@@ -1,4 +1,7 @@
-"""Gives the keeper the list of peers to watch, and finds members that run an old generation."""
+"""Detects members that still serve data that a restore or a recovery has replaced.
+
+This module also writes the list of peers that the keeper service watches for this purpose.
+"""
 
 from __future__ import annotations
 

@@ -100,7 +100,7 @@ class Backups:
 
     @classmethod
     def from_charm(cls, charm: ops.CharmBase, node: Node, related: Choice) -> Backups:
-        """Build the object from the options and from `related`, the S3 relation's remote."""
+        """Build a `Backups` from the charm's options and the S3 relation's remote, `related`."""
         config, environment = rclone_config.read(charm.model, charm.config)
         settings = node.settings
         way = (config, settings.backup_bandwidth, environment, processes.proxies())
@@ -263,7 +263,8 @@ class Backups:
         listing = self._listing(cluster_name)
         manifest = operations.select(listing, wanted)
         _check_version(manifest, service.version(), empty=upgrade.no_unit_has_data(self._node))
-        # This application's clients may have seen any revision in its own backups.
+        # When restoring from another cluster's folder, also count the revisions in this
+        # application's own backups, because its clients may have seen any of them.
         high = (
             max(listing.highest_revision, self.highest_revision())
             if cluster_name
@@ -274,7 +275,9 @@ class Backups:
     def select_point_in_time(
         self, revision: int, named: str, cluster_name: str = ""
     ) -> tuple[PointInTime, str]:
-        """Choose a point in time to restore. Return its record for the units, and a description.
+        """Choose a point in time to restore.
+
+        Return the record that tells the units what to restore, and a description for the operator.
 
         Args:
             revision: the revision to restore, as in `backup.admin.restore_target`.
@@ -504,8 +507,8 @@ def _check_version(
     """
     taken = manifest.storage_version or manifest.etcd_version
     minor = versions.minor_of(taken)
-    # A newer etcd in a cluster with 3.5 members writes the 3.5 format, which has no storage
-    # version.
+    # A backup without a storage version is in the format of 3.5 or older. Even a newer etcd writes
+    # the 3.5 format while its cluster has 3.5 members.
     if not manifest.storage_version:
         minor = min(minor, (3, 5))
     if minor > installed[:2]:

@@ -168,7 +168,10 @@ def _reserve_name(name: str, parent_fd: int) -> str:
 
 
 def _take_verified(client: Client, path: pathlib.Path, shown: pathlib.Path) -> SnapshotInfo:
-    """Take and verify a snapshot at `path`. Errors and the result refer to it as `shown`."""
+    """Save a snapshot at `path` and verify it.
+
+    Error messages and the returned details give the file's location as `shown` instead of `path`.
+    """
     with _display_name(shown, path), create.snapshot_lock(wait=600.0):
         with progress.file_phase("Saving the snapshot", f"{path}.part", client.status().db_size):
             taken = client.snapshot(path)
@@ -304,7 +307,7 @@ def check_quota(node: Node, size: int) -> None:
 
 
 def file_detail(node: Node, path: str, info: SnapshotInfo) -> LocalFile:
-    """Return the record that tells the units to restore a verified file on this unit.
+    """Return the description of a verified file on this unit, as the source of a restore.
 
     If there are other units, the caller must serve the file to them with `start_share`.
     """
@@ -337,8 +340,9 @@ def start_share(node: Node, proposal: Generation, unpacked: pathlib.Path | None 
     Args:
         node: this unit.
         proposal: the restore.
-        unpacked: the file to serve if the proposal names a packed one. It may be deleted as soon
-            as this returns; its disk space is freed when the share ends.
+        unpacked: the unpacked database, to serve instead if the proposal's file is packed. The
+            caller may delete it as soon as this function returns. Its disk space is freed when
+            serving ends.
 
     Raises:
         RemoteError: the server cannot start.
@@ -460,7 +464,8 @@ def _is_pending(node: Node, committed: Generation, unknown: float = 0.0) -> bool
     Args:
         node: this unit.
         committed: the committed generation.
-        unknown: the start time to assume if this unit has no timer for the confirmation.
+        unknown: when the wait for confirmation is assumed to have begun, if this unit has no
+            timer for that wait.
     """
     if committed.confirmed or committed.source is generation.Source.NEW:
         return False

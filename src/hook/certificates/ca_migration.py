@@ -23,7 +23,9 @@ if TYPE_CHECKING:
 
 
 _FINGERPRINT_LENGTH = 16  # characters of a fingerprint that identify a CA
-_SOON = 600.0  # seconds; later deadlines are left to update-status
+# A CA migration deadline within this many seconds gets a scheduled check. `update-status` handles
+# later deadlines.
+_SOON = 600.0
 
 
 @dataclasses.dataclass(frozen=True)
@@ -55,11 +57,12 @@ class CaMigration:
         try:
             self._known = _RECORD.read_json(cluster.external_cas() or "{}").authorities
         except InputError:
-            self._known = {}  # The record can be rebuilt from the units' chains.
+            # The leader can rebuild the record from the CA chains that the units publish.
+            self._known = {}
 
     @property
     def bundle(self) -> bytes:
-        """The external CAs to publish with the cluster's own, as PEM."""
+        """The external CAs that clients are given in addition to the cluster's own CAs, as PEM."""
         return "".join(each.pem for each in self._known.values()).encode()
 
     def review(self, ours: bytes, answered: bytes) -> None:

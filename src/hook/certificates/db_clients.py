@@ -152,12 +152,13 @@ def _sync_certificates(node: Node, relation: db.Db) -> None:
     signer = authorities.client.client_signer
     ours = authorities.client.ca
     (above,) = certificate.load_all(signer.cert, "the client CA")
-    # No certificate outlives its CA. Without this cap, every hook would renew it near the CA's
-    # expiry.
+    # Renew a certificate that expires before `due`. No certificate outlives its CA, so `due` is
+    # capped at the CA's expiry. Otherwise, every hook would renew certificates as that date nears.
     due = min(now + RENEW_BELOW * certificate.DAY, int(above.not_valid_after_utc.timestamp()))
     shared = recorded.get(_SHARED) or _describe(held.get("client-cert", ""), ours, now)
     if shared is not None and now < shared.at + SHARED_GRACE:
-        # Units that have not been refreshed yet still read the shared certificate.
+        # Units that still run an earlier charm revision read the certificate that all relations
+        # used to share, so keep it.
         given[_SHARED] = shared
         kept = {key: text for key, text in held.items() if key in ("client-cert", "client-key")}
     for number in sorted(present):

@@ -187,10 +187,10 @@ class Keyring:
         return trust
 
     def stage_generation(self) -> None:
-        """Sign the certificate for `announce_generation` in advance, without installing it.
+        """Sign the peer certificate that `announce_generation` will install later.
 
-        The old etcd is still running, and would present the certificate as soon as it was
-        installed.
+        It is not installed yet, because etcd is still running on the old data and would present
+        the new certificate at once.
         """
         if record := self._peers.generation():
             self._sign_generation((GenerationId.of(record.number, record.token).uri,))
@@ -209,7 +209,11 @@ class Keyring:
             self._publish_serials()
 
     def _sign_generation(self, uris: tuple[str, ...]) -> tuple[bytes, bytes, bytes] | None:
-        """Return a peer certificate with these URIs, its key and its CA. Sign it once per hook."""
+        """Return a peer certificate with these URIs, together with its private key and its CA.
+
+        The result is cached for the rest of the hook. Return None if the current peer certificate
+        or the cluster's CAs are missing.
+        """
         if uris not in self._staged:
             facts, authorities = self._disk.load("peer"), self._peers.authorities()
             if facts is None or authorities is None:

@@ -109,7 +109,8 @@ def certificate_states(node: Node) -> list[tuple[IssuedCertificate, str]]:
     def state(one: IssuedCertificate) -> str:
         if one.serial in revoked_now:
             return "revoked"
-        # A record without a signer predates CA rotation, so judge it by its date.
+        # Records from before the charm could rotate CAs do not name the signing CA. For such a
+        # record, the date of issue decides whether the certificate's CA is still trusted.
         current = one.signer in marks if one.signer else one.made >= first
         return "believed" if current else "replaced"
 
@@ -134,7 +135,8 @@ def revoke_certificates(node: Node, serial: str, name: str) -> tuple[IssuedCerti
     known = revoked_serials(node)
     wanted = serial.lower().replace(":", "").lstrip("0")
     issued = issued_certificates(node)
-    # Earlier revisions put a name such as `CN=alice` into the certificate as it was typed.
+    # Earlier charm revisions used input such as `CN=alice` literally as the common name, so match
+    # both the name as typed and the parsed name.
     names = {name}
     try:
         names.add(client_archive.parse_common_name(name))

@@ -180,8 +180,8 @@ def revert_if_failed(node: Node, wait: float) -> None:
         _reject(node, failure.message)
     except SettingsError as error:
         log.warning("Cannot revert, because there are no previous options: %s", error)
-        # Withdraw the rejection. With no previous options to revert to, it would leave every unit
-        # without usable options.
+        # Withdraw this unit's rejection of the options. There are no previous options to revert
+        # to, so a recorded rejection would leave every unit without usable options.
         node.state.update_me(refused=None)
         return
     EtcdConfigurator(node).configure()

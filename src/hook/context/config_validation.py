@@ -24,7 +24,8 @@ def validate_config(config: etcd_config.Config, root: DataRoot, *, usual: bool) 
     Args:
         config: the configuration to check.
         root: the data root, in which the test start gets a temporary folder.
-        usual: the options have their defaults, so a first start needs no check.
+        usual: whether the options have their default values. If so, etcd's first start needs no
+            check.
 
     Raises:
         errors.EtcdError: the check could not run.
@@ -49,10 +50,11 @@ def validate_config(config: etcd_config.Config, root: DataRoot, *, usual: bool) 
 
 
 def _quota_problem(config: etcd_config.Config) -> str:
-    """Return why the quota cannot be lowered this far, or "" if it can.
+    """Return why the database quota cannot be lowered to the value in `config`, or "" if it can.
 
-    One member over its quota stops all writes. A quota that is not being lowered is accepted even
-    if the database is already full, because it makes nothing worse.
+    If one member's database exceeds its quota, the whole cluster rejects writes. A quota that is
+    not being lowered is accepted even if the database is already full, because it makes nothing
+    worse.
     """
     size = inspection.database_size(config.data_dir)
     if size < config.quota_bytes or etcd_config.quota() <= config.quota_bytes:

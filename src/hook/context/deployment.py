@@ -67,10 +67,12 @@ def effective_config(
 def inherits_client_trust(
     config: charm_settings.Raw, cluster: Peers, relation_id: int | None
 ) -> bool:
-    """Return whether clients of the related CA are trusted although the option is unset.
+    """Return whether the cluster trusts the external CA's client certificates by default.
 
-    This applies only to the relation that existed at the refresh, and ends permanently once the
-    operator gives the option a value. The arguments are those of `effective_config`.
+    A cluster inherits this default from the charm's first release, while `trust-client-authority`
+    is unset. It applies only to the `certificates` relation that existed when the charm was
+    refreshed, and ends permanently once the operator sets the option. The arguments are those of
+    `effective_config`.
     """
     if TRUST_OPTION in config or relation_id is None:
         return False
@@ -92,7 +94,8 @@ def default_common_name(cluster: Peers) -> str:
         return recorded
     if not _is_from_first_release(cluster):
         return COMMON_NAME
-    # Keep the newer default name if unexpired certificates have it, because people rely on it.
+    # The first release deployed this cluster. Still, if unexpired certificates already have the
+    # newer default name, keep that name, because people rely on it.
     issued = tls_issued.unexpired(cluster.client_certificates(), time.time())
     in_use = any(each.name == COMMON_NAME for each in issued)
     return COMMON_NAME if in_use else LEGACY_COMMON_NAME

@@ -26,7 +26,8 @@ class HookState:
         ready: the packages and certificates are installed.
         leads: this unit is the Juju leader.
         real_hook: Juju is running a hook other than `update-status`, and not an action.
-        quiet: the event cannot have changed any address, so the published ones are used.
+        quiet: the event cannot have changed any network address, so the hook reuses the addresses
+            that are already published.
         seen: etcd and the disk, as last observed.
         unreachable: peer URLs that did not respond during this hook.
         started_at: when the hook began, by `time.monotonic`.
@@ -56,5 +57,5 @@ class HookState:
         return self.seen[0].members if self.seen else None
 
     def update_me(self, **changes: Any) -> None:
-        """Change fields of `me`."""
+        """Change fields of `me`, this unit's record for the peer databag."""
         self.me = dataclasses.replace(self.me, **changes)

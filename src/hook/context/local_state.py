@@ -92,7 +92,7 @@ class LocalState:
         JOINS_FILE.write_text(json.dumps([*_recent_joins(), time.time()]))
 
     def undo_join(self) -> None:
-        """Stop counting the last attempt, because etcd rejected it and added no member."""
+        """Stop counting the last attempt to join, because etcd refused to add the learner."""
         JOINS_FILE.write_text(json.dumps(_recent_joins()[:-1]))
 
     # Kept on the machine's root disk.

@@ -203,7 +203,8 @@ class Settings(EtcdOptions):
     def policy(self) -> Policy:
         """The settings that the planner reads."""
         return Policy(
-            # A member that has just started calls an election within two timeouts.
+            # A member that has just started calls an election within two election timeouts, so
+            # wait at least three of them for quorum.
             quorum_wait=max(Policy.quorum_wait, 3 * self.election_ms / 1000),
             recover_quorum_loss=self.recover_quorum_loss,
             recover_total_loss=self.recover_total_loss,
@@ -421,7 +422,10 @@ def _archive_interval(text: str) -> float:
 
 
 def _retention_notice(raw: Raw, backups: schedule.Schedule) -> str:
-    """Validate `backup-retention`. Return a notice if `age=` deletes what other rules keep."""
+    """Validate `backup-retention`, and return a notice for the operator or "".
+
+    There is a notice if the `age=` rule deletes backups that the option's other rules would keep.
+    """
     retention = _parse(raw, "backup-retention", schedule.Retention.parse)
     rules = retention.rules_overridden_by_age(backups.shortest_gap)
     if not rules:

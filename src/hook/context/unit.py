@@ -157,7 +157,7 @@ class Node:
         return self._tls(etcd_config.CLOSED_TLS if closed else "client")
 
     def _is_open(self, token: str) -> bool:
-        """Return whether this unit has the generation's data and accepts clients."""
+        """Return whether the local data has this generation token and clients are not blocked."""
         stamp = self.root.stamp()
         return stamp is not None and stamp.token == token and not self.root.blocks_clients()
 
@@ -195,7 +195,11 @@ class Node:
         return [(name, facts) for name, facts in found if facts]
 
     def certificate_dates(self) -> dict[str, tuple[float, float]]:
-        """Return the validity period of each certificate, and of its CA that expires first."""
+        """Map the name of each certificate to the start and the end of its validity.
+
+        For the certificates in `_REPORT_CA_OF`, the key `NAME-authority` gives the same dates for
+        the CA that expires first in the certificate's chain.
+        """
         found: dict[str, tuple[float, float]] = {}
         for name, facts in self.certificate_facts():
             found[name] = facts.not_before, facts.not_after

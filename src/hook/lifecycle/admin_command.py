@@ -158,7 +158,8 @@ def admin_tls() -> pem_files.TLSFiles:
 def ensure(charm_dir: pathlib.Path, place: AdminConfig) -> bool:
     """Install the command and its configuration. Return whether anything changed."""
     env, clean, *command = processes.charm_python(charm_dir, "commands.etcd_admin")
-    sudo_user = '${SUDO_USER:+"SUDO_USER=$SUDO_USER"}'  # recorded as the author of a pin
+    # Pass on SUDO_USER, so that `etcd-admin` can record who pinned a backup.
+    sudo_user = '${SUDO_USER:+"SUDO_USER=$SUDO_USER"}'
     text = f'#!/bin/sh\numask 077\nexec {env} {clean} {sudo_user} {shlex.join(command)} "$@"\n'
     files.ensure_dir(CONFIG_FILE.parent)
     changed = files.write(COMMAND, text, mode=0o755)

@@ -43,7 +43,8 @@ def ensure(
     Args:
         charm: the charm.
         event: the event of this hook.
-        fresh: this unit became the owner of the machine's etcd in this hook, later than `install`.
+        fresh: this unit has only now become the owner of the machine's etcd, in a hook that comes
+            after the `install` hook.
     """
     if isinstance(event, ops.InstallEvent):
         charm.unit.status = ops.MaintenanceStatus("Installing etcd")
@@ -60,7 +61,7 @@ def ensure(
         if installed or isinstance(event, ops.UpgradeCharmEvent):
             _install_services(charm)  # Update the services even if installing etcd failed.
     elif isinstance(event, ops.StartEvent):
-        # Repeat this in case systemd was not responding during `install`.
+        # Install the watchers again, in case systemd was not responding in the `install` hook.
         _install_watchers(charm)
     with contextlib.suppress(errors.ToolError):  # etcd may be missing. `install_error` says why.
         version = versions.dotted(service.version())

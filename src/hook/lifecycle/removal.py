@@ -127,7 +127,10 @@ def ensure_services(home: pathlib.Path, unit: str) -> bool:
 
 
 def path_text(home: pathlib.Path) -> str:
-    """Return a path unit that fires when a Juju agent is added or removed. It needs no keeper."""
+    """Return the text of a systemd path unit that fires when a Juju agent is added or removed.
+
+    The path unit works even if the keeper service is not running.
+    """
     return f"""# Written by the charm; changes made here are lost.
 [Unit]
 Description=Watch for the removal of a unit of etcd
@@ -142,8 +145,8 @@ WantedBy=multi-user.target
 
 def unit_text(home: pathlib.Path, unit: str) -> str:
     """Return the clean-up service, which does nothing if another unit now owns the machine."""
-    # Matches `"unit": "etcd/0"}`. Dots stand for the characters that systemd or the shell would
-    # interpret.
+    # The grep pattern matches `"unit": "etcd/0"}` in the owner record. It has dots in place of the
+    # characters that systemd or the shell would interpret.
     record = machine_owner.FILE
     ours = f"{systemd_unit.shell_test_absent(record)} || grep -q unit....{unit}.}} {record}"
     check = f"sleep {_REMOVAL_DELAY}; {systemd_unit.shell_test_absent(home)} && {{ {ours}; }}"

@@ -139,7 +139,11 @@ def _take_snapshot(
 
 
 def _make_room(node: Node, need: int) -> int:
-    """Return the free bytes, after deleting the previous snapshot if that makes enough room."""
+    """Return the free disk space in bytes, after trying to make `need` bytes available.
+
+    The previous pre-upgrade snapshot is deleted only if space is short and deleting it frees
+    enough.
+    """
     free, saved = node.root.free_bytes(), node.root.path / SNAPSHOT_NAME
     with contextlib.suppress(FileNotFoundError):
         if free < need <= free + saved.stat().st_size:
@@ -199,8 +203,8 @@ def switch_release(release: str) -> None:
 def roll_back_release(node: Node, step: steps.SwitchBack) -> None:
     """Switch to the previous release, and report to the peers that the new one failed.
 
-    The cluster version is read after etcd has stopped: if the member comes up late, the cluster
-    adopts the new version within seconds.
+    etcd is stopped before the cluster version is checked. Otherwise the member could still come up
+    on the new release, and the cluster would adopt the new version within seconds.
 
     Raises:
         errors.EtcdError: the previous release is missing, or can no longer read the data.

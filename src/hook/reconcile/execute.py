@@ -136,8 +136,8 @@ class Executor:
     @do.register
     def _(self, step: steps.Adopt) -> None:
         self._record_generation()
-        # The systemd unit starts unconfirmed data with client access blocked. Write it before the
-        # data is in place, in case the machine reboots during this step.
+        # Write the systemd unit before moving the restored data into place. The unit keeps clients
+        # blocked until the restore is confirmed, even if the machine reboots during this step.
         service.ensure_unit(self._node.root.path)
         self._configurator.configure(compare=False)
         hold.request(step.token)
@@ -323,7 +323,8 @@ class Executor:
             try:
                 client.add_learner([step.peer_url])
             except errors.RefusedError:
-                # Another unit was added first, so this attempt does not count.
+                # Another unit was added as a learner first, so do not count this attempt towards
+                # the limit on attempts to join.
                 self._node.local_state.undo_join()
                 raise
 
@@ -409,8 +410,8 @@ class Executor:
 
         record = step.generation
         for kept in self._node.root.list_retained():
-            # Handle only the data that this generation replaced. Data from earlier restores, or
-            # from storage attached since, stays.
+            # Handle only the data that this restore or recovery replaced. Leave alone any data
+            # that was moved aside by an earlier restore, or found on storage attached later.
             if kept.stamp is None or kept.stamp.token != record.detail.previous_token:
                 continue
             archive_tail.archive_tail(kept)

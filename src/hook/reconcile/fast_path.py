@@ -120,7 +120,10 @@ def status_if_unchanged() -> str:
 
 
 def _summarize(etcd: Etcd, disk: Disk) -> str:
-    """Return a comparable summary of etcd and the disk that client writes do not change."""
+    """Return a summary of the state of etcd and the disk, for detecting changes.
+
+    Values that change whenever a client writes are left out.
+    """
     members = tuple(dataclasses.replace(m, raft_index=0) for m in etcd.members or ())
     return repr(
         (dataclasses.replace(etcd, members=members), dataclasses.replace(disk, finished=0))

@@ -36,7 +36,8 @@ def measure(data_dir: pathlib.Path, total: int) -> progress.Report | None:
         total: the bytes of the other members' database, or 0 if that is unknown.
     """
     with contextlib.suppress(OSError):
-        # etcd changes this directory only at its first start.
+        # etcd changes the `member` directory only at its first start, so the directory's
+        # modification time is when the learner started.
         elapsed = max(time.time() - (data_dir / "member").stat().st_mtime, 0.0)
         done = max((_written(each) for each in (data_dir / "member/snap").iterdir()), default=0)
         has_rate = total // 100 < done < total
@@ -46,7 +47,11 @@ def measure(data_dir: pathlib.Path, total: int) -> progress.Report | None:
 
 
 def _written(path: pathlib.Path) -> int:
-    """Return the bytes that were written to a file. bbolt extends its file far ahead of them."""
+    """Return how many bytes have been written to a file.
+
+    The file's size alone would overstate this, because bbolt extends its file long before filling
+    it.
+    """
     details = path.lstat()
     return min(details.st_size, details.st_blocks * 512)
 

@@ -140,7 +140,8 @@ class LoadBalancer:
         try:
             files.write(files.MEMORY / _LEAVING_SINCE, str(time.monotonic()))
         except OSError:
-            return False  # Without the file, every hook would postpone the removal.
+            # With no record that the removal was postponed, every hook would postpone it again.
+            return False
         node.state.leads = node.peers.is_leader()
         self.update()
         return True

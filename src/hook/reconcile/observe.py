@@ -190,7 +190,10 @@ def observe_etcd(node: EtcdAccess, *, ready: bool = True, moving: bool = False) 
 
 
 def _local_fault(membership: responses.Membership, local_id: int | None, stall: Fault) -> Fault:
-    """Return the fault that the keeper reports, unless this observation shows that it is over."""
+    """Return the fault that the keeper service reports for this unit's member.
+
+    A reported stall is ignored if `membership` shows that the member is healthy again.
+    """
     own = membership.by_id(local_id) if local_id is not None else None
     if stall is not Fault.NONE and (own is None or not own.healthy):
         return stall
@@ -199,7 +202,10 @@ def _local_fault(membership: responses.Membership, local_id: int | None, stall: 
 
 
 def _installed_version(local: responses.EndpointStatus | None, stale: bool) -> str:
-    """Return the installed etcd version. It equals the running one unless a restart is due."""
+    """Return the version of the installed etcd.
+
+    Unless a restart is due (`stale`), this is the version that the running etcd reports.
+    """
     if not stale:
         return local.version if local else ""
     try:
