@@ -26,7 +26,7 @@ _DATA = "/var/lib/etcd-manual"
 
 
 def measure(shared: SharedCluster) -> Iterator[Figure]:
-    """Measure the seconds from the installed packages to the promotion."""
+    """Measure the seconds from a new unit's package installation to its promotion to voter."""
     charm, unit = add_and_remove_unit(shared), shared.cluster.leader()
     time.sleep(_SETTLE)
     os.sync()
@@ -35,7 +35,10 @@ def measure(shared: SharedCluster) -> Iterator[Figure]:
 
 
 def add_and_remove_unit(shared: SharedCluster) -> Cost:
-    """Return the cost of adding a unit at the current size."""
+    """Return the time and memory that adding a unit takes at the current database size.
+
+    The unit is removed again afterwards.
+    """
     return shared.cached("add-unit", lambda: _add_unit(shared))
 
 
@@ -54,7 +57,10 @@ def _add_unit(shared: SharedCluster) -> Cost:
 
 
 def _promoted_at(cluster: Cluster) -> float:
-    """Return the Unix time of the last promotion in the log of the Juju leader's member."""
+    """Return the Unix time at which a learner was last promoted to voter.
+
+    The time comes from etcd's log on the Juju leader.
+    """
     journal = cluster.shell(
         cluster.leader(), "journalctl --unit=etcd --output=short-unix --no-pager --grep=promote"
     )

@@ -57,7 +57,7 @@ def measure(units: int, rate: int, pairs: int = 61, *, watch: bool = False) -> I
     """Compare a cluster that has the archive with one that does not.
 
     Args:
-        units: the members of each cluster.
+        units: the number of members in each cluster.
         rate: writes per second.
         pairs: the number of rounds for each cluster.
         watch: attach a watch of all keys to the cluster without the archive.

@@ -57,7 +57,10 @@ _BY_HAND = (
 
 
 def measure() -> Iterator[Figure]:
-    """Measure backups at two sizes, on a follower. The keepers take no backups meanwhile."""
+    """Measure backups on a follower at two database sizes.
+
+    The charm's own backup schedule is turned off, so that no other backup runs meanwhile.
+    """
     with (
         deployment.deploy_with_bucket(_UNITS, {"backup-interval": "0"}) as (cluster, _, address),
         tempfile.TemporaryDirectory() as folder,
@@ -128,16 +131,19 @@ def _compare(cluster: Cluster, unit: str, client: Client, size: int) -> Iterator
 
 
 def _peak_memory(cluster: Cluster, unit: str) -> float:
-    """Return the peak MiB of a scheduled backup or of the action, whichever is larger."""
+    """Return the peak memory of a backup, in MiB.
+
+    A scheduled backup and the `create-backup` action are both measured. The larger peak counts.
+    """
     with PeakMemory(_SCHEDULER_FILE.encode()) as scheduled:
-        _time_scheduled(cluster, unit, interval=60)  # A short interval raises the rate limit.
+        _time_scheduled(cluster, unit, interval=60)  # A short interval allows a faster backup.
     with PeakMemory() as action:
         _time_action(cluster, unit)
     return max(scheduled.mib, action.mib)
 
 
 def _time_scheduled(cluster: Cluster, unit: str, interval: float = 86400) -> float:
-    """Return the seconds of a scheduled backup with this `backup-interval`."""
+    """Return how many seconds a scheduled backup takes if `backup-interval` is `interval`."""
     with stopwatch() as seconds:
         cluster.shell(
             unit, f"timeout 900 sh -c 'echo {interval} > /tmp/due; cat /tmp/done' | grep -q ."

@@ -49,7 +49,9 @@ def _new_pairs(before: int, after: int) -> int:
 
 
 def _minimum_hooks(before: int, after: int) -> int:
-    """Return the hooks that Juju 3.6 runs for any charm: five per new unit and four per pair.
+    """Return how many hooks Juju 3.6 runs when any charm grows from `before` to `after` units.
+
+    Juju runs five hooks for each new unit, and four for each new pair of units.
 
     A new unit runs `install`, `cluster-relation-created`, `leader-settings-changed`,
     `config-changed` and `start`. Both units of a pair run `cluster-relation-joined` and

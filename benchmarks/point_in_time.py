@@ -57,7 +57,11 @@ print(json.dumps([seconds, peak]))
 
 
 def measure() -> Iterator[Figure]:
-    """Roll an empty snapshot forward to two sizes, and truncate each result to half."""
+    """Measure how fast a snapshot is moved to another revision, and with how much memory.
+
+    Archived writes are replayed onto an empty snapshot, for two database sizes. Each resulting
+    snapshot is then truncated to half.
+    """
     processes.PATH = os.environ["PATH"]  # `make bench` puts the tests' etcd there
     memory: dict[str, list[float]] = {
         "rolling a snapshot forward": [],
@@ -104,7 +108,10 @@ def _empty_snapshot(folder: pathlib.Path) -> tuple[pathlib.Path, int, int]:
 def _write_segments(
     folder: pathlib.Path, cluster_id: int, after: int, revisions: int
 ) -> list[pathlib.Path]:
-    """Write an archive of puts. The values' last bytes vary, because they affect parsing speed."""
+    """Write archive segments that contain `revisions` puts, and return their paths.
+
+    The last bytes of the values vary, because those bytes affect the parsing speed.
+    """
     paths: list[pathlib.Path] = []
     prefix = os.urandom(_VALUE_SIZE // 2 - 4).hex().encode()
     end = after + 1 + revisions
@@ -122,7 +129,10 @@ def _write_segments(
 def _rebuild(
     path: pathlib.Path, revision: int, cluster_id: int, segments: list[pathlib.Path]
 ) -> tuple[float, float]:
-    """Bring a snapshot to `revision` in a child process. Return its seconds and its peak MiB."""
+    """Roll a snapshot forward or truncate it to `revision`, in a child process.
+
+    Return the seconds that this took, and the child's peak memory in MiB.
+    """
     arguments = [str(ROOT / "src"), str(path), str(revision), str(cluster_id), *map(str, segments)]
     output = subprocess.check_output([sys.executable, "-c", _CHILD, *arguments])
     seconds, peak = json.loads(output)

@@ -59,7 +59,10 @@ def measure_quorum_loss(shared: SharedCluster) -> Iterator[Figure]:
 
 
 def _force_new_cluster(cluster: Cluster, unit: str) -> float:
-    """Return the seconds from `--force-new-cluster` on a copy of a unit's data to a write."""
+    """Start etcd with `--force-new-cluster`, and return the seconds until it accepts a write.
+
+    etcd runs on a copy of the unit's data.
+    """
     cluster.shell(unit, _PREPARE_COPY)
     with stopwatch() as seconds:
         cluster.shell(unit, _FORCE_NEW_CLUSTER)

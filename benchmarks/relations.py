@@ -43,7 +43,9 @@ relation-set --app -r "$relation" 'requested-secrets={fields}'
 
 
 def measure() -> Iterator[Figure]:
-    """Time the hook with 5, 25 and 50 answered relations, each with its own user and certificate.
+    """Time the leader's hook with 5, 25 and 50 `etcd-client` relations.
+
+    Each relation has already received its own etcd user, and has its own certificate.
 
     One application with 50 endpoints makes the relations, so they need only one more unit.
     """
@@ -66,7 +68,10 @@ def measure() -> Iterator[Figure]:
 
 
 def _pack_requirer(folder: pathlib.Path) -> pathlib.Path:
-    """Return a charm whose hooks do nothing. `_add_relations` sends its requests."""
+    """Pack a client charm whose hooks do nothing, and return its path.
+
+    `_add_relations` writes the relation requests on behalf of this charm.
+    """
     requires = {f"client{number}": {"interface": "etcd_client"} for number in range(_MANY)}
     return packing.pack(
         ROOT / "tests/charms/requirer-v0",
@@ -99,7 +104,9 @@ def _add_relations(cluster: Cluster, numbers: range) -> None:
 
 @contextlib.contextmanager
 def _hooks_skipped(cluster: Cluster) -> Iterator[None]:
-    """Make the charm's hooks do nothing in the block, so one later hook handles all new relations.
+    """Disable the etcd charm's hooks during the `with` block.
+
+    A single later hook then handles all relations that were added in the block.
 
     This only shortens the preparation, which would otherwise run two full hooks for each relation.
     """

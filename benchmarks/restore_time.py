@@ -85,7 +85,7 @@ def restore_from_s3(shared: SharedCluster) -> RestoreCost:
 
 
 def _snapshot(shared: SharedCluster) -> str:
-    """Return the path of a snapshot of the current size on the leader."""
+    """Return the path of a snapshot file on the leader. One is taken for each database size."""
     return shared.cached("snapshot", lambda: shared.run_action("snapshot")[0]["snapshot"]["path"])
 
 
@@ -113,8 +113,8 @@ def _restore_by_hand(
 
     Args:
         shared: the cluster.
-        get_file: puts the snapshot at `_FILE` on a unit.
-        first: runs once before that, and is timed too.
+        get_file: a function that puts the snapshot at the path `_FILE` on a unit.
+        first: a function that runs once before any call of `get_file`. Its time counts too.
     """
     cluster = shared.cluster
     peers = {name: f"https://{u.public_address}:2380" for name, u in cluster.units().items()}

@@ -51,7 +51,7 @@ def _rotate_peer_ca(cluster: Cluster, folder: pathlib.Path) -> list[Load]:
 
 
 def _rotate_client_ca(cluster: Cluster, folder: pathlib.Path) -> list[Load]:
-    """Rotate the client CA while clients write, and return the two write loads.
+    """Rotate the client CA while clients write, and return the two `Load` objects that wrote.
 
     The first load uses a certificate from the old CA, until the members trust the new CA. The
     second uses a certificate from the new CA, until the rotation is finished.

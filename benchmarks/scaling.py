@@ -20,7 +20,7 @@ _DELETED_KEYS = [f"/deleted/{number}" for number in range(100)]
 
 
 def measure(shared: SharedCluster) -> Iterator[Figure]:
-    """Measure five operations at the smallest and the largest size, and compare the two."""
+    """Measure five operations at the smallest and the largest database size, and compare them."""
     smallest, largest = shared.sizes[0], shared.sizes[-1]
     if smallest == largest:
         raise ValueError("The benchmark `scaling` needs two sizes, such as --sizes=64,640")

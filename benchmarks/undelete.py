@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 _KEYS = 200_000
-_BATCH = 125  # keys in a transaction while filling
+_BATCH = 125  # keys per transaction when the test data is written
 _PREFIX = b"/registry/configmaps/"
 _NAME = _PREFIX + b"production-team-%03d/checkout-service-settings-%s"  # 83 bytes
 _VALUE_SIZE = 500  # bytes
@@ -90,7 +90,8 @@ def _delete_all(site: Any) -> int:
         key=_PREFIX, range_end=bulk.prefix_end(_PREFIX)
     )
     revision = site.online.revision() + 1
-    with contextlib.suppress(errors.UnfinishedError):  # etcd may time out, and still apply it
+    # The request may time out even though etcd applies the deletion.
+    with contextlib.suppress(errors.UnfinishedError):
         site.online.transport.call("KV/DeleteRange", request, repeatable=False)
     deadline = time.monotonic() + _DELETE_TIMEOUT
     while time.monotonic() < deadline:

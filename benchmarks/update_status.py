@@ -25,7 +25,7 @@ print(time.monotonic() - began)'"""
 
 
 def measure() -> Iterator[Figure]:
-    """Compare the hook on the Juju leader with that of a charm that does nothing."""
+    """Compare `update-status` on the Juju leader with the same hook of an empty charm."""
     with deployment.deploy(_UNITS) as cluster, tempfile.TemporaryDirectory() as folder:
         cluster.juju.deploy(_pack_empty_charm(pathlib.Path(folder)), "empty")
         cluster.juju.wait(

@@ -82,7 +82,7 @@ def measure() -> Iterator[Figure]:
 
 
 def _combine(rounds: list[_Change]) -> _Change:
-    """Return the medians of the times and the sums of the counts."""
+    """Merge several rounds into one result, with median durations and summed write counts."""
     seconds, gaps, unanswered, failed = zip(*rounds, strict=True)
     return _Change(
         statistics.median(seconds), statistics.median(gaps), sum(unanswered), sum(failed)

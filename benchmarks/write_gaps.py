@@ -27,7 +27,10 @@ _SETTLE = 3.0  # seconds of writes before and after each operation
 
 
 def measure() -> Iterator[Figure]:
-    """Measure the gap for a killed raft leader, a rolling restart and a removed raft leader."""
+    """Measure the longest pause in successful writes during each of three disruptions.
+
+    The disruptions are killing the raft leader, a rolling restart, and removing the raft leader.
+    """
     with deployment.deploy(_UNITS) as cluster, tempfile.TemporaryDirectory() as folder:
         with manual_cluster.bootstrap(cluster) as manual:
             election = statistics.median(_kill_manual_leader(manual) for _ in range(_KILLS))

@@ -97,7 +97,10 @@ def _by_size(recorded: Sequence[Result], name: str) -> list[Figure]:
 
 
 def _plot_series(recorded: Sequence[Result], labels: dict[str, str]) -> Iterator[plot.Series]:
-    """Yield a line for the charm and one for its baseline, if two sizes were measured."""
+    """Yield two plot lines for each figure in `labels`: the charm's values and the baseline.
+
+    A figure is left out unless it was measured at two or more database sizes.
+    """
     for (name, label), colour in zip(labels.items(), plot.COLOURS, strict=False):
         if len(measured := _by_size(recorded, name)) > 1:
             yield plot.Series(label, [(f.size, f.value) for f in measured], colour)

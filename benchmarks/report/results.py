@@ -48,7 +48,11 @@ def load(path: pathlib.Path) -> list[Result]:
 
 
 def record(path: pathlib.Path, benchmark: str, command: str, figures: Sequence[Figure]) -> None:
-    """Replace a benchmark's results at the database sizes of `figures`, and keep all others."""
+    """Save `figures` as a benchmark's results in the file `path`.
+
+    They replace that benchmark's earlier results for the same database sizes. All other results
+    are kept.
+    """
     sizes = {figure.size for figure in figures}
     kept = [r for r in load(path) if r.benchmark != benchmark or r.figure.size not in sizes]
     today = datetime.datetime.now(datetime.timezone.utc).date().isoformat()

@@ -81,7 +81,7 @@ def client_certificate(cluster: Cluster, folder: pathlib.Path) -> pem_files.TLSF
 
 
 def fill(cluster: Cluster, size: int) -> None:
-    """Add about `size` bytes in values of 512 KiB that cannot be compressed."""
+    """Write about `size` bytes to etcd, as incompressible values of 512 KiB each."""
     with (
         tempfile.TemporaryDirectory() as folder,
         Client(

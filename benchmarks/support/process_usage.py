@@ -36,7 +36,9 @@ class ProcessTable:
         self._known: dict[int, _Process] = {}
 
     def trees(self) -> list[list[int]]:
-        """Return, for each instance of the program, its process ID and those of its descendants.
+        """Return a list of process IDs for each running instance of the program.
+
+        Each list holds the instance's own process and its descendants.
 
         etcd and its tools are left out.
         """

@@ -89,7 +89,7 @@ class SharedCluster:
         return results["backup"]["id"], cost
 
     def backup_id(self) -> str:
-        """Return the ID of a backup of the current size, taking one if there is none."""
+        """Return the ID of a backup taken at the current database size. Take it if needed."""
         return self.cached("backup-id", lambda: self.create_backup()[0])
 
     def probe(self) -> ReplacementProbe:
@@ -99,7 +99,11 @@ class SharedCluster:
 
 @contextlib.contextmanager
 def deploy(sizes: tuple[int, ...]) -> Iterator[SharedCluster]:
-    """Yield the cluster, still empty. No scheduled backup or periodic hook disturbs it."""
+    """Deploy and yield the empty shared cluster.
+
+    Scheduled backups are off and `update-status` runs only hourly, so that neither disturbs a
+    measurement.
+    """
     config = {"backup-interval": "0", "recover-total-loss": True}
     with (
         deployment.deploy_with_bucket(UNITS, config) as (cluster, _, address),

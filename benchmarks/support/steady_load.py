@@ -111,14 +111,16 @@ class _Connection:
             ":path": "/etcdserverpb.KV/Put",
             "content-type": "application/grpc",
         }.items()
-        encoder = hpack.Encoder()  # Later requests refer to the headers of the first by index.
+        # Only the first request sends its headers in full. Later requests refer to them by index.
+        encoder = hpack.Encoder()
         self._headers = itertools.chain(
             [encoder.encode(headers)], itertools.repeat(encoder.encode(headers))
         )
         self._streams = itertools.count(1, 2)
         # Maps the stream ID of each unanswered write to the time at which it was due to be sent.
         self._due: dict[int, float] = {}
-        self._queued: list[tuple[bytes, int]] = []  # requests, and their size for flow control
+        # The unsent requests, each with the size that counts against the flow-control window.
+        self._queued: list[tuple[bytes, int]] = []
         self._window = _INITIAL_WINDOW
         self._outgoing, self._incoming = bytearray(), bytearray()
 
@@ -154,7 +156,8 @@ class _Connection:
         now = time.monotonic()
         for kind, flags, stream, body in _take_frames(self._incoming):
             if kind == _DATA:
-                revision = protowire.get_int(protowire.get_bytes(body[5:], 1), 3)  # in the header
+                # Field 1 of a PutResponse is its header, and field 3 of that is the revision.
+                revision = protowire.get_int(protowire.get_bytes(body[5:], 1), 3)
                 yield Write(revision, now, now - self._due.pop(stream))
             elif kind == _WINDOW_UPDATE and not stream:
                 self._window += int.from_bytes(body, "big")

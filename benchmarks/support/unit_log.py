@@ -21,7 +21,7 @@ def installed_at(cluster: Cluster, unit: str) -> float:
 
 
 def status_set_at(cluster: Cluster, unit: str, message: str, today: float) -> float:
-    """Return when the first hook ended that set a status with `message`.
+    """Find the first hook that set a status containing `message`, and return its Unix end time.
 
     Args:
         cluster: the cluster.
@@ -39,7 +39,10 @@ def status_set_at(cluster: Cluster, unit: str, message: str, today: float) -> fl
 
 
 def last_hook_at(cluster: Cluster, unit: str, today: float) -> float:
-    """Return when a unit's last hook ended. See `status_set_at` for `today`."""
+    """Return the Unix time at which a unit's last hook ended.
+
+    `today` is any time on the same day. It supplies the date, because Juju's log has no dates.
+    """
     ran = [line for line in _lines(cluster, unit) if re.search(r'ran "\S+" hook', line)]
     return _parse_time(ran[-1], today)
 

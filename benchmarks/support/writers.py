@@ -48,7 +48,7 @@ def p99(writes: Sequence[Write]) -> float:
 
 @contextlib.contextmanager
 def record_latencies(client: Client, writes: list[Write]) -> Iterator[None]:
-    """Write one KiB at a time during the block, and append each write to `writes`."""
+    """Keep putting 1 KiB values during the `with` block, and record each put in `writes`."""
     done, value = threading.Event(), os.urandom(1024)
 
     def write() -> None:

@@ -70,7 +70,10 @@ def install(*names: str, fetched: str = "true", waits: int = LOCK_TIMEOUT) -> bo
 
 @functools.cache
 def update() -> None:
-    """Update the package lists, at most once per hook. Errors are left to `install` to report."""
+    """Update apt's package lists, at most once per hook.
+
+    A failure is not reported here. `install` reports it if a package then cannot be installed.
+    """
     _fetch().apt_update()
 
 
@@ -93,7 +96,10 @@ def is_available(package: str) -> bool:
 
 
 def dpkg_in_progress() -> bool:
-    """Return whether dpkg is running or was interrupted. A package may then be half upgraded."""
+    """Return whether dpkg is running or was interrupted.
+
+    In either case, a package may be only partly upgraded.
+    """
     with contextlib.suppress(OSError):
         return any(_DPKG_JOURNAL.iterdir())
     return False

@@ -282,7 +282,7 @@ def descriptor_path(directory: int) -> pathlib.Path:
 
 
 def _visit(directory: int, act: Callable[[int], None]) -> None:
-    """Call `act` on everything below an open directory, and then on the directory itself.
+    """Call `act` with a descriptor of each entry in a directory tree, the top directory last.
 
     Raises:
         errors.DataError: the tree contains a symlink, a hard link or a special file.

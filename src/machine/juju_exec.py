@@ -43,7 +43,7 @@ stopped etcd, the service is in neither state and stays stopped.
 
 
 def schedule_hook(seconds: float, unit: str, charm_dir: pathlib.Path) -> None:
-    """Run the charm's `update-status` hook after `seconds`, or at once for 0.
+    """Run the charm's `update-status` hook after `seconds`, or at once if `seconds` is 0.
 
     This cancels any hook that was scheduled earlier and has not started. Juju's machine lock keeps
     the scheduled hook from running at the same time as another hook.

@@ -81,7 +81,10 @@ def python(
 
 
 def charm_python(charm_dir: pathlib.Path, module: str, *arguments: str) -> list[str]:
-    """Return a command with which a service or an operator runs one of the charm's modules."""
+    """Return a command that runs a charm module with the charm's Python and a clean environment.
+
+    The command is meant for a systemd service or an operator.
+    """
     program = str(charm_dir / "venv" / "bin" / "python")
     return with_clean_environment(
         python(module, *arguments, program=program, sources=charm_dir / "src")
@@ -250,7 +253,10 @@ def lengthen_slice(thread: int = 0) -> None:
 
 
 def kill_session(process: subprocess.Popen[bytes], grace: float = 0.5) -> None:
-    """Wait `grace` seconds for a session leader to exit, then kill it and all its children."""
+    """Kill a process that was started in its own session, together with its children.
+
+    The process first gets `grace` seconds to exit by itself.
+    """
     with contextlib.suppress(subprocess.TimeoutExpired):
         process.wait(grace)
     with contextlib.suppress(ProcessLookupError):

@@ -9,8 +9,8 @@ if TYPE_CHECKING:
 
 STRICT: Mapping[str, str] = {
     "UMask": "0077",
-    # Services start through `env -i`, which clears their environment. These variables must be
-    # unset earlier, because they would affect the `env` program itself.
+    # Services start through `env -i`, which clears their environment. systemd must unset these
+    # variables before it runs `env`, because they would affect the `env` program itself.
     "UnsetEnvironment": "LD_PRELOAD LD_LIBRARY_PATH LD_AUDIT",
     "NoNewPrivileges": "yes",
     "CapabilityBoundingSet": "",

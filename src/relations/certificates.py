@@ -125,7 +125,7 @@ class Certificates:
         The CA issues a new certificate when the set of `sans` changes.
 
         Args:
-            common_name: see the function `common_name`.
+            common_name: the certificate's CN, as made by the function `common_name`.
             sans: IP addresses and host names.
             request: a signing request for the same names, for the newer protocol.
         """
@@ -212,7 +212,10 @@ class Certificates:
         )
 
     def awaiting_reissue(self) -> Response:
-        """Return a WAITING response for a revoked certificate. The CA will issue a replacement."""
+        """Return the WAITING response to use after the CA has revoked this unit's certificate.
+
+        The unit waits for the CA to issue a replacement.
+        """
         remote = self._remote
         return Response(
             State.WAITING,

@@ -144,7 +144,7 @@ class Db:
         return changed
 
     def publish_first_unit(self, units: Iterable[str], relation_id: int) -> None:
-        """Publish the lowest unit number as `first_unit`, so that clients can find a live unit.
+        """Publish the lowest etcd unit number as `first_unit`, to help clients find a live unit.
 
         `units` holds the names of the etcd units that are not being removed.
         """

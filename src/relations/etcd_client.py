@@ -37,7 +37,10 @@ Comparing hashes shows whether a secret needs an update, without a call to Juju 
 
 
 class EtcdClients:
-    """All relations of the endpoint. There are none if the charm was packed without it."""
+    """All relations on the `etcd-client` endpoint.
+
+    There are no relations if the charm was packed without that endpoint.
+    """
 
     def __init__(self, charm: ops.CharmBase):
         self._charm = charm
@@ -175,7 +178,7 @@ class ClientRelation:
         return self._write(schema.add_rejections(self._ours, rejections, self._ours))
 
     def _write(self, bag: dict[str, str]) -> set[str]:
-        """Replace the charm's databag, and return the labels of the secrets that it refers to."""
+        """Replace etcd's application databag with `bag`, and return the labels of its secrets."""
         wanted = dict.fromkeys(self._ours, "") | bag
         if changed := {k: v for k, v in wanted.items() if self._ours.get(k, "") != v}:
             self._ours.update(changed)
@@ -189,7 +192,10 @@ class ClientRelation:
             return {}
 
     def _offer_key(self, *, answered: bool) -> str:
-        """Share a key with an application in another model, and return the secret's URI or "".
+        """Share a new encryption key with an application in another model, in a Juju secret.
+
+        Return the secret's URI. Share nothing and return "" if `answered` is true or the
+        application is in this model.
 
         Across models, the requirer's library puts the client certificate into the databag,
         encrypted with this key. Until it has the key, the library sends no certificate.

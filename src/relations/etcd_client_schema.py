@@ -204,8 +204,9 @@ def add_rejections(
 ) -> dict[str, str]:
     """Return the provider's databag with the rejections in its `status` field.
 
-    The version 1 library emits `status_resolved` only for a code that is in `data` and not in
-    `status`. So when a rejection no longer applies, its entry moves to `data`.
+    In version 1, the requirer's library emits `status_resolved` only for a status code that is in
+    the databag's field `data` and not in its field `status`. So when a rejection no longer
+    applies, its entry moves from `status` to `data`.
 
     Args:
         bag: the new databag, with the answers.

@@ -138,7 +138,7 @@ class Authority:
             done: the stage that has finished, or None to start a rotation.
             common_name: the name of a new client CA. A new peer CA keeps the name of the old one.
             now: Unix seconds.
-            again: restart the timer of the stage `done` instead of advancing.
+            again: stay in the stage `done`, and reset its start time to `now`.
         """
         if done is not (self.rotation and self.rotation.stage):
             return self
@@ -274,7 +274,8 @@ class Authority:
         issuer = x509.load_pem_x509_certificate(self.cert)
         signer = self._signing_key()
         key = new_key(key_type)
-        # Stay within the CA's validity, so that signing works even if the clock is years off.
+        # Keep the certificate's dates within the CA's validity period, so that signing works even
+        # if this machine's clock is wrong by years.
         now = min(max(_now(), issuer.not_valid_before_utc), issuer.not_valid_after_utc)
         until = min(now + datetime.timedelta(days=days), issuer.not_valid_after_utc)
         builder = (
@@ -341,7 +342,10 @@ class Authorities:
 
     @property
     def fingerprint(self) -> str:
-        """A short public hash of the trusted CAs, the signing CAs and the rotation stages."""
+        """A short hash that changes with the trusted CAs, the signing CAs or a rotation's stage.
+
+        The hash reveals no secret, so it can be published.
+        """
         parts = "\n".join(
             (
                 self.peer.fingerprint,
@@ -423,8 +427,8 @@ def _load(content: Mapping[str, str], domain: str) -> Authority:
 def _name(application: str, domain: str) -> str:
     """Return a CA name with a random suffix.
 
-    Each CA needs its own suffix. `hook.context.deployment` recognizes a cluster of the charm's
-    first release by two CAs that share a suffix.
+    The peer CA and the client CA must get different suffixes. If they shared a suffix,
+    `hook.context.deployment` would conclude that the charm's first release created the cluster.
     """
     return f"{application[:40]} {domain} CA {secrets.token_hex(4)}"
 

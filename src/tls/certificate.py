@@ -52,8 +52,9 @@ class Facts:
         ca_fingerprint: the SHA-256 of the set of CAs in the bundle.
         uris: the URI SANs, in order.
         serial: the hexadecimal serial number; "" if an earlier charm revision cached these facts.
-        chain_begins: `not_before` of the first CA in the chain to expire.
-        chain_ends: `not_after` of that CA; 0 if an earlier charm revision cached these facts.
+        chain_begins: the start of validity of whichever CA in the chain expires first.
+        chain_ends: the earliest expiry of any CA in the chain; 0 if an earlier charm revision
+            cached these facts.
     """
 
     common_name: str
@@ -394,7 +395,10 @@ def _issuers_of(
 
 
 def _issuers_above(at: x509.Certificate, roots: list[x509.Certificate]) -> list[x509.Certificate]:
-    """Return the issuers above a trusted intermediate CA. Many clients verify them too."""
+    """Return the chain of CAs in `roots` that leads from the trusted CA `at` towards its root.
+
+    If `at` is an intermediate CA, many clients also verify the CAs above it.
+    """
     found: list[x509.Certificate] = []
     while len(found) < _MAX_CHAIN_LENGTH and not is_issued_by(at, at):
         signers = [each for each in roots if each not in found and is_issued_by(at, each)]

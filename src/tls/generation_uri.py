@@ -72,8 +72,9 @@ class GenerationId:
     def replaces(self, other: GenerationId) -> bool:
         """Return whether this generation is later than `other` and has different data.
 
-        A generation that rolls back to the earlier data has a higher number but the same token. It
-        does not count as a replacement.
+        A generation is one start of the cluster from some data, and its token identifies that
+        data. A rollback to the data of `other` has a higher number than `other` but the same
+        token, so the result is False.
         """
         return self.number > other.number and self.token != other.token
 
@@ -81,7 +82,9 @@ class GenerationId:
 def probe_peers(
     urls: Iterable[str], folder: pathlib.Path, timeout: float = TIMEOUT
 ) -> dict[str, GenerationId]:
-    """Map the URL of each peer that responds to the generation named in its certificate.
+    """Connect to each peer, and read the generation that its certificate names.
+
+    The result maps each peer's URL to its generation. Peers that do not respond are left out.
 
     A generation is one start of the cluster from some data, such as a restored backup.
     The peers are probed in parallel.

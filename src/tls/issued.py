@@ -85,7 +85,10 @@ def read(text: str) -> tuple[IssuedCertificate, ...]:
 
 
 def unexpired(texts: Iterable[str], now: float) -> tuple[IssuedCertificate, ...]:
-    """Parse several lists, and return the certificates that expire after `now`, newest first."""
+    """Return the certificates in `texts` that expire after `now`, newest first.
+
+    Each text is a list of issued certificates, as written by `to_text`.
+    """
     return latest((each for text in texts for each in read(text)), now=now)
 
 

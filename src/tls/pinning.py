@@ -43,7 +43,11 @@ class Leaf:
 
     @property
     def name_bytes(self) -> int:
-        """The bytes that trusting this certificate adds to the CA names in each TLS handshake."""
+        """The number of bytes by which trusting this certificate enlarges each TLS handshake.
+
+        The server lists the names of its trusted CAs in the handshake. This certificate adds its
+        subject and its issuer to that list.
+        """
         return sum(len(name) + 2 for name in {self.subject, self.issuer.public_bytes()})
 
     def trust_pem(self) -> bytes:
@@ -150,7 +154,7 @@ def _use_problem(leaf: x509.Certificate, now: float) -> str:
 
     if leaf.not_valid_after_utc.timestamp() < now:
         return f"expired on {leaf.not_valid_after_utc:%Y-%m-%d}"
-    # Allow for a signer whose clock is slightly ahead.
+    # Allow five minutes, in case the clock of the certificate's issuer is ahead of ours.
     if leaf.not_valid_before_utc.timestamp() > now + 300:
         return f"is not valid until {leaf.not_valid_before_utc:%Y-%m-%d %H:%M} UTC"
     allowed = {oid.ExtendedKeyUsageOID.CLIENT_AUTH, oid.ExtendedKeyUsageOID.ANY_EXTENDED_KEY_USAGE}

@@ -68,9 +68,9 @@ def due_at(facts: certificate.Facts) -> float:
 def next_due(certificates: Iterable[certificate.Facts], since: float) -> float:
     """Return the first renewal time from `since` on, in Unix seconds; infinity if there is none.
 
-    Each certificate has two renewal times: the regular one, and a last one shortly before expiry.
-    If the certificate has not been renewed by the second time, the charm replaces it with any
-    certificate that clients trust.
+    Each certificate has two renewal times: the regular time, and a deadline shortly before it
+    expires. If the certificate has not been renewed by the deadline, the charm replaces it with
+    any certificate that clients trust.
     """
     times = (at for each in certificates for at in (due_at(each), migration.replace_at(each)))
     return min((at for at in times if at >= since), default=math.inf)

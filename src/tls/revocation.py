@@ -30,12 +30,18 @@ _CLOCK_ALLOWANCE = 365 * 86400
 
 
 def parse_unit_serials(text: str) -> dict[str, int]:
-    """Return the expiry time of each certificate in a unit's list. Skip malformed entries."""
+    """Parse the list of a unit's certificates, and map each serial number to its expiry time.
+
+    Malformed entries are skipped.
+    """
     return _read(text, _MAX_PER_UNIT)
 
 
 def parse_revoked_serials(text: str) -> dict[str, int]:
-    """Return the expiry time of each certificate in the revoked list. Skip malformed entries."""
+    """Parse the list of revoked certificates, and map each serial number to its expiry time.
+
+    Malformed entries are skipped.
+    """
     return _read(text, _MAX_REVOKED)
 
 
@@ -45,14 +51,17 @@ def _read(text: str, most: int) -> dict[str, int]:
 
 
 def to_text(serials: Mapping[str, int]) -> str:
-    """Return the list for a databag."""
+    """Return the certificates as space-separated `serial:expiry` pairs, for a databag."""
     return " ".join(f"{serial}:{until}" for serial, until in sorted(serials.items()))
 
 
 def latest(
     serials: Mapping[str, int], most: int = _MAX_REVOKED, now: float = 0.0
 ) -> dict[str, int]:
-    """Return the `most` entries that expire last. Omit entries that expired over a year ago."""
+    """Return the entries of `serials` that expire last, up to a count of `most`.
+
+    Entries that expired more than a year before `now` are omitted.
+    """
     kept = sorted(serials.items(), key=lambda pair: (-pair[1], pair[0]))[:most]
     return {
         serial: until

@@ -47,7 +47,7 @@ class Store:
         self._owner = owner
 
     def path(self, name: str) -> pathlib.Path:
-        """Return the directory that holds `cert.pem`, `key.pem` and `ca.pem` for this name."""
+        """Return the directory of the certificate `name`: `cert.pem`, `key.pem` and `ca.pem`."""
         if not _NAME.fullmatch(name):
             raise ValueError(f"a certificate name must be lower-case letters, not {name!r}")
         return self._root / name
@@ -91,7 +91,7 @@ class Store:
     def _cached_facts(
         self, name: str, published: tuple[bytes, bytes, bytes]
     ) -> certificate.Facts | None:
-        """Return the cached facts of these files, or None if the cache is missing or stale."""
+        """Return a certificate's properties from `facts.json`; None if it is missing or stale."""
         try:
             text = (self.path(name) / "facts.json").read_text()
             raw = untrusted.json_object(text)
@@ -102,7 +102,9 @@ class Store:
         return None
 
     def publish(self, name: str, cert: bytes, key: bytes, ca: bytes) -> bool:
-        """Publish a certificate with its key and CA bundle, and return whether anything changed.
+        """Make a certificate, its key and its CA bundle the current version of `name` on disk.
+
+        Return whether anything changed.
 
         Raises:
             CertificateError: `cert` is not a certificate, or does not chain to `ca`.
@@ -139,7 +141,9 @@ class Store:
         sans: Iterable[str],
         trust: bytes = b"",
     ) -> bool:
-        """Check and publish a certificate from an external CA; return whether anything changed.
+        """Check a certificate from an external CA, and publish it as the current version on disk.
+
+        Return whether anything changed.
 
         A certificate and key that are already published are not checked again, even if `sans` has
         changed. In that case the CA has yet to respond to the new request, which `renewal.reason`

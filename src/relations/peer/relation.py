@@ -149,7 +149,7 @@ class Peers:
         return schema.decode_restart_lock(self._bags.get_app("turn"))
 
     def set_restart_lock(self, lock: RestartLock) -> bool:
-        """Grant the restart lock. Leader only."""
+        """Write the restart lock, which names the unit that may restart etcd now. Leader only."""
         return self._bags.set_record("turn", schema.encode_restart_lock(lock))
 
     def upgrade(self) -> Upgrade | None:
@@ -161,7 +161,7 @@ class Peers:
         return self._bags.set_record("upgrade", schema.encode_upgrade(record))
 
     def state(self) -> dict[str, str]:
-        """Return the JSON object of strings under the key `state` of the application databag."""
+        """Return the leader's small values, which share the application databag's key `state`."""
         return schema.decode_strings(self._bags.get_app("state"), "The application's state")
 
     def set_state(self, key: str, value: str) -> bool:
@@ -250,7 +250,7 @@ class Peers:
         return Overlap(lasts, ended)
 
     def end_overlap(self, now: float) -> bool:
-        """End the period of trust for every CA that was replaced before `now`. Leader only.
+        """Stop trusting every old CA that was replaced before `now`. Leader only.
 
         `now` is in Unix seconds.
         """
@@ -269,7 +269,9 @@ class Peers:
         if not fingerprint or known.fingerprint != fingerprint:
             content = self.secret(signing.SECRET)
             if fingerprint and content is None:
-                return known  # The secret is missing. New keys could not verify existing backups.
+                return (
+                    known  # The secret is gone. Create no keys: they could not verify old backups.
+                )
             try:
                 keys = Keys.from_json((content or {}).get("keys", "[]"))
             except ValueError as error:
@@ -402,7 +404,8 @@ class Peers:
     def client_certificates(self) -> tuple[str, ...]:
         """Return the lists of certificates issued to operators, in `tls.issued`'s format.
 
-        The leader's record comes first, then the list of each unit.
+        The first list is the one that the leader keeps in the application databag. The lists that
+        the units publish follow. Empty lists are left out.
         """
         published = (self._extra_of(name, _CLIENT_CERTIFICATES) for name in self._goal_state())
         return tuple(filter(None, (self._bags.get_app(_CLIENT_CERTIFICATES), *published)))
@@ -442,7 +445,10 @@ class Peers:
         return self.set_extra(_CHAIN, pem)
 
     def external_cas(self) -> str:
-        """Return the leader's record of external CAs; see `hook.certificates.ca_migration`."""
+        """Return the text in which the leader records external CAs.
+
+        `hook.certificates.ca_migration` uses this record.
+        """
         return self._bags.get_app("authorities")
 
     def set_external_cas(self, text: str) -> bool:
@@ -480,7 +486,10 @@ class Peers:
         return {name: _alive(status) for name, status in self._goal_state().items()}
 
     def joined(self) -> frozenset[str]:
-        """Return the other units in the relation. A unit departs shortly before it is removed."""
+        """Return the names of the other units that are in the peer relation now.
+
+        A unit leaves the relation shortly before Juju removes the unit.
+        """
         relation = self._bags.relation
         return frozenset(unit.name for unit in relation.units) if relation else frozenset()
 

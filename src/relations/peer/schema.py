@@ -208,7 +208,7 @@ _UNIT = codec.Codec(
         "sha256": codec.Form(re.compile(r"[0-9a-f]{64}")),
         **_RELEASES,
     },
-    # Earlier charm revisions know these fields by their old names.
+    # Store these fields under their old names, because earlier charm revisions read those names.
     names={"registered_peer_url": "listed", "last_started": "begun"},
     sparse=True,
     without=("name", "alive"),
