@@ -12,8 +12,8 @@ from collections.abc import Iterator, Mapping
 
 ROOT = pathlib.Path(__file__).resolve().parents[1]
 
-# For each package ("" is src/ itself), its layers from top to bottom. A module may import from
-# its own layer and from any lower layer. `>` separates the layers, and lower ones come later.
+# Maps each package ("" is src/ itself) to its layers, from highest to lowest and separated by `>`.
+# A module may import from its own layer and from any lower layer.
 LAYERS = {
     "": "charm, launch > commands > hook > keeper > relations > backup > etcd > tls > cluster"
     " > machine > progress > values > errors",

@@ -187,7 +187,8 @@ def _build(
 
 
 def _copy(charm: pathlib.Path, project: pathlib.Path) -> None:
-    if project.exists():  # charmcraft would keep files that have since been deleted.
+    # Remove the previous copy, or charmcraft would pack files that the charm no longer has.
+    if project.exists():
         shutil.rmtree(project)
     for path in inputs(charm):
         copy = project / path.relative_to(charm)

@@ -54,7 +54,8 @@ def _build(version: str, folder: pathlib.Path) -> None:
     with tempfile.TemporaryDirectory(dir=folder.parent, prefix=".building-") as name:
         workdir = pathlib.Path(name)
         go = _ensure_go(workdir)
-        # Build from a module of our own: `go install` rejects modules with `replace` directives.
+        # Build from a temporary Go module that depends on etcd. `go install` would reject etcd's
+        # modules, because they have `replace` directives.
         (workdir / "go.mod").write_text(f"module releases\n\ngo {GO[0]}.{GO[1]}.0\n")
         _run([go, "get", *(f"{module}@v{version}" for module in MODULES.values())], workdir)
         output = workdir / "made"

@@ -134,11 +134,13 @@ def _environment(suite: Suite) -> dict[str, str]:
 
 @contextlib.contextmanager
 def raised_priority() -> Generator[None]:
-    """Raise the tests' CPU priority, so that a pause in their writes can be blamed on etcd.
+    """Raise the tests' CPU priority, so that test clients do not stall for lack of CPU time.
+
+    A pause in a client's writes can then be attributed to etcd.
 
     Linux may share the CPU equally between process sessions (autogroup in sched(7)). Each etcd and
-    each hook has its own session, while all tests share one session. Competing with thirty other
-    sessions, a test client could wait for seconds.
+    each hook has its own session, while all tests share one session. At normal priority, a test
+    client that competes with thirty other sessions could wait for seconds.
     """
     try:
         before = AUTOGROUP.read_text().rpartition(" ")[2]
@@ -153,7 +155,10 @@ def raised_priority() -> Generator[None]:
 
 
 def proxy_exceptions(env: Mapping[str, str]) -> dict[str, str]:
-    """Return the variables that let the tests reach their machines without this host's proxy."""
+    """Return the `NO_PROXY` variables that make tests connect to their machines directly.
+
+    Return {} if `env` sets no proxy.
+    """
     if not any(name.lower() in ("http_proxy", "https_proxy", "all_proxy") for name in env):
         return {}
     direct = "127.0.0.1,localhost,::1,198.18.0.0/15"

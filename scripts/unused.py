@@ -56,7 +56,7 @@ def _transitive_imports(name: str, graph: Mapping[str, set[str]], seen: set[str]
 def unused(sources: pathlib.Path) -> dict[str, str]:
     """Map the location (`file:line`) of each unused definition to its name."""
     defined: list[tuple[str, str, str]] = []
-    # For each module, the names that appear in it or in any module that imports it.
+    # Maps each module to the names used in that module or in any module that imports it.
     mentioned: dict[str, set[str]] = {}
     graph = layers.read_imports(sources)
     for module in graph:

@@ -265,10 +265,10 @@ class Agent(threading.Thread):
         self.host.notify_waiters()
 
     def _forget_peers(self) -> None:
-        """Drop removed units from the agent's list of peers when the agent starts.
+        """Drop removed units from the agent's list of peers. This runs when the agent starts.
 
-        This is only needed on Juju versions that run no `relation-departed` hook for peers. On
-        other versions, that hook updates the list.
+        It is only needed on Juju versions that run no `relation-departed` hook for peers. On other
+        versions, `relation-departed` updates the list.
         """
         if self.state.behaviour.peer_departed:
             return

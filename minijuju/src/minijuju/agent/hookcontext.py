@@ -50,9 +50,9 @@ class DatabagCache:
         self._databags.pop((relation, unit), None)
 
     def prune(self, joined: Callable[[int], list[str]]) -> None:
-        """Keep only the databags of units that have joined the relation.
+        """Drop each cached databag whose unit is not a joined member of the databag's relation.
 
-        Changes to any other unit's databag trigger no hook, so a cached copy could be stale.
+        No hook runs when such a unit changes its databag, so the cached copy could be stale.
         """
         for relation, unit in list(self._databags):
             if unit not in joined(relation):
@@ -122,7 +122,7 @@ class Context:
     def is_leader(self) -> bool:
         """Return whether the unit is the leader.
 
-        After one false answer, all later calls during the same script return False too.
+        Once this has returned False, it returns False for the rest of the running script.
         """
         if self._lost_leadership or not leases.is_leader(self.state, self.unit):
             self._lost_leadership = True

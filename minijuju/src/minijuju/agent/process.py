@@ -27,7 +27,7 @@ class RunningScript:
         self.timed_out = False
 
     def interrupt(self, number: int = signal.SIGKILL) -> None:
-        """Send a signal to the script and to every process with its `JUJU_CONTEXT_ID`."""
+        """Signal the script, and every process that has the same `JUJU_CONTEXT_ID`."""
         kill_context(self.context_id, number)
         with contextlib.suppress(ProcessLookupError):
             self.process.send_signal(number)

@@ -15,7 +15,10 @@ if TYPE_CHECKING:
 
 
 class AgentStopped(Exception):
-    """Raised to end an agent's thread without saving state, when its machine or unit is gone."""
+    """Raised to end an agent's thread when the agent's machine or unit is gone.
+
+    The thread ends without saving the agent's state.
+    """
 
 
 class AgentHost(Protocol):

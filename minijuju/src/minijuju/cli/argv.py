@@ -183,7 +183,10 @@ def _leading(text: str, allowed: str) -> str:
 
 
 def _parse_spec(spec: str) -> dict[str, tuple[str, str]]:
-    """Map each flag and alias in `spec` to its canonical name and its kind: '', '=' or '=*'."""
+    """Map each flag and alias in `spec` to the flag's canonical name and kind.
+
+    The kind is '' for a boolean flag, '=' for a flag with a value, or '=*' for a repeatable flag.
+    """
     known: dict[str, tuple[str, str]] = {}
     for word in spec.split():
         names, equals, star = word.partition("=")

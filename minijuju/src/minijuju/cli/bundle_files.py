@@ -23,8 +23,8 @@ def read_merged(bundle_path: str, overlay_paths: list[str]) -> bundle.Document:
     merged: bundle.Document = {}
     for path in paths:
         for document in _read_documents(path):
-            # Only an overlay can remove an application by leaving it empty. So the first document
-            # is not merged, and an empty application in it is reported as an error later.
+            # An empty application in an overlay removes that application. In the first document
+            # it is an error, so that document is kept unmerged for validation to report it.
             merged = bundle.merge(merged, document) if merged else document
             for application in filter(None, (merged.get("applications") or {}).values()):
                 _resolve_paths(application, path.parent, paths[0].parent)
@@ -51,9 +51,10 @@ def _resolve_paths(
 ) -> None:
     """Make an application's paths absolute, and replace includes with the files' contents.
 
-    Charms and includes are relative to `folder`, which holds the file that names them. As in Juju,
-    a resource is relative to the bundle's folder if it exists there, and otherwise to the working
-    directory.
+    An include is an option value that starts with `include-file://` or `include-base64://`. The
+    paths of charms and includes are relative to `folder`, the folder of the bundle or overlay file
+    that is being read. As in Juju, a resource's path is relative to `bundle_folder` if the file
+    exists there, and otherwise to the working directory.
     """
     if (application.get("charm") or "").startswith("."):
         application["charm"] = os.path.abspath(folder / application["charm"])

@@ -168,7 +168,11 @@ class BundleDeployment:
         return [unit for unit in self._state.units_of(name) if unit.life == records.ALIVE]
 
     def _infer_machine_map(self) -> None:
-        """Map each of the bundle's machines to the machine that already hosts its units."""
+        """Match the bundle's machines to the model's, based on where existing units run.
+
+        If the bundle places a unit on one of its machines and that unit already exists, map the
+        bundle's machine to the unit's machine. Entries already in the map are kept.
+        """
         for name, application in self._bundle.applications.items():
             for placement, unit in zip(application.to, self._live_units(name), strict=False):
                 if placement in self._bundle.machines:

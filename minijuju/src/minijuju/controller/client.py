@@ -89,7 +89,8 @@ def _start_daemon(directory: pathlib.Path) -> socket.socket:
             start_new_session=True,
             env={**os.environ, "PYTHONPATH": str(pathlib.Path(__file__).parents[2])},
         )
-    threading.Thread(target=process.wait, daemon=True).start()  # Reap it if it exits first.
+    # Reap the daemon if it exits before this process does.
+    threading.Thread(target=process.wait, daemon=True).start()
     deadline = time.monotonic() + START_SECONDS
     while time.monotonic() < deadline:
         with contextlib.suppress(OSError):

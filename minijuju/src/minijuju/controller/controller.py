@@ -117,8 +117,9 @@ class Controller(
     ) -> list[str]:
         """Deploy a bundle whose overlays are already merged, and return a list of the changes.
 
-        `machine_map` maps the bundle's machine IDs to the model's. With `use_existing`, each other
-        ID in the bundle means the model's machine with the same ID, if there is one.
+        `machine_map` maps machine IDs in the bundle to machine IDs in the model. With
+        `use_existing`, an ID that is not in `machine_map` refers to the model's machine with the
+        same ID, if that machine exists.
         """
         state = self.state(model)
         wanted = bundle.parse(document)
@@ -262,7 +263,10 @@ class Controller(
     def remove_relation(
         self, model: str, first: str, second: str = "", force: bool = False
     ) -> None:
-        """Remove the relation between two endpoints, or the relation with ID `first`."""
+        """Remove the relation between the endpoints `first` and `second`.
+
+        If `second` is empty, `first` is the ID of the relation.
+        """
         state = self.state(model)
         with self.store.transaction():
             relation = relations.find(state, first, second)
@@ -275,7 +279,10 @@ class Controller(
         values: dict[str, str] | None = None,
         reset: list[str] | None = None,
     ) -> None:
-        """Set options from strings, and reset others. The caller must expand `@FILE` values."""
+        """Set the options in `values`, and reset the options in `reset` to their defaults.
+
+        The values are strings. The caller must replace an `@FILE` value with the file's content.
+        """
         state = self.state(model)
         with self.store.transaction():
             record = state.application(application)

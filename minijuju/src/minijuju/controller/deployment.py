@@ -22,7 +22,10 @@ DEFAULT_BASE = "ubuntu@24.04"
 
 
 def upload_charm(state: store.ModelState, home: pathlib.Path, path: str) -> records.Charm:
-    """Store a charm as the next local revision of its name. This opens its own transaction."""
+    """Store a charm, and give it the next revision number among local charms with that name.
+
+    This function opens its own transaction.
+    """
     source, digest = pathlib.Path(path), charm_digest(path)
     folder = home / "models" / state.uuid / "charms"
     part = folder / f"part-{uuid.uuid4().hex}"
@@ -308,7 +311,10 @@ def refresh(
     uploaded: records.Charm | None,
     options: dict[str, Any],
 ) -> None:
-    """Switch an application to an uploaded revision, if given, and apply the new settings."""
+    """Apply the settings in `options` to an application.
+
+    If `uploaded` is given, first switch the application to that charm revision.
+    """
     if uploaded is not None:
         _check_refresh(state, application, charm.load(pathlib.Path(uploaded.directory)))
         application.charm_url = uploaded.url

@@ -227,8 +227,8 @@ class Host:
             while os.read(self._wake_read, 4096):
                 pass
         if pid is not None and not os.path.exists(f"/proc/{pid}"):
-            # The init process has exited. Give the control group a moment to empty, because that
-            # tells a shutdown from a reboot.
+            # The init process has exited. Wait briefly before the machine's state is checked:
+            # the control group becomes empty after a shutdown, but not during a reboot.
             time.sleep(0.1)
 
     def _wait_for_boot(self) -> str:
@@ -408,7 +408,11 @@ class Host:
         return self.path(f"{hookcontext.AGENTS_DIR}/{hookcontext.tag(unit)}/charm")
 
     def prepare_unit(self, unit: records.Unit) -> bool:
-        """Create a unit's directories and tools, and return whether the machine has rebooted."""
+        """Create a unit's directories and tools.
+
+        Return True if this is the first call for the unit since the machine booted. The agent uses
+        this to detect a reboot.
+        """
         juju_files.create_unit(self.machine.root, unit.name, self.state.uuid)
         flag = f"{REBOOT_FLAGS}/{hookcontext.tag(unit.name)}"
         answer = self.machine.run(
@@ -420,10 +424,10 @@ class Host:
     def popen(
         self, argv: list[str], *, env: Mapping[str, str], cwd: str
     ) -> subprocess.Popen[bytes]:
-        """Start a script in a new session, with pipes for its output.
+        """Start a script in a new process session, with pipes for its output.
 
         Linux divides CPU time between sessions (autogroup). If hooks ran in the controller's
-        session, all machines' hooks together would get the share of a single service.
+        session, the hooks of all machines together would get only as much CPU time as one service.
         """
         pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
         try:

@@ -59,11 +59,12 @@ def ensure(
 
 
 def select(home: pathlib.Path, *, progress: image_builder.Progress | None = None) -> None:
-    """Build the image for the working directory, and make it the image of a controller.
+    """Build the current project's image, and make the controller in `home` use that image.
 
-    The image depends on the project's `pyproject.toml`. The controller runs in ``/`` and cannot
-    see that project, so the command line records the image's recipe in the controller's home. If
-    the working directory is not in a project, the previously recorded recipe is kept.
+    The project is found from the working directory, and its `pyproject.toml` determines the
+    image's recipe. The controller runs in ``/`` and cannot find the project, so this function
+    records the recipe in `home`. If the working directory is not in a project, the previously
+    recorded recipe is kept.
 
     Raises:
         system.Error: as `ensure` does.

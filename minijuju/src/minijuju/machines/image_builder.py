@@ -243,7 +243,10 @@ class _Builder:
             self._in_image("apt-get", "install", "-yq", *self._recipe.packages)
 
     def fill_repository(self) -> None:
-        """Download the repository's packages, and their dependencies that the image lacks."""
+        """Fill the image's local apt repository with the packages that the recipe lists for it.
+
+        Their dependencies are downloaded too, unless they are already installed in the image.
+        """
         folder = self._root / REPOSITORY.lstrip("/")
         (folder / "partial").mkdir(parents=True)
         option = f"Dir::Cache::archives={REPOSITORY}"
@@ -316,7 +319,7 @@ class _Builder:
 
 
 def _decompress_package(package: pathlib.Path) -> None:
-    """Rewrite a Debian package without compression, because every machine has to unpack it.
+    """Rewrite a Debian package without compression, so that machines unpack it faster.
 
     A package is an `ar` archive with three members. See deb(5).
     """

@@ -13,7 +13,7 @@ PID is the host PID of the machine's init process.
 """
 
 # This program starts for every hook, and each import costs milliseconds. `signal` would be the
-# slowest, so use its built-in C module instead.
+# slowest import, so use `_signal`, the built-in C module that it wraps.
 import _signal as signal  # pyright: ignore[reportMissingImports]
 import ctypes
 import os
@@ -86,8 +86,8 @@ def launch(directory: str) -> None:
     with open(os.path.join(group, "cgroup.procs"), "w") as handle:
         handle.write(str(os.getpid()))
     if not os.path.exists("/sys/fs/cgroup/cgroup.controllers"):
-        # The host uses cgroup v1, so mount cgroup v2 over it for systemd-nspawn. That hides the
-        # path of our control group, which is no longer needed.
+        # The host uses cgroup v1, so mount cgroup v2 over it for systemd-nspawn. The mount hides
+        # the path of our control group. That is harmless, as we have already joined the group.
         code = _libc.mount(b"cgroup2", b"/sys/fs/cgroup", b"cgroup2", 0, None)
         _check(code, "mount cgroup2")
     argv = [
@@ -101,7 +101,7 @@ def launch(directory: str) -> None:
         "--resolv-conf=off",
         "--timezone=off",
         "--console=read-only",
-        # Services set resource limits that need these capabilities, as on a real machine.
+        # Services need these capabilities to set resource limits as they do on a real machine.
         "--capability=CAP_IPC_LOCK,CAP_SYS_RESOURCE",
         f"--machine={spec['id']}",
         f"--uuid={spec['machine_id']}",
@@ -128,7 +128,7 @@ def launch(directory: str) -> None:
 def _make_group(path: str) -> None:
     """Create a control group.
 
-    Fail if the parent group is missing, because the machine has then been destroyed.
+    Fail if the parent group is missing, because that means that the machine has been destroyed.
     """
     try:
         os.mkdir(path)
@@ -240,7 +240,7 @@ def _exec(argv: list[str], env: dict[bytes, bytes]) -> None:
 
 
 def _switch_user(root: int, user: str, cwd: str, bounding: int) -> None:
-    """Switch this process to the machine's root and capabilities, and to the given user."""
+    """Enter the machine's root directory, adopt its capability limits, and become `user`."""
     _libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
     _change_root(root)
     uid, gid, groups, home = _look_up_user(user)
@@ -270,7 +270,8 @@ def _wait(child: int) -> int:
 
     for number in _FORWARDED:
         signal.signal(number, forward)
-    # A terminal sends SIGINT and SIGQUIT to the command itself, so forward them only without one.
+    # A terminal sends SIGINT and SIGQUIT directly to the command. So forward these two signals
+    # only if stdin is not a terminal.
     for number in (signal.SIGINT, signal.SIGQUIT):
         signal.signal(number, signal.SIG_IGN if os.isatty(0) else forward)
     _, status = os.waitpid(child, 0)

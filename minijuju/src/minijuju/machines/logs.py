@@ -57,7 +57,10 @@ class Log:
     def read(
         self, limit: int = 0, include: list[str] | None = None, level: str = ""
     ) -> list[dict[str, Any]]:
-        """Return the last `limit` records of these entities at `level` or above. 0 means all."""
+        """Return the last `limit` records at `level` or above, or all of them if `limit` is 0.
+
+        If `include` lists entities, return only the records of those entities.
+        """
         lowest = LEVELS.get(level.upper(), 0)
         found: collections.deque[dict[str, Any]] = collections.deque(maxlen=limit or None)
         with contextlib.suppress(FileNotFoundError), self._path.open() as file:

@@ -94,9 +94,9 @@ class Manager:
         return max(0.02, min(deadlines) - time.time()) if deadlines else None
 
     def _force_due_removals(self, state: store.ModelState) -> list[float]:
-        """Remove each unit whose `remove-unit --force` has waited long enough for its agent.
+        """Remove each unit whose agent has not finished a `remove-unit --force` by the deadline.
 
-        Return the deadlines of the forced removals that are still waiting.
+        Return the deadlines of the forced removals that are not due yet.
         """
         later: list[float] = []
         for unit in state.units:

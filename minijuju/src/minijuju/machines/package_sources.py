@@ -121,8 +121,8 @@ def _known_sources() -> list[Source]:
         kind, uri, codename, release, component, *origin = (*line.split(), "", "", "", "", "")
         if kind == "Packages" and component:
             # Use the code name as the suite, because the release can be an alias such as "stable".
-            # There are two exceptions. For a source without a code name, apt prints "$(CODENAME)".
-            # For Ubuntu's "noble-updates" and the like, the code name is just "noble".
+            # Use the release instead in two cases: the source has no code name, so apt prints
+            # "$(CODENAME)"; or the release is like "noble-updates", whose code name is "noble".
             named = release.partition("-")[0] == codename.partition("-")[0]
             suite = release if named or codename.startswith("$") else codename
             source = Source(_resolve_mirror(uri), suite, component)
@@ -130,8 +130,8 @@ def _known_sources() -> list[Source]:
                 found.append(source)
                 own += [source] if origin[0] in ("Debian", "Ubuntu") else []
     # Use only Debian's or Ubuntu's own sources, because the image lacks third parties' keys.
-    # A private mirror may not identify itself as either. So if no such source provides the main
-    # suite, use all sources.
+    # However, a private mirror may not name Debian or Ubuntu as its origin. So use all sources if
+    # no source with one of these origins provides the host's release.
     host = system.os_release().get("VERSION_CODENAME", "")
     return own if any(source.suite == host for source in own) else found
 

@@ -223,7 +223,8 @@ def locked(path: pathlib.Path, *, blocking: bool = True) -> Generator[None]:
     while True:
         with path.open("a") as handle:
             fcntl.flock(handle, fcntl.LOCK_EX | (0 if blocking else fcntl.LOCK_NB))
-            # The previous holder may have deleted the file. If so, lock the new file instead.
+            # The previous holder of the lock may have deleted the file that we opened. In that
+            # case, open `path` again and lock the new file.
             if _is_same_file(handle.fileno(), path):
                 yield
                 return

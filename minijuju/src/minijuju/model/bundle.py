@@ -82,9 +82,9 @@ class Application:
     def placement(self, index: int) -> str:
         """Return where the unit at `index` goes: `new`, a machine of the bundle, or `APP/N`.
 
-        An application's name in the `to` list means that application's next unit. If the list has
-        fewer entries than units and ends with such a name, the name applies to all remaining
-        units.
+        An entry of the `to` list can be another application's name. Its first occurrence means
+        `APP/0`, its second means `APP/1`, and so on. If the list ends with such a name and has
+        fewer entries than there are units, the name is repeated for the remaining units.
         """
         entries = self.to[: index + 1]
         if entries and charm.NAME.fullmatch(entries[-1]):

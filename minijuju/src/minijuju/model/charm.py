@@ -220,7 +220,10 @@ def load(directory: pathlib.Path) -> Meta:
 
 
 def check_assumes(raw: dict[str, Any], version: tuple[int, ...]) -> None:
-    """Raise `errors.JujuError` unless a machine model of this version meets `assumes`."""
+    """Raise `errors.JujuError` if the `assumes` section of a charm's metadata is not met.
+
+    The section is checked against a machine model that runs Juju `version`.
+    """
     for wanted in raw.get("assumes") or []:
         if not _assumption_holds(wanted, version):
             raise errors.JujuError(

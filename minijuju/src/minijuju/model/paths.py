@@ -21,7 +21,8 @@ def home() -> pathlib.Path:
 def socket_path(directory: pathlib.Path, name: str) -> Iterator[str]:
     """Yield a short path for a Unix socket in `directory`.
 
-    Socket paths are limited to 107 bytes, so the path goes through a file descriptor.
+    Socket paths are limited to 107 bytes, so the path refers to the directory by an open file
+    descriptor: `/proc/self/fd/N/NAME`.
     """
     handle = os.open(directory, os.O_PATH | os.O_DIRECTORY)
     try:

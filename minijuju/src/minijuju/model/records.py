@@ -279,7 +279,7 @@ class Relation:
         return next(end for end in self.endpoints if end.application == application)
 
     def other(self, application: str) -> Endpoint:
-        """Return the endpoint opposite this application. A peer relation has only its own."""
+        """Return the endpoint that is not `application`'s, or the only one of a peer relation."""
         return next((e for e in self.endpoints if e.application != application), self.endpoints[0])
 
     def endpoint(self, application: str) -> Endpoint:
@@ -330,8 +330,8 @@ class Grant:
 class Secret:
     """A secret. `owner` is an application, a unit, or "" for a user secret.
 
-    `rotate_told` is the last time that `secret-rotate` ran and the secret was still due for
-    rotation afterwards, or 0.
+    `rotate_told` is the time of the last `secret-rotate` hook that left the secret still due for
+    rotation. It is 0 if there has been no such hook.
     """
 
     id: str

@@ -392,7 +392,7 @@ class Store:
         ]
 
     def setting(self, key: str, value: str | None = None) -> str:
-        """Return a controller setting such as `current-model`. With `value`, set it first."""
+        """Return a controller setting such as `current-model`, after storing `value` if given."""
         with self.lock:
             if value is not None:
                 self._database.execute(

@@ -77,7 +77,10 @@ def _scripts() -> str:
 
 @pytest.fixture(scope="session", autouse=True)
 def patience() -> Iterator[None]:
-    """Multiply the timeouts of `Juju.wait` by `PATIENCE`. A successful wait takes no longer."""
+    """Multiply the timeouts of `Juju.wait` by `PATIENCE`.
+
+    This does not slow down passing tests, because a wait ends as soon as its condition holds.
+    """
     wait = jubilant.Juju.wait
 
     def patient(self: jubilant.Juju, ready: Any, *, timeout: float | None = None, **rest: Any):

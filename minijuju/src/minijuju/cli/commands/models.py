@@ -44,7 +44,7 @@ def require_host() -> None:
 
 
 def ensure_image() -> None:
-    """Select the image for new machines, and build it if needed with progress on stderr."""
+    """Select the image for new machines. If it must be built, report the progress on stderr."""
     from minijuju.machines import image, system
 
     began = time.monotonic()

@@ -271,7 +271,10 @@ def ssh(ctx: context.Context) -> int:
 
 
 def without_ssh_options(words: list[str]) -> list[str]:
-    """Return the command after any OpenSSH options. minijuju ignores them, as it uses no SSH."""
+    """Return `words` without the leading OpenSSH options, which leaves the command.
+
+    minijuju ignores these options because it does not use SSH.
+    """
     index = 0
     while index < len(words) and words[index].startswith("-") and words[index] != "-":
         word = words[index]

@@ -303,7 +303,10 @@ class MachineApi(ApiBase):
 
 
 def _extract(archive: tarfile.TarFile, destination: pathlib.Path) -> None:
-    """Unpack a copied file or folder to `destination`, or inside it if that is a directory."""
+    """Unpack an archive that holds one file or folder, and give it the path `destination`.
+
+    If `destination` is an existing directory, put the file or folder inside that directory.
+    """
     within = destination.is_dir()
     for entry in archive:
         first, _, rest = entry.name.partition("/")

@@ -24,7 +24,10 @@ class ModelApi(ApiBase):
     """The model methods of `controller.Controller`."""
 
     def bootstrap(self, version: str = "") -> str:
-        """Set the Juju version of new models, if given. Return the full version number."""
+        """Return the full number of the Juju version that new models get.
+
+        If `version` is given, first make it the version for new models.
+        """
         if version:
             self.store.setting("agent-version", self._version_name(version))
         return behaviour.for_version(self._default_version()).version
@@ -113,7 +116,7 @@ class ModelApi(ApiBase):
             self.store.setting("current-model", "")
 
     def switch(self, model: str = "") -> str:
-        """Make a model the current one, if given. Return the name of the current model."""
+        """Switch to `model` if it is given, and return the name of the current model."""
         if model:
             self.store.setting("current-model", self.state(model).name)
         return self.store.setting("current-model")
@@ -142,7 +145,7 @@ class ModelApi(ApiBase):
     def _parse_option(key: str, text: Any) -> Any:
         if isinstance(MODEL_DEFAULTS.get(key), bool):
             return str(text).lower() in ("true", "1", "t")
-        try:  # Reject invalid durations now, because background threads would keep crashing.
+        try:  # Reject an invalid duration now. If stored, it would crash background threads.
             if key == "update-status-hook-interval":
                 times.parse(str(text))
             if key == "minijuju-lease-seconds":

@@ -86,7 +86,7 @@ class Disk:
         return f"{os.major(number)}:{os.minor(number)}"
 
     def fill(self, leave: int = 0) -> None:
-        """Allocate all free space except `leave` bytes, until `free` is called."""
+        """Allocate all free space except `leave` bytes. Call `free` to release the space."""
         with (self.mountpoint / ".filler").open("ab") as handle:
             offset = os.fstat(handle.fileno()).st_size
             usage = os.statvfs(self.mountpoint)
@@ -128,7 +128,8 @@ class Disk:
     def clear_limit(self) -> None:
         """Remove the disk's cgroup v1 I/O limit.
 
-        The limit belongs to the loop device, so the next disk on that device would inherit it.
+        The limit belongs to the loop device. If it stayed, the next disk to use that device would
+        inherit it.
         """
         if self.mounted and _BLKIO.exists():
             self._limit(0)

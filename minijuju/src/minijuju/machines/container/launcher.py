@@ -36,8 +36,8 @@ def launch(
         group: the machine's control group.
         console: the file for the machine's console output.
     """
-    # Give the control group a new name for each launch, so that a process left over from a killed
-    # launch cannot enter it.
+    # Each launch uses a child control group with a new name. A process left over from an earlier
+    # launch that was killed does not know this name, so it cannot enter the group.
     keeper = group.path / f"keeper-{uuid.uuid4().hex[:8]}"
     keeper.mkdir(parents=True, exist_ok=True)
     arguments = (sys.executable, str(_INSIDE_SCRIPT), str(directory), str(keeper))
@@ -57,5 +57,5 @@ def launch(
 
 
 def inside_command(command: str) -> list[str]:
-    """Return the command line that runs a command of `inside.py`, without its arguments."""
+    """Return the command line for a subcommand of `inside.py`. The caller appends arguments."""
     return [sys.executable, "-I", "-S", str(_INSIDE_SCRIPT), command]

@@ -47,7 +47,8 @@ class Machine(commands.Commands):
     called from any process and any thread.
 
     Args:
-        directory: holds all of the machine's files. Its names on the host derive from this path.
+        directory: holds all of the machine's files. The names of the machine's control group and
+            network interface on the host are derived from this path.
         image: the root directory of an image, from `image.ensure()`.
         name: the name to use in messages.
         hostname: the machine's hostname.
@@ -289,9 +290,9 @@ class Machine(commands.Commands):
     def detach(self, inside_path: str, *, force: bool = False) -> None:
         """Unmount a directory that `attach` mounted.
 
-        If the machine booted with a `Disk` attached, it holds the loop device until it stops,
-        because systemd-nspawn before version 253 never releases the host's mounts. The disk can
-        still be attached to another machine.
+        If a `Disk` was attached when the machine booted, the machine keeps that disk's loop device
+        in use until the machine stops. This is because systemd-nspawn before version 253 never
+        releases the host's mounts. The disk can still be attached to another machine.
 
         Args:
             inside_path: the mount point that was given to `attach`.
@@ -378,7 +379,8 @@ class Machine(commands.Commands):
 
     @property
     def _lock(self) -> pathlib.Path:
-        # Keep the lock file outside the machine's directory, which is deleted under this lock.
+        # Keep the lock file outside the machine's directory, because that directory is deleted
+        # while the lock is held.
         return self.directory.with_name(f".{self.directory.name}.lock")
 
     def _save(self, attachments: Iterable[specs.Attachment]) -> None:

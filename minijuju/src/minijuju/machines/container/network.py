@@ -62,7 +62,8 @@ class Network:
     """A bridge and its addresses. All of its state is in its directory.
 
     Args:
-        directory: holds the network's state. Its names on the host derive from this path.
+        directory: holds the network's state. The network's names on the host, such as that of
+            the bridge, are derived from this path.
         index: which /22 of `RANGE` to use, from 0 to 127. By default, `up` chooses a free one.
         ipv6: whether to add IPv6 addresses, if the host supports them.
     """
@@ -171,7 +172,8 @@ class Network:
     def _make_bridge(self, state: _State) -> None:
         network = _subnet(state.index)
         lines = [
-            # Fix the MAC address. By default a bridge takes one from its ports, which come and go.
+            # Set a fixed MAC address. By default, a bridge uses the address of one of its ports,
+            # so the address could change whenever a port is added or removed.
             f"link add {self.bridge} address {self._mac} type bridge stp_state 0"
             " forward_delay 0 mcast_snooping 0",
             f"address add {network[1]}/{network.prefixlen} dev {self.bridge}",
@@ -263,8 +265,9 @@ class Network:
 
         Args:
             machine: the machine to reconnect.
-            others: undo only the partitions that name these machines. The default is all of the
-                machine's partitions. Another machine that is cut off from all stays cut off.
+            others: undo only the partitions that were made between `machine` and these specific
+                machines. By default, undo all partitions of `machine`. In both cases, another
+                machine that was cut off from all machines stays cut off.
         """
         with system.locked(_HOST_LOCK):
             state = self._load()

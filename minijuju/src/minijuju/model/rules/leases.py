@@ -37,7 +37,10 @@ def leader(state: store.ModelState, application: str) -> str:
 
 
 def release(state: store.ModelState, unit: records.Unit) -> None:
-    """Release the lease if this removed unit holds it. Call this in a transaction."""
+    """Release the leadership lease if `unit`, which is being removed, holds the lease.
+
+    Call this in a transaction.
+    """
     application = state.applications.get(unit.application)
     if application and application.lease.holder == unit.name:
         application.lease = records.Lease()

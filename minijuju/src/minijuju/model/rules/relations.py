@@ -143,7 +143,10 @@ def _add(state: store.ModelState, ends: list[records.Endpoint], scope: str) -> r
 
 
 def find(state: store.ModelState, first: str, second: str) -> records.Relation:
-    """Return the relation between two `APPLICATION[:ENDPOINT]` arguments, or with ID `first`."""
+    """Return the relation between `first` and `second`, which are `APPLICATION[:ENDPOINT]`.
+
+    If `second` is empty, `first` is the ID of the relation.
+    """
     if not second:
         relation = state.relations.get(first)
         if relation is None:

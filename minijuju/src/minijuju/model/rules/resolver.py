@@ -177,7 +177,8 @@ def _secret_operations(local: records.AgentState, remote: Remote) -> Iterator[Op
 
 
 def _task_operations(local: records.AgentState, remote: Remote) -> Iterator[Operation]:
-    # Actions and commands normally wait for `install`. Juju also allows them after a storage hook.
+    # Actions and commands normally wait until `install` has run. Juju also allows them before
+    # `install` if a `storage-attached` hook has already run.
     begun = local.installed or bool(local.storage)
     idle = begun and local.hook is None and not local.removed
     failed = local.hook is not None and local.step == "pending"
@@ -295,8 +296,8 @@ _FLAGS = {
 def commit(local: records.AgentState, hook: records.Hook, remote: Remote) -> None:
     """Update the agent's state, `local`, after a hook has succeeded.
 
-    `remote` is the controller state that the hook announced. Recording it keeps the hook from
-    running again for the same change.
+    `remote` is the controller's state that caused the hook to run. The parts that the hook
+    delivered are copied to `local`, so that the hook does not run again for the same change.
     """
     local.hook, local.step = None, ""
     name = hook.kind

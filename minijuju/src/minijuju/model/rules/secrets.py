@@ -123,7 +123,7 @@ def prune(state: store.ModelState) -> None:
 
 
 def obsolete_revisions(secret: records.Secret) -> list[int]:
-    """Return the revisions that no consumer tracks, except the latest."""
+    """Return the revisions that are neither the latest nor tracked by any consumer."""
     tracked = {consumer.revision for consumer in secret.consumers.values()}
     return [n for n in secret.revisions if n != secret.latest and n not in tracked]
 
@@ -138,7 +138,10 @@ def manages(state: store.ModelState, unit: records.Unit, secret: records.Secret)
 def due_hooks(
     state: store.ModelState, unit: records.Unit, now: float | None = None
 ) -> tuple[list[records.Hook], float | None]:
-    """Return a unit's due secret hooks in Juju's order, and the time when the next one is due."""
+    """Return the secret hooks that are due now for a unit, in the order that Juju runs them.
+
+    Also return the Unix time of the next rotation or expiry that is not due yet, or None.
+    """
     now = time.time() if now is None else now
     timed: list[tuple[float, records.Hook]] = []
     others: list[records.Hook] = []
