@@ -60,7 +60,10 @@ class Status:
         return bool(self.at) and abs(now - self.at) < _STALE_AFTER
 
     def lag(self, now: float) -> float:
-        """Return how many seconds of changes would be lost if every unit were lost now."""
+        """Return for how many seconds the oldest change that is not uploaded has waited, or 0.
+
+        The changes from that period would be lost if every unit were lost now.
+        """
         return max(now - self.waiting_since, 0.0) if self.waiting_since else 0.0
 
     def problem_message(self, now: float) -> str:

@@ -104,10 +104,11 @@ def snapshot_lock(wait: float = 0.0) -> Generator[None]:
 
 
 def local_member_lock(name: str) -> Callable[[Member], contextlib.AbstractContextManager[bool]]:
-    """Return a function that locks a member against snapshots, if it is the local member `name`.
+    """Return a function that keeps backups from taking a snapshot of this unit's member.
 
-    For that member, the returned function takes `member_lock`. For any other member, it takes no
-    lock and reports success.
+    `name` is the name of this unit's member. The returned function takes a member and returns a
+    context manager. For this unit's member, that is `member_lock`. For any other member, the
+    context manager locks nothing and yields True.
     """
 
     def lock(member: Member) -> contextlib.AbstractContextManager[bool]:
@@ -224,7 +225,8 @@ def work_directory(workdir: pathlib.Path) -> Generator[pathlib.Path]:
     """
     workdir.mkdir(mode=0o700, parents=True, exist_ok=True)
     with contextlib.ExitStack() as stack:
-        # Lock the parent, or another process could remove the new directory before it is locked.
+        # Lock `workdir` until the new directory has its own lock. Otherwise another process could
+        # mistake the new directory for a leftover and remove it.
         with _directory_lock(workdir, wait=True):
             _remove_stale(workdir)
             made = tempfile.TemporaryDirectory(prefix=_PREFIX, dir=workdir)

@@ -354,7 +354,7 @@ class Status:
         return _STATUS.read_file(path)
 
     def covered_at(self, now: float) -> float:
-        """Return the time before which every write is in a backup, or 0 if it is unknown."""
+        """Return the Unix time up to which all writes are backed up, or 0 if it is unknown."""
         return schedule.latest_past_time((self.newest_at, self.unchanged_at), now) or 0.0
 
     @property
@@ -483,16 +483,18 @@ def read_keys(path: pathlib.Path = KEYS) -> Keys:
 
 
 def _age(now: float, at: float) -> str:
-    """Format an age, which the caller follows with "old" or "ago".
+    """Format the time since `at`, for a message in which "old" or "ago" comes next.
 
-    For a time in the future, the text says that a clock is wrong.
+    If `at` is in the future, the text says that a clock is wrong. It then ends in "not", so that
+    the message still reads correctly with the word that comes next.
     """
     if at > now + schedule.MAX_CLOCK_SKEW:
         return f"{listing.format_duration(at - now)} in the future (a clock is wrong), not"
     return listing.format_duration(max(now - at, 0.0))
 
 
-# The item limit is high because every object on a remote may have its own problem message.
+# The limits for fields that hold messages. `max_items` is high because the list of problems may
+# have one message for every object on a remote.
 _MESSAGE = codec.Form(sanitize=True, max_items=100_000)
 _DATES = codec.Form(minimum=-1e12)  # an external CA may be valid from the year 1
 _CONFIG = codec.Codec(

@@ -20,7 +20,8 @@ if TYPE_CHECKING:
 
 MIN_INTERVAL = 10.0  # shortest interval; a backup could hardly finish in less
 MAX_CLOCK_SKEW = 60.0  # clock difference between machines that is tolerated
-MAX_UNCHANGED_AGE = 86400.0  # age at which a backup is replaced even if no key has changed
+# When the newest backup reaches this age, another is taken even if no key has changed.
+MAX_UNCHANGED_AGE = 86400.0
 _JITTER = 0.1  # share of the interval by which a backup may start early; it never starts late
 # The rate limits, in bytes per second, for reading a snapshot from etcd and for transferring it to
 # or from the remote. Both have little effect on etcd's writes. The read limit is higher, because
@@ -70,7 +71,7 @@ class Schedule:
         if values_cron.is_expression(text):
             expression = values_cron.parse(text)
             return cls(values_cron.gap_range(expression)[1], expression)
-        # `15M` has always meant minutes in this option.
+        # Do not treat `M` as months: in `backup-interval`, `15M` has always meant 15 minutes.
         seconds = durations.parse(text, bare_unit=1, months_in="")
         if 0 < seconds < MIN_INTERVAL:
             raise InvalidValueError(f"Use at least {MIN_INTERVAL:.0f}s, or off")
@@ -242,7 +243,9 @@ class Retention:
         return cls(age=age, **{name: _parse_count(name, value) for name, value in rules.items()})
 
     def rules_overridden_by_age(self, interval: float) -> tuple[str, ...]:
-        """Return the rules, such as `monthly=12`, that ask for backups older than `age` allows.
+        """Return the rules, such as `monthly=12`, that cannot be met because of the `age` limit.
+
+        Such a rule would keep backups that are older than `age` allows.
 
         Args:
             interval: the shortest time between two backups.

@@ -25,8 +25,8 @@ class ArchiveDiff(NamedTuple):
     """The work that brings the archive on the secondary remote up to date.
 
     Attributes:
-        needed: IDs of the backups on the secondary remote that its archived changes are replayed
-            onto. These backups must be kept.
+        needed: IDs of the backups that the secondary remote must keep, because the changes in its
+            archive can only be replayed starting from them.
         missing: the segments to copy, sorted by cluster and revision.
         old: the expired segments to delete from the secondary remote.
     """
@@ -121,7 +121,9 @@ def backups_to_copy(
     now: float,
     signed: bool,
 ) -> tuple[Manifest, ...]:
-    """Return the verified backups that the secondary remote lacks and would keep, newest first.
+    """Return the verified backups that the secondary remote lacks, newest first.
+
+    Backups that the retention policy would delete right after copying are left out.
 
     Args:
         first: the listing of the primary remote.

@@ -135,7 +135,9 @@ def verify_snapshot(
                     f"{revision} is {found.hash:08x}, but the cluster's hash is "
                     f"{expected.hash if expected else 0:08x}"
                 )
-            memory = monitor.check(force=True)  # a short run may finish before the second poll
+            # Poll the memory use once more, because a short verification may have been polled only
+            # once, at its start.
+            memory = monitor.check(force=True)
         return Verification(
             revision,
             keys,

@@ -107,7 +107,9 @@ def verify_backup(
     directory: pathlib.Path,
     started: Started | None = None,
 ) -> Verification:
-    """Download and verify a backup in a child process, comparing it with this unit's member.
+    """Download and verify a backup in a child process.
+
+    The backup's hash is compared with the hash that this unit's etcd member reports.
 
     Args:
         config: the keeper's configuration.
@@ -144,7 +146,9 @@ def verify_archive(
     cost: int,
     started: Started | None = None,
 ) -> None:
-    """Replay the archive from one backup to the revision of another, and compare the hashes.
+    """Check in a child process that replaying the archive onto `base` reproduces `target`.
+
+    The archive is replayed up to the revision of `target`, and the two hashes are compared.
 
     Args:
         config: the keeper's configuration.

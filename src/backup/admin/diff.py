@@ -78,7 +78,8 @@ def read_target(
         RemoteError: the backup or a segment cannot be downloaded, or is damaged.
     """
     with serve_target(backups, target) as client:
-        # Read at the target revision, because the temporary etcd deletes keys as leases expire.
+        # Read at the target revision, not at the newest revision. The temporary etcd deletes keys
+        # as their leases expire, so its newest revision may lack some of the keys.
         yield client.iter_prefix(prefix, target.way.revision)
 
 
@@ -102,7 +103,9 @@ def serve_target(backups: operations.Operations, target: RestoreTarget) -> Gener
 def read_file(
     path: pathlib.Path, workdir: pathlib.Path, prefix: str
 ) -> Generator[tuple[int, Iterator[responses.KeyValue]]]:
-    """Yield the revision of a snapshot file and its keys in order, from an etcd on loopback.
+    """Yield a snapshot file's revision and an iterator over its keys, in key order.
+
+    The keys are read from a temporary etcd that serves the snapshot on loopback.
 
     Args:
         path: a snapshot in any form that `restore` accepts. It needs no hash.
@@ -156,8 +159,8 @@ def summarise(found: Iterable[Difference], count: int, path: str = "") -> DiffSu
     Args:
         found: the differences.
         count: how many of the first differences to include in the returned summary.
-        path: a new file, or "". Each line is a JSON object with the key and the values in base64,
-            as etcdctl prints them.
+        path: the path of a new file that lists the differences, or "" to write no file. Each line
+            is a JSON object with the key and the values in base64, as etcdctl prints them.
 
     Raises:
         BackupError: the file already exists or cannot be written.

@@ -147,7 +147,10 @@ class Operations:
         return secondary.read(self._catalog(cluster_name), copy)
 
     def _undeleted_copies(self, listing: Listing) -> frozenset[str]:
-        """Return the IDs of the expired backups that still exist on the secondary remote."""
+        """Return the IDs of the expired backups that still exist on the secondary remote.
+
+        The result is empty shortly after a backup, because pruning may still be in progress.
+        """
         current = listing.without({m.id for m in listing.manifests} - (listing.copied or set()))
         now = time.time()
         if current.newest is None or now - current.time_of(current.newest) < _PRUNING_TIME:
@@ -160,7 +163,9 @@ class Operations:
         listing = listing.without(listing.secondary_only)
         newest = listing.newest
         if newest is None or now - listing.time_of(newest) < _PRUNING_TIME:
-            return ()  # the keeper may still be pruning
+            # Expired backups are normal this soon after a backup: the keeper service may still be
+            # deleting them.
+            return ()
         doomed = listing.expired_ids(schedule.Retention.parse(self.retention), now)
         if not doomed:
             return ()
@@ -263,7 +268,7 @@ class Operations:
         """Keep a backup until it is unpinned, regardless of `backup-retention`.
 
         Args:
-            wanted: the backup, as for `select`.
+            wanted: the backup's ID, or another way to name it that `select` accepts.
             label: the operator's reason.
             by: the unit and the user who pin it.
 
@@ -277,7 +282,9 @@ class Operations:
             raise BackupError(str(error)) from error
         found = self._read()
         manifest = select(found, wanted)
-        if found.primary_error:  # the keeper copies pins from the primary remote, never to it
+        # A pin must be written to the primary remote. The keeper service copies pins from there to
+        # the secondary remote, but never in the other direction.
+        if found.primary_error:
             raise BackupError(f"{manifest.id} was not pinned: {found.primary_error}")
         self._check_write_access(found, 0)
         catalog = self._catalog_with(found, manifest.id)
@@ -308,16 +315,17 @@ class Operations:
     def remotes_for(
         self, listing: Listing, wanted: str
     ) -> tuple[rclone.Remote, rclone.Remote | None]:
-        """Return two remotes: the remote to read the backup `wanted` from, then the other remote.
+        """Return the primary and the secondary remote, in the order in which to try them.
 
-        The primary remote comes first, unless only the secondary remote has the backup.
+        `wanted` is the ID of the backup to read. The primary remote comes first, unless only the
+        secondary remote has that backup. The second item is None if there is no secondary remote.
         """
         if self.copy and wanted in listing.secondary_only:
             return self.copy, self.remote
         return self.remote, self.copy
 
     def _catalog_with(self, listing: Listing, wanted: str) -> Catalog:
-        """Return the cluster's folder on the remote that has a backup."""
+        """Return this cluster's folder on the remote that has the backup with the ID `wanted`."""
         return self._catalog_on(self.remotes_for(listing, wanted)[0])
 
     def _catalog_on(self, copy: rclone.Remote, cluster_name: str = "") -> Catalog:

@@ -26,7 +26,8 @@ class RestoreTarget:
     """A point in time that can be restored.
 
     Attributes:
-        way: the backup and the archive segments from which the target revision is built.
+        way: the plan for building the target revision: a backup, and the archive segments to
+            replay onto it.
         found: all recovery points in the folder.
         later_revisions: how many later revisions of the same cluster the restore omits.
         at: the requested time in seconds since the epoch, or None if a revision was requested.
@@ -110,7 +111,10 @@ def choose_at(
 
 
 def point_at(backups: operations.Operations, at: float) -> RecoveryPoint:
-    """Return the newest revision at a Unix time, even if the archive cannot rebuild it.
+    """Return the revision that was current at Unix time `at`, according to the archive.
+
+    If `at` falls in a gap of the archive, the revision may still be known and is then returned,
+    although the archive cannot rebuild its data.
 
     The exceptions are as for `choose`.
     """
@@ -130,7 +134,9 @@ def preview(
     count: int,
     cluster_name: str = "",
 ) -> tuple[int, tuple[Change, ...]]:
-    """Return the revision of a restore target, and `count` changes on each side of it.
+    """Return the revision that a restore would go back to, and the key changes around it.
+
+    The changes are the last `count` up to that revision, and the first `count` after it.
 
     The other arguments and the exceptions are as for `choose`.
     """

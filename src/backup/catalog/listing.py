@@ -126,10 +126,10 @@ class Listing:
     def highest_revision(self) -> int:
         """The highest revision that any backup records, or 0 if there are no backups.
 
-        If this application signed some of the backups, the unsigned backups are ignored. A forged
-        manifest could claim a revision so high that no revision numbers would be left after a
-        restore. Ignoring them is safe, because the newest signed backup covers all earlier
-        revisions.
+        If this application signed some of the backups, the unsigned backups are ignored. A
+        restored cluster starts above this revision, so a forged manifest with a huge revision
+        could leave the cluster no revision numbers to use. Ignoring unsigned backups is safe,
+        because the newest signed backup covers all earlier revisions.
         """
         ours = [m for m in self.manifests if m.id in self.authentic]
         return max((max(m.high, m.revision) for m in ours or self.manifests), default=0)
@@ -150,12 +150,20 @@ class Listing:
 
     @property
     def newest_archive_verified(self) -> Manifest | None:
-        """The newest backup that was reproduced exactly by replaying the change archive."""
+        """The newest backup that the change archive has been verified against, or None.
+
+        That verification replays the archive onto the previous backup, and checks that the result
+        matches this backup exactly.
+        """
         return next((m for m in self.manifests if m.archive_proven_at is not None), None)
 
     @property
     def protected_backup(self) -> Manifest | None:
-        """The newest verified backup, which is never deleted. Signed backups are preferred."""
+        """The backup that is never deleted, or None if no backup is verified.
+
+        This is the newest verified backup that this application signed. If there is no such
+        backup, it is the newest backup whose unsigned manifest says that it was verified.
+        """
         unsigned = (m for m in self.manifests if m.proven_at is not None)
         return self.newest_verified or next(unsigned, None)
 
@@ -308,10 +316,11 @@ def _time_problem(manifest: Manifest, at: float, now: float) -> str:
 def sort_newest_first(
     manifests: Iterable[Manifest], times: Mapping[str, float], now: float
 ) -> tuple[Manifest, ...]:
-    """Sort backups newest first.
+    """Sort backups newest first, keeping the backups of each cluster ID together.
 
-    Clusters are ordered by the time of their last backup, ignoring times in the future. Within a
-    cluster, backups are ordered by generation and revision.
+    Clusters are ordered by the time of their last backup, ignoring times in the future. A
+    cluster's backups are ordered by generation number, which rises with each restore or recovery,
+    and then by revision.
     """
     valid = {
         m.id: at if (at := times[m.id]) <= now + schedule.MAX_CLOCK_SKEW else 0.0

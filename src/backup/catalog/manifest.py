@@ -21,7 +21,8 @@ KIND = "manifest"  # the document kind in a manifest's signature
 MAX_BYTES = 256 * 1024  # enough for the names of a thousand members
 MAX_TIMESTAMP = 32503680000.0  # seconds since the epoch: the year 3000
 MAX_DURATION = 100 * 86400.0  # seconds; the longest plausible time to take a backup
-# rclone and `Remote.put` first upload to a `.partial` name on stores that can rename.
+# Matches the name of a backup's snapshot or manifest, or of an unfinished upload. On stores that
+# can rename objects, rclone and `Remote.put` first upload to a name that ends in `.partial`.
 FILE = re.compile(rf"({ID.pattern})(\.db|\.db\.zst|\.db\.gz|\.json|\.[0-9a-z.]{{1,60}}\.partial)")
 
 
@@ -187,8 +188,9 @@ def format_time(seconds: float) -> str:
 def plausible_time(manifest: Manifest, stored: float) -> float:
     """Return when a backup was taken, correcting for a fast clock on the unit that took it.
 
-    A backup cannot be newer than its upload. If the manifest claims that it is, return the upload
-    time `stored`.
+    `stored` is the Unix time of the upload by the store's clock, or 0 if it is unknown. A backup
+    cannot have been taken after its upload. So if the manifest's time is later than `stored` by
+    more than the tolerated clock skew, return `stored` instead.
     """
     late = stored and manifest.taken_at > stored + schedule.MAX_CLOCK_SKEW
     return stored if late else manifest.taken_at

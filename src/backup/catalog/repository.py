@@ -96,11 +96,14 @@ class Catalog:
                 scratch.enter_context(tempfile.TemporaryDirectory(prefix="etcd-catalog-"))
             )
             cache.mkdir(mode=0o700, parents=True, exist_ok=True)
-            cache.chmod(0o700)  # `mirror` makes the directory inside it world-writable
+            # Keep the cache private, because `mirror` makes its `objects` subdirectory
+            # world-writable.
+            cache.chmod(0o700)
             folder = cache / "objects"
             folder.mkdir(exist_ok=True)
-            # Always download owner.json: a new one may have the same size, and some stores
-            # report no modification time.
+            # Remove the cached owner.json to force a download. Otherwise rclone could miss a
+            # change: the new file may have the same size, and some stores report no modification
+            # time.
             files.remove(folder / catalog_owner.FILE)
             self._snapshots.mirror(_METADATA_FILES, folder, backup_manifest.MAX_BYTES)
             names = {entry.name for entry in entries}
@@ -134,9 +137,10 @@ class Catalog:
             sent.insert(0, f"{manifest.id}.json")
             self.write_manifest(done)
         except RemoteError:
-            # Clean up, but never delete a snapshot and leave its manifest. Our manifest may have
-            # been stored despite the error, so delete it first. If we sent no manifest but one
-            # exists, another unit has copied the same backup, so delete nothing.
+            # Clean up the failed upload, but never leave a manifest without its snapshot. If this
+            # call sent the manifest, the store may have kept it despite the error, so delete the
+            # manifest first. If a manifest exists that this call did not send, another unit has
+            # uploaded a copy of the same backup, so delete nothing.
             with contextlib.suppress(RemoteError):
                 if len(sent) > 1 or not self._snapshots.find(f"{manifest.id}.json"):
                     for name in sent:

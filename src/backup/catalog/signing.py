@@ -22,7 +22,8 @@ if TYPE_CHECKING:
 SECRET = "backup-keys"  # noqa: S105  the secret's label, and its one field
 _ROTATION_AGE = 365 * 86400.0  # seconds
 _ACTIVATION_DELAY = 86400.0  # seconds between creating a key and signing with it
-_MAX_KEYS = 12  # older keys are dropped
+# The most signing keys that are kept. Beyond this number, the oldest keys are dropped.
+_MAX_KEYS = 12
 _KEY_BYTES = 32
 _SHORT_DIGITS = 32  # hexadecimal digits, or 128 bits
 _SIGNATURE_FIELD, _KEY_FIELD = "hmac_sha256", "hmac_key"
@@ -98,7 +99,7 @@ class Keys:
         return any(hmac.compare_digest(_hmac(key, kind, named), signature) for key in matching)
 
     def short_signature(self, kind: str, document: Mapping[str, Any], now: float) -> str:
-        """Return the key's name and a shortened signature, for use in a file name.
+        """Sign a document, and return `<signing key name>-<shortened HMAC>` for a file name.
 
         Return "" if there are no keys. The arguments are as for `sign`.
         """

@@ -63,7 +63,8 @@ class Claimant:
             return same or owner.cluster_id in clusters
         if listing.has_owner_file:  # owner.json exists, but cannot be read
             return False
-        # Earlier charm revisions wrote no owner.json, so judge by the newest backup.
+        # There is no owner.json, which earlier charm revisions did not write. Use the newest
+        # backup to decide whether the folder belongs to this application.
         newest = listing.newest
         default_folder = f"{self.model}-{self.model_uuid[:8]}/{self.application}"
         return (

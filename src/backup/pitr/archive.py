@@ -119,7 +119,10 @@ class Segment:
         return cls(cluster_id, first, last, began, ended, match[6], match[7], size, stored)
 
     def signed(self, keys: Keys, now: float) -> Segment:
-        """Return a copy with the application's signature over the rest of the name."""
+        """Return a copy of this segment whose file name includes the application's signature.
+
+        The signature covers all other parts of the name.
+        """
         return dataclasses.replace(
             self, code=keys.short_signature(SIGNATURE_KIND, self._document, now)
         )
@@ -210,7 +213,7 @@ class Archive:
         return False
 
     def upload_all(self, segments: Sequence[Segment], folder: pathlib.Path) -> None:
-        """Upload segments of one cluster from a folder that `download` filled.
+        """Upload segments of one cluster from a local directory that `download` saved them to.
 
         Raises:
             RemoteError: some segments could not be uploaded.
@@ -361,7 +364,7 @@ class _BoundedListing:
             self._partial.append((name, entry.modified))
 
     def segments(self) -> dict[str, Segment]:
-        """Return the segments by name."""
+        """Return the collected segments, as a mapping from each segment's name to the segment."""
         self._trim()
         return {segment.name: segment for segment in self._segments}
 

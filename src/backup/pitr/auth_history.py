@@ -46,11 +46,11 @@ class AuthTarget:
     uncertain: bool = False
 
     def mismatch(self, base: Manifest) -> tuple[bool, bool, int, bool]:
-        """Return a sort key that puts first the backup whose users best match this target.
+        """Return a sort key for how far a backup's users and roles are from this target.
 
-        A backup with users from before the target is preferred to a backup with users from after
-        it. But if authentication must be enabled, a backup without any users comes last, because
-        it would lock out every client.
+        The best match sorts first. A backup with users from before the target is preferred to a
+        backup with users from after it. But if authentication must be enabled, a backup without
+        any users comes last, because restoring it would lock out every client.
         """
         if not self.revision:
             return False, False, 0, False
@@ -87,7 +87,7 @@ class AuthTarget:
 
 
 def state_of(manifest: Manifest) -> auth.AuthState:
-    """Return the auth state in a backup."""
+    """Return a backup's auth revision, and whether authentication is enabled in the backup."""
     return auth.AuthState(manifest.auth_revision, AUTHENTICATION in manifest.carries.split(","))
 
 
@@ -149,7 +149,10 @@ def target_at(
 
 
 def last_enabled(backups: Iterable[Manifest], headers: Sequence[segment.Header]) -> bool:
-    """Return whether authentication was enabled in the latest reading of one cluster."""
+    """Return whether authentication was enabled when a cluster's auth state was last recorded.
+
+    Both the backups and the segment headers record that state. They must all be of one cluster.
+    """
     return max(map(_state, _readings(backups, headers)), default=(0, False))[1]
 
 
@@ -176,8 +179,8 @@ def _bracket(
 ) -> tuple[auth.AuthState | None, auth.AuthState | None]:
     """Return the auth states that were polled just before and just after a recovery point.
 
-    Only readings that are known to be on one side of the point count. A state is None if there is
-    no such reading on its side.
+    A poll counts only if it certainly happened before the point, or certainly after it. The first
+    state is None if no poll was certainly before, and the second if no poll was certainly after.
     """
     if at is None:
         before = (r for r in readings if r.revision_after < revision)

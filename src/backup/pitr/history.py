@@ -22,8 +22,8 @@ if TYPE_CHECKING:
 
 
 _AT_ONCE = 50  # segments downloaded at a time
-# A time in a gap of the archive is converted to a revision only if the revision polls before and
-# after that time are at most this many seconds apart.
+# For a time in a gap of the archive, the revision is estimated from the archiver's polls of the
+# cluster's revision. The polls before and after that time may be at most this many seconds apart.
 _MAX_UNCERTAINTY = 120.0
 _VALUE = 5  # field of mvccpb.KeyValue
 
@@ -168,14 +168,14 @@ class HistoryReader:
         self.points = dataclasses.replace(self.points, segments=left)
 
     def auth_revision(self, moment: RecoveryPoint) -> int:
-        """Return etcd's auth revision at a recovery point, or 0 if the archive lacks it."""
+        """Return etcd's auth revision at a recovery point, or 0 if no segment holds that point."""
         for path in self._place.download(self._holding(moment), self._folder):
             with path.open("rb") as file:
                 return segment.read_header(file).auth_revision
         return 0
 
     def changes_around(self, moment: RecoveryPoint, count: int) -> tuple[Change, ...]:
-        """Return the last `count` changes up to a recovery point, and the next `count`.
+        """Return the last `count` key changes up to a recovery point, and `count` after it.
 
         Raises:
             RecoveryPointError: the archive does not cover the recovery point.

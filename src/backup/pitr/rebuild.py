@@ -100,9 +100,11 @@ def _planned_segments(
     until: int,
     digest: str,
 ) -> tuple[archive.Segment, ...]:
-    """Return the chain of segments that the restore was planned with, identified by `digest`.
+    """Return the same consecutive segments that were chosen when the restore was planned.
 
-    The plan may have used only trusted segments or all segments, so both selections are tried.
+    `digest` is the fingerprint of those segments. They were chosen either from the trusted
+    segments only or from all segments, so this tries both and returns the chain that matches
+    `digest`.
     """
     for candidates in (archive.trusted_segments(every, keys), every):
         found = recovery_points.segment_chain(candidates, after, until)
@@ -173,7 +175,7 @@ def _check_hash(
     revision: int,
     hashes: list[responses.HashKV],
 ) -> None:
-    """Check the rebuilt data against the newest usable hash that a member reported, if any.
+    """Compare the rebuilt data with the newest usable HashKV result in the archive, if any.
 
     HashKV covers the history since the last compaction. So a hash is unusable if the backup was
     compacted further than the member was when it computed the hash.

@@ -33,8 +33,8 @@ MAX_SEGMENTS = 120_000
 
 `archive.NEWEST_LISTED` is higher, so a listing still works if pruning is a few hours late.
 """
-# Pruning keeps extra backups from which a replay of the archive can start, so that at most this
-# many segments lie between two of them.
+# The most segments that should lie between two retained backups. Pruning keeps extra backups to
+# stay within this limit, because a replay of the archive has to start from a backup.
 _MAX_CHAIN = 20_000
 _REPLAY_COST = 4  # time to replay a byte of changes, relative to restoring a byte of snapshot
 
@@ -172,8 +172,10 @@ class RecoveryPoints:
     def _plans(self, revision: int, cluster_id: int) -> list[RebuildPlan]:
         """Return the candidate plans for rebuilding a revision.
 
-        One plan rolls the previous backup forward. The other plans truncate a later backup: the
-        nearest one for each distinct auth state.
+        One plan replays the archive onto the previous backup. Each other plan truncates a later
+        backup to the revision. Of several later backups with the same auth state (auth revision,
+        and whether authentication is enabled), only the nearest is used, and signed backups are
+        preferred.
         """
         later: dict[tuple[int, bool], RebuildPlan] = {}
         for base in itertools.chain(*self._candidates(cluster_id)):
@@ -239,11 +241,11 @@ class RecoveryPoints:
     def segments_leading_to(
         self, revision: int, cluster_id: int, at: float | None
     ) -> list[archive.Segment]:
-        """Return the segment that holds a recovery point, preceded by the segment before it.
+        """Return the segment that holds a recovery point and the previous segment, oldest first.
 
         Args:
             revision: the revision of the recovery point.
-            cluster_id: its timeline.
+            cluster_id: the ID of the cluster that the revision belongs to.
             at: its time in seconds since the epoch, None if it was given as a revision.
         """
         own = self.timelines.get(cluster_id, [])
@@ -277,7 +279,9 @@ class RecoveryPoints:
         raise RecoveryPointError(f"the archive does not have revision {revision}: {self.summary}")
 
     def retention_cutoff(self, retention: float) -> float:
-        """Return the Unix time from which every point in time must stay restorable.
+        """Return the Unix time at which the archive's retention period starts.
+
+        Every point in time from then on must stay restorable.
 
         The earlier of this unit's clock and the store's clock is used, so a fast local clock
         cannot cause early deletion.
@@ -292,7 +296,7 @@ class RecoveryPoints:
         )
 
     def plan_pruning(self, since: float) -> tuple[frozenset[str], tuple[archive.Segment, ...]]:
-        """Work out which backups and segments keep everything since a Unix time restorable.
+        """Work out what to keep so that every point after Unix time `since` stays restorable.
 
         If there are more than `MAX_SEGMENTS` segments, the oldest expire regardless of their age.
 
@@ -348,12 +352,13 @@ class RecoveryPoints:
     def _base_for(
         self, own: list[archive.Segment], run: list[archive.Segment]
     ) -> tuple[Manifest | None, tuple[archive.Segment, ...]]:
-        """Return the backup to replay consecutive segments onto, and the segments in between.
+        """Return the backup from which the consecutive segments in `run` can be replayed.
 
-        `run` holds the consecutive segments, and `own` holds all segments of their cluster.
+        The second item of the result is the segments that lead from that backup to the start of
+        `run`. They are taken from `own`, which holds all segments of the cluster.
 
-        If a gap precedes the run, the base is the first later backup that overlaps the run, or
-        None if there is no such backup yet.
+        If a gap separates `run` from the earlier backups, return the first later backup whose
+        revisions overlap `run`, or None if there is no such backup yet.
         """
         first, last = run[0].first, max(segment.last for segment in run)
         choices = self._candidates(run[0].cluster_id)
@@ -370,8 +375,9 @@ class RecoveryPoints:
     def _intermediate_bases(self, base: Manifest, way: Iterable[archive.Segment]) -> Iterator[str]:
         """Yield the IDs of backups to keep at intervals along a long chain of segments.
 
-        Each of these backups can later replace `base` as the start of the chain. If retention
-        deleted them all, no segment after `base` could ever be pruned.
+        Segments can be pruned only up to a backup from which the remaining segments can be
+        replayed. `base` is that backup now, and each yielded backup can take over that role later.
+        If retention deleted them all, no segment after `base` could ever be pruned.
         """
         starts = [segment.first for segment in way]
         signed, every = self._candidates(base.cluster_id)
@@ -421,7 +427,7 @@ class RecoveryPoints:
         return signed or every
 
     def _candidates(self, cluster_id: int) -> tuple[list[Manifest], ...]:
-        """Return a cluster's signed backups, then all its backups, each sorted by revision.
+        """Return two lists of a cluster's backups, sorted by revision: the signed, and all.
 
         Signed backups are tried first, because a forged backup could be closer to the target.
         """

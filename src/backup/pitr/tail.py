@@ -40,7 +40,8 @@ log = logging.getLogger(__name__)
 
 SEGMENTS = "segments"
 """The folder, inside the working folder, in which the new segments are written."""
-_BLIND = 20_000  # how many recent revisions to save if the end of the archive is unknown
+# How many of the member's newest revisions to save if the last archived revision is unknown.
+_BLIND = 20_000
 _SEGMENT_SIZE = 16 << 20  # bytes of a segment, uncompressed
 _TOTAL_SIZE = 1 << 30  # uncompressed bytes of all segments; limited because a hook does this work
 _TOMBSTONE = b"t"
@@ -53,8 +54,9 @@ class _End:
 
     Attributes:
         revision: the last restorable revision.
-        at: until when the history is known, in seconds since the epoch.
-        rows: the archived rows of that revision; empty if only a backup has them.
+        at: the time up to which the cluster's history is known, in seconds since the epoch.
+        rows: the key-value records that the archive holds for that revision. Empty if the revision
+            is only in a backup.
     """
 
     revision: int
@@ -148,7 +150,11 @@ def _find_end(
 
 
 def _check_continues(file: bbolt.File, end: _End) -> None:
-    """Raise `errors.ArchiveError` unless the database continues the archive's history."""
+    """Check that a member's database can extend the archive from its last revision, `end`.
+
+    Raise `errors.ArchiveError` if the database is compacted beyond that revision, or holds
+    different data at that revision.
+    """
     compacted = bbolt.compacted_revision(file)
     if end.revision < compacted:
         raise errors.ArchiveError(
@@ -213,7 +219,10 @@ def _write(
 
 
 def _fill(writer: segment.Writer, responses: Iterator[bytes], at: int) -> list[int]:
-    """Add responses to a segment until it is full. Return the leases that its keys use."""
+    """Add watch responses to a segment until it is full.
+
+    Return the IDs of the leases that the added keys are attached to.
+    """
     leases: set[int] = set()
     for response in responses:
         leases.update(change.lease for change in writer.add(at, response))

@@ -107,10 +107,11 @@ class Daemon(Process):
             return False
 
     def _call(self, method: str, **parameters: str) -> bool:
-        """Call an idempotent method, and return whether it succeeded.
+        """Call an idempotent method of rclone's remote control API, and return whether it worked.
 
         The connection is reused, because a TLS handshake costs more than the call. The daemon
-        closes a connection after an idle minute, so a failure on a reused one is retried once.
+        closes a connection after an idle minute, so a call that fails on a reused connection is
+        retried once.
         """
         if self._connection.sock:
             with contextlib.suppress(ConnectionError, ssl.SSLError):

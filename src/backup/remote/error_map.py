@@ -79,7 +79,10 @@ def ignore_protected() -> Generator[None]:
 
 
 def _http(codes: str) -> str:
-    """Return a pattern that matches these HTTP status codes, but not in `/srv/backups-503`."""
+    """Return a regular expression that matches these HTTP status codes in an error message.
+
+    It does not match a number that is part of a name or path, such as `/srv/backups-503`.
+    """
     return rf"(?<![\w./-])({codes})(?![\w/-]|\.\w)"
 
 
@@ -184,7 +187,8 @@ def classify(code: int, stderr: str, location: str = "") -> tuple[Kind, str]:
         _, entry = parse_log_line(line)
         if entry and not _CONFIG_NOT_SAVED.search(entry):
             messages.append(entry)
-    # Callers may skip archived objects, so any other cause in the same run takes precedence.
+    # Errors about objects in an archive storage class, such as Glacier, are reported only if the
+    # log shows no other cause. Callers may skip such objects, which would hide the other error.
     archived = [entry for entry in messages if _ARCHIVED.search(entry)]
     messages = [entry for entry in messages if not _ARCHIVED.search(entry)]
     text = "\n".join(messages).replace(location, "")

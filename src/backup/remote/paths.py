@@ -22,7 +22,7 @@ _URL = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*)://(.*)")
 
 
 def normalise(path: str, remote_type: str) -> str:
-    """Return the path that rclone is given for a spelling of `backup-remote`.
+    """Convert the value of `backup-remote` to the normalised path that is passed to rclone.
 
     Repeated slashes are collapsed. rclone 1.60 collapses them when it writes an object, but later
     versions keep them in the object's key. With the collapsed path, all versions find the same
@@ -70,7 +70,7 @@ def url_problem(path: str, remotes: Mapping[str, str]) -> str:
     if scheme == "file":
         return f"backup-remote cannot be a URL. For a local folder, write /{rest.lstrip('/')}"
     wanted_type = _SCHEME_TYPES.get(scheme)
-    # Do not repeat a URL that may hold a password or a signature.
+    # Do not quote the URL in the message if it may contain a password or a signature.
     if wanted_type is None or re.search("[@?]", rest):
         return (
             "backup-remote cannot be a URL. Write NAME:FOLDER, and put the server and its "

@@ -193,7 +193,8 @@ class Process:
     ) -> None:
         """Run an rclone transfer, and abort it if it makes no progress for `STALL_TIMEOUT`.
 
-        Progress is the byte count that `moved` returns, or else the count in rclone's statistics.
+        Progress is measured by calling `moved`, which returns the bytes transferred so far. If
+        `moved` is None, the byte count in rclone's statistics is used.
         """
         arguments = [*arguments, "--stats", "1s", "--stats-log-level", "NOTICE"]
         with self._prepared(arguments, descriptors) as (command, inherited, environment):
@@ -278,7 +279,8 @@ class Process:
         return not self.settings.local_folders and not self.settings.local_files
 
     def _to_error(self, code: int, stderr: str, *, listed: bool = False) -> RemoteError:
-        # Google rewrites the Accept-Encoding header, which older versions of rclone sign.
+        # Older versions of rclone include the Accept-Encoding header in a request's signature.
+        # Google rewrites that header, so the signature no longer matches.
         if "SignatureDoesNotMatch" in stderr and self.settings.uses_google_s3:
             version = self._version()
             if version and version < _GOOGLE_S3_SINCE:

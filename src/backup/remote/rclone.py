@@ -37,7 +37,8 @@ if TYPE_CHECKING:
 Progress = Callable[[int, int], None]
 """Called about once a second with the bytes transferred and the total, or 0 if that is unknown."""
 _MAX_LISTING = 64 << 20  # bytes; about 300,000 objects
-_MAX_OVERSIZED = 5  # oversized objects after which `mirror` fails
+# `mirror` fails once this many objects have sent more data than the caller allows.
+_MAX_OVERSIZED = 5
 _ATTEMPTS = 4  # consecutive download attempts without progress
 _MIN_PROGRESS = 1 << 20  # bytes that an attempt must download to count as progress
 _BULK_TIMEOUT = 1800.0  # seconds for a command that makes many small requests
@@ -63,7 +64,10 @@ class Remote(Process):
     """A folder on a remote."""
 
     def with_rate_limit(self, pace: float) -> Remote:
-        """Return this remote limited to `pace` bytes per second, unless it already has a limit."""
+        """Return a `Remote` for the same folder, limited to `pace` bytes per second.
+
+        If a bandwidth limit is already configured, return this remote unchanged.
+        """
         if self.settings.bandwidth:
             return self
         settings = dataclasses.replace(self.settings, bandwidth=f"{pace / 1024:.0f}K")
@@ -94,7 +98,8 @@ class Remote(Process):
             # again. A later check removes old test objects.
             if error.kind not in _NO_ACCESS:
                 with contextlib.suppress(RemoteError):
-                    # This form of delete works without permission to read the object.
+                    # Select the object from a listing, because deleting it that way works without
+                    # permission to read it.
                     self._run(["delete", *self._select(name)])
             raise
         try:
@@ -246,7 +251,7 @@ class Remote(Process):
         self._download(name, download)
 
     def _download(self, name: str, download: Callable[[Sequence[str]], bool]) -> None:
-        """Download an object by its path. If that returns no data, try again through a listing.
+        """Download an object by its path, or else by selecting it from a listing of its folder.
 
         rclone sends a HEAD request to learn whether a path is an object. If that request fails for
         any reason, rclone treats the path as an empty folder, and `cat` succeeds without output.
@@ -280,8 +285,9 @@ class Remote(Process):
     def _upload_name(self, name: str) -> Generator[str]:
         """Yield the name to upload to, and rename the object to `name` afterwards if necessary.
 
-        In a local folder, another user may have created a symlink called `name`. rclone before
-        1.63 would follow it and write to its target as root. A rename replaces the link instead.
+        A temporary name is used if the remote is a local folder, where another user may have
+        created a symlink called `name`. rclone before 1.63 would follow that link and write to its
+        target as root. A rename replaces the link instead.
         """
         if not self.settings.local_folders:
             yield name
@@ -342,9 +348,10 @@ class Remote(Process):
         count, deadline = 0, time.monotonic() + _BULK_TIMEOUT
 
         def progress() -> int:
-            """Return the number of entries so far. Each new value restarts rclone's timeout.
+            """Return the number of entries listed so far, or -1 once the deadline has passed.
 
-            After the deadline, always return -1, so that the timeout expires.
+            rclone's timeout restarts whenever this value changes. After the deadline the value no
+            longer changes, so the timeout expires.
             """
             return count if time.monotonic() < deadline else -1
 
@@ -506,11 +513,16 @@ class Remote(Process):
     def _mirror(
         self, command: list[str], local: pathlib.Path, largest: int, data: bytes = b""
     ) -> str:
-        """Run one copy command. Return the name of an oversized object that stopped it, or ""."""
+        """Run one rclone copy command that downloads objects to `local`.
+
+        If an object is larger than `largest` bytes, abort the copy and return that object's name.
+        Otherwise return "".
+        """
 
         def check() -> int:
             size = _check_sizes(local, largest)
-            # Progress is counted in bytes if the objects are named, and in objects otherwise.
+            # Measure progress in bytes if the caller listed the objects' names in `data`.
+            # Otherwise measure it as the number of downloaded files.
             return size if data else len(os.listdir(local))
 
         try:

@@ -80,7 +80,7 @@ class Settings:
 
     @property
     def uses_google_s3(self) -> bool:
-        """Whether this is Google's S3 API, directly or below a remote such as `crypt`."""
+        """Whether the remote uses Google's S3 API, directly or through a wrapper like `crypt`."""
         parser, name = _parse_config(self.config), self.path.partition(":")[0]
         visited: set[str] = set()
         while parser and parser.has_section(name) and name not in visited:
@@ -98,7 +98,8 @@ class Settings:
         parser = _parse_config(self.config)
         sections = list(parser.values()) if parser else []
         values = [self.path, *(s.get("remote") or "" for s in sections)]
-        # An upstream may have a prefix `name=` and a suffix `:mode`.
+        # An entry of rclone's `upstreams` option may have a prefix `name=` and a suffix `:mode`.
+        # Remove both to get the path.
         upstreams = " ".join(s.get("upstreams") or "" for s in sections).split()
         values += [re.sub(r"^[^/:=]*=|:(ro|nc|writeback)$", "", each) for each in upstreams]
         found: list[str] = []
@@ -201,8 +202,8 @@ def from_s3(s3: S3) -> Settings:
         raise RemoteError(error_map.Kind.CONFIG, problem)
     amazon = not s3.endpoint or "amazonaws.com" in s3.endpoint
     google = "googleapis.com" in s3.endpoint
-    # Check this only for AWS. Other stores use the same names for classes that can be read
-    # directly, so `Remote.check` tests those stores instead.
+    # Reject archive storage classes by name only for AWS. Other stores use the same names for
+    # classes that can be read directly, so `Remote.check` tests those stores instead.
     if amazon and s3.storage_class.upper() in _AWS_ARCHIVE_CLASSES:
         raise RemoteError(
             error_map.Kind.CONFIG,
@@ -229,7 +230,8 @@ def from_s3(s3: S3) -> Settings:
         "sse_kms_key_id": s3.kms_key,
         # Checking the bucket on each upload needs permissions that a minimal policy lacks.
         "no_check_bucket": "true",
-        # The manifest's SHA-256 covers the whole file, and each part still has its own MD5.
+        # rclone need not compute an MD5 of the whole file. The manifest has the file's SHA-256,
+        # and each part of a multipart upload is still checked with its own MD5.
         "disable_checksum": "true",
     }
     lines = ["[s3]"]

@@ -31,7 +31,9 @@ class ReplayError(RemoteError):
 
 @dataclasses.dataclass(frozen=True)
 class File:
-    """A file on this unit, such as an action's `path` or the resource. Others may change it.
+    """A snapshot file on this unit, such as an action's `path` or the Juju resource.
+
+    Other users or processes may change the file at any time.
 
     Attributes:
         path: the file's path.
@@ -48,7 +50,7 @@ class File:
 
 @dataclasses.dataclass(frozen=True)
 class Shared:
-    """A file that another unit serves with `peer_transfer.Share`. Its size is in bytes."""
+    """A snapshot that another unit serves with `peer_transfer.Share`. `size` is in bytes."""
 
     url: str
     sha256: str
@@ -73,7 +75,7 @@ class Stored:
 
     @classmethod
     def of(cls, folder: str, manifest: Manifest) -> Stored:
-        """Return the source for the backup that a manifest describes."""
+        """Return the `Stored` that refers to the backup with this manifest in `folder`."""
         return Stored(folder, manifest.id, manifest.sha256, manifest.size)
 
 

@@ -70,7 +70,8 @@ class _Server(socketserver.ThreadingTCPServer):
         self._handshaking.append(connection)
         if len(self._handshaking) > _MAX_HANDSHAKES:
             with contextlib.suppress(OSError):
-                # `SSLSocket.shutdown` would remove the TLS state that another thread is using.
+                # Shut down the underlying socket directly. `SSLSocket.shutdown` would also remove
+                # the TLS state, which another thread is still using for the handshake.
                 socket.socket.shutdown(self._handshaking.pop(0), socket.SHUT_RDWR)
         try:
             connection.do_handshake()

@@ -34,11 +34,12 @@ _BASE_TIMEOUT = 120.0  # seconds
 
 @dataclasses.dataclass(frozen=True)
 class Copy:
-    """A database that only root can change. It is not verified yet.
+    """A copy of an etcd database that only root can change. The copy is not verified yet.
 
     Attributes:
         path: where the copy is.
-        unpacked: it differs from the input, which was compressed, an archive or a folder.
+        unpacked: whether the database had to be extracted, because the input was a compressed
+            file, an archive or a folder.
         archived: the input was an archive or a folder.
         name: the database's name in that archive or folder.
     """
@@ -167,7 +168,8 @@ class _Inputs:
     """The open files in which to look for a database.
 
     Attributes:
-        files: name and descriptor of each. The name is "" if the input is a single file.
+        files: the name and the file descriptor of each open file. The name is "" if the input is a
+            single file.
         has_wal: the input is a folder that holds a write-ahead log.
     """
 

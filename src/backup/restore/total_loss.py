@@ -27,7 +27,7 @@ def with_changes(
     recorded: Iterable[archive.Segment],
     keys: Keys,
 ) -> RemoteBackup:
-    """Return a restore source that adds the later archived changes to a backup.
+    """Return a restore source that replays the later archived changes onto a backup.
 
     The changes end at the first gap or the first segment that this application did not sign. If
     there are no such changes, return `detail` unchanged.
@@ -57,12 +57,14 @@ def last_restore_source(
 ) -> RemoteBackup | None:
     """Return the backup that the last restore used, if recovery must use that backup again.
 
-    That is the case if no backup has been verified since the restore. The newest verified backup
-    then holds the data that the operator rolled back with the restore. This also applies if a
-    recovery followed the restore. In all other cases, return None.
+    Recovery normally uses the newest verified backup. But if no backup has been verified since the
+    last restore, the newest verified backup holds the data that the operator chose to roll back.
+    The restore's own source is then returned, even if the cluster has been recovered since that
+    restore. In all other cases, return None.
 
     Args:
-        record: the generation of the last restore, or else the committed generation.
+        record: the record of the cluster generation that the last restore created, or else the
+            record of the committed generation. Each restore or recovery starts a new generation.
         listing: the backups.
         verified: the newest verified backup.
         folder: the folder that `listing` describes.
@@ -98,8 +100,9 @@ def auth_last_enabled(listing: Listing, recorded: archive.Archive, since: int) -
     Args:
         listing: the backups.
         recorded: the archive.
-        since: the generation of the last restore. Earlier generations are ignored, because the
-            operator may have disabled authentication with that restore.
+        since: the number of the cluster generation that the last restore created. Backups of
+            earlier generations are ignored, because the operator may have disabled authentication
+            with that restore.
 
     Raises:
         RemoteError: the archive cannot be read.

@@ -149,7 +149,7 @@ def is_wal(name: str) -> bool:
 
 
 def list_names(names: Sequence[str]) -> str:
-    """Return the first few names for a message."""
+    """Join the first few file names for a message, and say how many more there are."""
     shown = ", ".join(untrusted.printable(name, 120) for name in names[:_LISTED])
     return shown + (f" and {len(names) - _LISTED} more" if len(names) > _LISTED else "")
 
@@ -237,7 +237,7 @@ class _ZipSource(io.BufferedReader):
 
 
 class _Search:
-    """One walk through nested formats.
+    """A search for etcd databases in an input that may have nested archives and compression.
 
     Attributes:
         databases: names of the etcd databases seen so far. Only the first is kept on disk.
@@ -264,7 +264,11 @@ class _Search:
             self._scan(file, name, 0)
 
     def result(self) -> Found:
-        """Return the only database, or raise an `UnpackError` that says what was there instead."""
+        """Return the database that the search found.
+
+        If it did not find exactly one usable database, raise an `UnpackError` that describes what
+        the input holds instead.
+        """
         if len(self.databases) > 1:
             raise UnpackError(
                 Reason.SEVERAL,
@@ -336,7 +340,10 @@ class _Search:
                         self._scan(content, inner_name, depth + 1)
 
     def _check_zip_method(self, member: zipfile.ZipInfo) -> None:
-        """Reject encryption, and the methods for which `zipfile` does not bound its output."""
+        """Reject a zip entry that is encrypted, or compressed with a method other than deflate.
+
+        For the other methods, `zipfile` does not limit how much data one read decompresses.
+        """
         encrypted = member.flag_bits & 1
         if encrypted or member.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED):
             what = "is encrypted" if encrypted else "uses a zip compression other than deflate"
@@ -363,7 +370,8 @@ class _Search:
         if size > self._limits.database:
             message = f"{self._describe(name)} declares a database size of {size >> 20} MiB"
             raise UnpackError(Reason.TOO_LARGE, message, size)
-        # The database's bytes are counted once more for each archive or compression around it.
+        # Raise the budget of bytes that may be unpacked. The database's bytes count against it
+        # once for the database itself, and again for each archive or compression layer around it.
         credit = size * (depth + 1)
         self._budget += credit
         path = self._directory / "candidate.db"

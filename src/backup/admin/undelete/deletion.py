@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from etcd.client.api import Client
     from etcd.client.responses import KeyValue
 
-# The search for a deleted key goes back in growing steps. Each step is the distance from the
-# newest revision, divided by this number.
+# The search for a deleted key reads the key at earlier and earlier revisions. Each step skips as
+# many revisions as the search has already covered, divided by this number.
 _PROBE_RATIO = 100
 _CLOCK_SKEW = 600.0  # seconds by which an API server's clock may be ahead of the archiver's
 
@@ -32,7 +32,7 @@ class Rewound(NamedTuple):
     """A Kubernetes object as it was just before its deletion began.
 
     `entry` is the object's last version without a deletion timestamp. `began` is the revision at
-    which that version was replaced.
+    which the deletion began, that is, the revision of the next write to the object.
     """
 
     entry: KeyValue
@@ -77,9 +77,10 @@ def find_in_cluster(client: Client, key: bytes) -> int:
 
 
 def _find_start(client: Client, entry: KeyValue, present: int, absent: int) -> int:
-    """Return the revision at which a key's deletion began, or 0 if etcd has compacted it.
+    """Return the revision at which a key's deletion began, or 0 if that revision is compacted.
 
-    The key exists at revision `present`, and no longer exists at the later revision `absent`.
+    `entry` is the key as it was at revision `present`. The key no longer exists at the later
+    revision `absent`.
     """
     while absent - present > 1:
         middle = (present + absent) // 2
@@ -106,7 +107,9 @@ def find_in_archive(segments: Iterable[KeyHistory]) -> int:
     began = requested = 0
     for segment in segments:
         if segment.ended < requested - _CLOCK_SKEW:
-            break  # stop early: the object's previous version may be months older
+            # This segment ended before the deletion was requested, so stop. Reading on to the
+            # object's previous version could mean reading months of the archive.
+            break
         for revision, value in segment.versions:
             if began:
                 _check_readable(value or b"")

@@ -48,10 +48,10 @@ def namespace_key(root: bytes, namespace: bytes) -> bytes:
 
 
 def has_subdirectories(name: bytes) -> bool:
-    """Return whether keys under `<--etcd-prefix>/<name>/` continue with a resource type.
+    """Return whether `<--etcd-prefix>/<name>/` is followed by a resource type in etcd's keys.
 
-    That is the case for API groups and for `services`. Under other names, the next part of a
-    namespaced object's key is its namespace.
+    That is the case if `name` is an API group or `services`. Any other `name` is itself a resource
+    type, and is followed directly by the namespace if the object has one.
     """
     return b"." in name or name == b"services"
 
@@ -111,5 +111,9 @@ def _from_json(fields: Any) -> Metadata:
 
 
 def _requested_at(deadline: int, grace_period: int) -> int:
-    """Return when a deletion was requested. A deletion timestamp includes the grace period."""
+    """Return the Unix time at which an object's deletion was requested, or 0 if it was not.
+
+    `deadline` is the object's deletion timestamp, which Kubernetes sets to the time of the request
+    plus the grace period.
+    """
     return max(deadline - grace_period, 1) if deadline else 0

@@ -66,7 +66,7 @@ class StoredObject(NamedTuple):
 
 
 def assign_positions(objects: Sequence[StoredObject]) -> list[Position]:
-    """Return the position of each object."""
+    """Return each object's place in the order in which the objects are written back to etcd."""
     by_uid = {each.uid: each for each in objects if each.uid}
     owner_uids = {uid for each in objects for uid in each.owners}
     # A namespace object is normally written last, but not if it owns other restored objects.

@@ -30,8 +30,9 @@ class Point(NamedTuple):
 
     Attributes:
         revision: its revision.
-        replaced_at: its Unix time if it belongs to a cluster that has since been replaced. The
-            running cluster may have used the same revision number for other data.
+        replaced_at: the point's Unix time if the point lies in the history of a cluster that has
+            since been replaced, otherwise None. The revision alone does not identify such a point,
+            because the running cluster may have used the same number for other data.
     """
 
     revision: int
@@ -127,7 +128,9 @@ class Past:
         """
         deadline = time.monotonic() + _ARCHIVE_DELAY
         with progress.phase("Waiting for the archive"), contextlib.suppress(errors.Error):
-            while time.monotonic() < deadline:  # the caller's next read reports any error
+            # Errors are suppressed here, because the caller reads the archive next and reports any
+            # error then.
+            while time.monotonic() < deadline:
                 segments = backups.archive().list_segments(self._cluster_id)
                 ended = max((segment.ended for segment in segments), default=0.0)
                 if any(map(is_enough, segments)) or time.time() - ended > _ARCHIVE_DELAY:

@@ -44,8 +44,8 @@ class Findings:
         terminating: the deleted objects whose deletion had already begun at the chosen revision.
         unusable_namespaces: the namespaces into which objects are restored, but which do not exist
             or are terminating.
-        encrypted_namespace: a namespace object to restore is encrypted, so it may have a deletion
-            timestamp that cannot be seen.
+        encrypted_namespace: whether a namespace object to restore is encrypted. If so, the object
+            may have a deletion timestamp that the charm cannot see.
     """
 
     existed: int = 0
@@ -72,11 +72,15 @@ class Planner:
         self._source = source
         self._cluster = cluster
         self._leases = bulk.lease_ids(cluster.transport)
-        self._objects: dict[int, StoredObject] = {}  # by number in the plan
+        # The Kubernetes objects to restore, by their row number in the plan.
+        self._objects: dict[int, StoredObject] = {}
         self._findings = Findings()
 
     def run(self, revision: int) -> Findings:
-        """Add every selected key that has been deleted or changed since a revision.
+        """Add to the plan every selected key that was deleted or changed after `revision`.
+
+        Deleted keys are candidates for restoring. Changed keys still exist, so they are recorded
+        as skipped.
 
         Raises:
             errors.CompactedError: the source compacted the revision meanwhile.

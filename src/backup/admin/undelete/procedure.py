@@ -56,9 +56,9 @@ class Outcome:
     Attributes:
         revision: the revision that the keys come from.
         restored: the number of keys that are restored.
-        first_keys: the first few of them.
+        first_keys: the names of the first few restored keys.
         skipped: the number of skipped keys, for each reason that occurred.
-        first_skipped: the first of those keys, for each reason.
+        first_skipped: maps each reason to the names of the first keys skipped for that reason.
         findings: facts that may need the operator's attention.
         space_problem: why the keys do not fit in the database, or "".
     """
@@ -107,7 +107,9 @@ def undelete(
         create.work_directory(site.workdir) as folder,
         create_plan(folder) as plan,
     ):
-        bulk.get(client.transport, b"\0")  # this waits if etcd is still applying a huge delete
+        # The result is not needed. The read blocks until etcd has finished applying any huge
+        # delete that is in progress.
+        bulk.get(client.transport, b"\0")
         _check_not_terminating(client, selection)
         past = Past(client, site.open_backups)
         point = past.resolve(revision, time_text, selection)

@@ -23,7 +23,8 @@ _NAMESPACE = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
 _KIND = re.compile(r"(namespaces?|ns)/")  # as in the output of `kubectl get -o name`
 _WILDCARD = re.compile(rb"[*?[]")
 _TRANSIENT_RESOURCES = (b"events", b"leases", b"masterleases")
-_CHARM_PREFIX = b"/etcd-charm/"  # the charm's own keys, which elect the backup unit
+# The prefix of the charm's own keys, which are used to elect the unit that takes backups.
+_CHARM_PREFIX = b"/etcd-charm/"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -83,9 +84,10 @@ class Selection:
         return kubernetes.namespace_key(self.root, self.namespace) if self.namespace else b""
 
     def prefixes(self, client: Client, revision: int) -> Iterator[bytes]:
-        """Yield disjoint prefixes that cover the selected keys at a revision, in order.
+        """Yield, in order, non-overlapping prefixes that cover the keys selected at `revision`.
 
-        This avoids reading the objects of other namespaces.
+        The caller reads only these prefixes. If a namespace is selected, it therefore does not
+        have to read the objects of other namespaces.
         """
         if not self.namespace:
             starts = [_WILDCARD.split(pattern)[0] for pattern in self.include]
@@ -102,7 +104,7 @@ class Selection:
                 yield directory + self.namespace + b"/"
 
     def selects(self, key: bytes) -> bool:
-        """Return whether the operator asked for a key. It may still be excluded."""
+        """Return whether the operator asked for a key, without applying the `exclude` patterns."""
         if self.namespace:
             if key == self.namespace_key:
                 return True
