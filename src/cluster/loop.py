@@ -191,9 +191,10 @@ def _execute_steps(
     decide: Callable[[View], Plan] | None,
     leader: bool,
 ) -> Generator[Request, Any, tuple[list[steps.Step], str]]:
-    """Execute the plan's steps until one fails or the view becomes too old.
+    """Execute the plan's steps until one fails or the observations behind the plan are too old.
 
-    A `ScheduleReconcile` runs even after a slow step, so that it still ends the hook.
+    A `ScheduleReconcile` step is exempt from the age limit, so that it still ends the hook when it
+    follows a slow step.
 
     Returns:
         The completed steps, and the error message of the step that failed, or "".
@@ -214,7 +215,7 @@ def _execute_steps(
 
 
 def _starts_data(plan: Plan) -> bool:
-    """Return whether the plan starts etcd on the current cluster's data, or installs that data."""
+    """Return whether the plan installs the current cluster's data or starts etcd on that data."""
     return any(step.starts_data for step in plan.steps)
 
 
@@ -227,9 +228,10 @@ def commits_restore(plan: Plan) -> bool:
 
 
 def _needs_follow_up(plan: Plan) -> bool:
-    """Return whether the unit must schedule a hook to act on a record that it wrote itself.
+    """Return whether the plan writes a record that this same unit must act on in a later hook.
 
-    Confirming a new, empty cluster needs no follow-up.
+    The unit must then schedule that hook itself. Confirming a new, empty cluster as healthy leaves
+    nothing to act on, so it needs no further hook.
     """
     if any(isinstance(step, _FOLLOW_UP_STEPS) for step in plan.steps):
         return True
@@ -238,10 +240,10 @@ def _needs_follow_up(plan: Plan) -> bool:
 
 
 def bootstrap_token(step: steps.Step) -> str:
-    """Return the token of the new cluster whose data the step prepares or starts, or "".
+    """Return the token of the new cluster whose data the step prepares or starts.
 
-    If such a step fails, the unit publishes the failure so that the leader can cancel or roll
-    back.
+    Return "" for any other step. If a step with a token fails, the unit publishes the failure, so
+    that the Juju leader can cancel or roll back the start of that cluster.
     """
     match step:
         case steps.Prepare(proposal=record) | steps.Bootstrap(generation=record):

@@ -93,7 +93,11 @@ def operator_account(clients: Sequence[OperatorClient], *, managed: bool) -> Acc
 def active_clients(
     clients: Iterable[OperatorClient], record: AccessRecord, application: str
 ) -> dict[str, list[OperatorClient]]:
-    """Group the issued certificates by user. Skip reserved users and the users of relations."""
+    """Group by user the certificates that operators have issued.
+
+    Reserved users and users that a relation uses are left out. So is a certificate that was issued
+    before a relation stopped using its user (`AccessRecord.released`).
+    """
     held = record.relation_users
     grouped: dict[str, list[OperatorClient]] = {}
     for client in clients:

@@ -71,9 +71,10 @@ class Admission:
             self._judge(request)
 
     def _without_foreign_users(self, grant: Grant) -> Grant:
-        """Drop the credentials whose name now belongs to a user that the charm did not create.
+        """Return the grant without the credentials whose etcd user the charm did not create.
 
-        A restore can bring back such a user. The application would then get that user's
+        A restore can bring back a user that was created by hand and has the same name as a
+        credential. If the credential were kept, the related application would get that user's
         permissions.
         """
         etcd = self._view.etcd

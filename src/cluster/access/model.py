@@ -78,8 +78,9 @@ class OperatorClient:
         user: the etcd user.
         issued_at: Unix seconds.
         prefix: the prefix that it is limited to, or "" for all keys.
-        read_only: it may not write.
-        gateway: it has no common name, and its user logs in with a password.
+        read_only: whether the certificate's user may only read.
+        gateway: whether the certificate is for etcd's JSON gateway. Such a certificate has no
+            common name, and its user logs in with a password.
     """
 
     user: str
@@ -90,7 +91,7 @@ class OperatorClient:
 
     @property
     def limited(self) -> bool:
-        """Whether it has less than full access."""
+        """Whether the certificate is limited to a key prefix or to reading."""
         return bool(self.prefix) or self.read_only
 
 
@@ -200,12 +201,12 @@ class Grant:
 
     @property
     def key(self) -> tuple[int, str]:
-        """The `key` of its request."""
+        """The relation ID and request ID of the accepted request, as in `Request.key`."""
         return self.relation, self.request
 
     @property
     def credentials(self) -> tuple[Credential, ...]:
-        """All credentials that have, or are about to get, access."""
+        """The certificates that have, or are about to get, access to this grant's prefix."""
         return (*filter(None, (self.current, self.pending)), *self.previous)
 
 
@@ -256,7 +257,7 @@ class Trust:
             rolling restart.
         pins: the pins by fingerprint.
         queued: the fingerprints that the next version will add or drop.
-        first_queued_at: when `queued` stopped being empty, in Unix seconds.
+        first_queued_at: when the first change was added to an empty `queued`, in Unix seconds.
         last_queued_at: when `queued` last changed.
     """
 

@@ -105,7 +105,10 @@ def _release(trust: Trust) -> Trust:
 
 
 def promote(view: AccessView, trust: Trust, grant: Grant) -> Grant:
-    """Make the pending credential the current one, if every member accepts its certificate."""
+    """Return the grant with its pending certificate made current, if every member accepts it.
+
+    The certificate that was current until now moves to `Grant.previous`.
+    """
     if grant.pending is None:
         return grant
     pin = trust.pins.get(grant.pending.fingerprint)

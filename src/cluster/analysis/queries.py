@@ -122,7 +122,10 @@ def storage_heir(view: View, member: Member) -> Unit | None:
 
 
 def is_gone(view: View, member: Member) -> bool:
-    """Return whether the member's unit is gone, and no new unit can have inherited its disk."""
+    """Return whether the member's unit is gone, and no new unit can have that unit's storage.
+
+    A new unit that has published nothing yet may have been given the storage.
+    """
     return unit_of(view, member) is None and not unreported_units(view)
 
 
@@ -210,8 +213,8 @@ def may_remove(view: View, member: Member) -> bool:
 def is_data_needed(view: View) -> bool:
     """Return whether this unit's data may be needed to regain quorum.
 
-    That applies to the current cluster's data, and to the old data that an unconfirmed restore or
-    recovery may roll back to.
+    The data may be needed if it belongs to the current cluster. It may also be needed if a restore
+    or recovery has replaced it but is not confirmed yet, because a rollback would use it again.
     """
     generation = view.generation
     if generation is None or view.disk.token is None or view.disk.broken:
@@ -223,10 +226,10 @@ def is_data_needed(view: View) -> bool:
 
 
 def keeps_quorum(view: View, planned: tuple[steps.Step, ...]) -> bool:
-    """Return whether the steps leave the running cluster with quorum. Every plan must pass this.
+    """Return whether the running cluster still has quorum after the planned steps.
 
-    Stopping etcd is always allowed in two cases: its data is from an older generation, or Juju is
-    removing all units.
+    Every plan must pass this check. Stopping the local etcd is always allowed in two cases: a
+    restore or recovery has replaced this unit's data, or Juju is removing all units.
     """
     if view.etcd.members is None:
         return True
@@ -356,7 +359,11 @@ def _is_founder(generation: Generation, unit: Unit) -> bool:
 
 
 def may_have_data(view: View, unit: Unit) -> bool:
-    """Return whether the unit has the current cluster's data, or has not reported otherwise."""
+    """Return whether the unit has, or may have, the data of the current cluster.
+
+    Another unit may have the data if it has not reported since the leader committed this cluster.
+    A unit that could still start the cluster (see `may_start`) also counts.
+    """
     generation = view.generation
     if generation is None:
         return False
@@ -392,7 +399,8 @@ def may_start(view: View, unit: Unit) -> bool:
 def is_ready_for(disk: Disk, record: Generation) -> bool:
     """Return whether the disk has the data from which the cluster in `record` starts.
 
-    A rollback starts from the retained old data. Any other start needs data in `prepared/`.
+    For a rollback, that is the old data in `kept/`. In every other case, the data must be in
+    `prepared/`.
     """
     back = record.source is generation_model.Source.PREVIOUS
     return record.token in (disk.kept if back else disk.prepared)
@@ -459,12 +467,15 @@ def lock_timer_key(view: View) -> str:
 
 
 def waits_for_lock_holder(view: View) -> bool:
-    """Return whether a promotion or a data replacement should wait for another unit's restart.
+    """Return whether a membership change should wait because another unit may be restarting.
 
-    The wait is limited to `Policy.quorum_wait`, because it could otherwise last forever. During an
-    upgrade, the lock holder itself waits until all members are healthy. A holder that runs no
-    hooks never releases the lock. Ending the wait is safe: adding a voter or removing a broken
-    voter cannot cost quorum during a restart.
+    The changes in question are promoting a learner and removing a voter whose data is broken.
+    Neither can cost quorum during a restart, so it is safe to stop waiting after
+    `Policy.quorum_wait`.
+
+    Without that limit, the wait could last forever. During an upgrade, the unit that holds the
+    restart lock itself waits until all members are healthy. And a unit that runs no hooks never
+    releases the lock.
     """
     return (
         another_may_be_restarting(view)

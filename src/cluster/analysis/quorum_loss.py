@@ -9,11 +9,12 @@ from cluster.model.view import Unit, View
 
 
 def old_cluster_may_serve(view: View, token: str, founders: tuple[Founder, ...]) -> bool:
-    """Return whether the cluster `token` could keep a quorum while `founders` start a new one.
+    """Return whether the old cluster could keep a quorum while `founders` start a new cluster.
 
-    Each founder (initial member of the new cluster) stops its old member before it starts the new
-    data. If enough founders were voters of the old cluster, the two clusters cannot both have
-    quorum. Otherwise, other units must stop their old members first.
+    `token` identifies the old cluster, and `founders` are the new cluster's initial members. Each
+    of them stops its old member before it starts etcd on the new data. If enough of them were
+    voters of the old cluster, the two clusters cannot both have quorum. Otherwise, other units
+    must stop their old members first.
     """
     others = [
         u
@@ -47,8 +48,10 @@ def old_cluster_may_serve(view: View, token: str, founders: tuple[Founder, ...])
 def _may_have_left(gone: set[str], on_old_data: set[str]) -> int:
     """Return how many voters in a published list may no longer be members of the cluster.
 
-    These are the voters whose Juju unit is gone (`gone`), except those whose data another unit may
-    be running (`on_old_data`).
+    Args:
+        gone: the listed voters whose Juju unit no longer exists.
+        on_old_data: the units whose member may still be running, even if another unit runs it on
+            reattached storage. These voters are not counted.
     """
     return len(gone - on_old_data)
 
@@ -56,9 +59,9 @@ def _may_have_left(gone: set[str], on_old_data: set[str]) -> int:
 def may_have_joined(view: View, unit: Unit, token: str) -> bool:
     """Return whether a unit that last reported having no data may now be in the cluster `token`.
 
-    A unit can join before its databag shows that it has. Either of two reports rules this out. The
-    first is that the unit already knows of a newer cluster that replaced `token`. The second is
-    that the unit cannot reach a quorum, because a unit withdraws that report before it joins.
+    A unit can join before its databag shows that it has data. The result is False if the unit has
+    reported that it knows of a newer cluster that replaced `token`. It is also False if the unit
+    reports that it cannot reach a quorum, because a unit withdraws that report before it joins.
     """
     record = view.generation
     heard = record is not None and unit.heard == record.token != token
@@ -66,7 +69,10 @@ def may_have_joined(view: View, unit: Unit, token: str) -> bool:
 
 
 def _may_have_started(view: View, unit: Unit, token: str) -> bool:
-    """Return whether the unit may have started the generation `token` without publishing that."""
+    """Return whether the unit may be running the cluster `token` without having reported it.
+
+    This applies to an initial member of the current cluster that has not yet reported starting.
+    """
     generation = view.generation
     return (
         generation is not None
@@ -184,10 +190,11 @@ def is_choosing_survivor(view: View) -> bool:
 def all_data_lost(view: View) -> bool:
     """Return whether a cluster existed and no unit has its data any more.
 
-    Every unit must have reported this itself, for the current generation. A unit that has
-    published nothing may have storage with a copy, and a unit that has not seen the generation may
-    hold its data. Every unit must also report that it reaches no quorum, because a joining unit
-    publishes its data only when its hook ends.
+    Every unit must itself have reported that it lacks the current cluster's data. A unit that has
+    published nothing may have storage with a copy. A unit whose report is older than the current
+    cluster may have received the data after that report. Every unit must also report that it
+    reaches no quorum. A unit that reaches one may be joining, and it reports its new data only
+    when its hook ends.
     """
     generation = view.generation
     if generation is None or view.proposal is not None or not no_unit_sees_quorum(view):

@@ -49,7 +49,10 @@ def first_revision(
 
 
 def first_revision_from_view(view: View, *, backups: int = 0) -> int:
-    """Return `first_revision` from the units' disks, for use when the cluster does not respond."""
+    """Return the revision at which a restored store starts, if the cluster does not respond.
+
+    This calls `first_revision` with the revisions on the units' disks.
+    """
     disks = (view.disk.facts, *(unit.facts for unit in view.units))
     return first_revision(disks=disks, record=view.generation, backups=backups)
 

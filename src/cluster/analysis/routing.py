@@ -33,7 +33,8 @@ class Backend:
     Attributes:
         unit: the unit. It has a client URL.
         address: the IP address at which its etcd serves clients, "" if unknown.
-        covers: the load balancer or `client-address` hosts that its server certificate includes.
+        covers: the hosts of the load balancer or of the `client-address` option for which this
+            unit's server certificate is valid.
         drains: the names of the members that this unit asks to take out of the load balancer.
     """
 
@@ -131,7 +132,8 @@ def choose_address(
     leaves it out until then.
 
     Args:
-        wanted: the URLs that the operator or the load balancer gives, or none.
+        wanted: the URLs that clients should use, as set by the operator or the load balancer.
+            Empty if neither has set any.
         published: the URLs that clients have been given so far.
         backends: the units.
         members: the member list with each member's health, or None if no quorum responds.

@@ -152,7 +152,10 @@ def unpublished_units(fingerprint: str, scene: Context) -> list[str]:
 
 
 def _count_issued_before(everywhere: float, scene: Context) -> int:
-    """Return how many client certificates were issued before all units published the CA."""
+    """Return how many client certificates were issued before all units published a new CA.
+
+    `everywhere` is the Unix time since which all units have published that CA.
+    """
     return sum(made <= everywhere for made in scene.issued_at)
 
 
@@ -170,7 +173,11 @@ def _trusted_at(everywhere: int, scene: Context) -> float:
 
 
 def next_change_in(known: Mapping[str, TrackedCA], scene: Context) -> float | None:
-    """Return the seconds until a CA's stage ends by time alone, or None if none will."""
+    """Return the seconds until the next waiting period of a CA migration ends, or None.
+
+    At that time, either clients are assumed to trust a new CA, or an unused CA can be dropped.
+    None means that no such period is running.
+    """
     due = [
         _trusted_at(a.everywhere, scene) for a in known.values() if a.everywhere and not a.learnt
     ]
@@ -190,10 +197,11 @@ def may_present(
 
     Args:
         root: SHA-256 of the root CA.
-        shown: the CAs in the chain of its current certificate, None if it has no certificate.
+        shown: the CAs in the chain of the unit's current certificate, or None if the unit has no
+            certificate.
         known: the leader's records.
         units: see `Context.units`.
-        founded: a cluster exists, and so may have clients.
+        founded: whether the cluster has been bootstrapped. Only then can it have clients.
     """
     if not founded or (root in known and known[root].learnt):
         return True

@@ -62,8 +62,8 @@ def begin(view: View) -> Steps | None:
 def advance(view: View) -> Steps | None:
     """Move a CA rotation to its next stage once every unit has finished the current stage.
 
-    A stage's start time can be in the future if an earlier leader's clock was ahead. This rule
-    then resets the start time.
+    The recorded start time of a stage can be in the future if an earlier Juju leader's clock was
+    ahead. In that case, this rule resets the start time instead of advancing the stage.
     """
     for record in view.rotations if view.rotations and is_stable(view) else ():
         if record.since > view.now + MAX_CLOCK_SKEW:
@@ -87,7 +87,11 @@ def is_stable(view: View) -> bool:
 
 
 def needs_polling(view: View) -> bool:
-    """Return whether the leader must poll because a stage is about to end by time alone."""
+    """Return whether the Juju leader must poll so that it can advance a CA rotation on time.
+
+    Polling is needed when all units have finished the current stage and the stage's minimum
+    duration ends within `POLL_HORIZON`. Juju sends no event at that time.
+    """
     return view.leader and any(
         not pending_units(view, record) and _earliest_end(view, record) < view.now + POLL_HORIZON
         for record in view.rotations
@@ -125,7 +129,7 @@ def _earliest_end(view: View, record: Rotation) -> float:
 
 
 def describe_progress(view: View) -> list[str]:
-    """Return an addition to the healthy status for each rotation in progress."""
+    """Return a note on each CA rotation in progress, to append to a healthy unit's status."""
     return [f"rotating the {r.domain} CA: {_describe_stage(view, r)}" for r in view.rotations]
 
 

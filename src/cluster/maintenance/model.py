@@ -13,7 +13,8 @@ class Options:
     """The operator's choices. This record is stored, so its field names are storage keys.
 
     Attributes:
-        auto_defrag: defragment members that pass both thresholds.
+        auto_defrag: defragment a member when the unused part of its database file reaches both
+            `free_percent` and `free_bytes`.
         single_member: defragment even if the cluster has only one member.
         window: when a planned defragmentation may start; see `values.windows`.
         free_percent: the threshold for the unused share of the database file.
@@ -128,7 +129,8 @@ class Situation:
         settled: this unit's member has finished freeing the pages of the last compaction.
         options: the operator's choices.
         hold: the cluster operation that maintenance must wait for.
-        history: the limits of a compaction. Known only if `full`.
+        history: how far the key history may be compacted. It is known only while a NOSPACE alarm
+            is active.
         past: what the keeper remembers.
     """
 

@@ -49,7 +49,10 @@ def decide(now: Situation) -> Decision:
 
 
 def is_fragmented(size: int, in_use: int, options: Options) -> bool:
-    """Return whether the unused part of a database file passes both thresholds."""
+    """Return whether enough of a database file is unused to make it worth defragmenting.
+
+    The unused part must reach both `options.free_bytes` and `options.free_percent`.
+    """
     free = size - in_use
     return in_use > 0 and free >= options.free_bytes and 100 * free >= options.free_percent * size
 
@@ -182,7 +185,10 @@ def _awaits_archive(now: Situation) -> bool:
 
 
 def _shrink_files(now: Situation) -> Decision:
-    """Defragment the members one at a time, then disarm NOSPACE, unless a member stays full."""
+    """Return the next step to defragment the members one at a time and then disarm NOSPACE.
+
+    Neither is done if some member's database would still be too full afterwards.
+    """
     options = now.options
     queue = [member for member in now.members if _gains_room(member, options)]
     if any(

@@ -54,7 +54,7 @@ class Timeline:
         return Timeline(cluster_id, clock, tuple(kept))
 
     def revision_before(self, seconds: float) -> int:
-        """Return the newest revision that is known to be at least this old, or 0."""
+        """Return the newest revision that is known to be at least `seconds` old, or 0."""
         return max((s.revision for s in self.samples if self.clock - s.at >= seconds), default=0)
 
 

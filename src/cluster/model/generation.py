@@ -66,7 +66,7 @@ class SourceDetail:
             restore.
         bump: `high` minus `revision`. Older versions of the charm recorded this instead of `high`.
         previous_token: token of the data that last served clients, which is the rollback target.
-        previous_number: number of that data's generation.
+        previous_number: the number of the generation that `previous_token` identifies.
     """
 
     source: ClassVar[str] = ""
@@ -187,7 +187,8 @@ class Generation:
         detail: how to get the data, and what to roll back to.
         keep: the directory to move the replaced data to, "" to leave it in `kept/`.
         skip_backup: delete the replaced data once this generation is confirmed.
-        confirmed: the leader has seen it healthy. Until then it can be rolled back.
+        confirmed: the Juju leader has seen the new cluster healthy. Until then, the generation can
+            be rolled back.
     """
 
     number: int

@@ -24,8 +24,8 @@ class Step:
         ends_hook: the hook ends after this step. The step writes to a databag, and Juju stores
             that only when the hook succeeds, so nothing may act on it earlier.
         needs_etcd: the step cannot run before etcd is installed.
-        final: the step cannot be undone. The loop observes and plans again just before it, and
-            skips it if it is no longer planned.
+        final: the step cannot be undone. Just before executing such a step, the reconcile loop
+            observes and plans again, and skips the step if the new plan does not include it.
         starts_data: the step installs the data of the committed generation, or starts etcd on it.
             A running hook does not see changes to the leader's `Generation` record. So a hook that
             has been running for a long time leaves such a step to the next hook.
@@ -71,7 +71,7 @@ class Prepare(Step):
 
 @dataclasses.dataclass(frozen=True)
 class Prefetch(Step):
-    """Download the backup that a recovery from total loss would use. A failure is ignored."""
+    """Download the backup that would be restored if all data is lost. A failure is ignored."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -234,7 +234,8 @@ class YieldLeadership(Step):
 class Open(Step):
     """Let clients reach this unit's restored data.
 
-    If `EndHold` has already restarted etcd to accept only the charm, etcd must restart again.
+    A restored etcd first rejects every connection, and can be opened without a restart. But if the
+    `EndHold` step has since restarted etcd to accept only the charm, this step restarts it again.
     """
 
 
@@ -245,7 +246,7 @@ class EndHold(Step):
 
 @dataclasses.dataclass(frozen=True)
 class Compare(Step):
-    """Compare the members' hashes, and arm CORRUPT on each that differs from the majority."""
+    """Compare data hashes, and arm CORRUPT on each member that differs from the majority."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -352,7 +353,7 @@ class DryRun(Step):
 
 @dataclasses.dataclass(frozen=True)
 class SwitchBack(Step):
-    """Start this unit's data with the previous release, and publish why.
+    """Start the previous etcd release on the same data, and publish why the new one failed.
 
     Attributes:
         number: the upgrade's number.

@@ -132,7 +132,8 @@ class Unit:
             takes precedence over the committed generation's.
         kept: token of the data that the committed generation replaced, if the unit retains it.
         failure: why it could not prepare or start a generation.
-        facts: the position of its data. Published only while the cluster has no quorum.
+        facts: the raft position and revision of its data. They are published only while the
+            cluster has no quorum.
         stale: its etcd must restart to pick up a change of configuration or trusted CAs.
         last_started: number of the newest generation that it has ever started, 0 for none. This
             outlives the data, so a unit with a wiped disk cannot bootstrap a second time.
@@ -154,8 +155,9 @@ class Unit:
         release: the release that its data was started or prepared with, "" if it has no data.
         staged: the release that is attached but not yet running there, "" for none.
         before: the release that it can roll back to.
-        fit: number of the last upgrade whose dry run passed there.
-        unfit: an upgrade whose release failed there, in the dry run or at start.
+        fit: number of the last upgrade whose dry run passed on this unit.
+        unfit: the number of an upgrade whose release failed on this unit, and the reason. The
+            release failed either in the dry run or when etcd started.
         borrows: the release that it is requesting from the members before it joins, "" for none.
         lends: the release that it serves to other units.
         believes: short fingerprints of the CAs that its running etcd trusts. Only the old and new
@@ -430,8 +432,8 @@ class View:
         restart_lock: which unit may restart etcd now.
         newest_backup: the newest verified backup, with `high` set to the highest revision that any
             backup records. None if there is none or the remote was not checked.
-        bootstrap_blocker: why the backups on the remote forbid an empty cluster, "" if they do
-            not.
+        bootstrap_blocker: why an empty cluster must not be bootstrapped, judging by the backups on
+            the remote. It is "" if they give no such reason.
         old_members_serving: reachable members of an earlier generation that are still serving.
             Checked only while the committed generation is unconfirmed.
         published_no_quorum: `Unit.unanswered` is set in the databag that other units can read. A

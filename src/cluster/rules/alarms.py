@@ -37,7 +37,10 @@ def is_disputed(view: View) -> bool:
 
 
 def compare_members(view: View) -> Steps | None:
-    """Leader: find the corrupt member if a CORRUPT alarm names none and a majority is healthy."""
+    """Leader: compare the members' data if a CORRUPT alarm does not say which member is corrupt.
+
+    The comparison runs only if a majority of the voters is healthy.
+    """
     if view_model.UNATTRIBUTED_CORRUPT not in view.etcd.alarms:
         return None
     voters = queries.voters(view)
@@ -46,10 +49,10 @@ def compare_members(view: View) -> Steps | None:
 
 
 def disarm_leftovers(view: View) -> Steps | None:
-    """Disarm the alarms of removed members. etcd keeps them, and they block writes.
+    """Disarm the alarms of removed members, because etcd keeps such alarms and they block writes.
 
-    Alarms are left alone while a restore is unconfirmed. Older versions of the charm put such an
-    alarm into restored data on purpose, to block writes until then.
+    During a restore, this waits until the leader confirms it as healthy. Older versions of the
+    charm put such an alarm into restored data on purpose, to block writes until that confirmation.
     """
     if not view.etcd.alarms or view.etcd.members is None:
         return None

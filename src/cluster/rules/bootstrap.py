@@ -102,7 +102,7 @@ def recover_from_backup(view: View) -> Steps | None:
 
 
 def prefetch_backup(view: View) -> Steps | None:
-    """Download the backup early, while the charm waits to be sure that all data is lost."""
+    """Download the newest backup in advance, while the charm waits to be sure all data is lost."""
     generation = view.generation
     if generation is None or not generation.confirmed or view.proposal is not None:
         return None
@@ -189,7 +189,10 @@ def _from_attached_storage(view: View) -> Steps | None:
 
 
 def _from_best(view: View) -> Steps | None:
-    """Propose a recovery from the newest data. Only an operator may choose older data."""
+    """Propose a recovery from the unit with the newest data.
+
+    The charm never falls back to a unit with older data. Only an operator may choose such a unit.
+    """
     chosen = best_survivor(view)
     if chosen is None or (chosen.failure and view.elapsed(RETRY_TIMER) <= view.policy.quorum_wait):
         return None
@@ -231,7 +234,8 @@ def _empty_generation(view: View, founders: tuple[Founder, ...]) -> Generation:
 def _propose_backup(view: View, detail: SourceDetail) -> Steps | None:
     """Propose an automatic restore of a backup.
 
-    After a failure, wait for `REFETCH_DELAY`, because a cause such as a full disk can last days.
+    If a unit has reported a failure, wait for `REFETCH_DELAY` before proposing the restore again.
+    A cause such as a full disk can last for days, and each attempt downloads the backup.
     """
     if any(u.failure for u in view.units) and view.elapsed(RETRY_TIMER) <= REFETCH_DELAY:
         return None

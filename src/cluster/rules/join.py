@@ -66,7 +66,11 @@ def describe_release_wait(view: View) -> str:
 
 
 def obtain_release(view: View) -> Steps | None:
-    """Fetch the etcd release that the members run, unless local data needs the current one."""
+    """Fetch the etcd release that the members run, so that this unit can join them.
+
+    Do nothing if this unit has prepared or retained data that it may still start, because that
+    data needs the release that the unit has now.
+    """
     if (
         not _needs_to_join(view)
         or rollout.blocks_joining(view)
@@ -79,8 +83,9 @@ def obtain_release(view: View) -> Steps | None:
 def remove_previous_member(view: View) -> Steps | None:
     """Remove the member that this unit ran before it lost its data.
 
-    This also runs during a downgrade. The downgrade waits for all members while this unit waits
-    for the downgrade, so they would otherwise deadlock.
+    This rule also applies during a downgrade, although the unit cannot rejoin until the downgrade
+    ends. The downgrade waits for all members to be healthy, so it would never end while the old
+    member is still listed.
     """
     if not _needs_to_join(view):
         return None
@@ -96,10 +101,11 @@ def remove_previous_member(view: View) -> Steps | None:
 
 
 def join(view: View) -> Steps | None:
-    """Add this unit as a learner, start it with the exact member list, and let it catch up.
+    """Add this unit as a learner, start its etcd, and let it catch up.
 
-    If the list has changed meanwhile, etcd does not start. The next plan finds the learner in the
-    list and starts it again.
+    etcd must be started with the cluster's exact member list, and it does not start if that list
+    has changed since it was read. The next plan then finds the learner already added, and starts
+    etcd again with the current list.
     """
     if not may_join(view) or view.generation is None:
         return None
@@ -144,7 +150,7 @@ def join_queue(view: View) -> tuple[str, ...]:
 
 
 def queue_timer_key(view: View) -> str:
-    """Return the key of the timer that measures how long the first unit in the join queue takes.
+    """Return the key of the timer that runs while one unit is at the front of the join queue.
 
     The timer restarts whenever another unit reaches the front of the queue.
     """
@@ -157,7 +163,11 @@ def join_limit_reached(view: View) -> bool:
 
 
 def promote(view: View) -> Steps | None:
-    """Promote this unit's learner once it is in sync. The leader does it if the unit does not."""
+    """Promote the learner to a voter once it is in sync.
+
+    The learner's own unit does this. If that unit has not done it within `Policy.queue_wait`, the
+    Juju leader does.
+    """
     member = queries.learner(view)
     if member is None or not in_sync(view, member) or queries.waits_for_lock_holder(view):
         return None

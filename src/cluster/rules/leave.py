@@ -90,10 +90,10 @@ def describe_wait(view: View) -> str:
 
 
 def _recovery_can_spare(view: View) -> bool:
-    """Return whether an automatic recovery is waiting for this unit and does not need its data.
+    """Return whether this departing unit may leave so that an automatic recovery can proceed.
 
-    That is so if a remaining unit has data at least as new, or if the cluster never served
-    clients.
+    The recovery waits for departing units. This unit may leave if its data is not needed: either a
+    remaining unit has data that is at least as new, or the cluster never served clients.
     """
     if not quorum_loss.is_choosing_survivor(view):
         return False

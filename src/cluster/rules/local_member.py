@@ -65,9 +65,11 @@ def start_generation(view: View) -> Steps | None:
 
 
 def may_bootstrap(view: View, generation: Generation) -> bool:
-    """Return whether this unit may start as an initial member of the generation.
+    """Return whether this unit may start etcd as an initial member of a new or restored cluster.
 
-    The generation record must name the unit, and etcd's member list, if there is one, must agree.
+    `generation`, the leader's record of that cluster, must list the unit as an initial member. If
+    the cluster already responds, its member list must match that record and show that this unit's
+    member has never started.
     """
     own = queries.own_unit(view)
     founder = generation.founder(view.me)
@@ -147,7 +149,10 @@ def stop_without_data(view: View) -> Steps | None:
 
 
 def replace_bad_data(view: View) -> Steps | None:
-    """Move unusable data aside if the others have quorum. The unit then rejoins as a learner."""
+    """Move this unit's unusable data aside, if the other members have quorum without this one.
+
+    The unit then rejoins as a learner.
+    """
     if view.etcd.members is None or not queries.has_committed_data(view, queries.own_unit(view)):
         return None
     if queries.reported_failure(view):

@@ -58,11 +58,11 @@ def prepare_timeout(proposal: Generation, policy: Policy) -> float:
 
 
 def _prepare_timed_out(view: View, proposal: Generation) -> bool:
-    """Return whether preparing the restore has timed out.
+    """Return whether the units have taken too long to prepare the data for a restore.
 
-    The limit is `prepare_timeout`. Once the first unit has prepared its data, the limit can shrink
-    to twice the time that this unit took plus `Policy.prepare_lag`, but not below
-    `Policy.prepare_deadline`.
+    The time limit is `prepare_timeout` until the first unit has prepared its data. A second limit
+    then applies too: twice the time that the first unit took, plus `Policy.prepare_lag`. This
+    second limit is never less than `Policy.prepare_deadline`.
     """
     waited, limit = (
         view.elapsed(proposal_timer_key(proposal)),
@@ -126,11 +126,12 @@ def commit(view: View) -> Steps | None:
 
 
 def _rollback_target(old: Generation) -> tuple[str, int]:
-    """Return the token and number of the generation that a failed restore would roll back to.
+    """Return the token and number of the cluster that a failed restore would roll back to.
 
-    That is the last generation that served clients. An unconfirmed generation served no clients
-    and may never have started. So if the current generation is unconfirmed, the target is the data
-    that it replaced, which may still be running. If it replaced nothing, there is no target.
+    The target is the last cluster that served clients, which is normally the current one (`old`).
+    But if `old` itself comes from an unconfirmed restore or recovery, it has served no clients and
+    may never have started. The target is then the cluster that `old` replaced, which may still be
+    running. If `old` replaced nothing, there is no target.
     """
     if old.closed:
         return old.detail.previous_token, old.detail.previous_number
@@ -138,10 +139,10 @@ def _rollback_target(old: Generation) -> tuple[str, int]:
 
 
 def rollback_token(view: View) -> str:
-    """Return the token of the data that the last restore replaced, if a unit still has that data.
+    """Return the token of the data that the last restore replaced, or "" if no unit has that data.
 
-    Otherwise return "". No rollback is possible then: either the new generation starts, or the
-    operator restores again.
+    Without that data, no rollback is possible. Either the restored cluster starts, or the operator
+    must restore again.
     """
     token = view.generation.detail.previous_token if view.generation is not None else ""
     held = {view.disk.token, *view.disk.kept}
@@ -150,10 +151,11 @@ def rollback_token(view: View) -> str:
 
 
 def roll_back(view: View) -> Steps | None:
-    """Leader: undo a failed restore or recovery by committing a generation with the old data.
+    """Leader: undo a failed restore or recovery by telling all units to start the old data again.
 
-    If another unit has seen a quorum of the new generation, `confirm` applies instead. A leader
-    that is cut off must not undo a restore that works for all other units.
+    A timeout causes no rollback if another unit has seen the restored cluster reach quorum. The
+    `confirm` rule applies instead, because a Juju leader that is cut off must not undo a restore
+    that works for all other units.
     """
     generation = view.generation
     if generation is None or generation.confirmed or generation.source not in _REPLACING:
@@ -310,7 +312,11 @@ def hold_time_left(view: View) -> float:
 
 
 def end_hold(view: View) -> Steps | None:
-    """Let the charm reach a restored member, if the restore is not confirmed in time."""
+    """Restart a restored etcd to let the charm in, if the restore is not confirmed in time.
+
+    A restored etcd first rejects every connection. The charm must be able to query it to find out
+    why the restored cluster is not healthy yet.
+    """
     current = queries.has_committed_data(view, queries.own_unit(view))
     return (steps.EndHold(),) if current and hold_time_left(view) <= 0 else None
 
@@ -350,10 +356,11 @@ def _drop_founders(
     left: tuple[Founder, ...],
     reason: str,
 ) -> steps.Propose:
-    """Withdraw a proposal that has lost an initial member, or propose it again with the rest.
+    """Withdraw a proposed restore or recovery that has lost one of its initial members.
 
-    A restore is proposed again only if the old cluster has no quorum, and the units that are left
-    out are too few to keep the old cluster running behind a network partition.
+    A restore is instead proposed again with the remaining initial members (`left`) if two
+    conditions hold. The old cluster must have no quorum. And the units outside `left` must be too
+    few to keep the old cluster running behind a network partition.
     """
     old = view.generation.token if view.generation is not None else ""
     alone = view.etcd.members is None and not quorum_loss.old_cluster_may_serve(view, old, left)

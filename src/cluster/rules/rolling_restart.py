@@ -16,9 +16,10 @@ if TYPE_CHECKING:
 
 
 def grant_lock(view: View) -> Steps | None:
-    """Leader: grant the restart lock to the next unit, once it is free and quorum will hold.
+    """Leader: grant the restart lock to the next unit whose restart would not cost quorum.
 
-    The units cannot agree on this among themselves, because each sees the others' databags late.
+    The lock must be free, or its holder must have timed out. The Juju leader decides because the
+    units cannot agree on an order themselves: each sees the others' databags only after a delay.
     """
     if len(view.etcd.members or ()) < 2:
         return None
@@ -76,7 +77,10 @@ def _wants_lock(view: View, unit: Unit) -> bool:
 
 
 def needs_polling(view: View) -> bool:
-    """Return whether the leader must poll because a unit wants the lock, which may time out."""
+    """Return whether the Juju leader must poll because a unit wants the restart lock.
+
+    Juju sends no event when the lock's holder times out.
+    """
     return view.leader and any(_wants_lock(view, u) for u in queries.alive_units(view))
 
 
@@ -123,10 +127,11 @@ def restart(view: View) -> Steps | None:
 
 
 def _drain_time_left(view: View, member: Member) -> float:
-    """Return the seconds until the load balancer has dropped this unit's member, or 0.
+    """Return the seconds to wait before a restart, for the load balancer to stop using the member.
 
-    The leader takes the member out of the pool in the same hook that grants it the lock. The wait
-    is fixed, so a load balancer that is slow or down cannot delay the restart further.
+    Return 0 if no wait is needed. The Juju leader takes the member off the load balancer's list in
+    the same hook that grants this unit the restart lock. The wait has a fixed length, so a load
+    balancer that is slow or down cannot delay the restart further.
     """
     if not (view.balanced and queries.holds_lock(view) and queries.counts_for_quorum(member)):
         return 0.0
@@ -142,9 +147,10 @@ def _should_release_lock(view: View) -> bool:
 def _is_isolated_by_move(view: View, member: Member) -> bool:
     """Return whether this unit's etcd runs at its new address but has no contact with the cluster.
 
-    This happens when the raft leader has moved too: each member dials the other's old address. The
-    restart lock is granted only when the other members are healthy, so the new URL is registered
-    without the lock. That is safe, because this member takes no part in the cluster yet.
+    This happens when the raft leader's address has changed too: each member dials the other's old
+    address. The restart lock is granted only when the other members are healthy, so this unit may
+    never get it. The caller therefore registers the new peer URL without the lock. That is safe,
+    because this member takes no part in the cluster yet.
     """
     etcd = view.etcd
     running = etcd.service is Service.RUNNING and not etcd.stale

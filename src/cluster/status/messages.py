@@ -334,7 +334,7 @@ def _unreported_advice(view: View) -> str:
 
 
 def _reconnect_advice(view: View) -> str:
-    """Return advice about units that this one cannot reach, which may still be healthy."""
+    """Return advice on reconnecting other units that are unreachable but may be healthy."""
     unreported = {u.name for u in queries.unreported_units(view)}
     others = [u for u in view.units if u.name != view.me and u.name not in unreported]
     names = ", ".join(u.name for u in others if not u.started) or ", ".join(u.name for u in others)

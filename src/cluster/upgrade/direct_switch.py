@@ -46,10 +46,10 @@ def switch_empty_unit(view: View) -> Steps | None:
 
 
 def has_startable_data(view: View) -> bool:
-    """Return whether this unit may still start prepared or retained data.
+    """Return whether this unit may still start etcd on data in `prepared/` or `kept/`.
 
-    Such a unit must keep its current etcd release, because no other release was tested on that
-    data.
+    Such data was prepared for a restore or a recovery, or is retained for a rollback. The unit
+    must keep its current etcd release, because no other release was tested on that data.
     """
     record, proposal, disk = view.generation, view.proposal, view.disk
     if proposal is not None and proposal.token in disk.prepared:
@@ -68,10 +68,11 @@ def _only_backups_remain(view: View) -> bool:
 
 
 def patch_failed_member(view: View) -> Steps | None:
-    """Switch a failed etcd to a later patch release, when no rolling upgrade can reach it.
+    """Switch a failed etcd to a later patch release, if a rolling upgrade cannot do so.
 
-    A rolling upgrade needs the restart lock. The lock is never granted without quorum, or while an
-    upgrade is waiting for this failed member and the member cannot roll back.
+    A rolling upgrade needs the restart lock, and in two cases this unit would never get the lock.
+    One is that the cluster has no quorum. The other is that an upgrade is waiting for this failed
+    member, and the member cannot roll back.
     """
     if view.etcd.service is not Service.FAILED or view.disk.token is None:
         return None
@@ -88,9 +89,9 @@ def may_join(view: View, release: str) -> bool:
     """Return whether a unit with this release may join the current members.
 
     The release must have the members' minor version, or be a direct upgrade from it. During an
-    upgrade or downgrade, it is also checked against the older of the two versions. etcd's cluster
-    version can be that older version even while no member runs it, and a unit may have rolled back
-    without reporting that yet.
+    upgrade or downgrade, the same must also hold for the older of the source and target versions,
+    even if no member seems to run that version. etcd's cluster version can still be the older one,
+    and a unit may have rolled back without reporting that yet.
     """
     record = rollout.current_record(view)
     answered = [member.version for member in view.etcd.members or () if member.version]

@@ -57,7 +57,7 @@ def _lowest_minor(view: View) -> versions.MinorVersion | None:
 
 
 def fetch_release(view: View) -> Steps | None:
-    """Get the members' release for this joining unit, if its own is not compatible."""
+    """Get the etcd release that the members run, if this unit cannot join with its own release."""
     here = view.releases
     release = "" if is_compatible(view, here.active) else members_release(view)
     if not release:

@@ -97,10 +97,11 @@ def needs_restart(view: View, unit: Unit) -> bool:
 
 
 def due_release(view: View) -> str:
-    """Return the release to switch to if this unit restarts now, or "".
+    """Return the etcd release that this unit should switch to if it restarts now, or "" for none.
 
-    A restart that applies new options never switches the release. The restart lock for it may have
-    been granted while the cluster was unhealthy, and an upgrade needs a healthy cluster.
+    A restart that applies new options never switches the release. The unit may have been granted
+    the restart lock for those options while the cluster was unhealthy, and an upgrade needs a
+    healthy cluster.
     """
     record = current_record(view)
     if record is None or not record.phase.in_progress or record.paused:
@@ -153,7 +154,10 @@ def _settled(view: View) -> bool:
 
 
 def settles_in(view: View) -> float:
-    """Return the seconds left of the pause between two upgrade restarts, or infinity if none."""
+    """Return the seconds left in the pause between two members' restarts during an upgrade.
+
+    Return infinity if no such pause is running.
+    """
     record = current_record(view)
     if record is None or not record.phase.in_progress or not preflight.all_healthy(view):
         return math.inf
@@ -197,7 +201,10 @@ def timer_keys(view: View) -> tuple[str, ...]:
 
 
 def needs_polling(view: View) -> bool:
-    """Return whether this unit must poll during an upgrade, as the leader or the lock holder."""
+    """Return whether this unit must poll because an upgrade is in progress.
+
+    Only the Juju leader and the unit that holds the restart lock poll.
+    """
     record = current_record(view)
     return (
         record is not None
@@ -258,8 +265,9 @@ def enable_downgrade(view: View) -> Steps | None:
     """Have etcd convert every member's data for the older release, before any unit switches.
 
     The rule waits until all members are healthy, because a missing member's data would not be
-    converted. It also waits for other changes to the cluster. Its step ends the hook, so it would
-    keep the later rules from repairing a member or finishing such a change.
+    converted. It also waits until other changes to the cluster have finished. The
+    `EnableDowngrade` step ends the hook, so planning it too early would keep later rules from
+    repairing a member or finishing such a change.
     """
     record = current_record(view)
     if record is None or record.phase is not Phase.LOWERING or record.paused:
@@ -383,10 +391,11 @@ def dry_run(view: View) -> Steps | None:
 
 
 def switch_back(view: View) -> Steps | None:
-    """Return to the previous release on the same data if the new one does not start.
+    """Return to the previous etcd release on the same data if the new release does not start.
 
-    This needs no lock, even during a rollback. The lock is granted only when all members are
-    healthy, and this member stays unhealthy until it has switched back.
+    The unit does not wait for the restart lock, even while the other units are rolling back. The
+    lock is granted only when all members are healthy, and this member stays unhealthy until it has
+    switched back.
     """
     record = current_record(view)
     if record is None or record.phase not in (Phase.ROLLING, Phase.RETURNING):
