@@ -50,7 +50,10 @@ class CharmInterface(Charm, Protocol):
         ...
 
     def reconcile(self, node: Node, recover: str | None = None) -> None:
-        """Reconcile the unit. `recover` names the unit to recover the cluster from."""
+        """Reconcile the unit.
+
+        If `recover` is a unit name, also start a recovery from quorum loss with that unit's data.
+        """
         ...
 
 
@@ -72,8 +75,9 @@ class ActionGroup(ops.Object):
     ) -> None:
         """Raise RefusedError unless this unit is the Juju leader.
 
-        The message gives the same command for the leader. The command repeats `params`, because
-        without them it could do something else, such as restore a different backup.
+        The error message shows the `juju run` command that runs the action on the leader. That
+        command includes `params`, because without them the action could do something else, such as
+        restore a different backup.
         """
         if not self._charm.peers.is_leader():
             known = self._etcd.meta.actions[action].parameters

@@ -190,7 +190,8 @@ class Actions(action_base.ActionGroup):
         """Run the pre-upgrade checks or, with `confirm`, start an upgrade or a downgrade."""
         self.require_leader(action, params)
         node = self._charm.build_node()
-        node.state.ready = True  # Otherwise the observer does not contact etcd.
+        # `Observer` contacts etcd only if the unit is marked as ready.
+        node.state.ready = True
         view = Observer(node, self._charm.build_backups(node)).build_view(leader=True)
         if not params.get("confirm"):
             return operations.pre_upgrade_check(view).as_results()
@@ -246,7 +247,8 @@ class Actions(action_base.ActionGroup):
                 "See juju status"
             )
         committed, own = node.peers.generation(), node.root.inspect_disk(facts=True)
-        # A unit that has been off since before the last restore still reports the replaced data.
+        # Ignore units that have been off since before the last restore. They still report the data
+        # that the restore replaced.
         current = [u for u in node.peers.units() if not committed or u.token == committed.token]
         disks = {u.name: u.facts for u in current if u.alive and u.facts}
         ours = not committed or own.token == committed.token
@@ -262,7 +264,8 @@ class Actions(action_base.ActionGroup):
         # These are the units on whose data etcd cannot start.
         broken = {u.name for u in current if u.broken}
         best = max(disks, key=lambda name: (name not in broken, disks[name]))
-        # Accept the member name too, because the result lists the disks under that name.
+        # Accept a member name (`etcd-0`) as well as a unit name (`etcd/0`), because the action's
+        # result lists each unit's data under its member name.
         unit = re.sub(r"-([0-9]+)$", r"/\1", params["unit"].strip().lower()) or best
         if unit not in disks:
             raise RefusedError(
@@ -283,7 +286,8 @@ class Actions(action_base.ActionGroup):
         self._charm.reconcile(node, recover=unit)
         if node.peers.proposal() is None and node.state.members is not None:
             raise RefusedError(_HAS_QUORUM)
-        if node.peers.proposal() is None:  # the planner had a more urgent step
+        # If no recovery was proposed, the planner chose a more urgent step instead.
+        if node.peers.proposal() is None:
             raise RefusedError(
                 f"The recovery from {unit} did not start. See juju status for the cause, then "
                 "try again"

@@ -18,7 +18,7 @@ def show(known: Endpoints, form: str, domain: str, *, members: bool) -> CommandR
         known: the endpoints that the charm publishes.
         form: a name or an alias from `endpoint_formats.FORMATS`.
         domain: the domain of DNS records, or "".
-        members: print the members even if there is a stable address.
+        members: print the members' own addresses even if the cluster has a stable address.
 
     Raises:
         OperatorError: a parameter is invalid, or no member has started yet.

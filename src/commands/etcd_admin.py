@@ -39,7 +39,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
 _START_WAIT = 20.0  # seconds to wait for etcd to be ready after a restart
-_CHARM_TIMEOUT = 600.0  # seconds for the charm to handle a request, apart from reading a file
+# Seconds that the charm has to handle a request, not counting the time to read a snapshot file.
+_CHARM_TIMEOUT = 600.0
 # The number of times that the charm reads or writes a whole snapshot file to copy and verify it.
 _PASSES = 6
 _INTERRUPTED = 130  # the shell's exit code for Ctrl-C
@@ -75,7 +76,10 @@ def _endpoints(
 
 
 def _endpoint_subcommand(call: Callable[[AdminConfig], CommandResult]) -> Callable[..., Any]:
-    """Wrap a subcommand of `endpoint` so that it rejects the flags of `endpoint` itself."""
+    """Wrap a subcommand of `endpoint` to reject `--format`, `--domain` and `--members`.
+
+    These flags apply only when `endpoint` is run without a subcommand.
+    """
 
     def run(place: AdminConfig, **flags: Any) -> CommandResult:
         if flags:
@@ -128,7 +132,9 @@ def _snapshot(place: AdminConfig, target: str, file: str = "") -> CommandResult:
         if os.path.lexists(file):
             raise errors.TargetError(f"{file} exists already. Remove it, or choose another name")
         target, name = os.path.split(file)
-    previous = os.umask(0o022)  # `juju scp` must enter new directories; the file stays private
+    # Make new directories accessible to other users, so that `juju scp` can enter them. The
+    # snapshot file itself stays private.
+    previous = os.umask(0o022)
     try:
         info = restore.save_snapshot(place.client, _data_root(), target, name)
     finally:
@@ -166,7 +172,8 @@ def _backup_diff(
 
 def _backup_list(backups: Operations, cluster_name: str) -> CommandResult:
     result = operations.backup_list(backups, cluster_name)
-    # An empty JSON list has no record to carry the problems, so print them separately.
+    # In JSON output, problems are fields of the first backup's record. If there are no backups,
+    # there is no such record, so print the problems separately.
     if not result.data and "problems" in result.results:
         _progress(result.results["problems"])
     return result
@@ -184,7 +191,11 @@ def _backup_pin(backups: Operations, wanted: str, label: str) -> CommandResult:
 
 
 def _undelete(place: AdminConfig, **parameters: Any) -> CommandResult:
-    """Run undelete. Without `--confirm`, also print the command that applies the same result."""
+    """Run `undelete`.
+
+    Without `--confirm`, the keys are only listed. The output then includes the command that
+    restores exactly those keys.
+    """
     request = undelete.Request(**parameters)
     site = Site(place.client, _backups, _data_root().path / "backup", place.quota)
     result = undelete.run(site, request)
@@ -273,7 +284,11 @@ def _restore(
 
 
 def _expected_size(path: str | None, place: AdminConfig) -> int:
-    """Return how many bytes the charm may have to verify."""
+    """Return the expected size in bytes of the snapshot at `path`, or 0 if it is unknown.
+
+    The charm has to verify that many bytes. A packed file is assumed to unpack to at least the
+    database quota.
+    """
     with contextlib.suppress(OSError):  # the charm reports an unreadable file later
         if path:
             size = pathlib.Path(path).stat().st_size
@@ -284,7 +299,8 @@ def _expected_size(path: str | None, place: AdminConfig) -> int:
 def _confirm_restore(params: dict[str, Any], seconds: float) -> dict[str, Any]:
     """Show what would be restored, and return parameters that restore exactly that.
 
-    `latest` and `10m` may mean something else by the time the person has answered.
+    A backup ID of `latest` or a relative time such as `10m` may select different data by the time
+    the operator has confirmed. So they are replaced by the exact backup ID or revision.
     """
     planned = _ask_charm({**params, admin_command.PREVIEW_KEY: True}, seconds)
     kept = "deleted afterwards" if params["skip-backup"] else "kept on each unit"
@@ -586,7 +602,8 @@ def _add_restore_commands(add: Callable[..., argparse.ArgumentParser]) -> None:
         )  # fmt: skip
         cmd.add_argument("--path", type=_absolute, help="a snapshot file or folder on this unit")
         _add_point_in_time(cmd)
-        cmd.set_defaults(time_text=None, revision=None)  # so that an empty --time can be rejected
+        # Default to None, so that an empty --time differs from a missing one and is rejected.
+        cmd.set_defaults(time_text=None, revision=None)
         _add_cluster_name(cmd)
         cmd.add_argument(
             "--target", default="", help="the directory in which to keep the data that is replaced"

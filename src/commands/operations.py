@@ -74,9 +74,10 @@ class CommandResult:
 def _with_summary(
     records: list[dict[str, Any]], summary: Mapping[str, Any]
 ) -> list[dict[str, Any]]:
-    """Add fields that describe the whole list to its first record.
+    """Return `records` with the fields of `summary` added to the first record.
 
-    Existing programs expect the JSON to be a list of records, so it cannot get a top-level field.
+    `summary` describes the whole list. It cannot go at the top level of the JSON output, because
+    existing programs expect that output to be a list of records.
     """
     return [{**records[0], **summary}, *records[1:]] if records else records
 
@@ -196,8 +197,8 @@ def defrag(
         wanted: the only member to defragment, or "" for all.
         local_member: this unit's member, which is not defragmented while a backup reads from it.
         say: receives a message for each member.
-        in_action: the caller is a Juju action. It blocks hooks, so members cannot be taken out of
-            the load balancer.
+        in_action: whether the caller is a Juju action. No hook can run during an action, so the
+            members cannot be taken out of the load balancer while they are defragmented.
     """
     if in_action and drain.is_balanced():
         say(
@@ -240,7 +241,7 @@ def describe_snapshot(info: SnapshotInfo, unit: str) -> CommandResult:
 
 
 def pre_upgrade_check(view: View) -> CommandResult:
-    """Run the checks for switching all units to their staged etcd release."""
+    """Check whether all units can switch to the etcd release that is staged on them."""
     found, record = preflight.run_checks(view), rollout.new_record(view)
     rows = [(gate.name, gate.problem or "yes") for gate in found]
     data = [{"gate": gate.name, "problem": gate.problem} for gate in found]
@@ -421,9 +422,10 @@ def _compare(
 
 
 def resolve_diff_paths(revision: int, time_text: str, path: str, save_to: str) -> tuple[str, str]:
-    """Return the snapshot to compare and the file to write, each "" if there is none.
+    """Return the path of the snapshot to compare, and the path to save the differences to.
 
-    With a time or a revision, `path` is another name for `save-to`. Otherwise it is the snapshot.
+    Either path is "" if it does not apply. If a time or a revision is given, the `path` parameter
+    is an alias of `save-to`. Otherwise `path` is the snapshot to compare.
 
     Raises:
         BackupError: the parameters contradict each other, or name nothing to compare.

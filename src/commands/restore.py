@@ -1,4 +1,4 @@
-"""The `restore` command: choose the source, check it, propose it, and say what will happen."""
+"""The `restore` command: choose and check the data, start the restore, and describe it."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ class Source:
 
     @property
     def fingerprint(self) -> str:
-        """Return text that changes if different data would be restored."""
+        """Return a string that identifies the data to restore. Different data changes it."""
         detail = self.detail
         content = detail.cluster if isinstance(detail, PointInTime) else detail.sha256
         return f"{content}:{detail.revision}:{detail.carries}"
@@ -101,7 +101,7 @@ def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:
         errors.Error: the restore was not started, and nothing was changed.
     """
     node = charm.build_node()
-    # A large file takes long to read, so keep the leadership lease meanwhile.
+    # Reading a large snapshot file takes a long time, so keep the Juju leadership lease meanwhile.
     with charm.peers.tracking_leadership(), _open_source(charm, node, params) as found:
         source = _keep_authentication(node, found)
         if params.get(admin_command.CONFIRMED_KEY, source.fingerprint) != source.fingerprint:
@@ -121,7 +121,9 @@ def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:
             results = _results(source, proposal, warning, "nothing was changed yet")
             return {**results, "fingerprint": source.fingerprint}
         restore.start_share(node, proposal, source.unpacked)
-    fast_path.invalidate()  # otherwise the next update-status could report active again
+    # Make the next update-status hook do a full reconcile. Otherwise it could set the status back
+    # to active.
+    fast_path.invalidate()
     charm.peers.set_proposal(proposal)
     charm.peers.set_state("withdrawn", "")
     # A script that waits for active must not see the status from before the restore.

@@ -1,7 +1,8 @@
 """Wait for the outcome of a restore, for `etcd-admin restore --wait`.
 
-The charm records the state of the generations in `launcher.PLACE` on every reconcile. Polling that
-file runs no hooks, which would compete with the restore for Juju's machine lock.
+On every reconcile, the charm writes the state of the current cluster and of any restore to the
+file `launcher.PLACE`. This module polls that file instead of running hooks, because hooks would
+compete with the restore for Juju's machine lock.
 """
 
 from __future__ import annotations

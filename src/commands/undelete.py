@@ -56,7 +56,10 @@ class Request:
         return Selection.parse(self.prefix, self.namespace, self.include, self.exclude)
 
     def selection_params(self) -> dict[str, str]:
-        """Return the given parameters that select keys, to repeat them in the next command."""
+        """Return the non-empty parameters that select keys, such as `prefix`.
+
+        They are repeated in the command that the output suggests to the operator.
+        """
         params = {
             "prefix": self.prefix,
             "namespace": self.namespace,
@@ -176,7 +179,7 @@ def _first_deletion(findings: Findings, selection: Selection) -> Terminating | N
 
 
 def _better_revision(first: Terminating | None) -> int:
-    """Return the last revision before a deletion began, or 0 if it is unknown."""
+    """Return the revision just before Kubernetes began to delete `first`, or 0 if unknown."""
     return first.began - 1 if first and first.began else 0
 
 

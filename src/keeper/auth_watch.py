@@ -22,7 +22,8 @@ if TYPE_CHECKING:
 log = logging.getLogger("etcd-keeper")
 
 _POLL = 5.0  # seconds between two polls while authentication is recorded as disabled
-# Seconds between two triggered hooks, and between two polls while authentication is enabled.
+# The minimum seconds between two hooks that this module triggers. This is also the polling
+# interval while authentication is enabled.
 _SLOW = 60.0
 
 

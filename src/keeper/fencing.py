@@ -67,7 +67,8 @@ class KnownPeers:
 
     def to_json(self) -> str:
         """Return the contents of the file."""
-        return json.dumps(_KNOWN.to_object(self), indent=1) + "\n"  # unsorted: `former` is ordered
+        # Do not sort the keys, because `former` lists the members from oldest to newest.
+        return json.dumps(_KNOWN.to_object(self), indent=1) + "\n"
 
     @classmethod
     def read(cls, path: pathlib.Path | None = None) -> KnownPeers | None:
@@ -196,9 +197,9 @@ class FenceGuard:
     def _own_generation(self, stamp: Stamp) -> GenerationId:
         """Return the cluster generation that this unit serves. Each restore starts a new one.
 
-        This is normally the generation in the data's stamp. But after a restore is rolled back,
-        the old data is served under a higher generation number, which is read from the peer
-        certificate.
+        The generation is normally read from `stamp`, the record that identifies the data on disk.
+        But after a restore is rolled back, the old data is served under a higher generation
+        number. That number is read from this unit's peer certificate.
         """
         own = GenerationId.of(stamp.generation, stamp.token)
         with contextlib.suppress(OSError, ValueError, KeyError, TypeError):

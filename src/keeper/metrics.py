@@ -46,7 +46,9 @@ CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 _ETCD_TIMEOUT = 3.0  # seconds per request; a scrape's three requests fit in Prometheus's 10 s
 _SCRAPER_TIMEOUT = 10.0  # seconds that a scraper has to send its request
 _POLL = 5.0  # seconds between the server's checks for a shutdown
-_MAX_THREADS = 32  # limit for the whole keeper process, which uses about ten for other work
+# New connections are rejected while the keeper process has this many threads. About ten threads do
+# work other than serving metrics.
+_MAX_THREADS = 32
 _DAY = 86400
 _MAX_ERROR_LENGTH = 200  # characters of an error message that go into a label
 _VERSION = re.compile(r'^etcd_server_version\{server_version="([^"]+)"\} 1$', re.MULTILINE)
@@ -159,7 +161,10 @@ def _faults(faults: Iterable[Fault]) -> _Gauge:
 
 
 def _disk(free: int | None) -> Iterable[_Gauge]:
-    """Yield the free space, even while etcd is down: a full disk may be the cause."""
+    """Yield the metric for the free space on etcd's data disk.
+
+    It is reported even while etcd is down, because a full disk may be the cause.
+    """
     if free is not None:
         help_text = "Free space on etcd's data disk, in bytes."
         yield _gauge("etcd_charm_disk_free_bytes", help_text, free)
@@ -208,7 +213,10 @@ def _cluster(
 
 
 def _reachability(sight: Reachability | None) -> Iterable[_Gauge]:
-    """Yield metrics about all members, so that a dead machine is reported by the other units."""
+    """Yield metrics that say which members respond to this unit.
+
+    A dead machine cannot report its own failure, so each unit reports on all members.
+    """
     if sight is None:
         return
     yield _Gauge(

@@ -23,11 +23,16 @@ _NO_PROGRAM = 203  # systemd's exit code for a missing executable (systemd.exec)
 _REMOVAL_GRACE = 3  # seconds for which the unit's directory must be missing to count as removed
 _FIRST_UNPRIVILEGED_PORT = 1024
 _HOMES = ("/home", "/root", "/run/user")
-_BASE_MEMORY = 384 << 20  # bytes for the keeper and its children, except a temporary etcd
+# The memory limit in bytes for the keeper and its child processes. Memory for the temporary etcd
+# that verifies a backup is added to this.
+_BASE_MEMORY = 384 << 20
 
 
 def install(charm_dir: pathlib.Path) -> None:
-    """Install the unit file early, so that later hooks need not wait for systemd to reload."""
+    """Install the keeper's systemd unit file before the keeper is configured.
+
+    Later hooks then need not wait for systemd to reload its unit files.
+    """
     workdir = str(service.DATA_ROOT / "backup")
     systemd.ensure_services({UNIT: unit_text(charm_dir, keeper_files.Config.memory, workdir)})
 
@@ -130,8 +135,8 @@ def unit_text(
         charm_dir: the charm's directory.
         memory: the bytes that a verification may use. systemd counts page cache toward the
             limit, and the kernel reclaims that cache when the limit is reached.
-        workdir: the working directory, inside the data root. The sandbox names its parent,
-            because the directory itself is put in place by a rename.
+        workdir: the keeper's working directory, inside the data root. The sandbox grants write
+            access to the parent directory, because `workdir` itself is created by a rename.
         remotes: the remotes, which may be local folders or need local files.
         metrics_port: the port for metrics, or 0 if they are off.
     """
@@ -185,7 +190,11 @@ WantedBy=multi-user.target
 
 
 def _sandbox(workdir: str, remotes: list[Settings], metrics_port: int) -> str:
-    """Return the sandbox options, relaxed only for local remotes, their files, and low ports."""
+    """Return the systemd settings that sandbox the keeper.
+
+    The keeper gets extra access only if a remote is a local folder or needs local files, or if the
+    metrics port is below 1024.
+    """
     folders = tuple(dict.fromkeys(folder for each in remotes for folder in each.local_folders))
     read = [path for each in remotes for path in each.local_files]
     caps = ["CAP_SETUID", "CAP_SETGID", "CAP_KILL"]  # to run and stop children as another user

@@ -33,12 +33,15 @@ log = logging.getLogger("etcd-keeper")
 _DEADLINE = 2.0  # seconds for a status request, and for a read
 _INTERVAL = 4.0  # seconds between two reads
 _STALLED_INTERVAL = 2.0  # seconds between two reads while reads fail
-_WINDOW = 60.0  # seconds of samples on which a diagnosis is based
-_WAKE_GAP = 15.0  # seconds between two hooks, so that a flapping member cannot starve Juju events
+# A stall is diagnosed from the samples taken in this many most recent seconds.
+_WINDOW = 60.0
+# The minimum seconds between two triggered hooks. Otherwise a member that keeps failing and
+# recovering could trigger so many hooks that Juju's own events never run.
+_WAKE_GAP = 15.0
 _REVISION_INTERVAL = 15.0  # seconds between two comparisons of revisions
 _HASH_INTERVAL = 600.0  # minimum seconds between two comparisons of hashes
-# The interval between two comparisons of hashes is at least this many times as long as the last
-# hashing took.
+# The time that the last hashing took, multiplied by this factor, is the minimum interval before
+# hashes are compared again.
 _HASH_COST = 1000
 _RECHECK = 10  # while a fault is reported, hashes are compared this many times as often
 
@@ -180,7 +183,11 @@ class DataWatchdog:
             fault_reports.write(fault_reports.DATA, fault_reports.Report(fault, here.member_id))
 
     def _hash_due(self, comparison: Comparison) -> bool:
-        """Return whether to hash now: on schedule, or at the first sign of different data."""
+        """Return whether to compare the members' data hashes now.
+
+        They are compared at regular intervals, and also at the first sign of different data: a
+        backup fails verification, or the members' revisions differ and no majority agrees.
+        """
         suspicious = comparison.disputed or bool(
             keeper_files.Status.read(self._status).proof_error
         )

@@ -15,7 +15,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 _FIELDS = "minute hour day month weekday"
-# Gaps are measured from a fixed date, so that every unit and every hook gets the same result.
+# The intervals between a cron expression's runs are measured from this fixed date, so that every
+# unit and every hook gets the same result.
 _START = datetime.datetime(2024, 1, 1, tzinfo=datetime.timezone.utc).timestamp()
 _LEAP_CYCLE = 4 * YEAR + DAY
 

@@ -138,7 +138,10 @@ class EtcdOptions:
     lease_checkpoints: bool = _field(False, Option("lease-checkpoints", switch=True))
 
     def etcd_values(self) -> dict[str, Any]:
-        """Return the options by field name, as arguments for another subclass's constructor."""
+        """Return a map from the name of each `EtcdOptions` field to its value.
+
+        The result can be passed as keyword arguments to the constructor of a subclass.
+        """
         return {field: getattr(self, field) for field in OPTIONS}
 
 

@@ -56,7 +56,8 @@ _AMBIGUOUS_ZONES = {
     "pst": "-08:00 (North America) or +08:00 (Philippines)",
 }
 
-# Seconds, or the milli-, micro- and nanoseconds of JSON logs. Ten digits cover 2001 to 2286.
+# Matches a Unix time in seconds, or in milliseconds, microseconds or nanoseconds as in JSON logs.
+# The seconds must have ten digits, which covers the years 2001 to 2286.
 _UNIX = re.compile(r"@?([0-9]{10})(?:\.([0-9]{1,9})|((?:[0-9]{3}){0,3}))")
 _ISO = re.compile(r"([0-9]{4})-?([0-9]{2})-?([0-9]{2})[t_]([0-9].*)")
 _BASIC_CLOCK = re.compile(r"^([0-9]{2})([0-9]{2})([0-9]{2})?(?![0-9:])")
@@ -65,7 +66,8 @@ _CLOCK = re.compile(
 )
 _DATE = re.compile(r"([0-9]{4})[-/]([0-9]{1,2})[-/]([0-9]{1,2})")
 _OFFSET = re.compile(r"(?:utc|gmt)?([+-])([0-9]{1,2}?)(?::?([0-5][0-9]))?")
-# A decimal fraction of hours or minutes, in the time or in its offset.
+# Matches an ISO 8601 time with a decimal fraction of an hour or a minute, such as `T12.30`. The
+# fraction may be in the time of day or in the UTC offset.
 _EARLY_FRACTION = re.compile(
     r"[0-9]{4}(?:-?[0-9]{2}-?[0-9]{2}|-?w[0-9]{2}(?:-?[0-9])?).(?:.*[+-])?"
     r"[0-9]{2}(?::?[0-9]{2})?[.,][0-9]"
@@ -163,7 +165,8 @@ def _take_zone(words: list[str]) -> tuple[datetime.timezone | None, list[str]]:
         (int(match[2]) * 60 + int(match[3] or 0)) * (-1 if match[1] == "-" else 1)
         for match in offsets
     }
-    # Go prints both an offset and a name, as in `+0800 CST`. The offset then settles the meaning.
+    # Go prints both an offset and a zone name, as in `+0800 CST`. An ambiguous name is accepted in
+    # that case, because the offset identifies the zone.
     for name in names:
         if name in _ZONES:
             minutes.add(int(_ZONES[name] * 60))

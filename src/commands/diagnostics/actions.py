@@ -52,7 +52,7 @@ class DiagnosticActions(ActionGroup):
         return report.run(self._charm.unit.name, target, since, sections).as_results()
 
     def _statuses(self) -> str:
-        """Return this unit's status. On the leader, add those of the other units."""
+        """Return this unit's status as text. On the leader, add the other units' statuses."""
         model, own = self.model, self.model.unit.status
         found: dict[str, Any] = {
             "juju-version": str(model.juju_version),
@@ -78,7 +78,11 @@ class DiagnosticActions(ActionGroup):
         return formatting.to_json({name: redaction.clean_option(value) for name, value in options})
 
     def _peers(self) -> str:
-        """Return the cluster's records, and what each unit has published about itself."""
+        """Return the state in the peer relation as JSON.
+
+        This covers the current cluster, any proposed restore or recovery, any upgrade, the restart
+        lock, and the data that each unit has published about itself.
+        """
         peers = self._charm.peers
         records = {
             "generation": peers.generation(),

@@ -48,7 +48,8 @@ def run(unit: str, target: str, since: str, more: Sections | None = None) -> Com
 
     Args:
         unit: this unit's name.
-        target: the directory. It is created if necessary, and no file in it is replaced.
+        target: the directory in which to write the report. It is created if necessary. Existing
+            files are never overwritten.
         since: how far back the logs go, as a duration.
         more: sections that only the caller can collect.
 
@@ -113,7 +114,10 @@ def _collect(sections: Sections) -> tuple[dict[str, str], dict[str, str]]:
 
 
 def _pack(folder: str, contents: dict[str, str]) -> bytes:
-    """Return a compressed tarball. Secrets are removed here, so that no file can be overlooked."""
+    """Return a compressed tarball of the report's files, with secrets removed.
+
+    Every file passes through this function, so removing secrets here cannot miss a file.
+    """
     redactor, buffer = redaction.Redactor(redaction.read_secrets()), io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w:gz", compresslevel=6) as tarball:
         for name, text in contents.items():

@@ -39,7 +39,8 @@ Sections: TypeAlias = "dict[str, Callable[[], str]]"
 """Maps the name of each file in the report to a function that returns its content."""
 
 JUJU_LOGS = pathlib.Path("/var/log/juju")
-_MAX_LINES = 20_000  # of each log
+# The maximum number of lines that a report includes from each log.
+_MAX_LINES = 20_000
 _MAX_LOG_BYTES = 4 << 20  # read from the end of Juju's log
 _LOG_TIME = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d")
 _TIMEOUT = 60.0  # seconds for each program
@@ -119,7 +120,10 @@ def _maintenance() -> str:
 
 
 def _metrics() -> str:
-    """Return the keeper's metrics, which include etcd's, or else only etcd's."""
+    """Return the keeper's metrics page, which includes etcd's metrics.
+
+    If that page is turned off or unavailable, return etcd's own metrics page.
+    """
     with AdminConfig.read().client() as client:
         with contextlib.suppress(ValueError, errors.EtcdError):
             if port := keeper_files.Config.read(keeper_files.CONFIG).metrics_port:

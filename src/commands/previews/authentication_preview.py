@@ -18,7 +18,8 @@ if TYPE_CHECKING:
 
 _COLUMNS = ("USER", "SOURCE", "ACCESS", "GRPC", "JSON GATEWAY")
 _KEYS = ("user", "source", "access", "grpc", "json-gateway")
-# The GRPC and JSON GATEWAY columns for a client whose certificate has a common name.
+# The values of the table's GRPC and JSON GATEWAY columns for a client that authenticates with the
+# common name in its certificate.
 _BY_NAME = ("works", "rejected")
 _BY_PASSWORD = ("password", "password")
 _FOREIGN = "as set in etcd"

@@ -46,7 +46,8 @@ def _members_from_databags(node: Node) -> tuple[dict[str, str], list[str]]:
     from etcd.
 
     Returns:
-        The unit of each peer URL, and the units whose address is no longer published.
+        A map from each member's peer URL to its unit name, and a list of the units whose address
+        is no longer published.
     """
     committed, units = node.peers.generation(), node.peers.units()
     if committed is None:
@@ -88,7 +89,8 @@ def describe_missing_data(others: Sequence[str]) -> str:
     """Return why there is no data to recover from, and what to do.
 
     Args:
-        others: units that have the cluster's data, but are leaving or did not report on it.
+        others: the units that have the cluster's data, but are being removed or have not reported
+            the state of that data.
     """
     if not others:
         return (
@@ -107,7 +109,8 @@ def describe_missing_data(others: Sequence[str]) -> str:
 def damage_warning(node: Node, unit: str, facts: DiskFacts) -> str:
     """Return a warning about recovering from the data of `unit`, or "" if it is not damaged."""
     if unit == node.unit:
-        # A running etcd has read its log successfully, and is still writing to it.
+        # Check the write-ahead log only if etcd is stopped. A running etcd has already read the
+        # log successfully, and is still writing to it.
         damaged = node.peers.me().broken or (
             service.state() is not Service.RUNNING and integrity.is_wal_damaged(node.root.etcd_dir)
         )

@@ -52,7 +52,8 @@ class Outbox:
             target = self._folder / path.relative_to(source)
             self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
             target.parent.mkdir(mode=0o700, exist_ok=True)
-            # The source may be on another file system, and an upload may start at any time.
+            # Move the file under a temporary name first. A move between file systems is not
+            # atomic, and an upload that starts meanwhile must not see a partial segment.
             part = target.with_suffix(".part")
             shutil.move(path, part)
             part.replace(target)

@@ -17,11 +17,16 @@ from etcd.client.api import Client
 
 log = logging.getLogger("etcd-archiver")
 
-_MAX_LAG = 30.0  # seconds of lag above which catching up costs etcd more than a snapshot
+# If the watch is more than this many seconds behind, sending the missed changes costs etcd more
+# than sending a snapshot.
+_MAX_LAG = 30.0
 POLL_INTERVAL = 1.0  # seconds between linearizable reads
-_SCRAPE_INTERVAL = 5.0  # seconds between auth readings if they need the metrics page (etcd 3.4)
-_HASH_INTERVAL = 3600.0  # seconds between HashKV requests, which block that member's writes
-_LEASE_BATCH = 200  # TTLs fetched per call
+# Seconds between reads of the auth revision from the metrics page, which etcd 3.4 requires.
+_SCRAPE_INTERVAL = 5.0
+# Seconds between HashKV requests. Each request blocks writes on the member that computes the hash.
+_HASH_INTERVAL = 3600.0
+# The maximum number of lease TTLs that one call of `fetch_lease_ttls` fetches.
+_LEASE_BATCH = 200
 _MAX_LEASES = 100_000  # the most lease TTLs that are cached, or stored in a segment's header
 _MAX_SAMPLES = 1000  # polled revisions in a segment's header, at most
 _MAX_READINGS = 1000  # auth readings in a segment's header, at most
@@ -66,7 +71,8 @@ class Poller:
             try:
                 self.poll()
             except errors.EtcdError as error:
-                # Only log this: the watch fails too, and reports the error in the status.
+                # Logging is enough here. The archiver's watch fails for the same reason, and that
+                # failure is reported in the archiver's status.
                 log.info("The archiver cannot poll etcd: %s", error)
             time.sleep(max(POLL_INTERVAL - (time.monotonic() - began), POLL_INTERVAL / 10))
 
@@ -80,7 +86,8 @@ class Poller:
         head = self._client.revision()
         with self._lock:
             self._samples.append(RevisionReading(asked, head, max(time.time_ns(), asked)))
-            if len(self._samples) > 2 * _MAX_SAMPLES:  # they pile up while the remote is down
+            # Samples pile up while the remote is down, so drop every second one at this limit.
+            if len(self._samples) > 2 * _MAX_SAMPLES:
                 self._samples = self._samples[::2]
         self.head = head
         if time.monotonic() - self._scraped_at >= _SCRAPE_INTERVAL:
@@ -110,7 +117,8 @@ class Poller:
             errors.EtcdError: etcd does not respond.
         """
         asked, revision = time.time_ns(), client.auth_revision()
-        if not revision:  # etcd 3.4 reports it only in its metrics, which are costly to fetch
+        # etcd 3.4 reports the auth revision only on its metrics page, which is costly to fetch.
+        if not revision:
             self._scraped_at = time.monotonic()
             revision = client.auth_revision_from_metrics()
         # Disabling authentication increments the auth revision. So if it was enabled and the
@@ -130,8 +138,8 @@ class Poller:
     def take_auth(self, last: int) -> tuple[AuthReading, ...]:
         """Return the auth readings for a segment that ends at revision `last`.
 
-        Some readings are also kept for the next segment: the last reading from before revision
-        `last + 1`, and all later readings.
+        The readings that the next segment also needs stay stored. These are the last reading taken
+        before revision `last + 1` was written, and all later readings.
         """
         with self._lock:
             readings = tuple(self._readings)
@@ -185,7 +193,8 @@ class Poller:
 
         Args:
             received: the last revision that the watch has delivered.
-            since: when the watch started, in Unix nanoseconds. Earlier time does not count.
+            since: when the watch started, in Unix nanoseconds. The 30 seconds are counted from
+                this time at the earliest.
         """
         with self._lock:
             missed = next((m for m in self._samples if m.revision > received), None)

@@ -48,12 +48,18 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("etcd-archiver")
 
-MAX_LAG_REVISIONS = 20_000  # above this lag, catching up costs etcd more than a snapshot
-_HUGE_REVISION = 10_000  # changes in one revision; time spent receiving it does not count as lag
+# If the watch is more than this many revisions behind, sending the missed changes costs etcd more
+# than sending a snapshot.
+MAX_LAG_REVISIONS = 20_000
+# The number of changes that makes a single revision huge. The time spent receiving a huge revision
+# does not count as the watch falling behind.
+_HUGE_REVISION = 10_000
 _SEGMENT_SIZE = 16 << 20  # uncompressed bytes at which a segment is finished
-_IDLE_INTERVAL = 60.0  # seconds after which an empty segment records that nothing was written
+# After this many seconds without changes, an empty segment is written to record that fact.
+_IDLE_INTERVAL = 60.0
 _BACKLOG_INTERVAL = 60.0  # seconds of changes in each segment while uploads are behind
-_BLOCKED_READ = 0.001  # seconds; a read that takes longer had to wait for new data
+# If a read from the watch takes longer than this many seconds, it had to wait for new data.
+_BLOCKED_READ = 0.001
 _BATCH_DELAY = 0.1  # seconds to let changes accumulate, which saves the CPU cost of wake-ups
 _DRAIN = 6.0  # seconds for the last segment to be written and uploaded before the process exits
 _RETRY = (1.0, 30.0)  # seconds between attempts: initial and maximum backoff
@@ -100,7 +106,9 @@ class Archiver:
         self._until = 0.0  # the Unix time up to which changes are uploaded or in the spool
         self._previous = ""  # SHA-256 of the previous segment
         self._head = 0  # the cluster's revision when the watch started
-        self._behind = False  # the watch was abandoned, so skip to the newest revision
+        # Whether the watch was abandoned because it fell too far behind or a response was too
+        # large. If so, the next watch starts at the newest revision.
+        self._behind = False
         # The revision from which the watch is catching up, and the time of the first attempt to
         # catch up from it, in Unix nanoseconds.
         self._catch_up = (0, 0)
@@ -113,8 +121,8 @@ class Archiver:
         # first change arrived. Key 0 stands for the segment that is being written.
         self._arrivals: dict[int, float] = {}
         self._auth = auth.AuthState(base[2], base[4])
-        # Whether the next segment must be written even if it has no changes, because its header
-        # has data to record.
+        # Whether there is new data to record in a segment header. If so, the next segment is
+        # written even if no keys have changed.
         self._header_due = False
         self._error = ""
         self._stopping = threading.Event()
@@ -270,7 +278,8 @@ class Archiver:
     def _drained(self, writer: Writer) -> bool:
         """Return whether the archiver may stop: `drain` was called and every change is written.
 
-        Once the open segment has every change up to the stop, this also finishes that segment.
+        If the open segment holds every change made before the request to stop, this method also
+        finishes that segment.
         """
         if not self._stopping.is_set():
             return False
@@ -289,7 +298,8 @@ class Archiver:
         if writer.size < _SEGMENT_SIZE:
             return False
         self._check_not_compacted()
-        self._catch_up = (writer.last, time.time_ns())  # progress restarts the timeout
+        # The watch has made progress, so restart the time limit for catching up.
+        self._catch_up = (writer.last, time.time_ns())
         return True
 
     def _check_not_compacted(self) -> None:
@@ -306,7 +316,7 @@ class Archiver:
     def _open_segment(self, after: int) -> Writer:
         self._began = time.monotonic()
         self._arrivals.pop(0, None)
-        # The previous segment's end time may come from a clock that was ahead.
+        # The previous segment's end time may come from a clock that was ahead, so cap it at now.
         self._until = min(self._until, time.time())
         return Writer(self._spool.folder / "next", self._here.cluster_id, after)
 
@@ -404,8 +414,8 @@ class Archiver:
         status = dataclasses.replace(
             self.status,
             at=now,
-            # Limit the time of the backup request to now. Only a later backup satisfies the
-            # request, so a future time would keep it open.
+            # `wanted` is the time at which the archiver asked for a backup. Only a backup taken
+            # after that time satisfies the request, so do not let the time lie in the future.
             wanted=min(self.status.wanted, now),
             head=max(self._poller.head, self._head),
             stored=stored,
@@ -445,7 +455,8 @@ def main() -> int:
     except _ERRORS as error:
         log.warning("The archiver is exiting after an error: %s", error)
         return 1
-    closed.join()  # that thread exits the process once the spool is drained
+    # The `closed` thread exits the process once the remaining segments are uploaded.
+    closed.join()
     return 0
 
 

@@ -57,10 +57,10 @@ class Spool:
         self._waiting = {segment.name: segment for segment in self._recover()}
 
     def _recover(self) -> Iterator[archive.Segment]:
-        """Yield the segments that an earlier process left, up to each cluster's first damaged one.
+        """Yield the intact segments that an earlier archiver process left in the spool.
 
-        A power failure can damage a segment. The damaged segment and all later segments are
-        deleted, and their changes are archived again.
+        A power failure can damage a segment. The damaged segment and all later segments of the
+        same cluster are deleted, and their changes are archived again.
         """
         damaged: set[int] = set()
         names = sorted(str(path.relative_to(self.folder)) for path in self.folder.glob("*/*.seg"))

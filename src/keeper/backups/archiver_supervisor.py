@@ -31,7 +31,8 @@ log = logging.getLogger("etcd-keeper")
 
 _STOP_TIMEOUT = 10.0  # seconds that the archiver has to exit
 _PRUNE_INTERVAL = 3600.0  # seconds between prunings of the archive
-# Minimum seconds between a backup and an extra backup that the archiver asks for.
+# If the archiver asks for an extra backup, it is taken no sooner than this many seconds after the
+# previous backup.
 _MIN_BACKUP_GAP = 60.0
 
 
@@ -39,8 +40,8 @@ class ArchiverSupervisor:
     """Runs one archiver process while this unit is elected to take backups.
 
     Attributes:
-        needed_backups: the IDs of the backups that the archive is replayed onto, as of the last
-            pruning.
+        needed_backups: the IDs of the backups that must be kept because a point-in-time restore
+            replays archived changes onto them. `prune` updates this attribute.
         restorable_since: the Unix time from which every point in time can be restored, or 0 if
             this unit has not checked.
     """
@@ -49,7 +50,8 @@ class ArchiverSupervisor:
         """Create the supervisor. The archiver is started by `ensure`.
 
         Args:
-            status: the archiver's status file. Its spool is the same path without the suffix.
+            status: the archiver's status file. The same path without the file extension is the
+                directory in which segments wait to be uploaded.
         """
         self._status = status
         self._process: subprocess.Popen[bytes] | None = None
@@ -173,7 +175,9 @@ class ArchiverSupervisor:
         return self._process is not None and time.monotonic() - self._pruned_at > _PRUNE_INTERVAL
 
     def prune(self, config: keeper_files.Config, listing: Listing, remote: rclone.Remote) -> None:
-        """Delete segments older than `archive-retention`, and update this object's attributes.
+        """Delete the archive segments that are older than `archive-retention`.
+
+        This also updates `needed_backups` and `restorable_since`.
 
         Nothing is deleted while a backup's manifest is unreadable, because a restore from that
         backup might need the old segments.

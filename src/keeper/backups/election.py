@@ -22,8 +22,8 @@ if TYPE_CHECKING:
 
 KEY = "/etcd-charm/keeper"
 TTL = 15  # seconds after which a dead unit loses the election key
-# Seconds for which no unit must hold the election key before the unit of the etcd leader campaigns
-# for it too.
+# The unit whose member is the etcd leader campaigns only after the election key has been vacant
+# for this many seconds.
 _LEADER_DELAY = 4 * TTL
 # Seconds after which the unit of the etcd leader gives up the election key, so that a follower's
 # unit can take over the backups.
@@ -74,7 +74,8 @@ class BackupElection:
             self._client, self._election_client = cluster.client(), cluster.client()
             if self._election is None:
                 self._election = election.Election(self._election_client, KEY, config.member, TTL)
-            # Keep the lease: resigning and campaigning again would create two revisions.
+            # Keep the election's lease on the new connection. Resigning and campaigning again
+            # would write the election key twice, which creates two revisions.
             self._election.set_client(self._election_client)
             self._connected_at, self._member = now, config.member
         return self._client
@@ -125,9 +126,9 @@ class BackupElection:
         return False
 
     def take_usurper(self) -> str:
-        """Return the value that another etcd client wrote to the election key, or "".
+        """Return any value that an unrelated etcd client has written to the election key.
 
-        Each value is returned only once.
+        Return "" if there is no such value. Each value is returned only once.
         """
         if self._election is None or not self._election.usurper:
             return ""

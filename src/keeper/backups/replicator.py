@@ -49,7 +49,8 @@ class CopyJob:
         primary: the contents of the primary remote.
         retention: the retention policy, which applies to both remotes.
         cluster: etcd's cluster ID.
-        elected: this unit takes the backups, so it copies them. Other units only list the copies.
+        elected: whether this unit is elected to take backups. Only the elected unit copies
+            backups. The other units only list the secondary remote.
     """
 
     config: keeper_files.Config
@@ -163,9 +164,10 @@ class Replicator:
         return {**fields, "copy_error": next(iter(damaged.values()), "")}
 
     def _recently_damaged(self, lacks: Iterable[Manifest]) -> dict[str, str]:
-        """Map the ID of each backup in `lacks` that was recently found damaged to its error.
+        """Return a map from backup ID to error for the backups recently found to be damaged.
 
-        These backups are not copied until `_DAMAGED_RETRY` seconds have passed.
+        Only the backups in `lacks`, which the secondary remote does not have yet, are considered.
+        A damaged backup is not tried again until `_DAMAGED_RETRY` seconds have passed.
         """
         since, found = time.time() - _DAMAGED_RETRY, self._damaged
         return {m.id: found[m.id][1] for m in lacks if m.id in found and found[m.id][0] > since}
@@ -180,9 +182,11 @@ class Replicator:
             raise
 
     def _sync_owner_and_pins(self, job: CopyJob, catalog: Catalog, copies: Listing) -> Listing:
-        """Claim the secondary folder if it has no owner, and mirror the primary remote's pins.
+        """Update the owner and the pins of the backup folder on the secondary remote.
 
-        If the secondary remote refuses to delete a pin, that copy stays pinned.
+        If the folder has no owner, this application is recorded as its owner. Pins, which protect
+        backups from pruning, are made to match those on the primary remote. If the secondary
+        remote refuses to delete a pin, that copy of the backup stays pinned.
 
         Raises:
             RemoteError: another application owns the folder, or it is not writable.
@@ -242,11 +246,12 @@ def _copy_segments(
     """Copy the next batches of segments, and prune expired segments on the secondary remote.
 
     Nothing is pruned if `keep_old` is set. The caller sets it while a restore may be downloading
-    segments, or while a backup that may be their base is unreadable.
+    segments. It also sets it while a backup is unreadable, because a restore may have to replay
+    the old segments onto that backup.
 
     Returns:
-        The work that was outstanding, the number of segments copied, and the Unix time up to
-        which the secondary remote has the changes.
+        The difference between the two remotes' archives before copying, the number of segments
+        copied, and the Unix time up to which the secondary remote has the changes.
 
     Raises:
         RemoteError: a remote cannot be read or written.

@@ -28,8 +28,8 @@ _RESTORE_TIMEOUT = 6 * 3600.0
 _MIN_TIME_LIMIT = 10.0  # seconds that pruning may take, however short the backup interval is
 _UNREADABLE_GRACE = 86400.0  # seconds for which an unreadable manifest blocks archive pruning
 _MAX_LOCKED = 3  # consecutive locked backups after which pruning stops
-# The first backups are deleted one at a time. With object lock, usually only one backup becomes
-# deletable per round, so a batch would fail.
+# The number of backups that are deleted one at a time before batches are used. With object lock,
+# usually only one more lock has expired since the last pruning, so a batch would fail.
 _SINGLE_DELETES = 2
 _BATCH_SIZE = 50  # backups per batch; kept small because the next backup waits for the batch
 
@@ -45,7 +45,11 @@ class UnreadableManifests:
         self._since: dict[str, float] = {}  # backup ID to monotonic time first seen unreadable
 
     def blocking_id(self, ids: Iterable[str]) -> str:
-        """Record the currently unreadable IDs. Return one that still blocks pruning, or ""."""
+        """Record which backups have unreadable manifests, and return one that blocks pruning.
+
+        A backup blocks pruning of the archive for `_UNREADABLE_GRACE` seconds after it is first
+        seen to be unreadable. Return its ID, or "" if no backup blocks pruning.
+        """
         now = time.monotonic()
         self._since = {each: self._since.get(each, now) for each in ids}
         return min(

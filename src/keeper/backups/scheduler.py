@@ -46,7 +46,9 @@ _LIST = (60.0, 600.0)  # seconds between listings of the remote: minimum and max
 _SWEEP = 3600.0  # seconds between clean-ups of interrupted uploads
 _DEFRAG_WAIT = 600.0  # seconds that a backup waits for a defragmentation of this member
 _MAX_BACKOFF = 60.0  # longest wait after an error, in seconds
-_STATUS_INTERVAL = 15.0  # seconds between status writes if only times and the revision changed
+# If only timestamps and the revision have changed, the status file is rewritten at most once in
+# this many seconds.
+_STATUS_INTERVAL = 15.0
 _CLOSED = "backups are paused until the restored cluster is confirmed to be working"
 _DIVERGED = (
     "this unit's data differs from that of the other members, so another unit takes the backups"
@@ -122,7 +124,8 @@ class BackupScheduler:
         self._swept = 0.0
         self._cluster, self._version = 0, ""  # as reported by this unit's member
         self._verifier = Verifier()
-        # The lowest count of expired but undeleted backups since that count was last zero.
+        # The smallest backlog of expired backups awaiting deletion, since that backlog was last
+        # empty.
         self._fewest_overdue = 0
         self._failed_at = 0.0
         self._backup_pending = False  # a due backup has not succeeded yet
@@ -207,7 +210,9 @@ class BackupScheduler:
             self._has_keys = bool(self._config.keys)
             if self._config.mark != mark:
                 self._verifier.close()  # the remote or the keys have changed
-            if starting:  # only at start-up: later, the replicator may be using this directory
+            # Clean up the working directories only at start-up. Later, the thread that copies
+            # backups to the secondary remote may be using `own_workdir`.
+            if starting:
                 verifier.remove_work_files(self._config)
                 shutil.rmtree(self._config.own_workdir, ignore_errors=True)
             self._remote = None
@@ -246,8 +251,8 @@ class BackupScheduler:
             error="" if self.status.error in (_CLOSED, _DIVERGED) else self.status.error,
         )
         if not held:
-            # The elected unit skips a backup if nothing changed, but does not tell the other
-            # units. So work out here whether it would have skipped one.
+            # The elected unit skips a backup if the data has not changed, but does not tell the
+            # other units. So this unit works out for itself whether a backup was skipped.
             skipped = now - self.status.covered_at(now) >= config.interval and self._is_unchanged(
                 now
             )
@@ -286,7 +291,9 @@ class BackupScheduler:
                     "Caching backup manifests on the data disk from now on, after this error: %s",
                     error,
                 )
-                self._cache_full = True  # the working directory may be on another disk
+                # Retry with the manifests cached in the working directory, which may be on a disk
+                # that is not full.
+                self._cache_full = True
                 self._refresh_listing(config, now, held=held, force=force)
                 return
             if not self._listed or error.kind is not error_map.Kind.FULL:
@@ -363,7 +370,11 @@ class BackupScheduler:
         return config.claimant.denial_reason(self._listing, config.folder, self._cluster)
 
     def _taken_at(self, manifest: Manifest, now: float) -> float:
-        """Return when a backup was taken. For this unit's own backups, trust this unit's clock."""
+        """Return the Unix time at which a backup was taken.
+
+        If this unit took the backup, use the time in the manifest, unless that is too far in the
+        future. Otherwise use the time from the remote's listing.
+        """
         own = self._config is not None and manifest.taken_by == self._config.unit
         if own and manifest.taken_at <= now + schedule.MAX_CLOCK_SKEW:
             return manifest.taken_at
@@ -375,7 +386,7 @@ class BackupScheduler:
         return next(mine, None)
 
     def _is_unchanged(self, now: float) -> bool:
-        """Return whether this application took the newest backup, and nothing changed since."""
+        """Return whether the newest backup is this application's and still matches the data."""
         newest = self._newest()
         if newest is None or not self._is_ours(newest):
             return False
@@ -390,7 +401,9 @@ class BackupScheduler:
     def _run_schedule(self, config: keeper_files.Config, client: Client, now: float) -> float:
         """Take a backup if one is due, or else prune and verify. Return the seconds to wait."""
         if self.status.foreign:
-            self._succeed(now)  # nothing is attempted, so nothing has failed
+            # The backup folder belongs to someone else. No backup is attempted, so clear any
+            # earlier failure.
+            self._succeed(now)
             return _POLL_INTERVAL
         if self._failed_at and not self._backup_pending:
             self._succeed(now)  # a transient error has cleared, so resume the normal schedule
@@ -421,7 +434,9 @@ class BackupScheduler:
                 newest.id if newest else "",
             )
             self._succeed(now, unchanged_at=now)
-            if self.status.overdue:  # the policy has changed, or pruning ran out of time
+            # Expired backups remain if the retention policy has changed, or if the last pruning
+            # ran out of time.
+            if self.status.overdue:
                 self._prune(config)
             return _POLL_INTERVAL
         self._backup_pending = True

@@ -57,7 +57,8 @@ class Verifier:
         self._thread: threading.Thread | None = None
         self._child: subprocess.Popen[bytes] | None = None
         self._cancelled = False
-        self._disk_tight = False  # the disk cannot hold a backup in addition to this verification
+        # Whether the disk lacks the space to take a backup while this verification runs.
+        self._disk_tight = False
         self._error: Exception | None = None
 
     def is_due(
@@ -128,7 +129,11 @@ class Verifier:
         self._thread.join(_STOP_TIMEOUT)
 
     def free_disk_for_backup(self) -> dict[str, str]:
-        """Cancel the verification if a backup needs its disk space. Return status fields."""
+        """Cancel the running verification if the disk has no space for a backup as well.
+
+        Return the `keeper_files.Status` fields that report the cancellation, or {} if nothing was
+        cancelled.
+        """
         if self._thread is None or self._cancelled or not self._disk_tight:
             return {}
         self.close()

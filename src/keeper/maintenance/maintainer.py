@@ -49,9 +49,12 @@ _RECHECK = 60.0
 # Seconds between two calls of `survey.refresh_sizes`, which makes the members count their freed
 # pages during a NOSPACE alarm.
 _REFRESH = 300.0
-# Seconds between two writes of the file that records when the cluster reached its revisions.
+# Seconds between two saves of the timeline, which records when the cluster reached each sampled
+# revision.
 _SAVE_INTERVAL = 300.0
-_JITTER = 1 << 20  # bytes by which the size in use may fall without a compaction
+# If the database's size in use falls by fewer bytes than this between two measurements, it counts
+# as stable. Such small drops also happen without a compaction.
+_JITTER = 1 << 20
 _WAITING = (State.QUEUED, State.STALLED, State.SNAPSHOT, State.COMPACTING)
 _UNKNOWN = Contents()
 _ACTIVE = (State.COMPACTING, State.DEFRAGMENTING, State.QUEUED)
@@ -59,7 +62,10 @@ _ACTIVE = (State.COMPACTING, State.DEFRAGMENTING, State.QUEUED)
 
 @dataclasses.dataclass(frozen=True)
 class Paths:
-    """The files that maintenance uses. `lock` keeps snapshots and defragmentation apart."""
+    """The files that maintenance uses.
+
+    `lock` is the lock file that prevents a snapshot and a defragmentation from overlapping.
+    """
 
     config: pathlib.Path = keeper_files.CONFIG
     status: pathlib.Path = keeper_files.STATUS
@@ -173,7 +179,7 @@ class Maintainer:
         return _ACTIVE_INTERVAL if soon else _INTERVAL
 
     def _survey_due(self) -> bool:
-        """Return whether to look at the whole cluster for a planned defragmentation."""
+        """Return whether it is time to measure all members, for a planned defragmentation."""
         state = self.report.state
         if self.report.full or state in (State.IDLE, State.DEGRADED, State.SNAPSHOT, *_ACTIVE):
             return True
@@ -256,7 +262,8 @@ class Maintainer:
 
     def _compact(self, client: Client, revision: int) -> None:
         self._compacted_at = time.monotonic()
-        with contextlib.suppress(errors.CompactedError):  # another keeper was faster
+        # CompactedError means that another unit's keeper has already done this compaction.
+        with contextlib.suppress(errors.CompactedError):
             client.compact(revision, physical=True)
             log.warning(
                 "Compacted the history before revision %d, to free space during a NOSPACE alarm",
@@ -282,7 +289,8 @@ class Maintainer:
                 if (instructions := store.read_instructions(self._paths.instructions)) is None:
                     return
                 now = self._observe(client, config, instructions, client.status(config.local))
-                # A busy cluster may have been compacted again meanwhile, which does no harm.
+                # Do not wait again for the database size to settle. A busy cluster may have been
+                # compacted again meanwhile, but that does not harm the defragmentation.
                 decision = policy.decide(dataclasses.replace(now, settled=True))
             if isinstance(decision.step, Defragment) and now.full == before.full:
                 self._defragment(client, config.local, now, decision.step)
@@ -290,7 +298,8 @@ class Maintainer:
                 self._publish(decision, full=now.full, in_use=now.own.in_use)
 
     def _defragment(self, client: Client, url: str, now: Situation, step: Defragment) -> None:
-        # Record a failure before starting. If the keeper crashes, it then does not retry at once.
+        # Record the attempt as failed before it starts. If the keeper crashes during the
+        # defragmentation, this record keeps it from retrying as soon as it restarts.
         self._save(
             started_at=time.time(),
             error="etcd-keeper stopped before the defragmentation had finished",

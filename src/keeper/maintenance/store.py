@@ -64,7 +64,7 @@ def read_report(path: pathlib.Path = REPORT) -> Report:
 
 
 def write_timeline(timeline: Timeline, path: pathlib.Path) -> None:
-    """Write the record of when the cluster reached its revisions."""
+    """Write the timeline, which records when the cluster reached each sampled revision."""
     _write(path, _TIMELINE.to_json(timeline))
 
 

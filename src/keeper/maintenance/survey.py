@@ -124,6 +124,7 @@ def archived_revision(
     if config.off or not config.archive_interval:
         return None
     archiver = archiver_status.Status.read(status.with_name(archiver_status.FILE.name))
-    # An archiver that has skipped revisions asks for a backup, whose history fills the gap.
+    # If the archiver has skipped revisions, it asks for a backup, which contains the skipped
+    # history. Until that backup is taken, the remote does not have every change.
     gap = archiver.wanted > keeper_files.Status.read(status).newest_at
     return archiver.stored if archiver.cluster_id == cluster_id and not gap else 0
