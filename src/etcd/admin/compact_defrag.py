@@ -128,7 +128,8 @@ def cluster_lock(client: Client, wait: float = 0.0) -> Generator[bool]:
     while an alarm is active.
 
     The lease is not renewed. It only has to last until the defragmentation starts and the member
-    stops serving. From then on, other callers see an unhealthy member and do not start.
+    stops serving. From then on, other callers see an unhealthy member, so they do not start a
+    defragmentation of their own.
 
     Args:
         client: a client of the cluster.

@@ -62,12 +62,18 @@ def drained(member: str) -> Generator[None]:
 
 
 def has_requests() -> bool:
-    """Return whether there are drain requests that a hook must pass on or withdraw."""
+    """Return whether any process has asked to take a member out of the load balancer.
+
+    A hook must pass each such request on to the Juju leader, or withdraw it if it has ended.
+    """
     return any(files.MEMORY.glob(f"{_REQUEST}*"))
 
 
 def collect_requests() -> list[str]:
-    """In a hook, return the members to drain, and delete the requests that have ended."""
+    """Return the members that local processes have asked to take out of the load balancer.
+
+    Call this from a hook. It also deletes the files of requests that have ended.
+    """
     members: set[str] = set()
     for path in files.MEMORY.glob(f"{_REQUEST}*"):
         with contextlib.suppress(OSError), path.open() as file:
@@ -81,7 +87,10 @@ def collect_requests() -> list[str]:
 
 
 def record_answer(members: Iterable[str] | None) -> None:
-    """In a hook, record the members that the leader has drained. None means no load balancer."""
+    """Record which members the Juju leader has taken out of the load balancer.
+
+    Call this from a hook. Pass None if no load balancer is related.
+    """
     path = files.MEMORY / _ANSWER
     # If the file cannot be written, drain requests time out or are not made at all.
     with contextlib.suppress(OSError):

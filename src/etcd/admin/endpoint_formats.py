@@ -51,7 +51,7 @@ class Endpoints:
 
 
 def parse_format(text: str) -> str:
-    """Return the name of a format. An empty text means `text`.
+    """Return the output format that `text` names, or the format "text" if the input is blank.
 
     Raises:
         InvalidValueError: there is no such format.

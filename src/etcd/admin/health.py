@@ -213,7 +213,10 @@ class Health:
         return found
 
     def _disk_lines(self) -> list[str]:
-        """Return the line about free disk space, with a warning if the quota exceeds it."""
+        """Return the report's line about free disk space, or no line if that is unknown.
+
+        The line includes a warning if the disk will fill up before the database reaches its quota.
+        """
         if self.free is None:
             return []
         largest = max((s.db_size for s in self.statuses), default=0)
@@ -387,7 +390,11 @@ def check_health(
 
 
 def _compare(client: Client, membership: responses.Membership) -> Comparison | None:
-    """Return the comparison of revisions, extended by hashes if the database is small."""
+    """Return the comparison of the members' data.
+
+    It always covers their revisions. It also covers their hashes if there are several voters and
+    no voter's database is larger than `HASH_LIMIT`.
+    """
     base = membership.comparison
     if base is None or len(base.voters) < 2 or any(m.size > HASH_LIMIT for m in base.voters):
         return base
@@ -429,7 +436,7 @@ def _diagnose(client: Client, endpoint: str, older: stall.Sample) -> str:
 
 
 def _describe_certificate(name: str) -> str:
-    """Return the description of a key of `Health.certificate_days`."""
+    """Turn a key of `Health.certificate_days` into words, such as "peer certificate"."""
     role, _, ca = name.partition("-")
     return f"CA of the {role} certificate" if ca else f"{role} certificate"
 

@@ -24,12 +24,13 @@ def has_started(peer_url: str, generation: GenerationId, tls: TLSFiles) -> bool:
     """Return whether a member of `generation` runs at `peer_url` and has been part of a quorum.
 
     This checks whether the member's own entry in its member list has client URLs. A restored
-    member starts without them, and registers them through raft. So they appear only after a quorum
-    has committed that entry and the member has applied it.
+    member starts without client URLs, and registers them through raft. So the URLs appear only
+    after a quorum has committed that registration and the member has applied it.
 
     Args:
         peer_url: the member's peer URL.
-        generation: the generation that its peer certificate must name.
+        generation: the cluster generation that the member's peer certificate must name. Each
+            bootstrap, restore or recovery starts a new generation.
         tls: this unit's peer certificate.
     """
     try:

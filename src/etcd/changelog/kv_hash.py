@@ -46,10 +46,14 @@ def matches_hash(path: pathlib.Path, revision: int, compact_revision: int, expec
 
 
 def _hash(file: bbolt.File, end: bytes, kept: bytes, newest: dict[int, int]) -> int:
-    """Return the CRC-32C of the rows whose row key sorts before `end`.
+    """Return the CRC-32C of the database rows that a compaction would keep, up to `end`.
 
-    Rows before the row key `kept` are subject to compaction. Such a row is hashed only if
-    `newest`, the result of `_latest_rows`, lists it as the latest row of its key.
+    Args:
+        file: the database.
+        end: the row key at which hashing stops. That row is not included.
+        kept: the first row key after the compaction revision. Rows from here on are all hashed.
+        newest: the result of `_latest_rows`. A row before `kept` is hashed only if this map lists
+            it as the latest row of its etcd key.
     """
     result = wal.crc32c(0, b"key")
     for key, value in file.items(file.bucket(b"key")):

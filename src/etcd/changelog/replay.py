@@ -124,7 +124,12 @@ def roll_forward(
 
 
 def _check(file: bbolt.File, revision: int) -> int:
-    """Return the file's latest revision. Raise if it is unsupported or compacted too far."""
+    """Check that a snapshot can be edited to end at `revision`; return its latest revision.
+
+    Raises:
+        errors.ArchiveError: the snapshot's format is unsupported, or the snapshot was compacted
+            beyond `revision`.
+    """
     buckets = {name for name, _ in file.items(file.page(file.meta.root))}
     meta = dict(file.items(file.bucket(b"meta")))
     storage = meta.get(b"storageVersion", b"3.6.0")
@@ -171,7 +176,7 @@ def _finalize(path: pathlib.Path, leased: Leased, leases: Leases) -> None:
 
 
 def _find_leased_keys(file: bbolt.File) -> Leased:
-    """Return the lease ID and the row key of every live key that has a lease."""
+    """Return a map from each live key that has a lease to its lease ID and its row's key."""
     leased: Leased = {}
     for page in file.leaves(file.bucket(b"key")):
         for _, key, row in bbolt.read_leaf(page):
@@ -180,7 +185,10 @@ def _find_leased_keys(file: bbolt.File) -> Leased:
 
 
 def _track_lease(leased: Leased, key: bytes, row: bytes) -> None:
-    """Update the result of `_find_leased_keys` with one more row."""
+    """Update the map of leased keys, `leased`, with one database row.
+
+    If the row has a lease, its etcd key is added to the map. Otherwise that key is removed.
+    """
     lease = events.lease_of(row)
     if lease:
         leased[events.key_of(row)] = lease, key

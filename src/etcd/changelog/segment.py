@@ -190,7 +190,7 @@ class Writer:
 
     @property
     def last(self) -> int:
-        """The latest revision in the segment, or `after` while the segment is empty."""
+        """The segment's latest revision or, while it is empty, the last one archived before it."""
         return self._chain.last
 
     def add(self, at: int, message: bytes) -> list[Change]:

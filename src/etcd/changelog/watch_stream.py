@@ -90,7 +90,8 @@ class WatchStream:
         self._last_request_at = 0.0  # monotonic time of the last request
         self._response_wanted_at = 0.0  # monotonic time at which the caller wants a response
         self._before_start = True  # the member is not known to have reached `start` yet
-        self._creates_sent = self._creates_answered = 0  # create requests, and their responses
+        # The number of requests to create a watch that were sent, and that etcd has answered.
+        self._creates_sent = self._creates_answered = 0
 
     def __iter__(self) -> Iterator[bytes]:
         """Yield each serialized `WatchResponse`. A large one is split, see `ResponseReader`.
@@ -142,8 +143,9 @@ class WatchStream:
         self._creates_answered += bool(created)
         if not created or self._creates_answered == 1:
             return response
-        # Once events are being sent, a rejection could arrive before earlier events, so its
-        # revision must not be reported as progress.
+        # etcd has rejected a probe, and the rejection carries the current revision. Once the watch
+        # is sending events, the rejection could overtake events of earlier revisions. So from then
+        # on, its revision must not be reported as progress.
         return bytes_field(_HEADER, header) if self._before_start else None
 
     def _connect(self) -> ssl.SSLSocket:
@@ -166,7 +168,8 @@ class WatchStream:
             "te": "trailers",  # codespell:ignore
         }
         self._http.send_headers(_STREAM_ID, [*headers.items(), *grpc_channel.REQUIRE_LEADER])
-        # Fragmentation stays off: etcd would compute the size of the whole message for each event.
+        # Do not ask etcd to fragment large responses. That is slow, because etcd would compute the
+        # size of the whole message again for each event.
         all_keys = bytes_field(_KEY, b"\0") + bytes_field(_RANGE_END, b"\0")
         options = int_field(_START_REVISION, self._start) + int_field(_PROGRESS_NOTIFY, 1)
         self._send(bytes_field(_CREATE_REQUEST, all_keys + options))
@@ -255,7 +258,8 @@ def _read(sock: ssl.SSLSocket, until: float) -> tuple[bytes, float]:
     except ssl.SSLWantReadError:
         pass
     except OSError:
-        if not received:  # Otherwise return the earlier data first. It may explain the failure.
+        # If data arrived before the error, return that data first. It may explain the failure.
+        if not received:
             raise
     if received:
         return bytes(received), 0.0

@@ -54,8 +54,8 @@ class Client:
         timeout: the default seconds for a request.
     """
 
-    # The last result of `auth_enabled`, which decides which request it sends next. This is a class
-    # variable because most clients are short-lived.
+    # The last result of `auth_enabled`. That method uses it to choose which request to send on its
+    # next call. This is a class variable because most clients are short-lived.
     _auth_was_enabled: ClassVar[bool] = False
 
     def __init__(self, endpoints: Sequence[str], tls: TLSFiles, timeout: float = 5.0) -> None:
@@ -564,7 +564,11 @@ class Client:
         return moved
 
     def _find_endpoint(self, member_id: int) -> str:
-        """Return a member's URL: one of this client's endpoints, or else its own client URL."""
+        """Return a URL at which to reach a member.
+
+        Prefer an endpoint of this client at which that member responds. Otherwise return the
+        client URL from the member list.
+        """
         for probe in self.statuses():
             if probe.status and probe.status.member_id == member_id:
                 return probe.endpoint
@@ -631,7 +635,9 @@ class Client:
                 sent = sent or error.sent
                 raise
             except errors.CompactedError:
-                if not sent:  # Otherwise an earlier attempt succeeded after it had timed out.
+                # If an earlier attempt timed out after it was sent, that attempt did the
+                # compaction, so this error means success.
+                if not sent:
                     raise
 
         self.transport.failover(attempt, timeout)
@@ -654,8 +660,8 @@ class Client:
         try:
             return hash_at(revision)
         except errors.CompactedError:
-            # etcd 3.4 also rejects the exact revision that it compacted to, so try the latest
-            # revision in case it is the requested one.
+            # etcd 3.4 refuses to hash the exact revision that it compacted to. Ask for the hash of
+            # the latest revision instead, and use it if the latest revision is the requested one.
             latest = hash_at(0)
             if latest.revision != revision:
                 raise
@@ -751,7 +757,11 @@ class Client:
 
 
 def _retry_while_unstable(attempt: Callable[[], _T], deadline: float) -> _T:
-    """Retry for `deadline` seconds while there is no leader or etcd rejects membership changes."""
+    """Call `attempt` and return its result, retrying for up to `deadline` seconds.
+
+    It is retried only if the cluster has no leader, or if etcd rejects a membership change because
+    it considers the cluster unhealthy.
+    """
     until = time.monotonic() + deadline
     while True:
         try:

@@ -95,7 +95,10 @@ def iter_prefix(
 
 
 def iter_directories(transport: Transport, prefix: bytes, revision: int) -> Iterator[bytes]:
-    """Yield each `PREFIX + NAME + "/"` that some key starts with. Each takes one request."""
+    """Yield the "subdirectories" of a key prefix, at the cost of one request for each.
+
+    For example, with the prefix `a/`, the keys `a/b/1` and `a/b/2` yield `a/b/` once.
+    """
     start, end = prefix, prefix_end(prefix)
     while found := _read_page(transport, start, end, 1, revision, keys_only=True).entries:
         name, slash, _ = found[0].key[len(prefix) :].partition(b"/")

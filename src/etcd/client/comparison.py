@@ -83,7 +83,7 @@ class Comparison:
         return own is not None and list(self.hashes.values()).count(own) >= self.quorum
 
     def describe(self) -> str:
-        """Return each voter's hash, or its revision if it was not hashed."""
+        """Return a message that gives each voter's hash, or its revision if it has no hash."""
         parts: list[str] = []
         for member in self.voters:
             name = wording.member_label(member)
@@ -130,5 +130,6 @@ def compare_revisions(
         )
         if not seen:
             break
-    # A conflict must repeat: some etcd releases can serve one stale read after a process pause.
+    # Count a conflict only if it appeared in more than one round, because some etcd releases can
+    # serve one stale read after their process was paused.
     return Comparison(voters, revisions, frozenset(pair for pair in seen if seen[pair] > 1))

@@ -79,7 +79,11 @@ class Election:
         return bool(found.lease) and _name(found) in self._candidates - {self._name}
 
     def _record_forgery(self, found: responses.KeyValue | None) -> None:
-        """Record and log a forged key. Ignore a key from an earlier lease of this candidate."""
+        """Record and log that another etcd client has written the election key.
+
+        A key that has a lease and this candidate's name is not recorded, because this candidate
+        may have written it under an earlier lease.
+        """
         if found is None or (found.lease and _name(found) == self._name):
             return
         self.usurper = repr(_name(found)[:40])

@@ -10,7 +10,8 @@ import errors
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-# etcd's text (rpctypes/error.go, 3.4 to 3.7), the exception to raise, and our message.
+# Each entry has a part of etcd's error text (rpctypes/error.go, 3.4 to 3.7), the exception to
+# raise for that error, and the exception's message.
 _REJECTIONS: tuple[tuple[str, type[errors.RefusedError], str], ...] = (
     ("unhealthy cluster", errors.UnhealthyError,
      "etcd rejected the membership change: a member is down, or the last change was under "
@@ -50,7 +51,7 @@ _NO_QUORUM = (
     ("timed out", True),
 )
 
-# Text from gRPC or from Python's sockets, and our message.
+# Each entry has a part of an error text from gRPC or Python's sockets, and the message to report.
 _CONNECTION_FAILURES = (
     ("Connection refused", "connection refused"),
     ("No route to host", "no route to host"),

@@ -109,9 +109,10 @@ class Transport:
     def _check_connection(self, endpoint: str, timeout: float) -> float:
         """Check that an endpoint responds, and return the seconds that are left of `timeout`.
 
-        gRPC reports a connection timeout and a request timeout in the same way, so after either
-        one the request may have been applied. With this check first, a request that must not be
-        repeated can still fail over from a machine that is down.
+        This is called before a request that must not be applied twice. gRPC reports a failure to
+        connect in time in the same way as a request that timed out, so after either error the
+        request cannot safely be sent again. This harmless check finds a machine that is down
+        before the request is sent, so the request can still go to another endpoint.
         """
         began = time.monotonic()
         try:

@@ -102,10 +102,12 @@ def read_facts(data_dir: pathlib.Path) -> DiskFacts | None:
 
 
 def read_database_facts(data_dir: pathlib.Path) -> DiskFacts:
-    """Return what the database file alone holds; all zeros if it cannot be read.
+    """Return the revision and size of a member's database file, without reading the WAL.
+
+    The raft term and index in the result are 0. If the file cannot be read, every field is 0.
 
     Raises:
-        errors.UnreadableError: the machine lacks the resources to read it.
+        errors.UnreadableError: the machine lacks the resources to read the file.
     """
     try:
         return DiskFacts(0, 0, _revision(_database(data_dir)), database_size(data_dir))

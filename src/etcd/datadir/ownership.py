@@ -47,9 +47,10 @@ def reclaim_all(folder: pathlib.Path, root: int, owner: str | None) -> bool:
 def reclaim(path: pathlib.Path, parent: int, owner: str | None) -> bool:
     """Make root the owner of a data directory, except for its `etcd/` subdirectory.
 
-    Return whether anything changed. Each file is rewritten, because the previous owner may still
-    have it open. A file that is temporarily unreadable only gets a new owner and is not removed.
-    It may be the stamp, without which the data could not be matched to a cluster generation.
+    Return whether anything changed. Each file is replaced by a new copy, because the previous
+    owner may still have the old file open. A file that is temporarily unreadable only gets a new
+    owner and is not removed. That file may be `stamp.json`, which records the cluster generation
+    that the data belongs to.
     """
     with files.open_directory(path.name, parent) as descriptor:
         if not set_owner_and_mode(descriptor, GROUP_TRAVERSE, owner):
@@ -70,7 +71,7 @@ def reclaim(path: pathlib.Path, parent: int, owner: str | None) -> bool:
             if text is None:
                 files.remove(path / name)
                 continue
-            # Replace the file by one rename, so that a crash cannot lose the stamp.
+            # Replace the file by one rename, so that a crash cannot lose `stamp.json`.
             replacement = path / f".{name}.anew"
             files.remove(replacement)
             files.write(replacement, text, 0o600)

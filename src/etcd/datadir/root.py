@@ -176,7 +176,8 @@ class DataRoot:
                     return False
             flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW
             marker = os.open(data_stamp.FENCE_FILE, flags, 0o644, dir_fd=folder)
-            with contextlib.suppress(OSError):  # on a full disk, an empty file is enough
+            # The write may fail on a full disk. An empty fence file still stops etcd starting.
+            with contextlib.suppress(OSError):
                 os.write(marker, fence.to_json().encode())
                 os.fsync(marker)
             os.close(marker)
@@ -194,13 +195,14 @@ class DataRoot:
             return None
         except (OSError, ValueError):
             stamp = data_stamp.read_stamp(self.current)
-            # The fence file is unreadable. Assume that the next generation replaces the data.
+            # The fence file should name the cluster generation that replaces this data, but it is
+            # unreadable. Assume that it names the generation after the data's own.
             return Fence(stamp.generation + 1, "", "")
 
     def unfence(self) -> None:
-        """Remove the fence file, so that etcd can start on the current data again.
+        """Remove the fence file, which prevents etcd from starting on the current data.
 
-        Call this only if a newer generation record says that this data is valid.
+        Call this only if a newer record of the cluster generation says that this data is valid.
         """
         (self.current / data_stamp.FENCE_FILE).unlink(missing_ok=True)
 
@@ -291,9 +293,10 @@ class DataRoot:
         return tuple(sorted(p.name for p in _folders(self.prepared_dir) if p.suffix != _PART))
 
     def begin_prepare(self, stamp: Stamp) -> pathlib.Path:
-        """Create and return a directory to restore into, with `stamp.json` and clients blocked.
+        """Create and return a directory to restore a snapshot into.
 
-        Its `etcd/` subdirectory does not exist yet, as the restore tool requires. Afterwards, call
+        The directory contains `stamp.json` and the marker file that blocks client access. It has
+        no `etcd/` subdirectory, because the restore tool must create that itself. Afterwards, call
         `finish_prepare` or `discard_prepared`.
         """
         part = self._create_stamped(self._part(stamp.token), stamp, closed=True)
@@ -354,10 +357,11 @@ class DataRoot:
         return self._make_current(self.prepared_dir / token, token)
 
     def reinstate_retained(self, token: str) -> bool:
-        """Make the newest retained data of the generation `token` the current data.
+        """Roll back a restore, by making data that was moved aside the current data again.
 
-        Return False if that data is already current. This rolls back a restore. Client access is
-        unblocked at once, because a rollback is final and so cannot lose the clients' writes.
+        This uses the newest retained data of the cluster generation `token`. Return False if that
+        data is already current. Client access is unblocked at once: a rollback is never undone, so
+        writes that clients make from now on cannot be lost.
 
         Raises:
             errors.DataError: other data is current, or no such data was retained.

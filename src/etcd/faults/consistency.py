@@ -90,7 +90,10 @@ def _contradict(a: Hash, b: Hash) -> bool:
 def _hash_one_by_one(
     client: Client, members: list[Member], revision: int
 ) -> Iterator[tuple[Member, responses.HashKV]]:
-    """Hash one member at a time. Skip members that fail or have compacted the revision."""
+    """Yield each member with the hash of its keys at `revision`, asking one member at a time.
+
+    A member is skipped if the request fails, for example because it has compacted that revision.
+    """
     for member in members:
         with contextlib.suppress(errors.EtcdError):
             yield (

@@ -74,7 +74,8 @@ def current_stall() -> Fault:
     if report.pid != ready_pid():
         return Fault.NONE
 
-    # Check for a disk wait here and not in the keeper, whose sandbox hides etcd's threads.
+    # Check here whether etcd is waiting for its disk. The etcd-keeper service, which wrote the
+    # report, cannot check that, because its sandbox hides etcd's threads.
     if report.fault is Fault.HUNG and stall.waits_for_disk(report.pid):
         return Fault.SLOW_DISK
     return report.fault

@@ -97,7 +97,9 @@ def data_fingerprint(data_dir: pathlib.Path) -> str:
 
 
 def is_database_damaged(data_dir: pathlib.Path) -> bool:
-    """Return whether the database is missing, has a bad page, or predates raft's snapshot.
+    """Return whether a member's database file is damaged.
+
+    It is damaged if it is missing, has a bad page, or is older than the newest raft snapshot.
 
     Raises:
         errors.ToolError: the database could not be checked.
@@ -149,9 +151,10 @@ def is_wal_damaged(data_dir: pathlib.Path, reported_last_index: int | None = Non
 
 
 def _first_needed_file(logs: list[pathlib.Path], index: int) -> int | None:
-    """Return the position of the first WAL file that etcd reads after the snapshot at `index`.
+    """Return the position in `logs` of the first WAL file that etcd needs at start-up.
 
-    Return None if that file or a later one is missing.
+    etcd reads the WAL from `index`, the raft index of its snapshot. Return None if the file that
+    holds this index is missing, or if there is a gap in the files after it.
     """
     names = [_WAL_FILE.fullmatch(path.name) for path in logs]
     parts = [(int(match[1], 16), int(match[2], 16)) for match in names if match]

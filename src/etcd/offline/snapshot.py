@@ -337,7 +337,11 @@ def _facts_of(path: pathlib.Path, file: bbolt.File) -> _Facts:
 
 
 def _facts_without_hash(path: pathlib.Path, file: bbolt.File) -> _Facts:
-    """Read `_Facts` from a file that has no hash. It may have been copied while etcd wrote it."""
+    """Read `_Facts` from a database file that does not end with its own SHA-256.
+
+    Such a file may have been copied while etcd was writing to it. So if its contents are invalid,
+    the error says that the database is incomplete.
+    """
     try:
         return _facts_of(path, file)
     except (errors.BadHashError, errors.ForeignFileError) as error:

@@ -75,8 +75,9 @@ def cancel(online: Client) -> None:
 def _is_downgraded(online: Client, version: str) -> bool:
     """Return whether the cluster version and every member's storage version are downgraded.
 
-    Both are checked because storage versions follow the cluster version with a delay of a few
-    seconds. If the cluster version is still high, a low storage version may be about to rise.
+    Both are checked because a member changes its storage version a few seconds after the cluster
+    version changes. While the cluster version is above the target, a member whose storage version
+    is at the target may be about to upgrade its storage.
     """
     wanted = versions.minor_of(version)
     if versions.minor_of(online.cluster_version()) != wanted:

@@ -212,7 +212,11 @@ def _copy(
 
 
 def _truncate_wal(logs: list[pathlib.Path], applied: int) -> None:
-    """Cut the WAL before its first record of a raft snapshot that is newer than the database."""
+    """Cut the WAL so that it mentions no raft snapshot that is newer than the database.
+
+    `applied` is the last raft index in the database. The first snapshot record with a higher index
+    is removed, with everything that follows it.
+    """
     for number, log in enumerate(logs):
         end = 0
         for record in wal.records(log):

@@ -174,7 +174,8 @@ def install_etcd(resource: pathlib.Path | None = None, waits: int = apt.LOCK_TIM
     else:
         # A restore needs etcdctl, which is missing if apt was interrupted or installed only etcd.
         if not all((staging.PACKAGED / name).exists() for name in ("etcd", "etcdctl")):
-            # Add the backup tools to this apt run if apt has them. etcd can run without them.
+            # Install the backup tools in the same apt run. Skip any that apt does not offer,
+            # because etcd can run without them.
             _install_packages(*_etcd_packages(), *filter(apt.is_available, _TOOLS), waits=waits)
         release = staging.stage_packaged()
     if not in_use or not staging.active():
@@ -186,7 +187,8 @@ def install_etcd(resource: pathlib.Path | None = None, waits: int = apt.LOCK_TIM
 def _may_hold_data(data_root: pathlib.Path) -> bool:
     """Return whether a data root holds etcd data, or may hold it.
 
-    If etcd was configured but the root's directories are missing, its disk is not mounted yet.
+    The result is also True if etcd was configured but the root's directories are missing. In that
+    case the disk is not mounted yet, and it may hold data.
 
     Raises:
         errors.InstallError: the root cannot be read.

@@ -70,9 +70,11 @@ def folder(release: str) -> pathlib.Path:
 
 
 def preserve_active() -> None:
-    """Give the running release its own directory, if a package or an earlier charm installed it.
+    """Copy or link the active etcd binaries into a release directory of their own.
 
-    After that, a package upgrade no longer changes the binary that etcd runs. etcd keeps running.
+    This is needed if they were installed by the distribution's package or by an earlier revision
+    of the charm. Afterwards, a package upgrade no longer changes the binary that etcd runs. etcd
+    keeps running.
     """
     link = service.INSTALLED
     if link.exists() and active().count("-"):
@@ -181,9 +183,10 @@ def remove_unused(*, forget: bool) -> None:
 
 
 def link_commands() -> None:
-    """Link the active binaries into `/usr/local/bin` where they differ from the package's.
+    """Create links in `/usr/local/bin` to the binaries of the active etcd release.
 
-    Files there that the charm did not create are left unchanged.
+    A binary gets no link if it is the same file as in the distribution's package. Files in
+    `/usr/local/bin` that the charm did not create are left unchanged.
     """
     for name in _PROGRAMS:
         link, target = COMMANDS / name, service.INSTALLED / name
@@ -267,7 +270,10 @@ def _preserve_binaries(programs: pathlib.Path) -> str:
 
 
 def _finish_release(working: pathlib.Path, version: tuple[int, ...]) -> str:
-    """Move an assembled release to its directory, unless that exists; return the release name."""
+    """Rename the temporary directory `working` to its release's directory; return the name.
+
+    If that release already has a directory, only its tools and its tarball digest are updated.
+    """
     digest = files.sha256(working / "etcd")[:_DIGEST_LENGTH]
     release = f"{versions.dotted(version)}-{digest}"
     target = folder(release)
@@ -283,11 +289,12 @@ def _finish_release(working: pathlib.Path, version: tuple[int, ...]) -> str:
 
 
 def _update_tools(working: pathlib.Path, target: pathlib.Path) -> None:
-    """Update a release's `etcdctl` and `etcdutl`, whose package can be upgraded after etcd's.
+    """Replace `etcdctl` and `etcdutl` in the release directory `target` from `working`.
 
-    The `etcd` file is left alone, because a new mtime would trigger a restart.
+    The tools are a separate package, which can be upgraded later than the server's package. The
+    `etcd` file is left alone, because a new mtime would trigger a restart.
     """
-    # Skip the update if the check fails, as it does when the tools are newer than etcd's package.
+    # Skip the update if the binaries fail their check, as when the tools are newer than etcd.
     with contextlib.suppress(errors.InstallError):
         release_tarball.check_binaries(working)
         for name in _PROGRAMS[1:]:

@@ -28,7 +28,7 @@ _ARCHITECTURES = {
     3: "386", 21: "ppc64le", 22: "s390x", 40: "arm", 62: "amd64", 183: "arm64", 243: "riscv64",
 }  # fmt: skip
 """The architecture names that etcd releases use, by ELF machine number (elf.h)."""
-_LARGEST_PROGRAM = 512 << 20  # bytes; releases have 15 to 30 MiB
+_LARGEST_PROGRAM = 512 << 20  # bytes; a binary in a real release is 15 to 30 MiB
 _LARGEST_ARCHIVE = 2 << 30  # bytes, unpacked
 _LARGEST_READ = 4 << 20  # the most bytes that a single read from the archive may ask for
 _BLOCK = 1 << 20  # bytes

@@ -251,7 +251,11 @@ def auto_compaction() -> tuple[str, str]:
 
 
 def _places(path: pathlib.Path) -> dict[str, tuple[str, ...]]:
-    """Return the listen URLs in a configuration file, which the `etcd` user may have altered."""
+    """Return the listen URLs in a configuration file, or {} if any URL is malformed.
+
+    The URLs are validated because the `etcd` user may have altered the file. The result is also
+    empty if the file cannot be read.
+    """
     with contextlib.suppress(OSError, ValueError):
         found = {kind: tuple(urls.split(",")) for kind, urls in _LISTEN.findall(files.read(path))}
         if all(_PLACE.fullmatch(url) for urls in found.values() for url in urls):

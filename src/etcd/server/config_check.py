@@ -121,7 +121,8 @@ def _test_start(config: etcd_config.Config, folder: pathlib.Path) -> str:
     by_systemd = not os.geteuid() and _SYSTEMD.is_dir() and service.UNIT_FILE.exists()
     with (
         _notify_socket(name) as notify,
-        (folder / "log").open("w+b") as log,  # keep it open: the etcd user could replace the path
+        # Keep the log open and never reopen it by name: the etcd user could replace the file.
+        (folder / "log").open("w+b") as log,
     ):
         if by_systemd:
             files.chown(folder, service.USER)

@@ -58,7 +58,8 @@ class Failure:
 
         Confirm this with `integrity.confirm_failure` before acting on it.
         """
-        # A log that lost acknowledged entries stays unsafe, even if a later start succeeds.
+        # `last_index` is set if the WAL has lost acknowledged entries. Such a WAL stays unsafe
+        # even if systemd's next attempt to start etcd succeeds.
         undecided = self.retrying and self.last_index is None
         return not (self.differing_members or undecided) and self.kind in (
             FailureKind.REMOVED,
@@ -73,7 +74,7 @@ class Failure:
 
 
 _REASONS: tuple[tuple[str, FailureKind, str], ...] = (
-    # Match these first, because their errors quote URLs that could match a later pattern.
+    # Match this pattern first. These errors quote URLs, whose text could match a later pattern.
     (r"member count is unequal|unmatched member while checking PeerURLs|"
      r"error validating peerURLs|couldn't find local name|has different advertised",
      FailureKind.MISMATCH, "its initial-cluster setting differs from the cluster's member list"),
@@ -247,7 +248,8 @@ def _read_journal() -> Failure | None:
     found = parse_failure(last)
     if found is not None or any(line.startswith(_EXITED) for line in last):
         return found
-    found = parse_failure(_split_at_last_start(before)[1])  # the last attempt is still in progress
+    # The latest start is still in progress, so report why the previous start failed.
+    found = parse_failure(_split_at_last_start(before)[1])
     return found and dataclasses.replace(found, differing_members=0, retrying=True)
 
 

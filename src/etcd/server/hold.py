@@ -73,7 +73,7 @@ def is_active() -> bool:
 
 
 def release() -> None:
-    """Let clients reach the running etcd."""
+    """Let clients reach an etcd that was started with all clients blocked, without a restart."""
     # Ignore the errors that mean that etcd has exited, or that clients were already let in.
     with contextlib.suppress(FileNotFoundError, FileExistsError):
         CRL_LINK.symlink_to(etcd_config.CRL)

@@ -23,7 +23,8 @@ def urls() -> frozenset[str]:
 
 def client_port() -> int | None:
     """Return the client port of the running etcd, or else the configured one, or else None."""
-    # A loopback socket is the client port: the charm never makes etcd listen there for peers.
+    # If etcd listens on loopback, that is its client port. The charm never configures a peer URL
+    # on loopback.
     ports = [port for host, port in _unrecorded_sockets() if host == _LOOPBACK]
     return ports[0] if len(ports) == 1 else etcd_config.client_port()
 

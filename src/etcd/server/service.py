@@ -36,7 +36,8 @@ KILL_GRACE_SECONDS = 0.4
 
 etcd saves its database every 0.1 s, so this is enough for the last writes.
 """
-STOP_SECONDS = 120  # above etcd's longest request timeout: 5 s plus two elections of 50 s
+# This exceeds etcd's longest request timeout, which is 5 s plus twice an election timeout of 50 s.
+STOP_SECONDS = 120
 _STARTING = ("condition", "start-pre", "start")  # systemd's substates before etcd is ready
 
 
@@ -124,7 +125,7 @@ def configured_data_root() -> pathlib.Path | None:
 
 
 def start(wait: float = 0.0) -> bool:
-    """Start etcd, resetting systemd's failure count; return whether it was not running.
+    """Start etcd and reset systemd's failure count. Return False if etcd was already running.
 
     Args:
         wait: seconds to wait for etcd to be ready, which needs a quorum. 0 returns at once.

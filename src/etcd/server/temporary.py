@@ -195,7 +195,8 @@ def start(
     program = program or service.binary("etcd")
     command = [str(program), "--config-file", str(alias / configuration.name)]
     if folder is not None:
-        # Make the OOM killer choose this process first. Only the process itself may set its score.
+        # Make the OOM killer choose the temporary etcd first. The new process has to set its own
+        # score, so a shell does that and then executes etcd.
         script = 'echo 1000 >/proc/self/oom_score_adj; exec "$@"'
         command = ["/bin/sh", "-c", script, "sh", *command]
     environment = service.environment()

@@ -181,7 +181,8 @@ class File:
             yield page
             return
         for _, child in read_branch(page):
-            if depth > _MAX_DEPTH or next(left, None) is None:  # more pages than the file has
+            # `left` runs out once more pages have been visited than the file contains.
+            if depth > _MAX_DEPTH or next(left, None) is None:
                 raise FormatError("the database's page tree is too deep or refers to a page twice")
             yield from self._leaves(self.page(child), left, depth + 1)
 

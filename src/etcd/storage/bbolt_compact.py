@@ -79,7 +79,7 @@ class _Copy:
         return self._write(page)
 
     def finish(self, root: int) -> None:
-        """Write both meta pages, with the transaction IDs that bbolt's own copy would have."""
+        """Write both meta pages, with the transaction IDs that bbolt uses for a file copy."""
         newest = self._meta.transaction
         size, transactions = self._meta.page_size, (newest, newest - 1)
         bbolt_writer.write_metas(self._out, size, root, self._next, transactions)

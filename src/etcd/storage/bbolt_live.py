@@ -68,7 +68,7 @@ def read(path: pathlib.Path, extract: Callable[[bbolt.File], _T]) -> _T:
 
 
 def _is_current(path: pathlib.Path, file: bbolt.File) -> bool:
-    """Return whether nothing was committed since `file` was opened, and all of it is mapped."""
+    """Return whether the database's meta page and size are unchanged since `file` was opened."""
     with bbolt.File(path) as now:
         return now.meta == file.meta and len(now) == len(file)
 
@@ -93,14 +93,18 @@ def iter_rows(path: pathlib.Path, first: int, last: int) -> Iterator[Row]:
 
 
 def _copy_batch(file: bbolt.File, after: bytes) -> list[bytes]:
-    """Return the next leaves of the `key` bucket, starting with the one where `after` belongs."""
+    """Return about `_BATCH_SIZE` bytes of consecutive leaf pages of the `key` bucket.
+
+    The first page is the one that holds, or would hold, the row key `after`.
+    """
     root = file.bucket(b"key")
     if root is None:
         raise FormatError("it is not an etcd database")
     batch: list[bytes] = []
     size = 0
     for leaf in _iter_leaves(file, root, after, 0):
-        size += len(leaf) if batch else 0  # the first leaf may hold only rows that were seen
+        # Do not count the first leaf, because the previous batch may have had all of its rows.
+        size += len(leaf) if batch else 0
         batch.append(leaf)
         if size >= _BATCH_SIZE:
             break

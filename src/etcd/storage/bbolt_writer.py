@@ -63,7 +63,9 @@ class Editor:
         self._trees: dict[bytes, Tree] = {}
 
     def open_right_edge(self, name: bytes, before: bytes = _LAST) -> Tree:
-        """Remove a bucket's keys that sort at or after `before`; return its tree for appending.
+        """Return a bucket's tree, ready for keys to be appended at its end.
+
+        Any keys that sort at or after `before` are removed from the bucket.
 
         Raises:
             FormatError: there is no such bucket.
@@ -128,7 +130,10 @@ class Tree:
     """
 
     def __init__(self, editor: Editor, root: bytes | None = None, before: bytes = _LAST) -> None:
-        """Start an empty tree, or open the tree at `root` without its keys from `before` on."""
+        """Open the tree whose root page is `root`, or start an empty tree if `root` is None.
+
+        Keys that sort at or after `before` are dropped.
+        """
         self._editor = editor
         self._full = editor.file.meta.page_size - bbolt.PAGE.size
         self._rows: list[Element] = []
@@ -154,7 +159,10 @@ class Tree:
         return page
 
     def _open(self, page: bytes, before: bytes) -> None:
-        """Make the path from `page` to the last key before `before` the tree's right edge."""
+        """Load the pages from the root `page` down to the last key that sorts before `before`.
+
+        These pages become the tree's right edge, so all later keys are dropped.
+        """
         while not bbolt.is_leaf(page):
             children = bbolt.read_branch(page)
             inside = [child for child in children if child[0] < before] or children[:1]
@@ -183,7 +191,11 @@ class Tree:
         return False
 
     def _add_child(self, level: int, key: bytes, page: int) -> None:
-        """Add a child to a branch. If the branch is full, write all of it but the last child."""
+        """Add a child page to the rightmost branch on a level of the tree.
+
+        If that branch is then full, it is written without the new child, which starts the next
+        branch.
+        """
         if level == len(self._levels):
             self._levels.append([])
         siblings = self._levels[level]

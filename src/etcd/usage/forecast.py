@@ -10,7 +10,8 @@ from values import etcd_options
 if TYPE_CHECKING:
     from etcd.usage.tally import PrefixUsage
 
-_OVERHEAD_LIMITS = (1.0, 3.0)  # bytes of bbolt pages for each byte of a row
+# The lowest and highest assumed ratio of the space in bbolt's pages to the size of the rows.
+_OVERHEAD_LIMITS = (1.0, 3.0)
 
 
 @dataclasses.dataclass(frozen=True)

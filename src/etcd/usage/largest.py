@@ -38,7 +38,10 @@ def find(client: Client, top: int = 3) -> tuple[list[PrefixUsage], int]:
 
 
 def _split(sizes: Tally, group: PrefixUsage, top: int) -> list[PrefixUsage]:
-    """Return a prefix's largest sub-prefixes if they make up most of its size, or else itself."""
+    """Return the largest sub-prefixes of `group`, if together they are over half of its size.
+
+    Otherwise return a list that holds only `group`.
+    """
     if not group.prefix.lstrip(b"/").endswith(b"/"):
         return [group]
     parts = [

@@ -147,7 +147,11 @@ class Tally:
     def by_prefix(
         self, prefix: bytes, depth: int, top: int, order: str = "size"
     ) -> list[PrefixUsage]:
-        """Return the `top` groups below a prefix. See `group_of` and `ORDERS`."""
+        """Group the keys under `prefix` by sub-prefix, and return the usage of the top groups.
+
+        `group_of` explains how `depth` forms the groups. They are ranked by `order`, which is one
+        of `ORDERS`, and the first `top` groups are returned.
+        """
         return self._query(prefix, lambda key: group_of(key, prefix, depth), order, top)
 
     def _query(

@@ -22,14 +22,16 @@ _MIN_PERIOD = 3600  # seconds of measurements that a trend needs
 
 @dataclasses.dataclass(frozen=True)
 class Trend:
-    """The growth of the bytes in use: `rate` bytes per second, over the last `seconds`."""
+    """The database's used space grew by `rate` bytes per second over the last `seconds`."""
 
     rate: float
     seconds: float
 
 
 def record(cluster_id: int, in_use: int, now: float, path: pathlib.Path = FILE) -> None:
-    """Add a measurement, and drop those that are too old or are from before a restore.
+    """Record how many bytes of the database are in use at the time `now`.
+
+    Earlier measurements are dropped if they are too old or were taken before a restore.
 
     Raises:
         OSError: the file cannot be written.
@@ -39,7 +41,10 @@ def record(cluster_id: int, in_use: int, now: float, path: pathlib.Path = FILE) 
 
 
 def estimate(cluster_id: int, now: float, path: pathlib.Path = FILE) -> Trend | None:
-    """Return the straight line that best fits the measurements, or None if there are too few."""
+    """Return the database's growth rate, from a linear fit of its recorded sizes.
+
+    Return None if the measurements span less than `_MIN_PERIOD` seconds.
+    """
     sizes = _read(cluster_id, now, path)
     if not sizes or (seconds := sizes[-1][0] - sizes[0][0]) < _MIN_PERIOD:
         return None
