@@ -68,7 +68,7 @@ class RebuildPlan:
 
     @property
     def cost(self) -> int:
-        """An estimate of the work, in snapshot bytes, for comparing plans."""
+        """The bytes to restore, for comparing plans. Replayed bytes are slower, and count more."""
         return self.base.size + _REPLAY_COST * sum(segment.size for segment in self.segments)
 
 

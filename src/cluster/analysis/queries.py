@@ -122,9 +122,9 @@ def storage_heir(view: View, member: Member) -> Unit | None:
 
 
 def is_gone(view: View, member: Member) -> bool:
-    """Return whether the member's unit is gone, and no new unit can have that unit's storage.
+    """Return whether the member's unit is gone, and no new unit has taken over its storage.
 
-    A new unit that has published nothing yet may have been given the storage.
+    Return False while a new unit has published nothing, because it may have that storage.
     """
     return unit_of(view, member) is None and not unreported_units(view)
 

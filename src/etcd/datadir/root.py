@@ -202,7 +202,8 @@ class DataRoot:
     def unfence(self) -> None:
         """Remove the fence file, which prevents etcd from starting on the current data.
 
-        Call this only if a newer record of the cluster generation says that this data is valid.
+        Call this only if the leader's `Generation` record names this data as the current cluster's
+        again, as it does after a restore is rolled back.
         """
         (self.current / data_stamp.FENCE_FILE).unlink(missing_ok=True)
 
