@@ -292,4 +292,5 @@ class Actions(action_base.ActionGroup):
                 f"The recovery from {unit} did not start. See juju status for the cause, then "
                 "try again"
             )
-        return {"disks": summaries, "message": f"recovering from {unit}; {message}"}
+        started = f"The recovery from {unit} has started. Follow it in juju status"
+        return {"disks": summaries, "message": f"{started}. {message}"}

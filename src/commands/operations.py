@@ -354,7 +354,7 @@ def history(
     """List the most recent archived changes to keys with a prefix."""
     changes = restore_target.history(backups, prefix, since, count + 1, cluster_name)
     truncated, changes = len(changes) > count, changes[-count:]
-    text = f"The last {len(changes)} changes to keys with prefix {prefix!r} since {since}"
+    text = f"Changes to keys with prefix {prefix!r} (since={since}): {len(changes)}"
     if truncated:
         text += (
             ". Earlier changes are left out. To see them, increase count or give a longer prefix"

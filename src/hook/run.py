@@ -148,6 +148,10 @@ def run(
         plan = reconciler.reconcile(leader=leader, recover=recover)
     if _restore_awaits_hook_end(node, plan):  # The next hook follows at once and does the rest.
         return unit_status.choose_status(plan, certs, None, node.settings.notice)
+    if recover is not None and charm.peers.proposal() is not None:
+        # The plan's status is from before the proposal, and would still ask for `recover`.
+        node.schedule_reconcile_exactly(0)
+        return UnitStatus("recovering", "maintenance", f"Preparing the recovery from {recover}")
     _note_if_waiting(node, plan)
     if node.settings is not settings:  # A failed restart has reverted the options.
         backups = charm.build_backups(node)

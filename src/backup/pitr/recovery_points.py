@@ -61,7 +61,8 @@ class RebuildPlan:
     def description(self) -> str:
         """The plan, described for the operator."""
         if self.segments:
-            return f"{self.base.id}, plus the changes in {len(self.segments)} archive segments"
+            noun = "archive segment" if len(self.segments) == 1 else "archive segments"
+            return f"{self.base.id}, plus the changes in {len(self.segments)} {noun}"
         if self.base.revision > self.revision:
             return f"{self.base.id}, rolled back from revision {self.base.revision}"
         return self.base.id

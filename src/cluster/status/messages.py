@@ -364,7 +364,8 @@ def _check_quorum(view: View) -> Status | None:
         return State.QUORUM_LOST, f"No quorum: all members have new addresses. {advice} {recover}"
     advice = _reconnect_advice(view)
     if not quorum_loss.no_unit_sees_quorum(view):
-        return State.QUORUM_LOST, _sentences("No quorum", advice)
+        removal = "Remove any unit whose machine is lost for good" if advice else ""
+        return State.QUORUM_LOST, _sentences("No quorum", advice, removal)
     if quorum_loss.disks_form_quorum(view) and advice:
         return State.QUORUM_LOST, f"No quorum. {advice}. As a last resort, run {recover}"
     return (

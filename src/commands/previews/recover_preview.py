@@ -154,8 +154,8 @@ def describe_loss(unit: str, disks: Mapping[str, DiskFacts], unreported: Sequenc
         return loss
     removal = f"`juju remove-unit --force {' '.join(unreported)}`"
     return (
-        f"{loss}. {', '.join(unreported)} did not report, and may still serve clients. Later "
-        "writes stored there will be lost too, so bring those machines back if you can. If they "
-        f"are permanently lost, run {removal} first. The recovered cluster starts only after "
-        "those units have stopped etcd or have been removed"
+        f"{', '.join(unreported)} did not report, and may still serve clients. Bring those "
+        f"machines back if you can. If they are permanently lost, run {removal} first. The "
+        "recovered cluster starts only after those units have stopped etcd or have been removed. "
+        f"{loss}"
     )
