@@ -43,7 +43,7 @@ class Peers(fake_unit.Peers):
 def unit(folder: pathlib.Path, **known: Any) -> fake_unit.Unit:
     """One of three, whose client authority signed what its clients see."""
     others = tuple(Unit(f"etcd/{n}") for n in (1, 2))
-    peers = Peers(**{"record": RECORD, "others": others, "told": Unit("etcd/0"), **known})
+    peers = Peers(**{"record": RECORD, "others": others, "published": Unit("etcd/0"), **known})
     made = fake_unit.create(folder, peers)
     for name, signer in (
         ("peer", peers.ours.peer),
