@@ -58,6 +58,28 @@ values of 512 KiB. etcd keeps an index of all keys and revisions in memory and b
 start, so a database of many small values needs more memory, and more time without writes. Leave
 another 1.5 GiB for the keeper and the temporary etcd of a verification.
 """
+_CAUSES = """\
+**A restore takes longer than by hand** because the units agree on each step through Juju. Five
+hooks must run one after the other: the action, the preparation, the commit, the switch to the new
+data, and the opening to clients. Each of the first four starts Python and imports the charm, and
+here three units do that on shared cores. This cost is fixed, so it matters most for a small
+database. The action also copies and verifies a snapshot file before any unit uses it.
+
+**Clients wait longer than by hand** because they are let in only after the restore is confirmed.
+The units do not stop at the same instant. Once all members have started, the leader must end its
+hook to publish the confirmation, and every unit must start a hook to read it. This is the price of
+a rollback that loses no write.
+
+**`recover` takes longer than `--force-new-cluster`** because it leaves the old data untouched. It
+starts etcd on a copy, takes a snapshot, and restores that with a higher revision. It also waits for
+an election before it concludes that there is no quorum.
+
+**Recovery from total loss** starts its 60 seconds only when a hook has noticed the loss. After that
+wait, every unit must report that it still sees no quorum, which takes another round of hooks.
+
+**`undelete` from the archive** first rebuilds the earlier data and starts a temporary etcd on it.
+It needs neither step while the cluster still has that revision.
+"""
 
 
 def write(recorded: Sequence[Result] | None = None, docs: pathlib.Path = DOCS) -> None:
@@ -87,6 +109,8 @@ def render(recorded: Sequence[Result]) -> dict[str, str]:
         _wrap(_SIZING_NOTES),
         "## Figures",
         *(_figure_tables(recorded) if recorded else ["No figures have been recorded yet."]),
+        "## Where the time goes",
+        _wrap(_CAUSES),
     ]
     return {PAGE: "\n\n".join(blocks) + "\n", **plots}
 
