@@ -71,11 +71,11 @@ hook to publish the confirmation, and every unit must start a hook to read it. T
 a rollback that loses no write.
 
 **`recover` takes longer than `--force-new-cluster`** because it leaves the old data untouched. It
-starts etcd on a copy, takes a snapshot, and restores that with a higher revision. It also waits for
-an election before it concludes that there is no quorum.
+starts etcd on a copy, takes a snapshot, and restores that with a higher revision. It also waits
+for an election before it concludes that there is no quorum.
 
-**Recovery from total loss** starts its 60 seconds only when a hook has noticed the loss. After that
-wait, every unit must report that it still sees no quorum, which takes another round of hooks.
+**Recovery from total loss** starts its 60 seconds only when a hook has noticed the loss. After
+that wait, every unit must report that it still sees no quorum, which takes another round of hooks.
 
 **`undelete` from the archive** first rebuilds the earlier data and starts a temporary etcd on it.
 It needs neither step while the cluster still has that revision.
