@@ -6,6 +6,7 @@
 
 from __future__ import annotations
 
+import functools
 import struct
 from typing import TYPE_CHECKING
 
@@ -101,12 +102,18 @@ def get_repeated_bytes(data: Buffer, field: int) -> list[bytes]:
 
 def int_field(field: int, value: int) -> bytes:
     """Encode a field that holds a non-negative integer, a boolean or an enum."""
-    return encode_varint(field << 3 | _VARINT) + encode_varint(value)
+    return _encode_head(field << 3 | _VARINT, value)
 
 
 def bytes_field(field: int, value: bytes) -> bytes:
     """Encode a field that holds bytes, a string or a message."""
-    return encode_varint(field << 3 | _LENGTH_DELIMITED) + encode_varint(len(value)) + value
+    return _encode_head(field << 3 | _LENGTH_DELIMITED, len(value)) + value
+
+
+@functools.lru_cache(maxsize=4096)
+def _encode_head(tag: int, number: int) -> bytes:
+    """Encode a field's tag and its value or length. Bulk writes repeat the same few pairs."""
+    return encode_varint(tag) + encode_varint(number)
 
 
 def encode_ints(*values: int) -> bytes:
