@@ -7,6 +7,7 @@ import functools
 import time
 from typing import TYPE_CHECKING
 
+from cluster.rules import restore
 from proof import archive_cases, member_cases, rotation_cases
 
 if TYPE_CHECKING:
@@ -199,14 +200,16 @@ def undecided(lab: labs.Lab) -> None:
         lambda: "ready" in lab.cluster.shell(cut, ready, ok=False),
         60,
     )
-    lab.pass_time(10)  # Let the unit publish its view before it is cut off.
+    # Let the unit publish its view before it is cut off. It sees a quorum only after the hold.
+    lab.pass_time(restore.HOLD_TIMEOUT + 10)
     away = ",".join(lab.machines(leader, still))
     with lab.acting("cut", cut, f"from {leader}, {still}"):
         lab.juju.cli("chaos", "cut", *lab.machines(cut), "--from", away)
     lab.after(lambda: lab.juju.cli("chaos", "heal", *lab.machines(cut)))
     lab.expect(
         f"neither confirmed nor rolled back {CONFIRM + 60:g} s after a founder was cut off",
-        lambda: lab.record()["number"] > before and lab.record()["confirmed"],
+        # A rollback is the generation after the restored one. It needs no quorum to be decided.
+        lambda: lab.record()["number"] > before + (not lab.record()["confirmed"]),
         CONFIRM + 60,
     )
     lab.chaos("resume", still)
