@@ -102,9 +102,8 @@ def withdraw(view: View) -> Steps | None:
         left = tuple(f for f in proposal.founders if f.unit not in silent)
         names = ", ".join(silent)
         reason = (
-            f"{names} did not prepare the data in time. Start the machine, or run "
-            f"{wording.force_remove(silent)} if the machine is permanently lost. Then restore "
-            "again"
+            f"{names} did not prepare the data in time. Try again when every unit is running or "
+            "has been removed"
         )
         return (_drop_founders(view, proposal, left, reason),)
     if _prepare_timed_out(view, proposal):
@@ -198,9 +197,10 @@ def _timeout_reason(view: View) -> str:
         return "the new cluster did not become healthy in time"
     names = unreported or staying
     why = "never came up" if unreported else "did not stop serving the old data"
+    # This reason stays in the status after the machine has returned, so it suggests no command.
     return (
-        f"timed out because {', '.join(names)} {why}. Wait for the machine to come back, or run "
-        f"{wording.force_remove(names)}. Then try again"
+        f"timed out because {', '.join(names)} {why}. Try again when every unit is running or "
+        "has been removed"
     )
 
 

@@ -474,7 +474,7 @@ class TestRestore:
         assert commit.generation.source is generation_model.Source.PREVIOUS
         reason = commit.generation.rollback_reason
         assert "etcd/7" in reason
-        assert "`juju remove-unit --force etcd/7`" in reason
+        assert "etcd/7" in reason and "--force" not in reason
 
     def test_first_restore_has_no_rollback(self) -> None:
         """An unconfirmed first restore served no clients and replaced nothing."""
@@ -549,7 +549,7 @@ class TestRestore:
         (propose,) = planner.plan(self.lagging(etcd=listed, disk=disk)).steps
         assert isinstance(propose, steps.Propose)
         assert propose.proposal is None
-        assert "`juju remove-unit --force etcd/2`" in propose.reason
+        assert "etcd/2" in propose.reason and "--force" not in propose.reason
 
     def test_dead_founder_dropped_without_data(self) -> None:
         v = self.lagging(etcd=silent(), disk=Disk(prepared=("two",)))
