@@ -317,7 +317,7 @@ def leave(ballast: pathlib.Path, room: int) -> None:
 def test_backup_changed_after_selection_is_rejected(backed, local, tmp_path):
     manifest, _ = backed
     chosen = fetch.Stored(FOLDER, manifest.id, "0" * 64, manifest.size)
-    with pytest.raises(RemoteError, match="changed"):
+    with pytest.raises(RemoteError, match="was modified"):
         fetch.fetch(chosen, tmp_path / "got", local)
 
 
