@@ -20,7 +20,7 @@ from proof.traffic import clients, run, wire
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "unit" / "proof"))
 
-import altered
+import corruptions
 
 pytestmark = pytest.mark.slow
 
@@ -106,7 +106,7 @@ def test_judge_reports_only_real_violations(traffic, cluster, tmp_path) -> None:
     assert found == []
     clusters = {o.header.cluster_id for o in history.operations if o.header}
     assert len(clusters) == 2
-    for name, (alter, verdict) in altered.ALL.items():
+    for name, (alter, verdict) in corruptions.ALL.items():
         other = alter(history) if verdict not in SILENT else None
         if other is not None:
             assert verdict in {f.verdict for f in judge.judge(other).findings}, name
