@@ -63,7 +63,8 @@ _CAUSES = """\
 hooks must run one after the other: the action, the preparation, the commit, the switch to the new
 data, and the opening to clients. Each of the first four starts Python and imports the charm, and
 here three units do that on shared cores. This cost is fixed, so it matters most for a small
-database. The action also copies and verifies a snapshot file before any unit uses it.
+database. The action also copies and verifies a snapshot file before any unit uses it. These
+costs explain only part of the difference for 1 GiB from S3; the rest has not been traced.
 
 **Clients wait longer than by hand** because they are let in only after the restore is confirmed.
 The units do not stop at the same instant. Once all members have started, the leader must end its

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 CONFIG = pathlib.Path("/etc/etcd/keeper.json")
 AUTH_CHANGED = files.MEMORY / "auth-changed"
-"""A flag file that tells the charm that authentication was enabled or disabled.
+"""A flag file that notifies the charm that authentication was enabled or disabled.
 
 The keeper creates it, and the next hook removes it.
 """

@@ -135,7 +135,7 @@ def run(
         config_rollout.retry_rejected(node)
     _check_storage_size(node)
 
-    # The planner loop. It can take minutes, so first tell the keeper about any new operation that
+    # The planner loop. It can take minutes, so first notify the keeper of any new operation that
     # its automatic maintenance must wait for.
     with contextlib.suppress(OSError):  # `_configure_tools` tries again, and reports the error.
         maintenance.instruct_keeper(node)
@@ -152,7 +152,7 @@ def run(
         # The plan's status is from before the proposal, and would still ask for `recover`.
         node.schedule_reconcile_exactly(0)
         return UnitStatus("recovering", "maintenance", f"Preparing the recovery from {recover}")
-    _note_if_waiting(node, plan)
+    _allow_skipping_hooks(node, plan)
     if node.settings is not settings:  # A failed restart has reverted the options.
         backups = charm.build_backups(node)
 
@@ -203,7 +203,7 @@ def _restore_awaits_hook_end(node: Node, plan: Plan) -> bool:
     return (record is not None and record.closed) or (seen is not None and seen[0].held)
 
 
-def _note_if_waiting(node: Node, plan: Plan) -> None:
+def _allow_skipping_hooks(node: Node, plan: Plan) -> None:
     """Let the next hooks end early if this unit has prepared a restore and is only waiting."""
     proposal = node.peers.proposal()
     polls = [type(step) for step in plan.steps] == [steps.ScheduleReconcile]

@@ -631,7 +631,7 @@ def _check_sizes(folder: pathlib.Path, largest: int) -> int:
 def _named_on_stdin(names: Sequence[str]) -> list[str]:
     """Return the arguments that limit rclone to the objects named on its standard input.
 
-    For a few names, rclone is told to request each object directly. By default it would load the
+    For a few names, rclone is set to request each object directly. By default it would load the
     whole folder listing into memory, and an archive that cannot be pruned may have millions of
     segments. For many names, the listing is used because it takes fewer requests.
     """

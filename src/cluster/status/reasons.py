@@ -262,7 +262,7 @@ REASONS: Mapping[str, Reason] = {
     "fenced": Reason(
         "waiting",
         ("Stopped etcd: a restored or recovered cluster runs …",),
-        "A restore or recovery has replaced the cluster, and Juju has not told this unit about "
+        "A restore or recovery has replaced the cluster, and Juju has not notified this unit of "
         "the new cluster yet.",
         "It keeps etcd stopped. It rejoins once Juju reports the new cluster.",
     ),

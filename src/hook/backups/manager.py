@@ -277,7 +277,7 @@ class Backups:
     ) -> tuple[PointInTime, str]:
         """Choose a point in time to restore.
 
-        Return the record that tells the units what to restore, and a description for the operator.
+        Return the record that names the data to restore, and a description for the operator.
 
         Args:
             revision: the revision to restore, as in `backup.admin.restore_target`.

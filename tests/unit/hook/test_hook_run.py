@@ -162,5 +162,5 @@ def test_only_polling_prepared_unit_skips_hooks(prepared, step, waits):
     peers = types.SimpleNamespace(proposal=lambda: types.SimpleNamespace(token="new"))
     state = types.SimpleNamespace(me=Unit("etcd/0", prepared=prepared))
     unit = types.SimpleNamespace(peers=peers, state=state)
-    run._note_if_waiting(unit, plan.Plan((step,), plan.State.HEALTHY, ""))
+    run._allow_skipping_hooks(unit, plan.Plan((step,), plan.State.HEALTHY, ""))
     assert prepare_wait.MARKER.exists() is waits
