@@ -249,26 +249,28 @@ def keeps_quorum(view: View, planned: tuple[steps.Step, ...]) -> bool:
 
 
 def voters_to_publish(
-    told: KnownVoters, seen: KnownVoters, unit: str, *, answered: bool
+    published: KnownVoters, seen: KnownVoters, unit: str, *, needed: bool
 ) -> KnownVoters:
     """Return the voter list that a unit should publish.
 
     Every change to the published list triggers a hook on all other units, so the list changes as
     rarely as possible: only when a voter has left, when this unit has become a voter, or when
-    quorum is lost. Units read each other's lists only after quorum is lost. It is safe for a list
-    to lack a voter that joined later, because that voter publishes its own list.
+    the other units need it. It is safe for a list to lack a voter that joined later, because that
+    voter publishes its own list.
 
     Args:
-        told: the list that the unit published last.
+        published: the list that the unit published last.
         seen: the newest list that it has observed.
         unit: the unit's name.
-        answered: a quorum responds to the unit now.
+        needed: quorum is lost or a restore is proposed, so the other units will read the list. An
+            outdated list would delay the restore: it could suggest that a single old member still
+            has quorum (see `quorum_loss.old_cluster_may_serve`).
     """
-    if not seen.voters or (seen.voters, seen.token) == (told.voters, told.token):
-        return told
-    stays = told.token == seen.token and set(told.voters) <= set(seen.voters)
-    known = unit in told.voters or unit not in seen.voters
-    return told if answered and told.voters and stays and known else seen
+    if not seen.voters or (seen.voters, seen.token) == (published.voters, published.token):
+        return published
+    only_grew = published.token == seen.token and set(published.voters) <= set(seen.voters)
+    promoted = unit in seen.voters and unit not in published.voters
+    return published if published.voters and only_grew and not (needed or promoted) else seen
 
 
 def reported_voter_lists(view: View, token: str) -> tuple[tuple[str, ...], ...]:

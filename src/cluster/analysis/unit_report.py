@@ -78,8 +78,9 @@ def describe_unit(
         quorum_wait: seconds without quorum before that is reported (`Policy.quorum_wait`).
     """
     answered = etcd.members is not None and committed is not None
-    told = queries.voters_to_publish(
-        KnownVoters(me.voters, me.voters_of), known.voters, me.name, answered=answered
+    needed = not answered or proposal is not None
+    voters = queries.voters_to_publish(
+        KnownVoters(me.voters, me.voters_of), known.voters, me.name, needed=needed
     )
     replaced = committed.detail.previous_token if committed else ""
     here = known.releases if disk.token is not None or disk.prepared else _NO_RELEASES
@@ -108,8 +109,8 @@ def describe_unit(
         "heard": committed.token if committed else "",
         "unanswered": not answered and committed is not None and known.waited > quorum_wait,
         "stale": etcd.stale,
-        "voters": told.voters,
-        "voters_of": told.token,
+        "voters": voters.voters,
+        "voters_of": voters.token,
         "joins": known.joins,
         "registered_peer_url": (answered and _registered_peer_url(etcd)) or me.registered_peer_url,
         "options": known.options,
