@@ -196,8 +196,7 @@ class Remote(Process):
 
         Args:
             name: the object's name, relative to this folder.
-            local: the destination. It appears only when complete. It is not synced to disk,
-                because a restore reads it only once.
+            local: the destination. It appears only when complete. It is not synced to disk.
             size: the expected size in bytes, or None if it is unknown.
             largest: the maximum size in bytes if `size` is None, or None for no limit.
 

@@ -22,7 +22,7 @@ from etcd.storage.bbolt import Element, FormatError
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Generator, Iterable
+    from collections.abc import Generator, Iterable, Mapping
     from typing import BinaryIO
 
 _NO_FREE_LIST = (1 << 64) - 1
@@ -43,8 +43,22 @@ def edit(path: pathlib.Path) -> Generator[Editor]:
     with bbolt.File(path) as file, path.open("r+b", buffering=_BLOCK) as raw:
         if len(file) < file.meta.size:
             raise FormatError("the file is shorter than its meta page says")
-        editor = Editor(file, raw)
+        editor = Editor(file, raw, file.meta.pages)
         yield editor
+        editor.finish()
+
+
+def create_like(
+    file: bbolt.File, path: pathlib.Path, rows: Mapping[bytes, Iterable[tuple[bytes, bytes]]]
+) -> None:
+    """Create a new file with the page size and the buckets of `file`, but other contents.
+
+    `rows` must have an entry for every bucket, with its keys and values in key order.
+    """
+    with path.open("xb", buffering=_BLOCK) as raw:
+        editor = Editor(file, raw, first_page=2)  # after the two meta pages
+        for name, items in rows.items():
+            editor.replace(name, items)
         editor.finish()
 
 
@@ -55,11 +69,12 @@ class Editor:
         file: the file as it was before the edit.
     """
 
-    def __init__(self, file: bbolt.File, raw: BinaryIO) -> None:
+    def __init__(self, file: bbolt.File, raw: BinaryIO, first_page: int) -> None:
+        """Prepare to write new pages to `raw`, starting at the page number `first_page`."""
         self.file = file
         self._raw = raw
-        self._raw.seek(file.meta.size)
-        self._next = file.meta.pages
+        self._raw.seek(first_page * file.meta.page_size)
+        self._next = first_page
         self._trees: dict[bytes, Tree] = {}
 
     def open_right_edge(self, name: bytes, before: bytes = _LAST) -> Tree:

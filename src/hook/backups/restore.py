@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import datetime
+import functools
 import itertools
 import math
 import os
@@ -45,7 +46,7 @@ from cluster.rules import restore
 from etcd.changelog import auth
 from etcd.datadir import root as data_root
 from etcd.datadir.stamp import Stamp
-from etcd.offline import salvage, snapshot
+from etcd.offline import in_place, salvage, snapshot
 from etcd.server import service
 from hook.lifecycle import upgrade
 from machine import files, processes
@@ -526,16 +527,31 @@ def prepare(
     """
     stamp = Stamp(proposal.token, proposal.number, None, founder.member)
     with _open_snapshot(node, proposal, backups) as source:
-        snapshot.restore(
-            source.path,
-            node.root.begin_prepare(stamp) / "etcd",
-            founder.member,
-            proposal.initial_cluster,
-            proposal.token,
-            founder.peer_url,
+        run_restore = functools.partial(
+            snapshot.restore,
+            name=founder.member,
+            initial_cluster=proposal.initial_cluster,
+            token=proposal.token,
+            peer_url=founder.peer_url,
             bump=source.bump,
             skip_hash_check=True,  # already checked against the proposal's SHA-256
         )
+        directory = node.root.begin_prepare(stamp) / "etcd"
+        if _must_unpack(node, proposal.detail):
+            # The unprivileged unpacker created this file from untrusted input. Copy it, so that no
+            # descriptor of that process can ever refer to the live database.
+            run_restore(source.path, directory)
+        else:
+            in_place.restore(source.path, directory, run_restore)
+
+
+def _must_unpack(node: Node, detail: SourceDetail) -> bool:
+    """Return whether the source is an archive, a compressed file or a folder on this unit."""
+    return (
+        isinstance(detail, LocalFile)
+        and detail.unit == node.unit
+        and snapshot_file.is_packed(pathlib.Path(detail.path))
+    )
 
 
 def _check_free_space(node: Node, need: int) -> None:
@@ -606,11 +622,7 @@ def _fetch(
     node: Node, detail: SourceDetail, directory: pathlib.Path, backups: Backups | None
 ) -> pathlib.Path:
     """Fetch the snapshot that `detail` describes into `directory`, and return its path."""
-    if (
-        isinstance(detail, LocalFile)
-        and detail.unit == node.unit
-        and snapshot_file.is_packed(pathlib.Path(detail.path))
-    ):
+    if isinstance(detail, LocalFile) and _must_unpack(node, detail):
         path = _copy_database(node, pathlib.Path(detail.path), directory).path
         if files.sha256(path) != detail.sha256:
             raise errors.BadHashError(f"{detail.path} has changed since it was verified")

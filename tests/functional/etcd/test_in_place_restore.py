@@ -1,0 +1,143 @@
+"""A restore in place gives the same data directory as `etcdutl snapshot restore`."""
+
+from __future__ import annotations
+
+import functools
+import os
+import shutil
+
+import etcd_cluster
+import pytest
+
+import errors
+from etcd.offline import in_place, snapshot
+from etcd.storage import bbolt, bbolt_writer, wal
+
+DATABASE = "member/snap/db"
+
+
+def fill(client):
+    """Write enough rows for a tree with several levels, and a lease."""
+    for number in range(300):
+        client.put(f"key-{number % 200:03}", f"{number}".ljust(2000))
+    client.put("leased", "x", lease=client.grant(600))
+
+
+def end_with_large_value(client):
+    client.put("small", "x")
+    client.put("large", os.urandom(1_000_000))
+
+
+def end_with_compacted_delete(client):
+    fill(client)
+    client.delete("key-007")
+    client.compact(client.revision(), physical=True)
+
+
+def leave_empty(client):
+    pass
+
+
+def take_snapshot(cluster, write):
+    cluster.found(1)
+    write(cluster.client())
+    return cluster.client().snapshot(cluster.folder / "taken.db").path
+
+
+def new_nodes(cluster, count):
+    nodes = [
+        etcd_cluster.Node(f"new-{n}", cluster.folder / f"new-{n}", cluster.tls)
+        for n in range(count)
+    ]
+    cluster.nodes += nodes
+    return nodes, ",".join(f"{node.name}={node.peer_url}" for node in nodes)
+
+
+def restorer(node, members, bump=1000):
+    return functools.partial(
+        snapshot.restore,
+        name=node.name,
+        initial_cluster=members,
+        token="new",
+        peer_url=node.peer_url,
+        bump=bump,
+        skip_hash_check=True,
+    )
+
+
+def read_rows(data_dir):
+    with bbolt.File(data_dir / DATABASE) as file:
+        names = [name for name, _ in file.items(file.page(file.meta.root))]
+        return {name: list(file.items(file.bucket(name))) for name in names}
+
+
+def list_files(data_dir):
+    return {path.relative_to(data_dir): path.stat().st_mode for path in data_dir.rglob("*")}
+
+
+@pytest.mark.parametrize(
+    "write", [leave_empty, fill, end_with_large_value, end_with_compacted_delete]
+)
+def test_result_matches_normal_restore(cluster, write):
+    taken = take_snapshot(cluster, write)
+    (node,), members = new_nodes(cluster, 1)
+    for bump in (0, 1000):
+        path = shutil.copy(taken, cluster.folder / "copy.db")
+        inode, run_restore = path.stat().st_ino, restorer(node, members, bump)
+        expected, found = cluster.folder / f"normal-{bump}", cluster.folder / f"in-place-{bump}"
+        run_restore(path, expected)
+
+        in_place.restore(path, found, run_restore)
+
+        assert (found / DATABASE).stat().st_ino == inode
+        assert read_rows(found) == read_rows(expected)
+        assert list_files(found) == list_files(expected)
+        assert wal.member_ids(found) == wal.member_ids(expected)
+        assert wal.last_entry(found) == wal.last_entry(expected)
+        bbolt_writer.check_branches(found / DATABASE)
+
+
+def test_both_methods_form_one_cluster(cluster):
+    path = take_snapshot(cluster, fill)
+    revision = snapshot.revision(path)
+    nodes, members = new_nodes(cluster, 2)
+    restorer(nodes[0], members)(path, nodes[0].data_dir)
+    in_place.restore(path, nodes[1].data_dir, restorer(nodes[1], members))
+    for node in nodes:
+        node.start(initial_cluster=members, token="new")
+    cluster.await_healthy(nodes=nodes)
+
+    client = cluster.client(nodes[1])
+    assert client.put("after", "x") == revision + 1001
+    client.compact(revision + 1001, physical=True)
+    client.defragment(nodes[1].client_url)
+    assert len(client.get_prefix("")) == 202
+    assert client.get_prefix("") == cluster.client(nodes[0]).get_prefix("")
+
+
+def test_damaged_key_page_is_rejected(cluster):
+    path = take_snapshot(cluster, fill)
+    with bbolt.File(path) as file:
+        first_leaf = next(file.leaves(file.bucket(b"key")))
+        offset = bbolt.PAGE.unpack_from(first_leaf)[0] * file.meta.page_size
+    with path.open("r+b") as raw:
+        raw.seek(offset)
+        raw.write(bytes(len(first_leaf)))
+    (node,), members = new_nodes(cluster, 1)
+
+    with pytest.raises(errors.BadHashError):
+        in_place.restore(path, node.data_dir, restorer(node, members))
+
+    assert not list(node.data_dir.parent.glob(f"{node.data_dir.name}*"))
+
+
+def test_unknown_bucket_falls_back_to_copy(cluster, monkeypatch):
+    path = take_snapshot(cluster, fill)
+    before = path.read_bytes()
+    monkeypatch.setattr(bbolt, "ETCD_BUCKETS", bbolt.ETCD_BUCKETS - {b"lease"})
+    (node,), members = new_nodes(cluster, 1)
+
+    in_place.restore(path, node.data_dir, restorer(node, members))
+
+    assert path.read_bytes() == before
+    assert len(read_rows(node.data_dir)[b"lease"]) == 1
