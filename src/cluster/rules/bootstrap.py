@@ -101,6 +101,18 @@ def recover_from_backup(view: View) -> Steps | None:
     return _propose_backup(view, view.newest_backup)
 
 
+def depends_on_backups(view: View) -> bool:
+    """Return whether the plan needs `View.newest_backup` and `View.bootstrap_blocker`.
+
+    Finding those values takes several requests to the remote, so they are left unset otherwise.
+    """
+    if not view.leader or not view.ready or view.proposal is not None:
+        return False
+    if view.disk.token is not None or any(unit.token for unit in view.units):
+        return False
+    return view.generation is None or quorum_loss.all_data_lost(view)
+
+
 def prefetch_backup(view: View) -> Steps | None:
     """Download the newest backup in advance, while the charm waits to be sure all data is lost."""
     generation = view.generation

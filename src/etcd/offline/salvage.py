@@ -111,7 +111,11 @@ def _single_member_cluster(folder: pathlib.Path, timeout: float) -> Generator[Cl
                 f"etcd did not start on a copy of the data within {timeout:.0f} s"
             )
 
-    config = temporary.make_config("salvage", folder)
+    # The copy still lists the lost members when etcd starts. Comparing its data with theirs would
+    # cost a timeout for each. A single member also has no reason to wait before its election.
+    config = temporary.make_config(
+        "salvage", folder, compare=False, heartbeat_ms=10, election_ms=100
+    )
     try:
         with temporary.run_on_copy(config) as member, member.client() as online:
             member.await_healthy(online, check_deadline)

@@ -65,9 +65,7 @@ def old_members_still_serving(node: Node) -> tuple[str, ...]:
     if known is None or committed is None:
         return ()
     new = GenerationId.of(committed.number, committed.token)
-    asked = [url for url in known.peers if url not in node.state.unreachable]
-    found = query_generations(node, asked)
-    node.state.unreachable.update(url for url in asked if url not in found)
+    found = _query_reachable(node, known.peers)
     return tuple(
         sorted(
             fencing.describe_peer(known.peers, url)
@@ -75,6 +73,26 @@ def old_members_still_serving(node: Node) -> tuple[str, ...]:
             if old.number and new.replaces(old)
         )
     )
+
+
+def find_unreachable_peers(node: Node) -> None:
+    """Find the former members that `old_members_still_serving` need not wait for in this hook.
+
+    A connection to a lost machine takes seconds to time out. Call this while the restored etcd is
+    starting, so that clients do not wait for the start and the timeout one after the other. The
+    new cluster's initial members are not contacted, because they are restarting too.
+    """
+    known, committed = KnownPeers.read(), node.peers.generation()
+    if known is not None and committed is not None:
+        _query_reachable(node, known.peers.keys() - {f.peer_url for f in committed.founders})
+
+
+def _query_reachable(node: Node, urls: Iterable[str]) -> dict[str, GenerationId]:
+    """Call `query_generations`, but skip peers that were unreachable earlier in this hook."""
+    asked = [url for url in urls if url not in node.state.unreachable]
+    found = query_generations(node, asked)
+    node.state.unreachable.update(url for url in asked if url not in found)
+    return found
 
 
 def query_generations(node: Node, urls: Iterable[str]) -> dict[str, GenerationId]:

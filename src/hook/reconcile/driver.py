@@ -75,7 +75,9 @@ class Reconciler:
         node.peers.publish(node.state.me)
         healthy = ended.plan.state is State.HEALTHY and not ended.plan.steps
         config_rollout.record_outcome(node, healthy=healthy)
-        if systemd.service_has_cgroup(peer_transfer.SHARE_UNIT):
+        # Clients may be waiting for this hook to end. The next hook then stops the file server.
+        urgent = loop.commits_restore(ended.plan)
+        if not urgent and systemd.service_has_cgroup(peer_transfer.SHARE_UNIT):
             restore.stop_share_if_unused(node)
         return ended.plan
 

@@ -20,7 +20,7 @@ from etcd.release import downgrade
 from etcd.server import config as etcd_config
 from etcd.server import hold, service
 from etcd.server.config import InitialClusterState
-from hook.backups import archive_tail, founders, prefetch, restore
+from hook.backups import archive_tail, fencing, founders, prefetch, restore
 from hook.context import config_rollout
 from hook.lifecycle import release_transfer, upgrade
 from hook.reconcile import hung_restarts, join_progress, observe
@@ -198,6 +198,9 @@ class Executor:
         self._node.root.unfence()
         service.ensure_unit(self._node.root.path)
         self._configure(compare=step.compare)
+        if self._node.state.leads and hold.requested_for():
+            service.start()
+            fencing.find_unreachable_peers(self._node)
         service.start(wait=START_WAIT)
         # Wait for the other restored members, so that this hook can also confirm the restore.
         if self._node.state.leads and hold.is_active():

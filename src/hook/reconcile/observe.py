@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Protocol
 import errors
 from cluster.model import generation, versions
 from cluster.model.view import Disk, Etcd, Fault, Service, View
-from cluster.rules import alarms
+from cluster.rules import alarms, bootstrap
 from etcd.faults import fault_reports
 from etcd.offline import integrity
 from etcd.server import exit_reason, hold, service
@@ -68,15 +68,9 @@ class Observer:
         publish.publish_unit_state(node, etcd, disk, releases)
 
         units = node.peers.units()
-        lost = disk.token is None and not any(unit.token for unit in units)
         started = leader and _founders_started(node, disk)
-        old_members = _old_members_still_serving(node, etcd, started) if leader else ()
-        newest, held = (
-            self._backups.find_recovery_source()
-            if leader and lost and node.state.ready
-            else (None, "")
-        )
-        return View(
+        old_members = _old_members_still_serving(node, etcd, disk, started) if leader else ()
+        view = View(
             me=node.unit,
             leader=leader,
             now=time.time(),
@@ -93,8 +87,6 @@ class Observer:
             recover=recover,
             policy=node.settings.policy,
             restart_lock=node.peers.restart_lock(),
-            newest_backup=newest,
-            bootstrap_blocker=held,
             old_members_serving=old_members,
             published_no_quorum=node.state.me_at_start.unanswered,
             upgrade=node.peers.upgrade(),
@@ -105,6 +97,12 @@ class Observer:
             founders_started=started,
             prefetched=prefetch.was_attempted(node),
             balanced=load_balancer.is_balanced(node),
+        )
+        if not bootstrap.depends_on_backups(view):
+            return view
+        newest, blocker = self._backups.find_recovery_source()
+        return dataclasses.replace(
+            view, now=time.time(), newest_backup=newest, bootstrap_blocker=blocker
         )
 
 
@@ -117,7 +115,9 @@ def _founders_started(node: Node, disk: Disk) -> bool:
     return record is not None and record.token not in disk.prepared and founders.all_started(node)
 
 
-def _old_members_still_serving(node: Node, etcd: Etcd, started: bool) -> tuple[str, ...]:
+def _old_members_still_serving(
+    node: Node, etcd: Etcd, disk: Disk, started: bool
+) -> tuple[str, ...]:
     """Return the members of an earlier generation that are still serving.
 
     This is checked only while a restore or a recovery is unconfirmed.
@@ -126,8 +126,11 @@ def _old_members_still_serving(node: Node, etcd: Etcd, started: bool) -> tuple[s
     replacing = (generation.Source.BACKUP, generation.Source.SURVIVOR)
     if record is None or record.confirmed or record.source not in replacing:
         return ()
-    if etcd.members is None and not started and record.source is not generation.Source.SURVIVOR:
-        return ()  # Without quorum, the restore cannot be confirmed anyway.
+    # The leader can confirm a recovery on the survivor's report, without reaching it. There is no
+    # such report while the recovered data is still waiting on this unit's disk.
+    by_report = record.source is generation.Source.SURVIVOR and record.token not in disk.prepared
+    if etcd.members is None and not started and not by_report:
+        return ()  # Without quorum, nothing can be confirmed anyway.
 
     return fencing.old_members_still_serving(node)
 

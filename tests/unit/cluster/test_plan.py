@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from cluster import plan as planner
-from cluster.analysis import queries, quorum_loss
+from cluster.analysis import queries, quorum_loss, unit_report
 from cluster.model import generation as generation_model
 from cluster.model import steps
 from cluster.model import view as view_model
@@ -1441,7 +1441,7 @@ class TestVoterList:
     def now(self, *voters: int, token: str = "one", me: int = 0, answered: bool = True) -> bool:
         """Return whether the unit publishes these voters instead of its previous list."""
         seen = KnownVoters(tuple(f"etcd/{n}" for n in voters), token)
-        account = queries.voters_to_publish(self.told, seen, f"etcd/{me}", answered=answered)
+        account = queries.voters_to_publish(self.told, seen, f"etcd/{me}", needed=not answered)
         assert account in (self.told, seen)
         return account == seen
 
@@ -1465,7 +1465,52 @@ class TestVoterList:
 
     def test_empty_observation_keeps_list(self) -> None:
         unseen = KnownVoters()
-        assert queries.voters_to_publish(self.told, unseen, "etcd/0", answered=False) == self.told
+        assert queries.voters_to_publish(self.told, unseen, "etcd/0", needed=True) == self.told
+
+    def test_restore_after_scale_out_needs_no_wait(self) -> None:
+        """etcd/0 was once the only voter. The others must not wait for it to report its stop."""
+        voters = ("etcd/0", "etcd/1", "etcd/2")
+        proposal = record(0, 1, 2, number=2, token="two", source=generation_model.Source.BACKUP)
+        outdated = unit(0, voters=voters[:1], voters_of="one")
+        prepared = unit_report.describe_unit(
+            outdated,
+            etcd(0, 0, 1, 2),
+            Disk(token="one", prepared=("two",)),
+            unit_report.LocalFacts(KnownVoters(voters, "one")),
+            committed=record(0, 1, 2),
+            proposal=proposal,
+            quorum_wait=60,
+        )
+
+        def must_wait(first: Unit) -> bool:
+            others = (unit(n, voters=voters, voters_of="one") for n in (1, 2))
+            v = view(1, units=(first, *others), generation=proposal)
+            return quorum_loss.old_cluster_may_serve(v, "one", proposal.founders)
+
+        assert must_wait(outdated)
+        assert not must_wait(prepared)
+
+
+class TestDependsOnBackups:
+    """The remote is listed only when its backups can change the plan."""
+
+    def lost(self, waited: float, **values: Any) -> View:
+        timers = ((queries.no_quorum_timer_key(record()), view().now - waited),)
+        units = tuple(map(emptied, range(3)))
+        return view(units=units, disk=Disk(), etcd=silent(STOPPED), timers=timers, **values)
+
+    def test_leader_before_bootstrap(self) -> None:
+        assert bootstrap.depends_on_backups(fresh(0))
+        assert not bootstrap.depends_on_backups(fresh(1))
+
+    def test_only_once_the_loss_is_certain(self) -> None:
+        assert not bootstrap.depends_on_backups(view())
+        assert not bootstrap.depends_on_backups(self.lost(waited=30))
+        assert bootstrap.depends_on_backups(self.lost(waited=61))
+
+    def test_not_after_a_backup_is_chosen(self) -> None:
+        proposal = record(0, 1, 2, number=2, token="two", source=generation_model.Source.BACKUP)
+        assert not bootstrap.depends_on_backups(self.lost(waited=61, proposal=proposal))
 
 
 class TestStates:
