@@ -67,7 +67,9 @@ class Report:
         """The amounts and the time, such as `410 of 1,024 MiB (40%), about 12s left`."""
         parts: list[str] = []
         if self.done is not None:
-            shift, unit = (20, "MiB") if self.unit == BYTES else (0, self.unit)
+            shift, unit = 0, self.unit
+            if unit == BYTES:
+                shift, unit = (10, "KiB") if 0 < self.total < 1 << 20 else (20, "MiB")
             if self.fraction is None:
                 parts.append(f"{self.done >> shift:,} {unit}")
             else:

@@ -156,3 +156,7 @@ def test_learner_progress_is_read_from_disk(tmp_path):
     os.utime(tmp_path / "member", (0, time.time() - 1000))
     report = join_progress.measure(tmp_path, 4 * MIB)
     assert (report.fraction, report.left) == (0.25, pytest.approx(3000, rel=0.1))
+
+
+def test_small_total_is_shown_in_kib():
+    assert progress.Report("Copying", 10_240, 20_480).figures.startswith("10 of 20 KiB (50%)")

@@ -105,10 +105,10 @@ def _unit_problems(view: View) -> Iterator[str]:
     unreported, other = _on_other_generation(view, [u for u in units if u.name not in missing])
     if unreported:
         names = wording.join_names(unreported)
-        yield f"Waiting for {names} to confirm the switch to the cluster's current data"
+        yield f"Waiting for {names} to confirm the switch to the running cluster"
     if other:
-        verb = "is" if len(other) == 1 else "are"
-        yield f"{wording.join_names(other)} {verb} not using the cluster's current data yet"
+        verb = "has" if len(other) == 1 else "have"
+        yield f"{wording.join_names(other)} {verb} not switched to the running cluster yet"
 
 
 def _on_other_generation(view: View, members: list[Unit]) -> tuple[list[str], list[str]]:
