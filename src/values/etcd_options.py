@@ -1,8 +1,7 @@
 """The table of charm options that are written into etcd's configuration file.
 
 Each field of `EtcdOptions` describes one option. The settings parser, the fingerprint and the
-renderer all read this table. To add an option, add a field here, an entry in `config.yaml` and a
-line in `templates/etcd.conf.yaml.j2`.
+renderer all read this table. To add an option, follow the recipe in `CONTRIBUTING.md`.
 
 Units of different charm revisions compare fingerprints of these options, and any change to the
 rendered file restarts etcd. So keep the order of the fields. For the same reason, pass a value on
