@@ -263,8 +263,8 @@ def voters_to_publish(
         seen: the newest list that it has observed.
         unit: the unit's name.
         needed: quorum is lost or a restore is proposed, so the other units will read the list. An
-            outdated list would delay the restore: it could suggest that a single old member still
-            has quorum (see `quorum_loss.old_cluster_may_serve`).
+            outdated list is safe but delays a restore: it can suggest that a single old member
+            still has quorum (see `quorum_loss.old_cluster_may_serve`).
     """
     if not seen.voters or (seen.voters, seen.token) == (published.voters, published.token):
         return published

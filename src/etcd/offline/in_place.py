@@ -12,8 +12,10 @@ the place of the restored extract. The result holds the same rows as after a nor
 
 from __future__ import annotations
 
+import fcntl
 import itertools
 import shutil
+import signal
 from typing import TYPE_CHECKING
 
 import errors
@@ -37,7 +39,8 @@ def restore(
 ) -> None:
     """Restore a snapshot into a new data directory, which appears only when it is complete.
 
-    A database with unknown buckets is restored in the normal way, by copying it.
+    The file is copied instead if its set of buckets is not the expected one, or if another process
+    may have it open.
 
     Args:
         path: a private, verified copy of a snapshot, on the same file system as `directory`. It
@@ -55,16 +58,17 @@ def restore(
     files.remove(workdir)
     workdir.mkdir(mode=0o700)
     try:
-        if _has_known_buckets(path):
+        path.chmod(0o600)
+        in_place = not _may_be_open(path) and _has_known_buckets(path)
+        if in_place:
             _write_extract(path, extract)
             run_restore(extract, restored)
-        # A future version of the tool could add a bucket, so check its result too.
-        if not (database.exists() and _has_known_buckets(database)):
+            in_place = _has_known_buckets(database)  # A future `etcdutl` could add a bucket.
+        if not in_place:
             run_restore(path, directory)
             return
         _apply_changes(database, path)
-        snapshot.check_pages(path)  # The tool has not read the keys yet.
-        path.chmod(0o600)
+        snapshot.check_pages(path)  # So far, `etcdutl` has read only the extract.
         with progress.phase("Writing the database to disk"):
             files.fsync(path)
         files.rename(path, database)
@@ -73,6 +77,23 @@ def restore(
         raise errors.BadHashError(f"{path} is damaged: {error}") from error
     finally:
         shutil.rmtree(workdir, ignore_errors=True)
+
+
+def _may_be_open(path: pathlib.Path) -> bool:
+    """Return False only if the kernel confirms that no process has the file open.
+
+    An unprivileged process, such as rclone, wrote the file. If that process was compromised and
+    kept its descriptor, it could change the live database. Linux grants a write lease only on a
+    file that has no other descriptor. The lease ends when the file is closed.
+    """
+    with path.open("rb") as file:
+        try:
+            # Another `open` during the lease sends a signal. Choose one that is ignored.
+            fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)
+            fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+        except OSError:
+            return True
+    return False
 
 
 def _has_known_buckets(path: pathlib.Path) -> bool:

@@ -6,6 +6,7 @@ This module also writes the list of peers that the keeper service watches for th
 from __future__ import annotations
 
 import logging
+import time
 from typing import TYPE_CHECKING
 
 from cluster.model import generation
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 _MAX_FORMER = 24  # former members to remember
+_RETRY_AFTER = 3.0  # seconds for which an unreachable peer is not contacted again
 
 
 def write_fence_config(node: Node) -> bool:
@@ -75,8 +77,8 @@ def old_members_still_serving(node: Node) -> tuple[str, ...]:
     )
 
 
-def find_unreachable_peers(node: Node) -> None:
-    """Find the former members that `old_members_still_serving` need not wait for in this hook.
+def record_unreachable_peers(node: Node) -> None:
+    """Record which former members are unreachable, so that the next check need not wait for them.
 
     A connection to a lost machine takes seconds to time out. Call this while the restored etcd is
     starting, so that clients do not wait for the start and the timeout one after the other. The
@@ -88,10 +90,12 @@ def find_unreachable_peers(node: Node) -> None:
 
 
 def _query_reachable(node: Node, urls: Iterable[str]) -> dict[str, GenerationId]:
-    """Call `query_generations`, but skip peers that were unreachable earlier in this hook."""
-    asked = [url for url in urls if url not in node.state.unreachable]
+    """Call `query_generations`, but skip peers that were unreachable very recently."""
+    since = time.monotonic() - _RETRY_AFTER
+    skipped = {url for url, at in node.state.unreachable.items() if at > since}
+    asked = [url for url in urls if url not in skipped]
     found = query_generations(node, asked)
-    node.state.unreachable.update(url for url in asked if url not in found)
+    node.state.unreachable.update({url: time.monotonic() for url in asked if url not in found})
     return found
 
 

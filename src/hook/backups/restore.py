@@ -536,22 +536,7 @@ def prepare(
             bump=source.bump,
             skip_hash_check=True,  # already checked against the proposal's SHA-256
         )
-        directory = node.root.begin_prepare(stamp) / "etcd"
-        if _must_unpack(node, proposal.detail):
-            # The unprivileged unpacker created this file from untrusted input. Copy it, so that no
-            # descriptor of that process can ever refer to the live database.
-            run_restore(source.path, directory)
-        else:
-            in_place.restore(source.path, directory, run_restore)
-
-
-def _must_unpack(node: Node, detail: SourceDetail) -> bool:
-    """Return whether the source is an archive, a compressed file or a folder on this unit."""
-    return (
-        isinstance(detail, LocalFile)
-        and detail.unit == node.unit
-        and snapshot_file.is_packed(pathlib.Path(detail.path))
-    )
+        in_place.restore(source.path, node.root.begin_prepare(stamp) / "etcd", run_restore)
 
 
 def _check_free_space(node: Node, need: int) -> None:
@@ -622,7 +607,11 @@ def _fetch(
     node: Node, detail: SourceDetail, directory: pathlib.Path, backups: Backups | None
 ) -> pathlib.Path:
     """Fetch the snapshot that `detail` describes into `directory`, and return its path."""
-    if isinstance(detail, LocalFile) and _must_unpack(node, detail):
+    if (
+        isinstance(detail, LocalFile)
+        and detail.unit == node.unit
+        and snapshot_file.is_packed(pathlib.Path(detail.path))
+    ):
         path = _copy_database(node, pathlib.Path(detail.path), directory).path
         if files.sha256(path) != detail.sha256:
             raise errors.BadHashError(f"{detail.path} has changed since it was verified")

@@ -29,7 +29,7 @@ class HookState:
         quiet: the event cannot have changed any network address, so the hook reuses the addresses
             that are already published.
         seen: etcd and the disk, as last observed.
-        unreachable: peer URLs that did not respond during this hook.
+        unreachable: for each peer URL that did not respond, when that was, by `time.monotonic`.
         started_at: when the hook began, by `time.monotonic`.
         me_at_start: `me` as the other units see it. Juju commits changes only when the hook ends.
     """
@@ -43,7 +43,7 @@ class HookState:
     real_hook: bool = False
     quiet: bool = False
     seen: tuple[Etcd, Disk] | None = None
-    unreachable: set[str] = dataclasses.field(default_factory=set[str])
+    unreachable: dict[str, float] = dataclasses.field(default_factory=dict[str, float])
     started_at: float = dataclasses.field(default_factory=time.monotonic)
     me_at_start: Unit = dataclasses.field(init=False)
 

@@ -75,7 +75,8 @@ class Reconciler:
         node.peers.publish(node.state.me)
         healthy = ended.plan.state is State.HEALTHY and not ended.plan.steps
         config_rollout.record_outcome(node, healthy=healthy)
-        # Clients may be waiting for this hook to end. The next hook then stops the file server.
+        # Clients stay blocked until the hook that confirms a restore has ended. So that hook
+        # leaves the snapshot's file server running, and the next hook stops it.
         urgent = loop.commits_restore(ended.plan)
         if not urgent and systemd.service_has_cgroup(peer_transfer.SHARE_UNIT):
             restore.stop_share_if_unused(node)

@@ -199,8 +199,8 @@ class Executor:
         service.ensure_unit(self._node.root.path)
         self._configure(compare=step.compare)
         if self._node.state.leads and hold.requested_for():
-            service.start()
-            fencing.find_unreachable_peers(self._node)
+            service.start()  # This does not wait, so the peers are contacted while etcd loads.
+            fencing.record_unreachable_peers(self._node)
         service.start(wait=START_WAIT)
         # Wait for the other restored members, so that this hook can also confirm the restore.
         if self._node.state.leads and hold.is_active():

@@ -126,8 +126,8 @@ def _old_members_still_serving(
     replacing = (generation.Source.BACKUP, generation.Source.SURVIVOR)
     if record is None or record.confirmed or record.source not in replacing:
         return ()
-    # The leader can confirm a recovery on the survivor's report, without reaching it. There is no
-    # such report while the recovered data is still waiting on this unit's disk.
+    # A recovery is also confirmed if the surviving unit publishes that it has quorum. That cannot
+    # happen while this unit is itself the survivor and has not started the recovered data.
     by_report = record.source is generation.Source.SURVIVOR and record.token not in disk.prepared
     if etcd.members is None and not started and not by_report:
         return ()  # Without quorum, nothing can be confirmed anyway.

@@ -141,3 +141,13 @@ def test_unknown_bucket_falls_back_to_copy(cluster, monkeypatch):
 
     assert path.read_bytes() == before
     assert len(read_rows(node.data_dir)[b"lease"]) == 1
+
+
+def test_open_file_does_not_become_the_database(cluster):
+    path = take_snapshot(cluster, leave_empty)
+    (node,), members = new_nodes(cluster, 1)
+
+    with path.open("ab") as kept:
+        in_place.restore(path, node.data_dir, restorer(node, members))
+
+        assert not os.path.samestat(os.fstat(kept.fileno()), (node.data_dir / DATABASE).stat())
