@@ -153,7 +153,7 @@ def test_etcd_admin_backup_matches_actions(
 
     cluster.put("kept", "after it")
     leader = cluster.leader()
-    assert "generation" in admin(cluster, f"restore {made['id']}", leader)
+    assert made["id"] in admin(cluster, f"restore {made['id']}", leader)
     eventually(lambda: "by hand" in cluster.etcdctl(leader, "get kept 2>&1", ok=False), 240)
     cluster.wait_healthy(UNITS)
     assert len(cluster.hashes()) == 1

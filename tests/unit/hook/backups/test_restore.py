@@ -189,7 +189,7 @@ def test_repeated_restore_needs_no_more_space(tmp_path, monkeypatch):
         type(node.root), "free_bytes", lambda root: disk - files.used_bytes(root.path)
     )
     monkeypatch.setattr(snapshot, "check_version", lambda *_, **__: None)
-    monkeypatch.setattr(snapshot, "restore", lambda source, *_, **__: source.read_bytes())
+    monkeypatch.setattr(restore.in_place, "restore", lambda source, *_: source.read_bytes())
     restore.prepare(node, proposal, founder)
     assert not node.download_dir.exists()
     disk = 0
