@@ -146,5 +146,5 @@ def test_stale_learner_flag_blocks_upgrade_to_3_6(cluster: Cluster, tmp_path: pa
     upgrade(cluster)
     stage(cluster, tmp_path, "3.6")
     cluster.run("upgrade", confirm=True)
-    cluster.says(cluster.leader(), "as a learner. First attach")
+    cluster.says(cluster.leader(), "first attach the newest patch release")
     assert releases.versions(cluster) == {"3.5.34"}

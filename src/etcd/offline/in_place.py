@@ -98,7 +98,8 @@ def _may_be_open(path: pathlib.Path) -> bool:
 
 def _has_known_buckets(path: pathlib.Path) -> bool:
     with bbolt.File(path) as file:
-        return {name for name, _ in file.items(file.page(file.meta.root))} == bbolt.ETCD_BUCKETS
+        names = [name for name, _ in file.items(file.page(file.meta.root))]
+    return names == sorted(bbolt.ETCD_BUCKETS)
 
 
 def _write_extract(path: pathlib.Path, extract: pathlib.Path) -> None:

@@ -110,5 +110,5 @@ def test_copied_database_needs_allow_missing_hash(cluster: Cluster, standalone: 
     output = cluster.shell(leader, f"{on_unit} db 2>&1", ok=False).strip()
     assert output.startswith("etcd-admin: ") and "allow-missing-hash" in output
     assert len(output.splitlines()) == 1, output
-    assert "generation" in cluster.shell(leader, f"{on_unit} db --allow-missing-hash")
+    assert "has started" in cluster.shell(leader, f"{on_unit} db --allow-missing-hash")
     check_migrated(cluster)
