@@ -39,6 +39,11 @@ def pids(cluster: Cluster, service: str) -> dict[str, str]:
     return cluster.everywhere(f"systemctl show {service} --property=MainPID --value")
 
 
+def keepers_restarted(cluster: Cluster, old: dict[str, str]) -> bool:
+    """Return whether every unit runs a new keeper. The PID is 0 until systemd has restarted it."""
+    return all(pid not in ("0", old[unit]) for unit, pid in pids(cluster, "etcd-keeper").items())
+
+
 def consumer_counts(cluster: Cluster) -> dict[str, int]:
     """Return how many writes the consumer made, and how many of its handshakes failed."""
     text = cluster.shell("consumer/0", "cat /var/lib/consumer/counts.json || echo {}")
@@ -74,7 +79,7 @@ def test_refresh_keeps_everything_running(
 
         with cluster.writing(tmp_path, rate=10) as load:
             released_charms.refresh(cluster, etcd_charm)
-            eventually(lambda: not pids(cluster, "etcd-keeper").items() & keepers.items())
+            eventually(lambda: keepers_restarted(cluster, keepers))
             keepers = pids(cluster, "etcd-keeper")
             backups = scheduled_backups(cluster, machine)
             eventually(lambda: scheduled_backups(cluster, machine) - backups, every=5)
