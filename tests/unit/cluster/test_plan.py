@@ -1535,7 +1535,7 @@ class TestStates:
         v = changed(view(), 2, token="zero")
         assert "etcd/2 to confirm" in planner.plan(v).message
         v = dataclasses.replace(v, etcd=etcd(0, 0, 1, member(2, healthy=False)))
-        assert "etcd/2 is not using" in planner.plan(v).message
+        assert "etcd/2 has not switched" in planner.plan(v).message
 
     def test_unhealthy_voter_is_polled(self) -> None:
         sick = member(2, healthy=False)

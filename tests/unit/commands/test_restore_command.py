@@ -176,7 +176,9 @@ def test_prepare_checks_quota_unless_all_data_is_lost(charm, monkeypatch, has_da
         node.peers.published, token="one" if has_data else None
     )
     monkeypatch.setattr(backups_restore, "_source", lambda *_: fetch.File(str(charm.file)))
-    monkeypatch.setattr(snapshot, "restore", lambda *_, **__: restored.append(True))
+    monkeypatch.setattr(
+        backups_restore.in_place, "restore", lambda *_, **__: restored.append(True)
+    )
     with pytest.raises(QuotaError) if has_data else contextlib.nullcontext():
         backups_restore.prepare(node, proposal, proposal.founders[0])
     assert bool(restored) is not has_data

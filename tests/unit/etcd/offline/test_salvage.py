@@ -44,7 +44,7 @@ def test_salvage_timeout_grows_with_size(
     monkeypatch.setattr(salvage.inspection, "has_data", lambda _: True)
     monkeypatch.setattr(salvage.files, "copy_tree", lambda *_: None)
     monkeypatch.setattr(salvage.wal, "commit_tail", lambda _: None)
-    monkeypatch.setattr(temporary, "make_config", lambda *_: None)
+    monkeypatch.setattr(temporary, "make_config", lambda *_, **__: None)
     monkeypatch.setattr(temporary, "run_on_copy", lambda _: contextlib.nullcontext(member))
     monkeypatch.setattr(snapshot, "refuse_full", lambda *_: None)
     monkeypatch.setattr(snapshot, "verify", lambda path: types.SimpleNamespace(path=path))
