@@ -206,7 +206,7 @@ def test_existing_etcd_is_left_running(
     """The machine already runs etcd from the distribution's package."""
     run_on(juju, machine, "apt-get -qq update; apt-get -qq install etcd-server etcd-client")
     run_on(juju, machine, "rm -rf /var/lib/etcd; install -d -o etcd -g etcd /var/lib/etcd")
-    run_on(juju, machine, "systemctl start etcd.service && ETCDCTL_API=3 etcdctl put by hand")
+    run_on(juju, machine, "systemctl restart etcd.service && ETCDCTL_API=3 etcdctl put by hand")
     before = run_on(juju, machine, "systemctl show -P MainPID etcd")
     application = deploy(juju, etcd_charm, "beside", machine)
     message = blocked(application, "that the charm did not install")
