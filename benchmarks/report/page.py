@@ -63,17 +63,21 @@ _CAUSES = """\
 hooks must run one after the other: the action, the preparation, the commit, the switch to the new
 data, and the opening to clients. Each of the first four starts Python and imports the charm, and
 here three units do that on shared cores. This cost is fixed, so it matters most for a small
-database. The action also copies and verifies a snapshot file before any unit uses it. These
-costs explain only part of the difference for 1 GiB from S3; the rest has not been traced.
+database. The action also copies and verifies a snapshot file before any unit uses it. For a
+large database the charm makes up most of that time, because it does not copy the downloaded file
+again, as `etcdutl` does.
 
-**Clients wait longer than by hand** because they are let in only after the restore is confirmed.
+**Clients can wait longer than by hand** because they are let in only after the restore is confirmed.
 The units do not stop at the same instant. Once all members have started, the leader must end its
 hook to publish the confirmation, and every unit must start a hook to read it. This is the price of
-a rollback that loses no write.
+a rollback that loses no write. Both figures also include an election, whose random delay can
+outweigh that cost for a small database.
 
 **`recover` takes longer than `--force-new-cluster`** because it leaves the old data untouched. It
-starts etcd on a copy, takes a snapshot, and restores that with a higher revision. It also waits
-for an election before it concludes that there is no quorum.
+starts etcd on a copy, takes a snapshot, and restores that with a higher revision. The largest
+cost is proving that there is no quorum: the leader, and then the surviving unit, each wait long
+enough for an election. Four hooks run one after the other, and a connection to the lost machines
+must time out before clients are let in.
 
 **Recovery from total loss** starts its 60 seconds only when a hook has noticed the loss. After
 that wait, every unit must report that it still sees no quorum, which takes another round of hooks.
