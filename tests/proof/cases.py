@@ -47,7 +47,7 @@ def split_brain(lab: labs.Lab, hurt: str, undo: str) -> None:
     lab.chaos(hurt, *gone, undo=undo)
     lab.remove_by_force(*gone)
     words = "the survivor's status does not suggest recover"
-    lab.expect(words, lambda: lab.cluster.says(survivor, "recover", 5), 180)
+    lab.expect(words, lambda: lab.cluster.says(survivor, "etcd/leader recover", 5), 180)
     if lab.recover(survivor):
         lab.settle(1)
     lab.pass_time(5)
@@ -256,7 +256,7 @@ def no_data_left(lab: labs.Lab) -> None:
 
     lab.expect("the new units are not installed within 240 s", wait, 240)
     words = "the survivor's status does not suggest recover"
-    lab.expect(words, lambda: lab.cluster.says(survivor, "recover", 5), 180)
+    lab.expect(words, lambda: lab.cluster.says(survivor, "etcd/leader recover", 5), 180)
     for unit in lab.units():
         _shorten_confirm_deadline(lab, unit)
     lab.hold(survivor, "before Adopt")
@@ -274,7 +274,7 @@ def no_data_left(lab: labs.Lab) -> None:
             lab.complain(f"{unit} reports total loss during the recovery: {said}")
     lab.release(survivor)
     # The pause was longer than the deadline, so the leader may have withdrawn the generation.
-    if lab.within(150, lambda: lab.cluster.says(survivor, "recover", 5)):
+    if lab.within(150, lambda: lab.cluster.says(survivor, "etcd/leader recover", 5)):
         lab.recover(survivor)
     lab.settle(3, 240)
     lab.pass_time(5)
