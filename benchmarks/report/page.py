@@ -67,11 +67,11 @@ database. The action also copies and verifies a snapshot file before any unit us
 large database the charm makes up most of that time, because it does not copy the downloaded file
 again, as `etcdutl` does.
 
-**Clients can wait longer than by hand** because they are let in only after the restore is confirmed.
-The units do not stop at the same instant. Once all members have started, the leader must end its
-hook to publish the confirmation, and every unit must start a hook to read it. This is the price of
-a rollback that loses no write. Both figures also include an election, whose random delay can
-outweigh that cost for a small database.
+**Clients can wait longer than by hand** because they are let in only after the restore is
+confirmed. The units do not stop at the same instant. Once all members have started, the leader
+must end its hook to publish the confirmation, and every unit must start a hook to read it. This is
+the price of a rollback that loses no write. Both figures also include an election, whose random
+delay can outweigh that cost for a small database.
 
 **`recover` takes longer than `--force-new-cluster`** because it leaves the old data untouched. It
 starts etcd on a copy, takes a snapshot, and restores that with a higher revision. The largest
