@@ -1436,13 +1436,15 @@ class TestRestartLock:
 class TestVoterList:
     """A unit republishes its voter list only when others need that."""
 
-    told = KnownVoters(("etcd/0", "etcd/1"), "one")
+    published = KnownVoters(("etcd/0", "etcd/1"), "one")
 
     def now(self, *voters: int, token: str = "one", me: int = 0, answered: bool = True) -> bool:
         """Return whether the unit publishes these voters instead of its previous list."""
         seen = KnownVoters(tuple(f"etcd/{n}" for n in voters), token)
-        account = queries.voters_to_publish(self.told, seen, f"etcd/{me}", needed=not answered)
-        assert account in (self.told, seen)
+        account = queries.voters_to_publish(
+            self.published, seen, f"etcd/{me}", needed=not answered
+        )
+        assert account in (self.published, seen)
         return account == seen
 
     def test_new_voter_is_not_published(self) -> None:
@@ -1465,7 +1467,10 @@ class TestVoterList:
 
     def test_empty_observation_keeps_list(self) -> None:
         unseen = KnownVoters()
-        assert queries.voters_to_publish(self.told, unseen, "etcd/0", needed=True) == self.told
+        assert (
+            queries.voters_to_publish(self.published, unseen, "etcd/0", needed=True)
+            == self.published
+        )
 
     def test_restore_after_scale_out_needs_no_wait(self) -> None:
         """etcd/0 was once the only voter. The others must not wait for it to report its stop."""
