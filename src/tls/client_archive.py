@@ -35,7 +35,9 @@ MAX_PREFIX_BYTES = 512
 MAX_DAYS = 3650
 _ENV = """\
 # Load these settings from the directory that contains this file: . ./env
-export ETCDCTL_API=3
+# etcdctl before 3.4 needs ETCDCTL_API=3. From 3.6 on, it warns about that variable.
+unset ETCDCTL_API
+case "$(etcdctl --version 2>/dev/null || true)" in *"API version: 2"*) export ETCDCTL_API=3 ;; esac
 export ETCDCTL_ENDPOINTS={endpoints}
 export ETCDCTL_CACERT="$PWD/ca.crt"
 export ETCDCTL_CERT="$PWD/client.crt"

@@ -74,6 +74,26 @@ def test_env_file_quotes_its_urls(tmp_path, evil):
     assert not (tmp_path / "owned").exists()
 
 
+@pytest.mark.parametrize(
+    ("etcdctl", "api"),
+    [("echo 'API version: 2'", "3"), ("echo 'unknown flag: --version' >&2; exit 1", "")],
+    ids=["3.3", "later"],
+)
+def test_env_file_sets_the_api_only_for_an_etcdctl_that_needs_it(tmp_path, etcdctl, api):
+    client_archive.write(PAIR, SIGNER.ca, URLS, tmp_path / "c.tar.gz", owner=None)
+    unpacked(tmp_path / "c.tar.gz", tmp_path)
+    (tmp_path / "etcdctl").write_text(f"#!/bin/sh\n{etcdctl}\n")
+    (tmp_path / "etcdctl").chmod(0o755)
+    shown = subprocess.check_output(
+        ["sh", "-ec", '. ./env; printf %s "$ETCDCTL_API"'],
+        cwd=tmp_path,
+        env={"PATH": f"{tmp_path}:/usr/bin:/bin", "ETCDCTL_API": "2"},
+        text=True,
+        timeout=10,
+    )
+    assert shown == api
+
+
 def test_copy_command_quotes_its_path(tmp_path):
     command = client_archive.copy_command("etcd/0", tmp_path / "a b; touch owned")
     assert shlex.split(command) == ["juju", "scp", f"etcd/0:{tmp_path}/a b; touch owned", "."]
