@@ -453,6 +453,63 @@ recover:
       description: Start the recovery.
   additionalProperties: false
 
+take-over:
+  description: |
+    Join the running cluster that the option take-over names. Run it on the leader. Without
+    confirm=true, the action changes nothing, and returns the old members, their size, each
+    precondition under checks, and ready (true or false). With confirm=true, it saves a verified
+    snapshot, and the units then join one at a time. To copy a cluster that can be stopped, use
+    restore instead.
+  params:
+    confirm:
+      type: boolean
+      default: false
+      description: Start the takeover.
+    target:
+      type: string
+      default: /home/ubuntu/etcd-snapshots
+      description: Absolute path of the directory to save the snapshot in.
+  additionalProperties: false
+
+finish-take-over:
+  description: |
+    Remove the old members of a takeover, and move to the cluster's own peer CA. Run it on the
+    leader. Without confirm=true, the action only shows the requests that each old member receives,
+    and names under in-use those that have watches or writes. The cluster keeps trusting the old
+    client CA until you run the action again with drop-old-ca=true.
+  params:
+    confirm:
+      type: boolean
+      default: false
+      description: Make the change. It cannot be undone.
+    force:
+      type: boolean
+      default: false
+      description: Remove the old members even if they still have clients.
+    drop-old-ca:
+      type: boolean
+      default: false
+      description: |
+        After a finished takeover, stop trusting the old client CA and stop presenting its
+        certificates. First give every client the files from generate-client-certificates.
+  additionalProperties: false
+
+cancel-take-over:
+  description: |
+    Remove the units' members from a cluster that is being taken over, and leave that cluster as it
+    was. Run it on the leader, before finish-take-over. Without confirm=true, the action only shows
+    the requests that each unit's member receives, and names under in-use those that have writes.
+  params:
+    confirm:
+      type: boolean
+      default: false
+      description: Cancel the takeover.
+    force:
+      type: boolean
+      default: false
+      description: Remove the units' members even if clients still write to them.
+  additionalProperties: false
+
 alarm-list:
   description: List the active alarms (NOSPACE, CORRUPT) and the members that raised them.
   additionalProperties: false

@@ -230,6 +230,23 @@ options:
       deployment's folder and run the restore action. Only one application can write to a folder,
       but others can read it. The folder passes to this application only once its owner has stopped
       writing there.
+  take-over:
+    type: string
+    default: ""
+    description: |
+      Client URLs of a running etcd cluster to take over, separated by commas or spaces, such as
+      https://10.0.0.1:2379. The scheme and the port 2379 are optional. Set this option when you
+      deploy: the application then starts no cluster of its own, and waits for the take-over action.
+      The option has no effect once the application has a cluster.
+  take-over-credentials:
+    type: secret
+    description: |
+      A Juju user secret that you have granted to this application, with PEM files for the cluster
+      in take-over. The field ca-cert holds that cluster's CA. With ca-key, the units sign their own
+      certificates. Without it, give client-cert and client-key, peer-cert and peer-key, and
+      optionally server-cert and server-key. If the peers have a CA of their own, give peer-ca-cert
+      and optionally peer-ca-key. Leave this option unset if the certificates endpoint is integrated
+      with that cluster's CA.
   certificate-extra-sans:
     type: string
     default: ""

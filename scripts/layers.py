@@ -25,7 +25,7 @@ LAYERS = {
     " > pitr, verify, keeper_files, archiver_status > catalog > remote, schedule",
     "etcd": "admin, release, usage > faults, offline > server > changelog, datadir"
     " > client, storage > protowire",
-    "cluster": "loop > plan, access > status > rules > upgrade > ca > analysis, maintenance"
+    "cluster": "loop > plan, access > status > takeover > rules > upgrade > ca > analysis, maintenance"
     " > model, leadership",
 }
 # What each package must never import. Policy code does no I/O, and the code that manages etcd

@@ -174,7 +174,8 @@ class EtcdCharm(ops.CharmBase):
 
         If this unit is being removed, also fail the hook so that Juju runs it again: the member
         has not left the cluster yet. The hook does not fail if the whole application is being
-        removed, or if etcd is not running, because quorum then does not depend on this member.
+        removed, or if etcd is not running, because quorum then does not depend on this member. The
+        old members of a takeover depend on it even when the whole application is being removed.
 
         Raises:
             RemovalBlockedError: the other members could lose quorum if this unit went now.
@@ -188,7 +189,9 @@ class EtcdCharm(ops.CharmBase):
         if isinstance(event, ops.UpdateStatusEvent):
             return
         try:
-            leaves = self.peers.dying and self.peers.planned() > 0
+            record = self.peers.generation()
+            others_stay = self.peers.planned() > 0 or bool(record and record.has_old_members)
+            leaves = self.peers.dying and others_stay
             needed = leaves and service.state() is Service.RUNNING
         except (PeerError, errors.EtcdError):
             needed = goal_state.is_being_removed(self.unit.name)

@@ -128,6 +128,7 @@ class Config:
             affect the keeper.
         cron: cron expression for backups, in UTC, or "". With one, `interval` is the longest gap
             between two runs.
+        takeover: the cluster has old members, so the keeper must not write to it or maintain it.
     """
 
     unit: str
@@ -168,6 +169,7 @@ class Config:
     unavailable_reason: str = ""
     cron: str = ""
     owner_wrote_at: int = 0
+    takeover: bool = False
 
     def to_json(self) -> str:
         """Return the content of the configuration file."""

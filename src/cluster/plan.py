@@ -13,6 +13,7 @@ from cluster.analysis import queries
 from cluster.ca import rotation
 from cluster.model import generation, steps
 from cluster.model.steps import Steps
+from cluster.model.takeover_record import Phase
 from cluster.model.view import View
 from cluster.rules import (
     alarms,
@@ -25,6 +26,7 @@ from cluster.rules import (
     stalls,
 )
 from cluster.status import degraded, messages
+from cluster.takeover import rules as takeover
 from cluster.upgrade import direct_switch, release_transfer, rollout
 
 if TYPE_CHECKING:
@@ -53,6 +55,7 @@ _SLOW_POLL_STATES = (
     State.STUCK,
     State.CONFLICT,
     State.DATA_LOST,
+    State.TAKEOVER_BLOCKED,
 )
 
 
@@ -86,6 +89,7 @@ RECORD_RULES: tuple[Rule, ...] = (
     restore.commit,
     restore.roll_back,
     restore.confirm,
+    takeover.advance,
     bootstrap.bootstrap,
     bootstrap.bootstrap_again,
     bootstrap.recover_from_survivor,
@@ -137,6 +141,26 @@ OWN_MEMBER_RULES: tuple[Rule, ...] = (
     restore.finish,
     release_transfer.serve_release,
 )
+# While a takeover's old members exist, these replace all the rules above.
+TAKEOVER_LEADER_RULES: tuple[Rule, ...] = (
+    takeover.advance,
+    takeover.grant_lock,
+    leave.remove_orphaned_member,
+    takeover.remove_stuck_learner,
+    takeover.remove_old_member,
+)
+TAKEOVER_UNIT_RULES: tuple[Rule, ...] = (
+    local_member.stop_without_data,
+    takeover.set_aside_removed,
+    local_member.start,
+    stalls.restart_hung,
+    join.promote,
+    takeover.join_old_cluster,
+    rolling_restart.restart,
+    local_member.retry_start,
+    stalls.yield_leadership,
+    release_transfer.serve_release,
+)
 
 
 def plan(view: View) -> Plan:
@@ -150,6 +174,10 @@ def plan(view: View) -> Plan:
 
 def _needs_polling(view: View, state: State) -> bool:
     """Return whether this unit waits for something that triggers no Juju event."""
+    if queries.awaits_takeover(view):
+        return state is State.INSTALLING or bool(takeover.join_problem(view))
+    if state is State.TAKEOVER_SERVING:
+        return rolling_restart.needs_polling(view)
     quiet = state in (State.DEGRADED, State.UPGRADING) and (
         only_awaits_new_units(view) or _only_awaits_departures(view)
     )
@@ -170,6 +198,8 @@ def _schedule_poll(view: View, state: State) -> Steps:
     slow, because each extra hook delays the relation events that report progress.
     """
     proposal = view.proposal
+    if queries.awaits_takeover(view):
+        return (steps.ScheduleReconcile(SLOW),)
     if view.generation is None and proposal is None:
         return (steps.ScheduleReconcile(SLOW),) if view.leader else ()
     preparing = proposal is not None and proposal.source is generation.Source.BACKUP
@@ -221,6 +251,10 @@ def decide(view: View) -> Steps:
 
 
 def _rules(view: View) -> tuple[Rule, ...]:
+    if queries.awaits_takeover(view):
+        return ()
+    if queries.has_old_members(view):
+        return _takeover_rules(view)
     if view.dying:
         return (*RECORD_RULES, leave.leave) if view.leader else (leave.leave,)
     if view.leader:
@@ -228,10 +262,20 @@ def _rules(view: View) -> tuple[Rule, ...]:
     return (*LOCAL_RULES, *OWN_MEMBER_RULES)
 
 
+def _takeover_rules(view: View) -> tuple[Rule, ...]:
+    if view.dying or queries.takeover_phase(view) is Phase.CANCELLING:
+        alone = view.etcd.members is not None and not queries.old_members(view)
+        own = leave.leave if view.dying and alone else takeover.withdraw
+        return (takeover.advance, own) if view.leader else (own,)
+    return (*TAKEOVER_LEADER_RULES, *TAKEOVER_UNIT_RULES) if view.leader else TAKEOVER_UNIT_RULES
+
+
 def timer_keys(view: View) -> tuple[str, ...]:
     """Return the keys of the timers that should be running; see `Plan.timers`."""
-    keys: list[str] = []
+    keys = [takeover.TIMER] if takeover.join_problem(view) else []
     generation = view.generation
+    if queries.awaits_takeover(view):
+        return tuple(keys)
     if generation is None and queries.ready_founders(view):
         keys.append("founding")
     if view.proposal is not None:

@@ -56,11 +56,6 @@ class CharmInterface(Charm, Protocol):
         """The application."""
         ...
 
-    @property
-    def model(self) -> ops.Model:
-        """The Juju model."""
-        ...
-
     def build_node(self) -> Node:
         """Build the context of this unit for the current hook."""
         ...

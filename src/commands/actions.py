@@ -21,6 +21,8 @@ from commands import (
     recover,
     registry,
     restore,
+    takeover,
+    takeover_guard,
     undelete_action,
     upgrade,
 )
@@ -37,7 +39,7 @@ log = logging.getLogger(__name__)
 
 MODULES = (
     *(backup_commands, certificate_actions, diagnostic_actions, endpoints, cluster_commands),
-    *(recover, restore, undelete_action, upgrade, usage),
+    *(recover, restore, takeover, undelete_action, upgrade, usage),
 )
 """The modules that register actions when they are imported."""
 
@@ -82,6 +84,7 @@ def _run(host: ActionHost) -> dict[str, Any]:
     """Check an action's parameters, call its function, and return the action's results."""
     params = host.params
     keywords = parameters.as_keywords(parameters.schemas(host.action), params)
+    takeover_guard.check_available(host.action, host)
     with progress_status.reporting(host.charm.unit, host.log):
         result = registry.ACTIONS[host.action](host, **keywords)
     return result.as_results(params.get("format")) if isinstance(result, CommandResult) else result

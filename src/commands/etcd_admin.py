@@ -26,6 +26,7 @@ from commands import (
     progress_bar,
     registry,
     restore_wait,
+    takeover_guard,
     undelete,
 )
 from commands.admin_host import AdminHost
@@ -402,7 +403,9 @@ def _run_command(args: argparse.Namespace) -> CommandResult:
     if unknown := sorted(given.keys() - command.schemas.keys()):  # flags of the parent command
         raise parameters.ParameterError(f"`{path}` does not take --{unknown[0]}. Remove the flag")
     keywords = parameters.as_keywords(command.schemas, parameters.read(command.schemas, given))
-    return command.function(AdminHost(AdminConfig.read()), **keywords)
+    host = AdminHost(AdminConfig.read())
+    takeover_guard.check_available(command.action, host)
+    return command.function(host, **keywords)
 
 
 if __name__ == "__main__":

@@ -26,7 +26,7 @@ from hook import maintenance, unit_status
 from hook.access import manager as access_manager
 from hook.access import record as access_record
 from hook.backups.manager import Backups, Problem
-from hook.certificates import ca_migration, db_clients, operator_clients
+from hook.certificates import ca_migration, db_clients, old_ca, operator_clients
 from hook.certificates import manager as certificate_manager
 from hook.certificates.manager import CertificateStatus, Keyring
 from hook.context import config_rollout
@@ -42,6 +42,7 @@ from hook.reconcile.observe import Observer
 from hook.unit_status import UnitStatus
 
 if TYPE_CHECKING:
+    from cluster.model.view import View
     from hook.context.unit import Node
     from relations import certificates, cos, db, etcd_client, haproxy
 
@@ -60,6 +61,11 @@ class Charm(Protocol):
     @property
     def unit(self) -> ops.Unit:
         """This unit."""
+        ...
+
+    @property
+    def model(self) -> ops.Model:
+        """The Juju model."""
         ...
 
     def build_backups(self, node: Node) -> Backups:
@@ -82,6 +88,15 @@ def run(charm: Charm, node: Node, recover: str | None = None) -> UnitStatus:
     tools_problem = configure_tools(charm, node)
     problem = tools_problem or storage_problem or clients.problem
     return report_status(node, plan, certs.status, clients, problem)
+
+
+def observe(charm: Charm, node: Node) -> tuple[Node, View, Certificates]:
+    """Run the phases before the planner, and return what it would see. No step is executed."""
+    fast_path.invalidate()
+    certs = update_certificates(charm, node)
+    node, _ = configure_etcd(node, certs)
+    observer = Observer(node, charm.build_backups(node), certs.keyring.old_ca.problem)
+    return node, observer.build_view(leader=node.peers.is_leader()), certs
 
 
 @dataclasses.dataclass(frozen=True)
@@ -148,7 +163,8 @@ def run_planner(
     with node.peers.tracking_leadership():
         backups = charm.build_backups(node)
         executor = Executor(node, EtcdConfigurator(node), backups, keyring)
-        reconciler = Reconciler(node, Observer(node, backups), executor, charm.unit)
+        observer = Observer(node, backups, keyring.old_ca.problem)
+        reconciler = Reconciler(node, observer, executor, charm.unit)
         plan, view = reconciler.reconcile(recover)
     if recover is not None and node.peers.proposal() is not None:
         # The plan's status is from before the proposal, and would still ask for `recover`.
@@ -236,6 +252,8 @@ def report_status(
         failure = messages.describe_last_failure(plan.state, withdrawn, node.peers.generation())
     plan = dataclasses.replace(plan, message=join_progress.add_to_message(node, plan.message))
     notice = failure or clients.notice or node.settings.notice
+    if plan.state is State.HEALTHY and node.peers.old_cas()[0]:
+        notice = notice or "still trusting the old cluster's CA"
     status = unit_status.choose_status(plan, certs, problem, notice)
     busy = certs.message or plan.steps or plan.timers or failure or clients.busy
     # No event announces a rotation's deadlines.
@@ -265,6 +283,7 @@ def _build_keyring(charm: Charm, node: Node, pinned: bytes) -> Keyring:
         charm.db.related or charm.etcd_clients.related or charm.cos.related,
         key_type=node.settings.certificate_key_type,
         pinned=pinned,
+        old_ca=old_ca.read(charm.model, node),
     )
 
 

@@ -63,12 +63,12 @@ def choose_status(
     plan: Plan,
     trusted: CertificateStatus,
     problem: Problem | None,
-    aftermath: str,
+    notice: str,
 ) -> UnitStatus:
     """Return the status of a completed hook.
 
     Certificate problems come first, because they stop etcd from serving. Backup and option
-    problems are shown only if the unit would otherwise be active. `aftermath` is why the last
+    problems are shown only if the unit would otherwise be active. `notice` is why the last
     restore failed, another notice, or "".
     """
     if not trusted.ready or trusted.blocked:
@@ -79,5 +79,5 @@ def choose_status(
         return UnitStatus(
             problem.reason, "waiting" if problem.waiting else "blocked", problem.message
         )
-    text = "; ".join(filter(None, [plan.message, aftermath, trusted.message]))
+    text = "; ".join(filter(None, [plan.message, notice, trusted.message]))
     return UnitStatus(plan.state.value, plan.status, text)

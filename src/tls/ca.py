@@ -82,7 +82,7 @@ class Authority:
 
     Attributes:
         cert: the PEM certificate of the CA that currently signs.
-        key: its PEM private key (EC P-256).
+        key: its PEM private key. That of the cluster's own CAs is EC P-256.
         trust: the PEM certificate of the other trusted CA during a rotation.
         rotation: the progress of the rotation, or None if there is none.
         successor: the new CA, until it starts to sign the members' certificates.
@@ -161,14 +161,14 @@ class Authority:
     def _common_name(self) -> str:
         return certificate.common_name_of(certificate.load_all(self.cert, "the CA")[0].subject)
 
-    def signing_key(self) -> ec.EllipticCurvePrivateKey:
+    def signing_key(self) -> ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey:
         """Return the parsed private key."""
         from cryptography.hazmat.primitives import serialization
-        from cryptography.hazmat.primitives.asymmetric import ec
+        from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
         key = serialization.load_pem_private_key(self.key, password=None)
-        if not isinstance(key, ec.EllipticCurvePrivateKey):
-            raise ValueError("the CA's key is not an elliptic curve key")
+        if not isinstance(key, ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey):
+            raise ValueError("the CA's key is neither an elliptic curve key nor an RSA key")
         return key
 
     def _links_to(self, successor: bytes) -> bytes:
@@ -258,7 +258,7 @@ class Authority:
             (_key_usage(authority=False), True),
             (x509.ExtendedKeyUsage(usages), False),
             (x509.SubjectKeyIdentifier.from_public_key(key.public_key()), False),
-            (x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key()), False),
+            (_key_identifier(issuer, signer), False),
         ]
         names = [general_name(san) for san in certificate.normalize_sans(sans)]
         names += [x509.UniformResourceIdentifier(uri) for uri in uris]
@@ -412,6 +412,19 @@ def general_name(san: str) -> x509.GeneralName:
         return x509.DNSName(san)
 
 
+def _key_identifier(
+    issuer: x509.Certificate, key: ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
+) -> x509.AuthorityKeyIdentifier:
+    """Return the identifier that the issuer gives its own key. Tools derive it in several ways."""
+    from cryptography import x509
+
+    try:
+        own = issuer.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
+    except x509.ExtensionNotFound:
+        return x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key())
+    return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(own)
+
+
 def _key_usage(*, authority: bool) -> x509.KeyUsage:
     from cryptography import x509
 
@@ -434,7 +447,7 @@ def build_certificate(
     public_key: CertificatePublicKeyTypes,
     validity: tuple[datetime.datetime, datetime.datetime],
     extensions: Iterable[tuple[x509.ExtensionType, bool]],
-    signing_key: ec.EllipticCurvePrivateKey,
+    signing_key: ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey,
 ) -> bytes:
     """Return a new PEM certificate. Each extension is paired with its critical flag."""
     from cryptography import x509

@@ -281,7 +281,7 @@ def check_pair(
     missing = [san for san in normalize_sans(sans) if san not in facts.sans]
     if missing:
         raise CertificateError(f"the certificate does not cover {', '.join(missing)}")
-    if not _key_matches(leaf, key):
+    if not key_matches(leaf, key):
         raise CertificateError("the private key does not belong to the certificate")
     if facts.not_after <= now:
         raise CertificateError(f"the certificate expired {-facts.days_left(now):.0f} days ago")
@@ -411,7 +411,8 @@ def is_issued_by(cert: x509.Certificate, authority: x509.Certificate) -> bool:
     return True
 
 
-def _key_matches(leaf: x509.Certificate, key: bytes) -> bool:
+def key_matches(leaf: x509.Certificate, key: bytes) -> bool:
+    """Return whether `key` belongs to `leaf`. Raise CertificateError if it is not a PEM key."""
     from cryptography import exceptions
     from cryptography.hazmat.primitives import serialization
 

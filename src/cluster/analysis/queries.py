@@ -4,11 +4,16 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+from typing import TYPE_CHECKING
 
 from cluster.model import generation as generation_model
 from cluster.model import steps
 from cluster.model.generation import Founder, Generation
+from cluster.model.takeover_record import Phase
 from cluster.model.view import Disk, DiskFacts, KnownVoters, Member, Policy, Service, Unit, View
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
 
 DISK_READ_RATE = 20e6
 """Bytes per second that etcd reads from a slow disk. It reads the whole database at start-up."""
@@ -136,8 +141,42 @@ def is_gone(view: View, member: Member) -> bool:
 
 def is_named_after_unit(view: View, member: Member) -> bool:
     """Return whether the member is named after a unit of this application, not added by hand."""
+    return _is_named_after(member, view.application)
+
+
+def _is_named_after(member: Member, application: str) -> bool:
     head, _, tail = generation_model.unit_name(member.name).rpartition("/")
-    return head == view.application and tail.isdigit()
+    return head == application and tail.isdigit()
+
+
+def takeover_phase(view: View) -> Phase | None:
+    """Return the phase of the takeover, or None if none has started or it is finished."""
+    record = view.generation
+    return record.takeover.phase if record and record.takeover else None
+
+
+def has_old_members(view: View) -> bool:
+    """Return whether the units share their cluster with the old members of a takeover."""
+    return view.generation is not None and view.generation.has_old_members
+
+
+def awaits_takeover(view: View) -> bool:
+    """Return whether the application has no cluster, and must not create one of its own."""
+    if view.generation is None:
+        return view.policy.take_over and view.proposal is None
+    return takeover_phase(view) is Phase.CANCELLED
+
+
+def is_old_member(member: Member, application: str, units: Iterable[Unit]) -> bool:
+    """Return whether a member of a cluster that is being taken over is not the application's."""
+    ours = _is_named_after(member, application)
+    return not ours and not any(is_member_of(member, unit) for unit in units)
+
+
+def old_members(view: View) -> tuple[Member, ...]:
+    """Return the members that a takeover replaces."""
+    members = view.etcd.members or () if has_old_members(view) else ()
+    return tuple(m for m in members if is_old_member(m, view.application, view.units))
 
 
 def has_started(member: Member) -> bool:
@@ -194,8 +233,11 @@ def may_restart(view: View, member: Member) -> bool:
     """Return whether the member may restart.
 
     The cluster must keep quorum. Clusters of one or two voters are the exception: any restart
-    pauses their writes, so they only need the other voter, if any, to be caught up.
+    pauses their writes, so they only need the other voter, if any, to be caught up. A cluster that
+    is being taken over is never paused.
     """
+    if has_old_members(view):
+        return may_stop(view, member)
     alone = len(voters(view)) == 1
     pair = len(voters(view)) == 2 and all(
         is_caught_up(view, m) for m in voters(view) if m.id != member.id
@@ -238,7 +280,7 @@ def keeps_quorum(view: View, planned: tuple[steps.Step, ...]) -> bool:
     if view.etcd.members is None:
         return True
     own = own_member(view)
-    all_leaving = view.dying and not alive_units(view)
+    all_leaving = view.dying and not alive_units(view) and not old_members(view)
     outdated = not has_own_data(view)
     removed = {s.member_id for s in planned if isinstance(s, steps.RemoveMember)}
     for member in view.etcd.members:

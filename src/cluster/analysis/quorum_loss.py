@@ -89,7 +89,7 @@ def majority_removed(view: View) -> bool:
     that is merely cut off. The majority must be gone from every voter list that units have
     published. A removed unit does not count as gone if another unit now has its storage.
     """
-    if view.generation is None or view.etcd.members is not None:
+    if view.generation is None or view.etcd.members is not None or queries.has_old_members(view):
         return False
     present = {u.name for u in view.units} | {queries.data_owner(view, u) for u in view.units}
     return all(
@@ -199,5 +199,7 @@ def all_data_lost(view: View) -> bool:
     generation = view.generation
     if generation is None or view.proposal is not None or not no_unit_sees_quorum(view):
         return False
+    if generation.has_old_members or queries.awaits_takeover(view):
+        return False  # The old members have the data.
     settled = generation.confirmed or queries.is_confirm_overdue(view)
     return settled and not any(queries.may_have_data(view, u) for u in view.units)

@@ -36,6 +36,7 @@ class LocalFacts:
             new CAs of a rotation in progress are listed.
         hung_restarts: how often its hung etcd was restarted within the last hour.
         zone: its machine's availability zone, "" to keep the published one.
+        takeover: see `Unit.takeover`.
     """
 
     voters: KnownVoters
@@ -50,6 +51,7 @@ class LocalFacts:
     presented_cas: tuple[str, ...] = ()
     hung_restarts: int = 0
     zone: str = ""
+    takeover: Failure | None = None
 
 
 def describe_unit(
@@ -119,6 +121,7 @@ def describe_unit(
         "fault": etcd.fault,
         "hung_restarts": known.hung_restarts,
         "zone": known.zone or me.zone,
+        "takeover": known.takeover,
         "trusted_cas": me.trusted_cas if etcd.stale else known.trusted_cas,
     }
     now: dict[str, Any] = {**vars(me), **of_disk, **of_etcd}
@@ -150,14 +153,17 @@ def observed_voters(
 ) -> KnownVoters:
     """Return the current voters, or `before` if no quorum responds.
 
-    A member that has no name yet is identified by its peer URL.
+    A member that has no name yet is identified by its peer URL. The old members of a takeover are
+    left out: they have no unit names, and no recovery uses the list while they exist.
     """
     if etcd.members is None or committed is None:
         return before
+    application = units[0].name.partition("/")[0] if units else ""
     names = [
         generation.unit_name(m.name) if m.name else _unit_at(m, units)
         for m in etcd.members
         if not m.learner
+        and not (committed.has_old_members and queries.is_old_member(m, application, units))
     ]
     return KnownVoters(tuple(sorted(filter(None, names))), committed.token)
 

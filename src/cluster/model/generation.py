@@ -24,6 +24,8 @@ import re
 from collections.abc import Mapping
 from typing import Any, ClassVar, TypeVar
 
+from cluster.model.takeover_record import Takeover
+
 
 class Source(enum.Enum):
     """Where a generation's initial data comes from."""
@@ -32,6 +34,7 @@ class Source(enum.Enum):
     BACKUP = "backup"  # a snapshot, restored on every founder
     SURVIVOR = "survivor"  # the disk of one unit, which is the only founder
     PREVIOUS = "previous"  # the retained data from before a failed restore or recovery
+    TAKEOVER = "takeover"  # a running cluster, which all units join
 
 
 @dataclasses.dataclass(frozen=True)
@@ -193,6 +196,7 @@ class Generation:
         skip_backup: delete the replaced data once this generation is confirmed.
         confirmed: the Juju leader has seen the new cluster healthy. Until then, the generation can
             be rolled back.
+        takeover: the progress of the takeover that began this generation, until it is finished.
     """
 
     number: int
@@ -203,6 +207,7 @@ class Generation:
     keep: str = ""
     skip_backup: bool = False
     confirmed: bool = False
+    takeover: Takeover | None = None
 
     def founder(self, unit: str) -> Founder | None:
         """Return the unit's entry in `initial_members`, or None if it is not an initial member."""
@@ -217,6 +222,11 @@ class Generation:
     def blocks_clients(self) -> bool:
         """Whether client access is blocked, because the generation can still be rolled back."""
         return self.is_restored and not self.confirmed
+
+    @property
+    def has_old_members(self) -> bool:
+        """Whether the cluster is being taken over, and has members that belong to no unit."""
+        return self.takeover is not None and self.takeover.phase.has_old_members
 
     @property
     def rollback_reason(self) -> str:

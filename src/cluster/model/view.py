@@ -175,6 +175,8 @@ class Unit:
         replay_failed: `failure` arose because archived changes could not be replayed.
         zone: its machine's availability zone, "" if it has none or has not published it.
         bundled: the releases that its charm carries; see `Releases`.
+        takeover: the phase of a takeover that it has seen, and why it cannot join, if there is a
+            reason. See `cluster.takeover.rules`.
     """
 
     name: str
@@ -216,6 +218,7 @@ class Unit:
     replay_failed: bool = False
     zone: str = ""
     bundled: tuple[str, ...] = ()
+    takeover: Failure | None = None
 
     def failure_of(self, token: str) -> Failure | None:
         """Return why the unit could not prepare or start the generation `token`, or None."""
@@ -393,6 +396,7 @@ class Policy:
         recover_total_loss: recover from the newest verified backup automatically.
         recover_nospace: the keeper frees space and disarms NOSPACE automatically.
         upgrades: which upgrades start automatically: `patch`, `minor` (and patch) or `none`.
+        take_over: wait for a takeover instead of bootstrapping a cluster.
     """
 
     bootstrap_wait: float = 90.0
@@ -407,6 +411,7 @@ class Policy:
     recover_total_loss: bool = False
     recover_nospace: bool = True
     upgrades: str = "patch"
+    take_over: bool = False
 
 
 @dataclasses.dataclass(frozen=True)

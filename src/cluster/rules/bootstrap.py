@@ -108,6 +108,8 @@ def depends_on_backups(view: View) -> bool:
     """
     if not view.leader or not view.ready or view.proposal is not None:
         return False
+    if queries.awaits_takeover(view):
+        return False
     if view.disk.token is not None or any(unit.token for unit in view.units):
         return False
     return view.generation is None or quorum_loss.all_data_lost(view)

@@ -13,9 +13,10 @@ from cluster.ca import rotation
 from cluster.model import versions
 from cluster.model import view as view_model
 from cluster.model.generation import Generation, Source, member_name
+from cluster.model.takeover_record import Phase
 from cluster.model.view import Fault, Service, View
 from cluster.rules import alarms, bootstrap, join, leave, restore, stalls
-from cluster.status import degraded, reasons, repairs
+from cluster.status import degraded, reasons, repairs, takeover
 from cluster.upgrade import direct_switch, rollout
 
 CATCHING_UP = "Catching up as a learner"
@@ -49,6 +50,9 @@ class State(enum.Enum):
     STUCK = "stuck"  # the unit was added too often without becoming a voter
     CONFLICT = "conflict"  # attached disks hold data of several clusters
     DATA_LOST = "data-lost"  # no unit has the cluster's data any more
+    TAKEOVER = takeover.BUSY
+    TAKEOVER_BLOCKED = takeover.BLOCKED
+    TAKEOVER_SERVING = takeover.SERVING  # the units serve alongside the old members
 
     @property
     def status(self) -> str:
@@ -76,6 +80,8 @@ def describe_last_failure(state: State, withdrawn: str, committed: Generation | 
 
 def describe(view: View) -> Status:
     """Return the state and its message, from the first check that applies."""
+    if view.ready and (queries.awaits_takeover(view) or queries.has_old_members(view)):
+        return _describe_takeover(view)
     for check in (
         _check_lifecycle,
         _check_clock,
@@ -92,6 +98,15 @@ def describe(view: View) -> Status:
         if status := check(view):
             return status
     return _describe_cluster(view)
+
+
+def _describe_takeover(view: View) -> Status:
+    """Report a takeover. The other checks would suggest repairs that cannot work during one."""
+    if not view.dying and (own := _check_clock(view) or _check_down(view) or _check_stalled(view)):
+        return own
+    if found := takeover.describe(view):
+        return State(found[0]), found[1]
+    return _check_joining(view) or (State.JOINING, "Joining the cluster")
 
 
 def _check_lifecycle(view: View) -> Status | None:
@@ -487,6 +502,8 @@ def _describe_cluster(view: View) -> Status:
         )
     if problems := degraded.list_problems(view):
         return State.DEGRADED, "; ".join(problems)
+    if queries.takeover_phase(view) is Phase.SWITCHING:
+        return State.TAKEOVER, takeover.describe_switch(view)
     if progress := rollout.describe_progress(view):
         return State.UPGRADING, progress
     own = queries.own_member(view)

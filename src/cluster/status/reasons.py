@@ -100,7 +100,8 @@ REASONS: Mapping[str, Reason] = {
             "Member … belongs to no Juju unit. …",
             "The unit of member … was removed. …",
             "… has a CORRUPT alarm",
-            "… has different data from the majority. …",
+            "The cluster has a … alarm",
+            "… has different data from the majority…",
             "… serves no reads…",
             "… is catching up as a learner",
             "… cannot connect to other members…",
@@ -299,6 +300,38 @@ REASONS: Mapping[str, Reason] = {
         "If `juju storage` lists a disk with the data, run `juju attach-storage UNIT DISK`. "
         "Otherwise run `juju run etcd/leader restore backup-id=latest`. If there is no backup, "
         "run `juju remove-application etcd` and deploy again for an empty cluster.",
+    ),
+    "takeover-blocked": Reason(
+        "blocked",
+        (
+            "Ready to take over. Run …",
+            "Cannot take over: …",
+            "Cannot join: …",
+            "The takeover was cancelled. …",
+            "No quorum during the takeover. …",
+            "This member's data is unusable (…), and nothing is replaced during a takeover. …",
+            "Cannot remove the old members until most units run a healthy member. …",
+        ),
+        "The option `take-over` is set, and the takeover waits for you.",
+        "It starts no cluster of its own, and repairs nothing in the old cluster. It checks a "
+        "failed precondition again about once a minute.",
+        "Follow the message. Before a takeover, `juju run etcd/leader take-over` lists all "
+        "preconditions.",
+    ),
+    "takeover-serving": Reason(
+        "active",
+        ("Serving alongside the old members …. Move the clients, then …",),
+        "All units have joined the old cluster. Both sets of members serve the same data.",
+        "It takes backups. It does not repair, defragment or upgrade any member.",
+        "Move the clients to the units, then run `juju run etcd/leader finish-take-over`.",
+    ),
+    "takeover": Reason(
+        "maintenance",
+        ("Finishing the takeover: …", "Cancelling the takeover: …"),
+        "You have asked to finish or to cancel a takeover.",
+        "To finish, it removes the old members and moves to its own peer CA. To cancel, it "
+        "removes the units' members. Both wait for every unit to run a hook.",
+        "If it waits for a unit whose machine is lost, run `juju remove-unit --force UNIT`.",
     ),
     "certificates": Reason(
         "waiting",

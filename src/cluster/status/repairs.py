@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from cluster.analysis import queries, wording
-from cluster.model import steps
+from cluster.model import steps, takeover_record
 from cluster.model.generation import Generation, RemoteBackup, Source, Survivor
 from cluster.model.repair import Repair
 from cluster.model.upgrade_record import Phase, version_of
@@ -57,6 +57,11 @@ def _describe_release_rollback(view: View, release: str, cause: str) -> tuple[st
 def _describe_removal(view: View, member_id: int) -> tuple[str, str, str] | None:
     member = next(m for m in view.etcd.members or () if m.id == member_id)
     if member == queries.own_member(view) and view.dying:
+        return None
+    if queries.takeover_phase(view) in (
+        takeover_record.Phase.REMOVING,
+        takeover_record.Phase.CANCELLING,
+    ):
         return None
     if member == queries.own_member(view) and not member.learner:
         # If the unit still has data, the `SetAside` step that follows is the repair.

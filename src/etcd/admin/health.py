@@ -28,7 +28,7 @@ databases are hashed only by the keeper's periodic check.
 """
 _OUTAGES = ("quorum-lost", "different", "corrupt", "hung", "down")
 """Status reasons that cannot be true of a healthy cluster."""
-_SERVING = ("", "healthy", "backups", "keeper", "configuration", "packages")
+_SERVING = ("", "healthy", "backups", "keeper", "configuration", "packages", "takeover-serving")
 """Status reasons that imply that the cluster serves normally."""
 _STALLS = {
     Fault.HUNG: "it is hung",

@@ -16,6 +16,9 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
+KEEPER_KEY = "/etcd-charm/keeper"
+"""The key through which the keepers elect the unit that takes backups."""
+
 
 class Election:
     """One candidate in an election. The winner holds a key that is attached to its lease.

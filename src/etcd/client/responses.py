@@ -146,9 +146,14 @@ def parse_member(message: Any) -> Member:
         id=message.ID,
         name=message.name,
         peer_urls=tuple(sorted(message.peerURLs)),
-        client_urls=tuple(sorted(message.clientURLs)),
+        client_urls=tuple(sorted(message.clientURLs, key=lambda url: (_is_local(url), url))),
         learner=bool(protowire.get_int(message.SerializeToString(), _MEMBER_IS_LEARNER)),
     )
+
+
+def _is_local(url: str) -> bool:
+    """Return whether a URL is of use only on the member's own machine."""
+    return url.partition("://")[2].startswith(("127.", "localhost:", "[::1]", "0.0.0.0:"))
 
 
 def parse_membership(response: Any) -> Membership:

@@ -86,6 +86,8 @@ class Config(EtcdOptions):
         initial: whether a member without data bootstraps or joins.
         gateway: serve the JSON gateway.
         compare: run the initial corruption check against the peers before serving.
+        check_hashes: compare the members' hashes after each compaction, as the raft leader. A
+            difference raises a CORRUPT alarm, which the old members of a takeover never asked for.
         metrics_urls: additional HTTPS URLs that serve only metrics and health.
         revoked: the path of the CRL, or None for no CRL.
     """
@@ -106,6 +108,7 @@ class Config(EtcdOptions):
     gateway: bool = True
     metrics_urls: tuple[str, ...] = ()
     compare: bool = True
+    check_hashes: bool = True
     revoked: pathlib.Path | None = None
 
     def __post_init__(self) -> None:
@@ -139,7 +142,7 @@ def render(config: Config, force_new_cluster: bool = False) -> str:
         "initial": config.initial.value,
         "gates": [
             f"InitialCorruptCheck={str(config.compare).lower()}",
-            "CompactHashCheck=true",
+            f"CompactHashCheck={str(config.check_hashes).lower()}",
             "StopGRPCServiceOnDefrag=true",
             *(_LEASE_CHECKPOINT_GATES if config.lease_checkpoints else ()),
         ],

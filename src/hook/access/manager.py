@@ -66,6 +66,9 @@ def reconcile(node: Node, endpoint: EtcdClients, *, db_related: bool) -> AccessS
     # If it acted, it would delete users that are still needed.
     if not node.peers.is_leader() or node.peers.dying or not node.state.me.token:
         return AccessStatus()
+    if node.takeover:  # The old cluster must not get any user of ours.
+        wanted = endpoint.related or node.settings.authentication is not None
+        return AccessStatus(notice="etcd's users change only after the takeover" if wanted else "")
     with node.peers.tracking_leadership():
         return _Reconcile(node, endpoint, db_related=db_related).run()
 

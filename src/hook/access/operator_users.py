@@ -73,6 +73,11 @@ def issue(
     stored, special = record.read_record(node.peers), access != FULL_ACCESS
     grouped = accounts.active_clients(valid_clients(node), stored, node.application)
     _check_access(node, name, access, stored, grouped.get(name, []))
+    if special and node.takeover:
+        raise BundleError(
+            "A prefix, read-only or json-gateway needs a user in etcd, and the charm creates none "
+            "during a takeover. No certificate was issued. Finish the takeover first"
+        )
     store = _read_store(node, required=special)
     if special and store is not None and store.is_foreign(name):
         raise BundleError(
@@ -93,7 +98,11 @@ def issue(
             "only that relation's prefix"
         )
         return Issued(path, certificate, warning)
-    if store is not None and not accounts.is_reserved(name, node.application):
+    if (
+        store is not None
+        and not node.takeover
+        and not accounts.is_reserved(name, node.application)
+    ):
         clients = [*grouped.get(name, ()), OperatorClient(name, time.time(), *access)]
         account = accounts.operator_account(clients, managed=bool(stored.managed_since))
         _create_user(node, store, name, account, password, reset=access.gateway and not in_use)

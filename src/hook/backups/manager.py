@@ -459,6 +459,7 @@ class Backups:
             archive_retention=settings.archive_retention,
             unavailable_reason=self._refusal,
             cron=settings.backup_cron,
+            takeover=node.takeover is not None,
         )
 
 

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 from cluster.model import generation
 from etcd.server import config as etcd_config
 from hook.certificates.ca_migration import CaMigration
+from hook.certificates.old_ca import OldCa
 from machine import files
 from relations import certificates
 from tls import certificate, csr, inventory, renewal, revocation, store
@@ -113,6 +114,7 @@ class Keyring:
         key_type: `rsa` or `ec`, for signing requests on the `certificates` relation.
         pinned: client certificates to trust individually, without their CA, as PEM. See
             `cluster.access.trust`.
+        old_ca: the CAs of a cluster that is or was being taken over.
     """
 
     def __init__(
@@ -130,7 +132,10 @@ class Keyring:
         applications: bool = False,
         key_type: str = "rsa",
         pinned: bytes = b"",
+        old_ca: OldCa | None = None,
     ):
+        self.old_ca = old_ca or OldCa()
+        self._old_fingerprint = self.old_ca.fingerprint
         self._pinned = pinned
         self._key_type = KeyType(key_type)
         self._disk = disk
@@ -199,7 +204,7 @@ class Keyring:
         (`keeper.fencing`).
         """
         facts, uris = self._disk.load("peer"), self._generation_uris()
-        if facts is None or uris is None or facts.uris == uris:
+        if facts is None or uris is None or facts.uris == uris or "peer" in self.old_ca.presented:
             return
         if signed := self._sign_generation(uris):
             self._disk.publish("peer", *signed)
@@ -242,9 +247,10 @@ class Keyring:
     def _own_serials(self) -> dict[str, int]:
         """Return the serial numbers and expiry times of this unit's certificates from our CAs."""
         found = {name: self._disk.load(name) for name in _NAMES}
-        client, server = found["client"], found["server"]
-        if server and client and server.signer != client.signer:
-            del found["server"]  # Our CRL cannot revoke an external CA's certificate.
+        # Our CRL must not revoke another CA's certificate, which others may use too.
+        always_ours = (found[etcd_config.GATEWAY], found[etcd_config.CLOSED_TLS])
+        signers = {facts.signer for facts in always_ours if facts}
+        found = {name: f for name, f in found.items() if f and f.signer in signers}
         return {f.serial: int(f.not_after) for f in found.values() if f and f.serial}
 
     def _publish_serials(self) -> None:
@@ -289,11 +295,13 @@ class Keyring:
         # client addresses.
         known = {*addresses.peer_sans, *addresses.client_sans, *self._peers.source_addresses()}
         peer_sans = tuple(sorted({*known, self._member}))
+        response = self._relation.response(self._common_name, server_sans, request)
+        old = self.old_ca = self.old_ca.with_response(response)
         signer = authorities.peer
-        self._sign("peer", signer, self._member, peer_sans, signer.ca, self._generation_uris())
+        peer_cas = signer.ca + old.peer_ca
+        self._sign("peer", signer, self._member, peer_sans, peer_cas, self._generation_uris())
         self._sign(etcd_config.CLOSED_TLS, signer, ADMIN, (), signer.ca)
 
-        response = self._relation.response(self._common_name, server_sans, request)
         received = certificate.union(b"", self._relation.client_ca(), response.ca)
         self._migration.review(authorities.client.ca, received)
         trust = self._server_ca_bundle(authorities.client, response.ca)
@@ -303,6 +311,7 @@ class Keyring:
         # as the user of any HTTP request without an Accept header.
         external_trust = trust if self._trust_clients and self._relation.related else None
         client_cas = (external_trust or authorities.client.ca) + self._pinned
+        client_cas += certificate.without(old.client_ca, client_cas)
         self._sign(etcd_config.GATEWAY, clients, "", (), client_cas)
         self._publish_serials()
         status = self._ensure_server(response, authorities.client, server_sans)
@@ -403,7 +412,7 @@ class Keyring:
         chains = [chain.encode() for chain in self._peers.chains().values()]
         own = self._external_cas(ours) or b""
         others = (self._relation.client_ca(), received, own, self._migration.bundle, *chains)
-        return certificate.union(ours.ca, *others)
+        return certificate.union(ours.ca, self.old_ca.client_ca, *others)
 
     def _publish_chain(self, ours: Authority) -> None:
         """Publish this unit's external CA chain, and stop trusting CAs that no unit uses."""
@@ -418,7 +427,7 @@ class Keyring:
         published = [self._peers.advertised_cas(name) for name, _ in chains]
         decided = [self._peers.external_cas(), overlap.ended, *overlap.unconfirmed]
         text = json.dumps([chains, published, decided, self._pinned.decode()])
-        return hashlib.sha256(text.encode()).hexdigest()
+        return hashlib.sha256((text + self._old_fingerprint).encode()).hexdigest()
 
     def _signing_request(self, sans: tuple[str, ...], spent: bytes = b"") -> csr.Request:
         """Return the signing request. It is replaced when the certificate is due for renewal."""
@@ -463,8 +472,17 @@ class Keyring:
     ) -> None:
         """Sign a certificate unless the current one still fits, and publish it with `ca`.
 
-        If `uris` is None, the certificate keeps its current URIs.
+        If `uris` is None, the certificate keeps its current URIs. During a takeover, a certificate
+        from the old cluster's CA is preferred to one from `signer`.
         """
+        old_signer = self.old_ca.signer(name)
+        pair = None if old_signer else self.old_ca.pair(name, self._disk)
+        if name == "server" and (old_signer or pair):
+            ca = certificate.bundle(ca, self.old_ca.client_ca)
+        if pair is not None:
+            self._disk.publish(name, pair.cert, pair.key, ca)
+            return
+        signer = old_signer or signer
         facts, current = self._disk.load(name), self._disk.read(name)
         if uris is None:
             uris = facts.uris if facts else ()

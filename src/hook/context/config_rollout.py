@@ -195,7 +195,12 @@ def record_outcome(node: Node, *, healthy: bool) -> None:
     _record_rejection(node.peers, used.requested_fingerprint, living)
     same = all(u.options == used.fingerprint and not u.stale for u in living)
     if healthy and same and not used.problem:
-        node.peers.set_state(AGREED, json.dumps(dict(used.raw), sort_keys=True))
+        record_agreed(node)
+
+
+def record_agreed(node: Node) -> None:
+    """Record the options in effect as those to return to if later ones fail. Leader only."""
+    node.peers.set_state(AGREED, json.dumps(dict(node.settings.raw), sort_keys=True))
 
 
 def _record_rejection(peers: Peers, wanted: str, living: list[Unit]) -> None:

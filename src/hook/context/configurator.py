@@ -120,6 +120,7 @@ class EtcdConfigurator:
             initial_cluster=initial_cluster,
             initial=initial,
             compare=compare,
+            check_hashes=node.takeover is None,
             revoked=etcd_config.CRL if etcd_config.CRL.exists() else None,
             **wanted.etcd_values(),
         )

@@ -32,6 +32,7 @@ ETCD: Mapping[str, str] = {
 """The options that need a restart of etcd, each with its attribute of `Settings`."""
 _NEED_UNIT = ("archive_retention", "authority_overlap")
 """Durations that need a unit. Days misread as seconds would delete data or lock clients out."""
+_SECRETS = ("rclone-config", "take-over-credentials")
 
 
 class SettingsError(errors.Error):
@@ -54,6 +55,12 @@ def _cluster_name(name: str) -> str:
         return name and repository.folder(cluster_name=name)
     except ValueError as error:
         raise SettingsError(str(error)) from error
+
+
+def _old_urls(text: str) -> tuple[str, ...]:
+    if "http://" in text.lower():
+        raise InvalidValueError("Only a cluster with TLS can be taken over. Restore a snapshot")
+    return addresses.parse(text, 2379)
 
 
 def _retention(text: str) -> str:
@@ -141,6 +148,7 @@ class Settings(EtcdOptions):
     defrag_free_bytes: int = options.integer(
         "auto-defrag-free-bytes", 100 << 20, 1 << 20, 64 << 30
     )
+    take_over: tuple[str, ...] = options.text("take-over", "", _old_urls)
     client_urls: tuple[str, ...] = ()
     raw: Raw = dataclasses.field(default_factory=dict[str, Value], compare=False, repr=False)
     problem: str = dataclasses.field(default="", compare=False)
@@ -166,7 +174,7 @@ class Settings(EtcdOptions):
         settings = cls(
             **values,
             client_urls=client_urls,
-            raw={key: value for key, value in raw.items() if key != "rclone-config"},
+            raw={key: value for key, value in raw.items() if key not in _SECRETS},
             notice=_retention_notice(raw),
             requested_fingerprint=_fingerprint(raw),
         )
@@ -199,6 +207,7 @@ class Settings(EtcdOptions):
             recover_total_loss=self.recover_total_loss,
             recover_nospace=self.recover_nospace,
             upgrades=self.upgrades,
+            take_over=bool(self.take_over),
         )
 
     @property

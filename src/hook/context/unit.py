@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Generator
 
+    from cluster.model.takeover_record import Takeover
     from cluster.model.view import Disk, Etcd, Member
     from etcd.datadir.root import DataRoot
     from hook.context.hook_state import HookState
@@ -133,6 +134,12 @@ class Node:
         """The etcd member name."""
         return generation.member_name(self.unit)
 
+    @property
+    def takeover(self) -> Takeover | None:
+        """The takeover, while the cluster has old members."""
+        record = self.peers.generation()
+        return record.takeover if record is not None and record.has_old_members else None
+
     def data_token(self) -> str | None:
         """Return the token that identifies the generation of this unit's data.
 
@@ -219,7 +226,7 @@ class Node:
         """Return the client URLs of the committed generation's members, this unit's first.
 
         Units with another generation's data are left out. During a restore, they are a different
-        cluster.
+        cluster. The old members of a takeover come last.
         """
         committed = self.peers.generation()
         if committed is None:
@@ -232,7 +239,7 @@ class Node:
             for unit in self.peers.units()
             if unit.name != self.unit and unit.token == committed.token and unit.client_url
         ]
-        return (*local, *others)
+        return (*local, *others, *(self.takeover.endpoints if self.takeover else ()))
 
     def certificate_facts(self) -> list[tuple[str, certificate.Facts]]:
         """Return the name and parsed contents of each certificate that this unit has."""

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 import errors
 from cluster.model import generation
+from cluster.model.takeover_record import Phase
 from cluster.model.view import Unit
 from etcd.admin.endpoint_formats import Endpoints
 from etcd.client.api import Client
@@ -97,6 +98,7 @@ class AdminConfig:
         units: the living units, with the peer URL, member ID and zone of each.
         progress: the progress of a restore or a recovery.
         published: the endpoints that clients are given.
+        takeover: the application takes a cluster over, or waits to do so.
     """
 
     endpoints: tuple[str, ...]
@@ -105,6 +107,7 @@ class AdminConfig:
     units: tuple[Unit, ...] = ()
     progress: Progress = Progress()
     published: Endpoints = dataclasses.field(default_factory=Endpoints)
+    takeover: bool = False
 
     @classmethod
     def from_node(cls, node: Node) -> AdminConfig:
@@ -114,6 +117,9 @@ class AdminConfig:
             for u in node.peers.units()
             if u.alive
         )
+        record = node.peers.generation()
+        started = record.takeover if record else None
+        pending = record is None and bool(node.settings.take_over)
         return cls(
             node.endpoints(),
             node.settings.quota_bytes,
@@ -121,6 +127,7 @@ class AdminConfig:
             tuple(units),
             Progress.from_node(node),
             client_endpoints.known_endpoints(node),
+            pending or (started is not None and started.phase is not Phase.SWITCHING),
         )
 
     def to_json(self) -> str:

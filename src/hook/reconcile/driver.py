@@ -66,7 +66,9 @@ class Reconciler:
         if ended.removal_blocked:
             raise RemovalBlockedError(ended.plan.message)
         node.peers.publish(node.state.me)
-        healthy = ended.plan.state is State.HEALTHY and not ended.plan.steps
+        healthy = (
+            ended.plan.state in (State.HEALTHY, State.TAKEOVER_SERVING) and not ended.plan.steps
+        )
         config_rollout.record_outcome(node, healthy=healthy)
         # A record that this hook wrote counts only once Juju has stored it.
         stored = not any(step.ends_hook for step in ended.plan.steps)

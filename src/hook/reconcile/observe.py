@@ -20,7 +20,7 @@ from hook.backups import fencing, founders
 from hook.certificates import clock_skew, trust_state
 from hook.context import repair_log
 from hook.lifecycle import upgrade
-from hook.reconcile import load_balancer, publish
+from hook.reconcile import load_balancer, publish, takeover
 
 if TYPE_CHECKING:
     import contextlib
@@ -40,9 +40,14 @@ FINISHED_FILE = "finished"
 
 
 class Observer:
-    """Observes one unit and its cluster. `backups` is consulted only when no unit has data."""
+    """Observes one unit and its cluster.
 
-    def __init__(self, node: Node, backups: Backups):
+    `backups` is consulted only when no unit has data. `credentials_problem` is why the credentials
+    for a takeover cannot be used, or "".
+    """
+
+    def __init__(self, node: Node, backups: Backups, credentials_problem: str = ""):
+        self._credentials_problem = credentials_problem
         self._node = node
         self._backups = backups
 
@@ -53,6 +58,9 @@ class Observer:
         """
         node = self._node
         etcd = observe_etcd(node, ready=node.ready, moving=node.move_to is not None)
+        if node.takeover and etcd.cluster_id not in (None, node.takeover.cluster_id):
+            # An old member's machine now runs another cluster.
+            etcd = Etcd(etcd.service, stale=etcd.stale)
         # Read Juju's units after etcd's members. In the opposite order, a member that has just
         # joined could be mistaken for a member whose unit was removed.
         node.peers.refresh_units()
@@ -60,7 +68,8 @@ class Observer:
         if failure is not None and not failure.blames_data:
             etcd = dataclasses.replace(etcd, failure=failure.message)
         disk, releases = _observe_disk(node, etcd, failure), upgrade.observe_releases(node)
-        publish.publish_unit_state(node, etcd, disk, releases)
+        report = takeover.build_report(node, etcd, disk, releases, self._credentials_problem)
+        publish.publish_unit_state(node, etcd, disk, releases, report)
 
         units = node.peers.units()
         started = leader and _founders_started(node, disk)

@@ -16,7 +16,7 @@ from hook.reconcile import hung_restarts
 from machine import untrusted
 
 if TYPE_CHECKING:
-    from cluster.model.view import Disk, Etcd, Releases
+    from cluster.model.view import Disk, Etcd, Failure, Releases
     from hook.context.unit import Node
 
 log = logging.getLogger(__name__)
@@ -24,7 +24,9 @@ log = logging.getLogger(__name__)
 DIAL_WAIT = 10.0  # seconds for etcd to connect to its peers after a restart
 
 
-def publish_unit_state(node: Node, etcd: Etcd, disk: Disk, releases: Releases) -> None:
+def publish_unit_state(
+    node: Node, etcd: Etcd, disk: Disk, releases: Releases, takeover: Failure | None = None
+) -> None:
     """Publish what was just observed to the unit databag."""
     proposal, committed = node.peers.proposal(), node.peers.generation()
     voters = unit_report.observed_voters(
@@ -54,6 +56,7 @@ def publish_unit_state(node: Node, etcd: Etcd, disk: Disk, releases: Releases) -
             presented_cas=trust_state.signing_cas(node.certificates, rotations),
             hung_restarts=hung_restarts.count(),
             zone=untrusted.printable(os.environ.get("JUJU_AVAILABILITY_ZONE", ""), 100),
+            takeover=takeover,
         ),
         committed=committed,
         proposal=proposal,

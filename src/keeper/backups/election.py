@@ -2,6 +2,8 @@
 
 An etcd follower is preferred to the leader. If the elected unit dies, its lease expires and
 another unit takes over within seconds.
+
+Nothing may be written to a cluster that is being taken over, so there is no election in one.
 """
 
 from __future__ import annotations
@@ -12,6 +14,7 @@ from typing import TYPE_CHECKING
 import background
 import errors
 from backup import keeper_files, worker
+from cluster.analysis import queries
 from cluster.model.view import Member
 from etcd.client import election, responses
 from etcd.client.api import Client
@@ -20,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 
-KEY = "/etcd-charm/keeper"
+KEY = election.KEEPER_KEY
 TTL = 15  # seconds after which a dead unit loses the election key
 # The unit whose member is the etcd leader campaigns only after the election key has been vacant
 # for this many seconds.
@@ -44,6 +47,7 @@ class BackupElection:
         self._election_client: Client | None = None
         self._election: election.Election | None = None
         self._member = ""
+        self._takeover_of = ""  # the application's name, while it takes a cluster over
         self._connected_at = 0.0
         self._vacant_since = 0.0
         self.rank = 0
@@ -68,6 +72,7 @@ class BackupElection:
 
     def connect(self, config: keeper_files.Config, now: float) -> Client:
         """Return a client for the whole cluster. Reconnect hourly to load renewed certificates."""
+        self._takeover_of = config.application if config.takeover else ""
         if self._client is None or now - self._connected_at > _RECONNECT:
             self.disconnect()
             cluster = worker.cluster_from_config(config)
@@ -88,19 +93,27 @@ class BackupElection:
         While an alarm is active, etcd grants no leases, so there can be no election. But a backup
         matters most at that time. So every voter that finds the key vacant acts as if it were
         elected, and delays its backups according to its `rank`, with followers first. As long as
-        the first unit takes its backups on time, the other units find that no backup is due.
+        the first unit takes its backups on time, the other units find that no backup is due. The
+        units do the same during a takeover.
         """
+        if self._takeover_of:
+            ours = [m for m in voters if not queries.is_old_member(m, self._takeover_of, ())]
+            return self._take_rank(ours, here), False
         assert self._election, "call `connect` first"  # noqa: S101
         self._election.set_candidates([m.name for m in voters])
         is_leader = here.leader == here.member_id and len(voters) > 1
         try:
             held = self._campaign(self._election, is_leader, here.learner, now)
         except (errors.NoSpaceError, errors.CorruptError):
-            order = sorted(voters, key=lambda m: (m.id == here.leader, m.name))
-            self.rank = [m.id for m in order].index(here.member_id)
-            return True, True
+            return self._take_rank(voters, here), True
         self.rank = 0
         return held, False
+
+    def _take_rank(self, voters: Sequence[Member], here: responses.EndpointStatus) -> bool:
+        """Set `rank` to this member's place among the voters. Return False if it is not one."""
+        order = [m.id for m in sorted(voters, key=lambda m: (m.id == here.leader, m.name))]
+        self.rank = order.index(here.member_id) if here.member_id in order else 0
+        return here.member_id in order
 
     def _campaign(
         self, candidate: election.Election, is_leader: bool, is_learner: bool, now: float
@@ -142,6 +155,6 @@ class BackupElection:
         return background.repeating("lease-renewal", self._renew, TTL / 3)
 
     def _renew(self) -> None:
-        if self._election:
+        if self._election and not self._takeover_of:
             with contextlib.suppress(errors.EtcdError):  # the scheduler's next poll reports it
                 self._election.campaign()

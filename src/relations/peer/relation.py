@@ -469,6 +469,16 @@ class Peers:
         """Write the record of external CAs. Leader only."""
         return self._bags.set_app("authorities", text)
 
+    def old_cas(self) -> tuple[bytes, bytes]:
+        """Return the client CAs and the peer CAs of a cluster that was taken over, as PEM."""
+        found = schema.decode_strings(self._bags.get_app("old-cas"), "The record of old CAs")
+        return found.get("client", "").encode(), found.get("peer", "").encode()
+
+    def set_old_cas(self, client: bytes, peer: bytes) -> bool:
+        """Record the old CAs, or forget them if `client` is empty. Leader only."""
+        text = json.dumps({"client": client.decode(), "peer": peer.decode()}) if client else ""
+        return self._bags.set_record("old-cas", text)
+
     def advertised_cas(self, unit: str) -> str:
         """Return the fingerprints of the CAs that a unit gives to clients, or "" if unknown."""
         return self._extra_of(unit, _ADVERTISED_CAS)

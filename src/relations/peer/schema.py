@@ -89,6 +89,8 @@ def _read_unit(name: str, text: str) -> Unit:
 def encode_generation(record: Generation) -> str:
     """Encode a generation (one start of the cluster from some data) as JSON for the databag."""
     fields = {**_GENERATION.to_object(record), "detail": detail_to_json(record.detail)}
+    if record.takeover is None:
+        del fields["takeover"]
     return json.dumps(fields, sort_keys=True)
 
 
@@ -230,7 +232,7 @@ _UNIT = codec.Codec(
 )
 _GENERATION = codec.Codec(
     Generation,
-    {"token": _TOKEN, "unit": _UNIT_NAME, "peer_url": _URL},
+    {"token": _TOKEN, "unit": _UNIT_NAME, "peer_url": _URL, "version": _TOKEN},
     without=("detail",),
     names={"initial_members": "founders"},
 )

@@ -1,0 +1,234 @@
+"""What must be true of the old cluster and of a unit before that unit may join."""
+
+from __future__ import annotations
+
+import dataclasses
+import math
+import re
+from typing import TYPE_CHECKING, NamedTuple
+
+from cluster.analysis import wording
+from cluster.model import generation, versions
+from cluster.takeover import rules
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from cluster.model.view import Alarm, Member, Releases
+
+DISK_COPIES = 3
+"""How many times the database must fit on a unit's disk: the data, its transfer, and a backup."""
+_MIB, _GIB = 1 << 20, 1 << 30
+_OLDEST = (3, 4)  # the first version with learners
+_BY_SNAPSHOT = "Migrate with a snapshot instead"
+
+
+@dataclasses.dataclass(frozen=True)
+class OldCluster:
+    """The old cluster, as one unit sees it.
+
+    Attributes:
+        cluster_id: its ID.
+        members: its members with their health, without those of this application's units.
+        leader: the raft leader's member ID.
+        alarms: the armed alarms.
+        quota: the largest quota of any member in bytes, 0 if unknown.
+        client_errors: why this unit cannot use a member's client port, by member ID.
+        peer_errors: why this unit cannot use a member's peer port, by member ID.
+        managed: this charm runs at least one of the members.
+        authentication: etcd's authentication is on.
+        root_error: why this unit's certificate does not have the role `root`, or "".
+        v2_keys: the top-level keys of the etcd 2 API, or None if no member serves that API.
+    """
+
+    cluster_id: int
+    members: tuple[Member, ...]
+    leader: int = 0
+    alarms: tuple[Alarm, ...] = ()
+    quota: int = 0
+    client_errors: Mapping[int, str] = dataclasses.field(default_factory=dict[int, str])
+    peer_errors: Mapping[int, str] = dataclasses.field(default_factory=dict[int, str])
+    managed: bool = False
+    authentication: bool = False
+    root_error: str = ""
+    v2_keys: tuple[str, ...] | None = None
+
+    @property
+    def size(self) -> int:
+        """The size of the largest database, in bytes."""
+        return max((member.size for member in self.members), default=0)
+
+    @property
+    def minors(self) -> list[versions.MinorVersion]:
+        """The minor versions that the responding members run, lowest first."""
+        return sorted({versions.minor_of(m.version) for m in self.members if m.version})
+
+
+@dataclasses.dataclass(frozen=True)
+class Joiner:
+    """The unit that wants to join.
+
+    Attributes:
+        application: its application's name.
+        releases: the etcd releases on its machine, and that which other units already run.
+        quota: the option `quota-backend-bytes`.
+        free_bytes: the free space on its data disk.
+    """
+
+    application: str
+    releases: Releases
+    quota: int
+    free_bytes: int
+
+
+class Check(NamedTuple):
+    """One precondition. If it is not met, `message` gives the reason and the remedy."""
+
+    name: str
+    ok: bool
+    message: str
+
+
+def check_all(old: OldCluster, unit: Joiner) -> list[Check]:
+    """Return every precondition, with those first that may be the cause of others."""
+    return [
+        _check_owner(old, unit),
+        _check_members(old),
+        _check_client_ports(old),
+        _check_peer_ports(old),
+        _check_authentication(old),
+        _check_alarms(old),
+        _check_release(old, unit),
+        _check_v2_data(old),
+        _check_quota(old, unit),
+        _check_disk(old, unit),
+    ]
+
+
+def _check_owner(old: OldCluster, unit: Joiner) -> Check:
+    if old.managed:
+        message = f"Another application of this charm manages this cluster. {_BY_SNAPSHOT}"
+        return Check("owner", False, message)
+    ours = re.compile(rf"{re.escape(generation.member_name(unit.application))}-[0-9]+")
+    if same := [m.name for m in old.members if ours.fullmatch(m.name)]:
+        return Check(
+            "owner",
+            False,
+            f"The old member {same[0]} has a name that this application uses for its own members. "
+            "Deploy the charm under another application name",
+        )
+    return Check("owner", True, "No application of this charm manages the cluster")
+
+
+def _check_members(old: OldCluster) -> Check:
+    for member in old.members:
+        label = wording.member_label(member)
+        if member.learner or not member.name:
+            message = f"{label} has not finished joining. Let it finish, or remove it"
+            return Check("members", False, message)
+        plain = [u for u in (*member.peer_urls, *member.client_urls[:1]) if u[:6] != "https:"]
+        if plain:
+            return Check("members", False, f"{label} has no TLS at {plain[0]}. {_BY_SNAPSHOT}")
+        if member.diverged or not (member.healthy or member.id in old.client_errors):
+            message = f"{label} is unhealthy. Repair it, or remove it from the cluster"
+            return Check("members", False, message)
+    return Check("members", True, "All members are voters, and use TLS")
+
+
+def _first_error(old: OldCluster, errors: Mapping[int, str]) -> tuple[str, str]:
+    return next(((m.name, errors[m.id]) for m in old.members if m.id in errors), ("", ""))
+
+
+def _check_client_ports(old: OldCluster) -> Check:
+    name, error = _first_error(old, old.client_errors)
+    if error:
+        return Check(
+            "client-port",
+            False,
+            f"Cannot use the client port of {name}: {error}. Start the member, or allow this "
+            "unit to reach the URL that it advertises",
+        )
+    return Check("client-port", True, "Every member is reachable, and trust works both ways")
+
+
+def _check_peer_ports(old: OldCluster) -> Check:
+    name, error = _first_error(old, old.peer_errors)
+    if error:
+        return Check("peer-port", False, f"Cannot use the peer port of {name}: {error}")
+    return Check("peer-port", True, "Every member is reachable, and trust works both ways")
+
+
+def _check_authentication(old: OldCluster) -> Check:
+    if old.root_error:
+        return Check(
+            "authentication",
+            False,
+            f"The client certificate lacks the role root: {old.root_error}. Supply ca-key, or a "
+            "client-cert for the user root. The old members need --client-cert-auth",
+        )
+    return Check("authentication", True, "On, with root access" if old.authentication else "Off")
+
+
+def _check_alarms(old: OldCluster) -> Check:
+    if kinds := sorted({alarm.kind for alarm in old.alarms}):
+        return Check(
+            "alarms",
+            False,
+            f"The old cluster has a {wording.join_names(kinds)} alarm. Fix its cause, then run "
+            "`etcdctl alarm disarm`",
+        )
+    return Check("alarms", True, "No alarm is armed")
+
+
+def _check_release(old: OldCluster, unit: Joiner) -> Check:
+    found = [versions.dotted(minor) for minor in old.minors]
+    if len(found) != 1:
+        running = wording.join_names(found) if found else "no known version"
+        message = f"The old members run etcd {running}. Bring them all to one minor version"
+        return Check("release", False, message)
+    if old.minors[0] < _OLDEST:
+        message = f"etcd {found[0]} has no learners. Upgrade it to 3.4. Or: {_BY_SNAPSHOT.lower()}"
+        return Check("release", False, message)
+    if release := rules.matching_release(unit.releases, found[0]):
+        return Check("release", True, f"The units join with etcd {release.partition('-')[0]}")
+    return Check(
+        "release",
+        False,
+        f"The units must join with etcd {found[0]}, which this unit does not have. Attach such a "
+        f"release with `juju attach-resource {unit.application} etcd=FILE`, or set "
+        "etcd-source=package if the distribution has one",
+    )
+
+
+def _check_v2_data(old: OldCluster) -> Check:
+    if old.v2_keys:
+        return Check(
+            "v2-data",
+            False,
+            f"The old cluster has etcd 2 keys ({', '.join(old.v2_keys[:3])}), which this charm "
+            "does not serve. Move their clients to the v3 API, then delete the keys with "
+            "`ETCDCTL_API=2 etcdctl rm --recursive KEY`",
+        )
+    hidden = "The etcd 2 API is off. `pre-upgrade-check` finds any keys that it has left behind"
+    return Check("v2-data", True, hidden if old.v2_keys is None else "There are no etcd 2 keys")
+
+
+def _check_quota(old: OldCluster, unit: Joiner) -> Check:
+    """Require the old quota, because one member's NOSPACE alarm blocks all members' writes."""
+    needed = old.quota or math.ceil(old.size * 1.25 / _GIB) * _GIB
+    if unit.quota < needed:
+        return Check(
+            "quota",
+            False,
+            f"This application's quota is below the old cluster's {needed // _MIB} MiB. Run "
+            f"`juju config {unit.application} quota-backend-bytes={needed}`",
+        )
+    return Check("quota", True, f"{old.size // _MIB} MiB of {unit.quota // _MIB} MiB are in use")
+
+
+def _check_disk(old: OldCluster, unit: Joiner) -> Check:
+    needed = math.ceil(DISK_COPIES * old.size / _MIB) + 256  # The log needs room too.
+    if unit.free_bytes < needed * _MIB:
+        message = f"The data disk needs {needed} MiB free. Free some space, or attach storage"
+        return Check("disk", False, message)
+    return Check("disk", True, f"The data disk has the {needed} MiB that are needed")

@@ -1,0 +1,218 @@
+"""The rules of a takeover. `cluster.model.takeover_record` lists its phases.
+
+The old cluster is someone's production. So while old members exist, the planner uses a short list
+of rules (`cluster.plan`), none of which repairs, restores or upgrades anything. An old member is
+removed only after the operator has asked to finish.
+
+Each unit publishes a report (`Unit.takeover`) that names the phase which it has seen, and any
+reason why it cannot join. A phase that depends on all units ends only when all have reported it.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import TYPE_CHECKING
+
+from cluster.analysis import queries
+from cluster.model import steps, versions
+from cluster.model.takeover_record import Phase
+from cluster.model.view import Service
+from cluster.rules import join, local_member, rolling_restart
+from cluster.upgrade import release_transfer
+
+if TYPE_CHECKING:
+    from cluster.model.generation import Generation
+    from cluster.model.steps import Steps
+    from cluster.model.view import Member, Releases, Unit, View
+
+TIMER = "takeover"
+"""Key of the timer that runs while a unit cannot join. It makes the checks less frequent."""
+REMOVAL_GAP = 5.0
+"""Seconds between the removals of two old members, in which clients can change endpoints."""
+_WAIT = steps.ScheduleReconcile(1.0)
+
+
+def report_key(record: Generation | None) -> str:
+    """Return the text with which a unit reports that it has seen this state of the takeover."""
+    if record is None or record.takeover is None:
+        return "0"
+    return f"{record.number}.{record.takeover.phase.value}"
+
+
+def has_reported(record: Generation | None, unit: Unit) -> bool:
+    """Return whether the unit has run a hook in the current phase."""
+    return unit.takeover is not None and unit.takeover.of == report_key(record)
+
+
+def join_problem(view: View) -> str:
+    """Return the precondition that keeps this unit from joining, or ""."""
+    report = queries.own_unit(view).takeover
+    return report.reason if report else ""
+
+
+def with_phase(record: Generation, phase: Phase | None) -> Generation:
+    """Return the generation with its takeover in another phase, or without it for None."""
+    takeover = record.takeover
+    changed = dataclasses.replace(takeover, phase=phase) if takeover and phase else None
+    return dataclasses.replace(record, takeover=changed)
+
+
+def awaited_units(view: View) -> list[str]:
+    """Return the units that must still act before `SWITCHING` or `CANCELLING` can end."""
+    cancelling = queries.takeover_phase(view) is Phase.CANCELLING
+    return [
+        unit.name
+        for unit in view.units
+        if not has_reported(view.generation, unit) or (cancelling and unit.token is not None)
+    ]
+
+
+def advance(view: View) -> Steps | None:
+    """Leader: move on to the next phase when the current one is complete.
+
+    The old members may also leave by themselves, as those of the classic charm do. The takeover
+    then finishes without a request, because there is no cluster to go back to.
+    """
+    record, phase, members = view.generation, queries.takeover_phase(view), view.etcd.members
+    if record is None or phase in (None, Phase.CANCELLED):
+        return None
+    if phase is Phase.SWITCHING:
+        idle = view.proposal is None and not awaited_units(view)
+        return (steps.Commit(with_phase(record, None)),) if idle else None
+    if members is None:
+        return None
+    old = queries.old_members(view)
+    if not old:
+        return (steps.Commit(with_phase(record, Phase.SWITCHING)),)
+    if phase is Phase.CANCELLING and len(old) == len(members) and not awaited_units(view):
+        return (steps.Commit(with_phase(record, Phase.CANCELLED)),)
+    return None
+
+
+# Joining
+
+
+def matching_release(releases: Releases, version: str) -> str:
+    """Return the release on this machine that has the minor version `version`, or ""."""
+    found = (releases.active, releases.offered, *reversed(releases.bundled))
+    return next((r for r in found if r and versions.minor_of(r) == versions.minor_of(version)), "")
+
+
+def join_old_cluster(view: View) -> Steps | None:
+    """Join as a learner, if this unit meets the preconditions and has the right release."""
+    record = view.generation
+    if record is None or record.takeover is None or record.takeover.phase is not Phase.JOINING:
+        return None
+    if view.disk.token is not None or not view.ready or view.etcd.members is None:
+        return None
+    if not has_reported(record, queries.own_unit(view)) or join_problem(view):
+        return None
+    if fetch := join.obtain_release(view):
+        return fetch
+    release = matching_release(view.releases, record.takeover.version)
+    if release == view.releases.active:
+        return join.join(view)
+    return (
+        (steps.Switch(release),)
+        if release and not release_transfer.members_release(view)
+        else None
+    )
+
+
+def set_aside_removed(view: View) -> Steps | None:
+    """Move this unit's data aside once its member has been removed."""
+    if view.etcd.members is None or view.disk.token is None or queries.own_member(view):
+        return None
+    return (steps.Stop(), steps.SetAside("its member was removed from the cluster"))
+
+
+def remove_stuck_learner(view: View) -> Steps | None:
+    """Leader: remove a unit's learner that makes no progress. Leave any other learner alone."""
+    member = queries.learner(view)
+    return None if member in queries.old_members(view) else join.remove_stuck_learner(view)
+
+
+def grant_lock(view: View) -> Steps | None:
+    """Leader: let a unit restart, but not while members are being removed."""
+    joining = queries.takeover_phase(view) is Phase.JOINING
+    return rolling_restart.grant_lock(view) if joining else None
+
+
+# Finishing
+
+
+def _unit_voters(view: View) -> list[Member]:
+    old = queries.old_members(view)
+    return [member for member in queries.voters(view) if member not in old]
+
+
+def units_form_quorum(view: View) -> bool:
+    """Return whether the units' members would have quorum without any old member."""
+    ours = _unit_voters(view)
+    return sum(queries.is_caught_up(view, m) for m in ours) >= queries.quorum(len(ours))
+
+
+def remove_old_member(view: View) -> Steps | None:
+    """Leader: remove one old member. Those that are down go first, and the raft leader last."""
+    old = queries.old_members(view)
+    if queries.takeover_phase(view) is not Phase.REMOVING or not old:
+        return None
+    if not units_form_quorum(view) or queries.any_unit_leaving(view):
+        return None
+    if queries.lock_holder(view) and (
+        view.elapsed(queries.lock_timer_key(view)) <= view.policy.quorum_wait
+    ):
+        return None
+    member = min(old, key=lambda m: (m.id == view.etcd.leader, queries.counts_for_quorum(m)))
+    if member.id == view.etcd.leader:
+        return _hand_over(view, _unit_voters(view))
+    return (steps.RemoveMember(member.id), steps.ScheduleReconcile(REMOVAL_GAP, REMOVAL_GAP))
+
+
+def _hand_over(view: View, candidates: list[Member]) -> Steps:
+    able = [member for member in candidates if queries.is_caught_up(view, member)]
+    return (steps.MoveLeader(max(able, key=lambda m: (m.raft_index, -m.id)).id),) if able else ()
+
+
+# Leaving
+
+
+def old_members_form_quorum(view: View) -> bool:
+    """Return whether the old members would have quorum without any unit's member."""
+    old = [member for member in queries.old_members(view) if not member.learner]
+    return sum(queries.is_caught_up(view, m) for m in old) >= queries.quorum(len(old))
+
+
+def all_withdraw(view: View) -> bool:
+    """Return whether all units are leaving the old cluster."""
+    return queries.takeover_phase(view) is Phase.CANCELLING or not queries.alive_units(view)
+
+
+def withdraw(view: View) -> Steps | None:
+    """Take this unit's member out of the old cluster, when its unit leaves or all units do.
+
+    Until then etcd keeps running, because the old members count it towards their quorum.
+
+    When all units withdraw, they do not take turns. Any order is safe once two things hold: the
+    old members have quorum among themselves, and every remaining member of ours is healthy.
+    """
+    stop: Steps = (steps.Stop(last=True),) if view.etcd.service is Service.RUNNING else ()
+    wait = (_WAIT,) if view.dying else None
+    if view.etcd.members is None:
+        if not queries.has_own_data(view):
+            return stop
+        return local_member.start(view) or local_member.retry_start(view) or wait
+    old, own = queries.old_members(view), queries.own_member(view)
+    for member in view.etcd.members:
+        unit = queries.unit_of(view, member)
+        leaves = all_withdraw(view) or member == own or unit is None or not unit.alive
+        if leaves and member not in old and not queries.counts_for_quorum(member):
+            return (steps.RemoveMember(member.id),) if queries.may_remove(view, member) else wait
+    if own is None:
+        return stop if view.dying else set_aside_removed(view) or stop
+    if all_withdraw(view) and not old_members_form_quorum(view):
+        return wait
+    if queries.waits_for_lock_holder(view) or not queries.may_remove(view, own):
+        return wait
+    transfer = _hand_over(view, list(old)) if view.etcd.leader == own.id else ()
+    return (*transfer, steps.RemoveMember(own.id))

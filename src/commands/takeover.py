@@ -1,0 +1,206 @@
+"""The actions that start, finish and cancel the takeover of a running cluster."""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING, Any
+
+from cluster.analysis import queries, wording
+from cluster.model import versions
+from cluster.model.takeover_record import Phase, Takeover
+from cluster.takeover import requests, rules
+from cluster.takeover.preconditions import Check
+from commands import cluster_commands, registry
+from commands.action_base import ActionHost, RefusedError
+from etcd.admin import formatting, old_cluster
+from etcd.client.api import Client
+from hook import run
+from hook.backups import restore
+from hook.context import config_rollout
+from hook.reconcile import fast_path, takeover
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from cluster.model.generation import Generation
+    from cluster.model.view import Member, View
+    from cluster.takeover.preconditions import OldCluster
+    from hook.context.unit import Node
+
+
+@registry.action("take-over")
+def _take_over(host: ActionHost, confirm: bool, target: str) -> dict[str, Any]:
+    """List the old members and the preconditions or, with `confirm`, start the takeover."""
+    node, view, certs = _observe(host)
+    _refuse_if(requests.start_obstacle(view))
+    if not node.ready:
+        raise RefusedError(f"{node.unit} is not ready yet. See `juju status`")
+    old_ca = certs.keyring.old_ca
+    old, checks = takeover.examine(node, view.etcd, view.releases, old_ca.problem)
+    others = {k: v for k, v in requests.unit_problems(view).items() if k != node.unit}
+    if others and all(check.ok for check in checks):
+        checks.append(Check("units", False, "; ".join(f"{k}: {v}" for k, v in others.items())))
+    if node.settings.problem:
+        checks.append(Check("options", False, node.settings.problem))
+    failed = [check.message for check in checks if not check.ok]
+    results: dict[str, Any] = _describe_old_cluster(old) if old else {}
+    results["checks"] = {c.name: f"{'ok' if c.ok else 'FAILED'}: {c.message}" for c in checks}
+    results["ready"] = json.dumps(not failed)
+    if not confirm:
+        if failed or old is None:
+            return results | {"message": "Fix the failed checks. Nothing was changed"}
+        command = f"juju run {node.application}/leader take-over confirm=true"
+        return results | {"message": _describe_risk(old, view.planned), "run": command}
+    if failed or old is None:
+        raise RefusedError(f"The takeover was not started. {'. '.join(failed)}")
+    endpoints = tuple(member.client_urls[0] for member in old.members)
+    # A snapshot makes its member keep old pages, so spare the raft leader.
+    order = [m.client_urls[0] for m in sorted(old.members, key=lambda m: m.id == old.leader)]
+    with node.peers.tracking_leadership():
+        saved = restore.save_snapshot(lambda: Client(order, node.admin_tls()), node.root, target)
+    node.peers.set_old_cas(old_ca.client_ca, old_ca.peer_ca)
+    # With these to fall back on, an invalid option cannot keep a member from leaving.
+    config_rollout.record_agreed(node)
+    record = Takeover(Phase.JOINING, old.cluster_id, versions.dotted(old.minors[0]), endpoints)
+    _commit(node, requests.started(view, record))
+    return results | {
+        "snapshot": {"path": str(saved.path), "revision": str(saved.revision)},
+        "copy": {"cmd": cluster_commands.fetch_command(node.unit, saved.path)},
+        "message": "The takeover has started. Follow it in juju status",
+    }
+
+
+def _describe_old_cluster(old: OldCluster) -> dict[str, Any]:
+    rows = [
+        (
+            wording.member_label(member),
+            member.client_urls[0] if member.client_urls else "",
+            member.version,
+            formatting.format_size(member.size),
+            "leader" if member.id == old.leader else "learner" if member.learner else "follower",
+        )
+        for member in old.members
+    ]
+    table = formatting.format_table(("NAME", "CLIENT URL", "VERSION", "SIZE", "ROLE"), rows)
+    return {"cluster-id": f"{old.cluster_id:x}", "members": table, "size": str(old.size)}
+
+
+def _describe_risk(old: OldCluster, units: int) -> str:
+    voters = len(old.members) + units
+    message = (
+        f"Nothing was changed yet. The cluster will have {voters} voters, of which "
+        f"{queries.quorum(voters)} must run"
+    )
+    if len(old.members) < queries.quorum(voters):
+        message += (
+            ". The old members alone will not have quorum, so never remove these units by force"
+        )
+    return message
+
+
+@registry.action("finish-take-over")
+def _finish(host: ActionHost, confirm: bool, force: bool, drop_old_ca: bool) -> dict[str, Any]:
+    """Show which old members have clients or, with `confirm`, remove the old members."""
+    node, view, _ = _observe(host)
+    if drop_old_ca:
+        return _drop_old_ca(node, confirm=confirm)
+    old, phase = queries.old_members(view), queries.takeover_phase(view)
+    if phase is Phase.JOINING and view.etcd.members is not None and not old:
+        node.schedule_reconcile_exactly(0)
+        return {"message": "The old members have left, so the takeover finishes by itself"}
+    if phase is None and node.peers.old_cas()[0]:
+        return {"message": "The takeover is already finished"}
+    _refuse_if(requests.finish_obstacle(view))
+    results = _check_clients(node, old, refuse=confirm and not force)
+    if not confirm:
+        return results | {
+            "message": "Nothing was changed yet. Once the old members are removed, the takeover "
+            "cannot be cancelled",
+            "run": f"juju run {node.application}/leader finish-take-over confirm=true",
+        }
+    _commit_phase(node, view, Phase.REMOVING)
+    return results | {"message": "The old members are being removed. Follow it in juju status"}
+
+
+def _drop_old_ca(node: Node, *, confirm: bool) -> dict[str, Any]:
+    record = node.peers.generation()
+    if record is not None and record.takeover is not None:
+        raise RefusedError("The takeover must be finished first. Nothing was changed")
+    if not node.peers.old_cas()[0]:
+        raise RefusedError("The cluster trusts no CA from a takeover. Nothing was changed")
+    effect = "reject clients of the old CA, and stop presenting certificates from it"
+    if not confirm:
+        command = f"juju run {node.application}/leader finish-take-over drop-old-ca=true"
+        message = f"Nothing was changed yet. The members will {effect}"
+        return {"message": message, "run": f"{command} confirm=true"}
+    node.peers.set_old_cas(b"", b"")
+    _reconcile_soon(node)
+    return {"message": f"The members restart one at a time, and then {effect}"}
+
+
+@registry.action("cancel-take-over")
+def _cancel(host: ActionHost, confirm: bool, force: bool) -> dict[str, Any]:
+    """Show which units have clients or, with `confirm`, take their members out of the cluster."""
+    node, view, _ = _observe(host)
+    _refuse_if(requests.cancel_obstacle(view))
+    ours = [m for m in queries.voters(view) if m not in queries.old_members(view)]
+    # The archiver watches on one of these members, so only writes prove a client.
+    results = _check_clients(node, ours, refuse=confirm and not force, writes_only=True)
+    if not confirm:
+        command = f"juju run {node.application}/leader cancel-take-over confirm=true"
+        return results | {"message": "Nothing was changed yet", "run": command}
+    _commit_phase(node, view, Phase.CANCELLING)
+    return results | {"message": "The units are leaving the cluster. Follow it in juju status"}
+
+
+def _check_clients(
+    node: Node, members: Sequence[Member], *, refuse: bool, writes_only: bool = False
+) -> dict[str, Any]:
+    """Return a table of the clients' activity on members that are about to be removed.
+
+    Raises:
+        RefusedError: `refuse` is set, and a member still has clients.
+    """
+    if not members:
+        return {}
+    with node.client() as client:
+        activity = old_cluster.measure_activity(client, members)
+    seen = [(wording.member_label(member), activity.get(member.id)) for member in members]
+    used = [name for name, a in seen if a and (a.writes if writes_only else a.has_clients)]
+    if used and refuse:
+        raise RefusedError(
+            f"Clients still use {wording.join_names(used)}. Nothing was changed. Move those "
+            "clients, or add force=true"
+        )
+    rows = [
+        (name, *(map(str, (a.watches, a.writes, a.reads)) if a else ("unknown",) * 3))
+        for name, a in seen
+    ]
+    period = f"IN {old_cluster.SAMPLE_SECONDS:.0f} S"
+    columns = ("NAME", "OPEN WATCHES", f"WRITES {period}", f"READS {period}")
+    return {"clients": formatting.format_table(columns, rows), "in-use": " ".join(used) or "none"}
+
+
+def _observe(host: ActionHost) -> tuple[Node, View, run.Certificates]:
+    host.require_leader()
+    return run.observe(host.charm, host.node)
+
+
+def _refuse_if(obstacle: str) -> None:
+    if obstacle:
+        raise RefusedError(obstacle)
+
+
+def _commit_phase(node: Node, view: View, phase: Phase) -> None:
+    assert view.generation is not None  # noqa: S101 - the caller has found a takeover
+    _commit(node, rules.with_phase(view.generation, phase))
+
+
+def _commit(node: Node, record: Generation) -> None:
+    node.peers.set_generation(record)
+    _reconcile_soon(node)
+
+
+def _reconcile_soon(node: Node) -> None:
+    fast_path.invalidate()
+    node.schedule_reconcile_exactly(0)  # Juju sends the leader no event for its own write.

@@ -1,0 +1,146 @@
+"""This unit's use of the CAs of a cluster that it takes over.
+
+The old members trust only their own CAs, and cannot be changed without a restart. So while they
+exist, the unit's `peer` and `client` certificates come from those CAs. The `server` certificate
+does too, until the operator ends the trust in the old client CA: a client then needs only new
+URLs. Where the credentials allow no such certificate, the unit keeps that of its own CA.
+
+The leader records the old CAs when the takeover starts. From then on, a secret or relation that is
+changed or removed cannot cut a member off: the unit keeps the certificates that it has.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import hashlib
+import time
+from typing import TYPE_CHECKING
+
+import ops
+
+from cluster.model.takeover_record import Phase
+from relations import certificates
+from tls import certificate, old_credentials, renewal
+from tls.ca import Pair
+from tls.old_credentials import CLIENT, PEER, SERVER, OldCredentials
+
+if TYPE_CHECKING:
+    from hook.context.unit import Node
+    from tls import store
+    from tls.ca import Authority
+
+OPTION = "take-over-credentials"
+
+
+@dataclasses.dataclass(frozen=True)
+class OldCa:
+    """The old CAs that this unit trusts, and the certificates that it takes from them.
+
+    Attributes:
+        client_ca: the PEM bundle to trust for servers and clients, in addition to the own CA.
+        peer_ca: the PEM bundle to trust for peers, in addition to the own CA.
+        presented: the names of the certificates that should come from the old CAs.
+        credentials: the source of those certificates, or None if there is none now.
+        problem: why there are no credentials, or "".
+    """
+
+    client_ca: bytes = b""
+    peer_ca: bytes = b""
+    presented: tuple[str, ...] = ()
+    credentials: OldCredentials | None = None
+    problem: str = ""
+
+    @property
+    def fingerprint(self) -> str:
+        """A hash that changes when the unit's certificates must; "" without a takeover."""
+        parts = (self.client_ca, self.peer_ca, self.presented, self.credentials)
+        return hashlib.sha256(repr(parts).encode()).hexdigest() if self.presented else ""
+
+    def with_response(self, response: certificates.Response) -> OldCa:
+        """Add the certificate from the `certificates` relation, if the old cluster trusts it.
+
+        The classic charm uses that certificate for all purposes, and so does this unit.
+        """
+        if PEER not in self.presented or response.state is not certificates.State.READY:
+            return self
+        client_ca, peer_ca = self.client_ca or response.ca, self.peer_ca or response.ca
+        given = self.credentials or OldCredentials(client_ca, peer_ca)
+        pair = Pair(response.cert, response.key)
+        fitting = {
+            name: pair
+            for name, ca in ((PEER, peer_ca), (CLIENT, client_ca))
+            if name not in given.signers and _is_signed_by(pair.cert, ca)
+        }
+        merged = dataclasses.replace(given, pairs={**fitting, **given.pairs})
+        return OldCa(client_ca, peer_ca, self.presented, merged, self.problem)
+
+    def signer(self, name: str) -> Authority | None:
+        """Return the old CA that should sign the certificate `name`, if its key is known."""
+        wanted = self.credentials is not None and name in self.presented
+        return self.credentials.signers.get(name) if self.credentials and wanted else None
+
+    def pair(self, name: str, disk: store.Store) -> Pair | None:
+        """Return the finished certificate from an old CA to present as `name`, if there is one.
+
+        That is the supplied certificate, or else the one in use. A server certificate that is
+        about to expire is given up, because some clients may already trust the cluster's own CA.
+        """
+        if name not in self.presented:
+            return None
+        found = self.credentials.pairs.get(name) if self.credentials else None
+        if found is None and (current := disk.read(name)):
+            found = Pair(*current[:2])
+        ca = self.peer_ca if name == PEER else self.client_ca
+        if found is None or not _is_signed_by(found.cert, ca):
+            return None
+        expiring = renewal.is_expiring(certificate.parse(found.cert, ca), time.time())
+        return None if expiring and name == SERVER else found
+
+
+def read(model: ops.Model, node: Node) -> OldCa:
+    """Return what the takeover, if there is one, requires of this unit's certificates."""
+    record = node.peers.generation()
+    phase = record.takeover.phase if record and record.takeover else None
+    if node.settings.take_over and (record is None or phase is Phase.CANCELLED):
+        given, problem = _read_secret(model, node)
+        cas = (given.client_ca, given.peer_ca) if given else (b"", b"")
+        return OldCa(*cas, (PEER, SERVER, CLIENT), given, problem)
+    client_ca, peer_ca = node.peers.old_cas()
+    if not client_ca:
+        return OldCa(peer_ca=peer_ca if phase else b"")
+    given, _ = _read_secret(model, node)
+    if given and (given.client_ca, given.peer_ca) != (client_ca, peer_ca):
+        given = None
+    presented = (PEER, SERVER, CLIENT) if phase and phase.has_old_members else (SERVER,)
+    return OldCa(client_ca, peer_ca if phase else b"", presented, given)
+
+
+def _read_secret(model: ops.Model, node: Node) -> tuple[OldCredentials | None, str]:
+    """Return the credentials in the operator's secret, or why they cannot be used."""
+    uri = node.options.get(OPTION)
+    if not uri:
+        return None, (
+            ""
+            if node.external_ca
+            else f"There are no credentials. Set the option {OPTION}, or integrate the "
+            "certificates endpoint with the old cluster's CA"
+        )
+    try:
+        content = model.get_secret(id=str(uri)).get_content(refresh=True)
+    except (ops.SecretNotFoundError, ops.ModelError):
+        grant = f"juju grant-secret {uri} {node.application}"
+        return None, f"The secret in {OPTION} cannot be read. Run `{grant}`"
+    try:
+        given = old_credentials.parse(content)
+    except certificate.CertificateError as error:
+        return None, f"The secret in {OPTION} is unusable: {error}"
+    if CLIENT in {*given.signers, *given.pairs} or node.external_ca:
+        return given, ""
+    return given, f"The secret in {OPTION} needs ca-key, or client-cert and client-key"
+
+
+def _is_signed_by(cert: bytes, ca: bytes) -> bool:
+    with contextlib.suppress(certificate.CertificateError):
+        return bool(certificate.parse(cert, ca))
+    return False

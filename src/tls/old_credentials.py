@@ -1,0 +1,124 @@
+"""Parse the credentials for a cluster that is being taken over, from the operator's secret."""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+import time
+from typing import TYPE_CHECKING
+
+from tls import certificate
+from tls.ca import Authority, Pair
+from tls.certificate import CertificateError
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+PEER, SERVER, CLIENT = "peer", "server", "client"
+_CA, _PEER_CA = "ca", "peer-ca"
+_OWNERS = (_CA, _PEER_CA, PEER, SERVER, CLIENT)
+_KEY = re.compile(rb"-----BEGIN ([A-Z ]*PRIVATE KEY)-----.*?-----END \1-----", re.DOTALL)
+
+
+@dataclasses.dataclass(frozen=True)
+class OldCredentials:
+    """The old cluster's CAs, and the means to present certificates that they have signed.
+
+    Attributes:
+        client_ca: the PEM bundle that verifies the old servers and their clients.
+        peer_ca: the PEM bundle that verifies the old peers.
+        signers: the CA that can sign a unit's `peer`, `server` or `client` certificate.
+        pairs: a finished `peer`, `server` or `client` certificate, which all units share.
+    """
+
+    client_ca: bytes
+    peer_ca: bytes
+    signers: Mapping[str, Authority] = dataclasses.field(default_factory=dict[str, Authority])
+    pairs: Mapping[str, Pair] = dataclasses.field(default_factory=dict[str, Pair])
+
+
+def parse(content: Mapping[str, str]) -> OldCredentials:
+    """Check the fields of the secret, and return them.
+
+    A field may be named after its file: `ca-crt`, `ca-pem` and `ca-cert` are the same, as are
+    `healthcheck-client-key` and `client-key`. A certificate's file may also hold its key.
+
+    Raises:
+        CertificateError: a field is unknown, missing or unusable. The message names it.
+    """
+    certs: dict[str, bytes] = {}
+    keys: dict[str, bytes] = {}
+    for field, text in sorted(content.items()):
+        owner, is_key = _classify(field)
+        pem = b"\n".join(line.strip() for line in text.encode().splitlines())
+        if key := _KEY.search(pem):
+            keys[owner] = key[0] + b"\n"
+        if found := b"".join(certificate.split(pem)):
+            certs[owner] = found
+        if not (key if is_key else found):
+            what = "private key" if is_key else "certificate"
+            raise CertificateError(f"{field} is not a PEM {what}. Use {field}#file=PATH")
+    if lone := sorted((keys.keys() | {_CA}) - certs.keys()):
+        raise CertificateError(f"{lone[0]}-cert is missing")
+    peer_owner = _PEER_CA if _PEER_CA in certs else _CA
+    client_ca, peer_ca = (certificate.checked_ca_bundle(certs[x]) for x in (_CA, peer_owner))
+    signers = {
+        name: _signer(owner, certs[owner], keys[owner])
+        for name, owner in ((PEER, peer_owner), (SERVER, _CA), (CLIENT, _CA))
+        if owner in keys
+    }
+    pairs = {
+        name: _pair(name, certs[name], keys.get(name), peer_ca if name == PEER else client_ca)
+        for name in (PEER, SERVER, CLIENT)
+        if name in certs and name not in signers
+    }
+    return OldCredentials(client_ca, peer_ca, signers, pairs)
+
+
+def _classify(field: str) -> tuple[str, bool]:
+    """Return whose file a field holds, and whether the field is a private key."""
+    name = field.lower().removesuffix("-pem")
+    owner = re.sub(r"-(cert|crt|key)$", "", name)
+    owner = CLIENT if owner.endswith(f"-{CLIENT}") else owner
+    if owner not in _OWNERS:
+        known = ", ".join(f"{each}-cert" for each in _OWNERS)
+        raise CertificateError(f"the field {field} is unknown. Use {known}, and their keys")
+    return owner, name.endswith("-key")
+
+
+def _signer(owner: str, bundle: bytes, key: bytes) -> Authority:
+    for pem in certificate.split(bundle):
+        if _belongs_to(owner, pem, key):
+            signer = Authority(pem, key)
+            with certificate.parse_errors(f"{owner}-key"):
+                signer.signing_key()
+            return signer
+    raise CertificateError(f"{owner}-key does not belong to {owner}-cert")
+
+
+def _pair(name: str, cert: bytes, key: bytes | None, ca: bytes) -> Pair:
+    if key is None:
+        raise CertificateError(f"{name}-key is missing")
+    if not _belongs_to(name, cert, key):
+        raise CertificateError(f"{name}-key does not belong to {name}-cert")
+    try:
+        facts = certificate.parse(cert, ca)
+    except CertificateError as error:
+        raise CertificateError(f"{name}-cert: {error}") from error
+    if facts.usable_until <= time.time():
+        raise CertificateError(f"{name}-cert or its CA has expired")
+    leaf = certificate.load_all(cert, f"{name}-cert")[0]
+    # A server also connects to itself as a client, for its JSON gateway. That use is optional.
+    for server in {PEER: (True, False), SERVER: (True,), CLIENT: (False,)}[name]:
+        if not certificate.allows_usage(leaf, server=server):
+            use = "server" if server else "client"
+            raise CertificateError(f"the key usage of {name}-cert does not allow a {use}")
+    return Pair(cert, key)
+
+
+def _belongs_to(owner: str, cert: bytes, key: bytes) -> bool:
+    leaf = certificate.load_all(cert, f"{owner}-cert")[0]
+    try:
+        return certificate.key_matches(leaf, key)
+    except CertificateError as error:
+        raise CertificateError(f"{owner}-key: {error}") from error
