@@ -85,6 +85,7 @@ nav:
           - how-to/upgrade-etcd.md
           - how-to/refresh.md
           - how-to/update-machines.md
+          - how-to/take-over.md
           - how-to/migrate-classic.md
           - how-to/migrate.md
   - Troubleshooting:
@@ -116,6 +117,7 @@ nav:
       - explanation/restores.md
       - explanation/data-loss.md
       - explanation/upgrades.md
+      - explanation/takeover.md
       - explanation/security.md
       - explanation/testing.md
       - explanation/comparison.md

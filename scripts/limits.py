@@ -17,7 +17,9 @@ from cluster.maintenance import policy as maintenance
 from cluster.model import versions
 from cluster.model.view import Policy
 from cluster.rules import restore, stalls
+from cluster.takeover import preconditions
 from cluster.upgrade import rollout
+from etcd.admin import old_cluster
 from etcd.changelog import events
 from etcd.release import dry_run
 from etcd.server import config, config_check
@@ -100,6 +102,10 @@ def disk_space() -> Rows:
             "leader needs three times the database.",
         ),
         ("`recover`", "Twice the surviving member's data directory"),
+        (
+            "A takeover",
+            f"{preconditions.DISK_COPIES} times the database, plus room for the write-ahead log",
+        ),
         (
             "An upgrade",
             f"Twice the database, plus the write-ahead log, plus {upgrade_margin}",
@@ -216,6 +222,10 @@ def timeouts() -> Rows:
         (
             "Between taking a member out of the load balancer and restarting it",
             duration(routing.DRAIN_DELAY),
+        ),
+        (
+            "For requests to a member, to tell whether it still has clients during a takeover",
+            duration(old_cluster.SAMPLE_SECONDS),
         ),
         (
             "For more `etcd-client` requests, so that they share a rolling restart",
