@@ -17,7 +17,7 @@ from benchmarks.support import deployment
 from benchmarks.support.figures import Benchmark, Figure, log
 from hook.reconcile import fast_path
 from minijuju.testing import packing
-from tls.ca import Authority, Usage
+from tls.ca import CA, Usage
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -83,7 +83,7 @@ def _pack_requirer(folder: pathlib.Path) -> pathlib.Path:
 
 def _add_relations(cluster: Cluster, numbers: range) -> None:
     """Relate these endpoints, send a request on each, and wait until all are answered."""
-    juju, ca = cluster.juju, Authority.create("CA of the application")
+    juju, ca = cluster.juju, CA.create("CA of the application")
     names = [f"client{number}" for number in numbers]
     fields = json.dumps(["username", "uris", "tls", "tls-ca"])
     script = "set -e\n" + "".join(

@@ -25,8 +25,8 @@ LAYERS = {
     " > pitr, verify, keeper_files, archiver_status > catalog > remote, schedule",
     "etcd": "admin, release, usage > faults, offline > server > changelog, datadir"
     " > client, storage > protowire",
-    "cluster": "loop > plan, access > status > takeover > rules > upgrade > ca > analysis, maintenance"
-    " > model, leadership",
+    "cluster": "loop > plan, access > status > takeover > rules > upgrade > ca"
+    " > analysis, maintenance > model, leadership",
 }
 # What each package must never import. Policy code does no I/O, and the code that manages etcd
 # and the machine does not depend on Juju.

@@ -52,12 +52,12 @@ class Origin:
     Attributes:
         unit: the Juju unit, such as `etcd/0`.
         data_root: its data root, from which the backup's generation is read.
-        high: the highest etcd revision at which a restored cluster has started so far.
+        highest_revision: the highest etcd revision at which a restored cluster has started so far.
     """
 
     unit: str
     data_root: pathlib.Path
-    high: int = 0
+    highest_revision: int = 0
 
 
 @contextlib.contextmanager
@@ -195,8 +195,8 @@ def create_backup(
             taken_by=origin.unit,
             taken_at=taken_at,
             duration=0.0,
-            carries=facts.carries,
-            high=max(origin.high, facts.revision),
+            extra_state=facts.extra_state,
+            highest_revision=max(origin.highest_revision, facts.revision),
             full_size=streamed if compact else 0,
             compacted=facts.compacted,
             auth_revision=facts.auth_revision,
@@ -256,7 +256,7 @@ def _directory_lock(folder: pathlib.Path, *, wait: bool = False) -> Generator[bo
 class _Facts:
     revision: int
     storage_version: str
-    carries: str
+    extra_state: str
     compacted: int
     auth_revision: int
 

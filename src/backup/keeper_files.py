@@ -95,7 +95,7 @@ class Config:
         generation: the committed generation number as of the last hook. It can lag behind the
             data, so backups are not labelled with it (see `backup.source.read_stamp`).
         token: that generation's `--initial-cluster-token`.
-        high: the highest etcd revision at which a restored cluster has started so far.
+        highest_revision: the highest etcd revision at which a restored cluster has started so far.
         folder: the cluster's folder on the remote.
         interval: seconds between backups, or 0 to disable them.
         retention: the `backup-retention` option.
@@ -147,7 +147,7 @@ class Config:
     workdir: str = "/var/lib/etcd-keeper/work"
     charm_dir: str = ""
     memory: int = 1 << 30
-    high: int = 0
+    highest_revision: int = 0
     remote: str = str(REMOTE)
     remote_fingerprint: str = ""
     units: int = 0
@@ -547,6 +547,7 @@ _CONFIG_KEYS = {
     "restored_from": "continues",
     "unavailable_reason": "refusal",
     "is_leader": "leads",
+    "highest_revision": "high",
     "ca_fingerprint": "believed",
     "remote_fingerprint": "mark",
     "verify_every": "prove_every",

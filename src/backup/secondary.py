@@ -122,7 +122,7 @@ def backups_to_copy(
     because copying would give an unsigned backup a valid signature.
     """
     trusted = primary.authentic if signed else {manifest.id for manifest in primary.manifests}
-    verified = {m.id for m in primary.manifests if m.proven_at is not None and m.id in trusted}
+    verified = {m.id for m in primary.manifests if m.verified_at is not None and m.id in trusted}
     have = {manifest.id for manifest in copy.manifests}
     both = merge_listings(primary, copy)
     after_copying = both.without({m.id for m in both.manifests} - have - verified)

@@ -49,6 +49,9 @@ _GRACE = 60.0  # seconds that a child process may exceed its timeout before it i
 _MALLOC_SETTINGS = {"MALLOC_ARENA_MAX": "1", "MALLOC_TRIM_THRESHOLD_": "131072"}
 _NICE = 9  # added to the keeper's niceness for background verifications
 _STRIDE = 64 * 1024  # bytes of a rate-limited snapshot between two pauses
+# The result key which says that an error does not prove the backup bad. It must not change:
+# during a refresh, a keeper that still runs the earlier charm revision starts the new worker.
+_INCONCLUSIVE = "hindered"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -169,7 +172,7 @@ def verify_archive(
 def _checked(result: dict[str, Any]) -> dict[str, Any]:
     """Return the result of a verification, or raise its error."""
     if "error" in result:
-        kind = InconclusiveError if result.get("hindered") else VerificationError
+        kind = InconclusiveError if result.get(_INCONCLUSIVE) else VerificationError
         raise kind(result["error"])
     return result
 
@@ -213,7 +216,7 @@ def _child(
         how = f"was killed by signal {-process.returncode}" if process.returncode < 0 else "failed"
         return {
             "error": f"the backup worker process {how}. The operation will be tried again",
-            "hindered": True,
+            _INCONCLUSIVE: True,
         }
     return result
 
@@ -315,10 +318,10 @@ def main() -> int:
     try:
         send(_work(json.load(sys.stdin), send))
     except RemoteError as error:
-        send({"error": str(error), "hindered": error.kind is not error_map.Kind.CORRUPT})
+        send({"error": str(error), _INCONCLUSIVE: error.kind is not error_map.Kind.CORRUPT})
     except (errors.EtcdError, OSError) as error:
         bad_backup = isinstance(error, (VerificationError, errors.SnapshotError))
-        send({"error": str(error), "hindered": not bad_backup})
+        send({"error": str(error), _INCONCLUSIVE: not bad_backup})
     return 0
 
 

@@ -276,7 +276,7 @@ def timer_keys(view: View) -> tuple[str, ...]:
     generation = view.generation
     if queries.awaits_takeover(view):
         return tuple(keys)
-    if generation is None and queries.ready_founders(view):
+    if generation is None and queries.ready_initial_members(view):
         keys.append("founding")
     if view.proposal is not None:
         keys.append(restore.proposal_timer_key(view.proposal))

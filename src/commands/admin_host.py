@@ -58,7 +58,7 @@ class AdminHost:
         return Operations(
             remote=config.root(),
             folder=config.folder,
-            about=create.Origin(config.unit, config.data_root, config.high)
+            about=create.Origin(config.unit, config.data_root, config.highest_revision)
             if config.token
             else None,
             workdir=pathlib.Path(config.workdir),

@@ -126,7 +126,7 @@ def backup_diff(
     target = restore_target.choose(backups, revision, time)
     with diff.read_target(backups, target, prefix) as then, backups.cluster.client() as now:
         outcome = _compare(then, now, prefix, count, save_to)
-    return _diff_result(outcome, target.description, target.way.revision, save_to)
+    return _diff_result(outcome, target.description, target.plan.revision, save_to)
 
 
 def file_diff(

@@ -92,7 +92,7 @@ class Source:
         detail = self.detail
         content = detail.cluster if isinstance(detail, PointInTime) else detail.sha256
         content = self.file.fingerprint if self.file else content
-        return f"{content}:{detail.revision}:{detail.carries}"
+        return f"{content}:{detail.revision}:{detail.extra_state}"
 
 
 @registry.action("restore")
@@ -154,16 +154,18 @@ def _keep_authentication(node: Node, source: Source) -> Source:
     detail, managed = source.detail, node.settings.authentication
     if managed is None:
         managed = bool(access_record.read_record(node.peers).managed_since)
-    if not managed or auth_history.AUTHENTICATION in detail.carries:
+    if not managed or auth_history.AUTHENTICATION in detail.extra_state:
         return source
-    detail = dataclasses.replace(detail, carries=auth_history.with_authentication(detail.carries))
+    detail = dataclasses.replace(
+        detail, extra_state=auth_history.with_authentication(detail.extra_state)
+    )
     return dataclasses.replace(source, detail=detail, notes=(*source.notes, _AUTH_KEPT))
 
 
 def _results(source: Source, proposal: Generation, warning: str, state: str) -> dict[str, str]:
     detail, high = source.detail, proposal.detail.first_revision
     backup = detail if isinstance(detail, RemoteBackup) else None
-    carried = detail.carries.split(",")
+    carried = detail.extra_state.split(",")
     sentences = [
         warning,
         *source.notes,
@@ -176,7 +178,7 @@ def _results(source: Source, proposal: Generation, warning: str, state: str) -> 
     results = {
         "generation": str(proposal.number),
         "revision": str(detail.revision),
-        "units": ",".join(founder.unit for founder in proposal.initial_members),
+        "units": ",".join(initial_member.unit for initial_member in proposal.initial_members),
         "authentication": "on" if "authentication" in carried else "off",
         "message": "; ".join(filter(None, sentences)),
     }
@@ -197,7 +199,7 @@ def _backup_time(backup_id: str) -> str:
 
 def authentication_warning(node: Node, detail: Snapshot) -> str:
     """Return a warning if restoring `detail` turns authentication off, or may do so."""
-    if "authentication" in detail.carries.split(",") or node.peers.generation() is None:
+    if "authentication" in detail.extra_state.split(",") or node.peers.generation() is None:
         return ""
     enabled = _is_authentication_on(node)
     if enabled is None:

@@ -56,10 +56,10 @@ def pre_upgrade_check(view: View) -> CommandResult:
     rows = [(gate.name, gate.problem or "yes") for gate in found]
     data = [{"gate": gate.name, "problem": gate.problem} for gate in found]
     results = {
-        "from": upgrade_record.version_of(record.before),
+        "from": upgrade_record.version_of(record.previous),
         "to": upgrade_record.version_of(record.goal or record.to),
         "route": ", ".join(
-            map(upgrade_record.version_of, (record.before, *preflight.route(view)))
+            map(upgrade_record.version_of, (record.previous, *preflight.route(view)))
         ),
     }
     if not any(gate.problem for gate in found):
@@ -91,7 +91,7 @@ def plan_release_change(view: View, verb: str) -> Upgrade:
         )
     record = rollout.new_record(view)
     if record.action != verb:
-        old, new = upgrade_record.version_of(record.before), upgrade_record.version_of(record.to)
+        old, new = upgrade_record.version_of(record.previous), upgrade_record.version_of(record.to)
         raise membership.OperatorError(
             f"To change etcd from {old} to {new}, run the {record.action} action instead. "
             "Nothing was changed"

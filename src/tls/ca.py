@@ -77,7 +77,7 @@ class Pair:
 
 
 @dataclasses.dataclass(frozen=True)
-class Authority:
+class CA:
     """A CA with its private key.
 
     Attributes:
@@ -110,19 +110,21 @@ class Authority:
         return certificate.split(cert)[0] + self.links
 
     @property
-    def client_signer(self) -> Authority:
+    def client_signer(self) -> CA:
         """The CA that signs client certificates.
 
         During a rotation, this is the new CA as soon as every member trusts the new CA.
         """
-        clients_migrating = self.rotation is not None and self.rotation.stage is Stage.LEARN
+        clients_migrating = (
+            self.rotation is not None and self.rotation.stage is Stage.MIGRATE_CLIENTS
+        )
         if self.successor is None or not clients_migrating:
             return self
-        return Authority(self.successor.cert, self.successor.key)
+        return CA(self.successor.cert, self.successor.key)
 
     def rotated(
         self, domain: str, done: Stage | None, common_name: str, now: float, *, again: bool = False
-    ) -> Authority:
+    ) -> CA:
         """Return this CA with its rotation started or advanced by one stage.
 
         The CA is returned unchanged if `done` is not the rotation's current stage.
@@ -137,24 +139,22 @@ class Authority:
         if done is not (self.rotation and self.rotation.stage):
             return self
         if self.rotation is None:
-            new = Authority.create(
-                self._common_name() if domain == rotation_record.PEER else common_name
-            )
+            new = CA.create(self._common_name() if domain == rotation_record.PEER else common_name)
             old_id, new_id = (short_fingerprint(each.fingerprint) for each in (self, new))
             record = Rotation(domain, old_id, new_id, since=now)
             successor = Pair(new.cert, new.key)
-            return Authority(self.cert, self.key, new.cert, record, successor, self.links)
+            return CA(self.cert, self.key, new.cert, record, successor, self.links)
         if again:
             return dataclasses.replace(
                 self, rotation=dataclasses.replace(self.rotation, since=now)
             )
         after = self.rotation.next_stage(now)
         if after is None:
-            return Authority(self.cert, self.key, links=self.links)
-        if after.stage is Stage.SHOW and self.successor is not None:
+            return CA(self.cert, self.key, links=self.links)
+        if after.stage is Stage.PRESENT and self.successor is not None:
             links = self._links_to(self.successor.cert) if domain == rotation_record.PEER else b""
             successor = self.successor
-            return Authority(successor.cert, successor.key, self.cert, after, links=links)
+            return CA(successor.cert, successor.key, self.cert, after, links=links)
         trust = b"" if after.stage is Stage.FORGET else self.trust
         return dataclasses.replace(self, trust=trust, rotation=after)
 
@@ -203,7 +203,7 @@ class Authority:
         return certificate.fingerprint(self.cert)
 
     @classmethod
-    def create(cls, common_name: str, days: int = CA_DAYS) -> Authority:
+    def create(cls, common_name: str, days: int = CA_DAYS) -> CA:
         """Create a self-signed CA that is valid for `days`."""
         from cryptography import x509
         from cryptography.hazmat.primitives.asymmetric import ec
@@ -270,18 +270,16 @@ class Authority:
 
 
 @dataclasses.dataclass(frozen=True)
-class Authorities:
+class ClusterCAs:
     """The application's peer CA and client CA."""
 
-    peer: Authority
-    client: Authority
+    peer: CA
+    client: CA
 
     @classmethod
-    def create(cls, application: str) -> Authorities:
+    def create(cls, application: str) -> ClusterCAs:
         """Create both CAs."""
-        return cls(
-            *(Authority.create(_name(application, domain)) for domain in rotation_record.DOMAINS)
-        )
+        return cls(*(CA.create(_name(application, domain)) for domain in rotation_record.DOMAINS))
 
     @property
     def rotations(self) -> tuple[Rotation, ...]:
@@ -290,12 +288,12 @@ class Authorities:
 
     def rotated(
         self, domain: str, done: Stage | None, application: str, now: float, *, again: bool = False
-    ) -> Authorities:
+    ) -> ClusterCAs:
         """Return both CAs after starting or advancing the rotation of one of them.
 
-        `domain` selects the CA: `peer` or `client`. See `Authority.rotated` for the rest.
+        `domain` selects the CA: `peer` or `client`. See `CA.rotated` for the rest.
         """
-        own: Authority = getattr(self, domain)
+        own: CA = getattr(self, domain)
         after = own.rotated(domain, done, _name(application, domain), now, again=again)
         return dataclasses.replace(self, **{domain: after})
 
@@ -334,7 +332,7 @@ class Authorities:
         return content
 
     @classmethod
-    def from_secret(cls, content: Mapping[str, str]) -> Authorities:
+    def from_secret(cls, content: Mapping[str, str]) -> ClusterCAs:
         """Read the content of the Juju secret.
 
         Raises:
@@ -363,14 +361,14 @@ def decode_rotations(text: str) -> tuple[Rotation, ...]:
     return tuple(map(ROTATION.read, untrusted.json_list(text or "[]", count=1000)))
 
 
-def _load(content: Mapping[str, str], domain: str) -> Authority:
+def _load(content: Mapping[str, str], domain: str) -> CA:
     cert = content[f"{domain}-ca-cert"].encode()
     key = content[f"{domain}-ca-key"].encode()
     if not certificate.split(cert) or b"PRIVATE KEY-----" not in key:
         raise ValueError(f"The secret 'authorities' cannot be read (its {domain} CA is not PEM)")
     rotation = content.get(f"{domain}-ca-rotation", "")
     next_cert = content.get(f"{domain}-ca-next-cert", "").encode()
-    return Authority(
+    return CA(
         cert,
         key,
         content.get(f"{domain}-ca-trust", "").encode(),

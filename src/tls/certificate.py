@@ -52,8 +52,8 @@ class Facts:
         ca_fingerprint: the SHA-256 of the set of CAs in the bundle.
         uris: the URI SANs, in order.
         serial: the hexadecimal serial number; "" if an earlier charm revision cached these facts.
-        chain_begins: the start of validity of whichever CA in the chain expires first.
-        chain_ends: the earliest expiry of any CA in the chain; 0 if an earlier charm revision
+        chain_not_before: the start of validity of whichever CA in the chain expires first.
+        chain_not_after: the earliest expiry of any CA in the chain; 0 if an earlier charm revision
             cached these facts.
     """
 
@@ -67,13 +67,13 @@ class Facts:
     ca_fingerprint: str
     uris: tuple[str, ...] = ()
     serial: str = ""
-    chain_begins: float = 0.0
-    chain_ends: float = 0.0
+    chain_not_before: float = 0.0
+    chain_not_after: float = 0.0
 
     @property
     def usable_until(self) -> float:
         """The time at which the certificate or any CA in its chain expires."""
-        return min(self.not_after, self.chain_ends or self.not_after)
+        return min(self.not_after, self.chain_not_after or self.not_after)
 
     def days_left(self, now: float) -> float:
         """Return the days from `now` until expiry; negative if the certificate has expired."""
@@ -242,8 +242,8 @@ def parse(cert: bytes, ca: bytes) -> Facts:
             ca_fingerprint=bundle_fingerprint(ca),
             uris=uris,
             serial=f"{leaf.serial_number:x}",
-            chain_begins=first.not_valid_before_utc.timestamp(),
-            chain_ends=first.not_valid_after_utc.timestamp(),
+            chain_not_before=first.not_valid_before_utc.timestamp(),
+            chain_not_after=first.not_valid_after_utc.timestamp(),
         )
 
 

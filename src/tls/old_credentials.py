@@ -8,7 +8,7 @@ import time
 from typing import TYPE_CHECKING
 
 from tls import certificate
-from tls.ca import Authority, Pair
+from tls.ca import CA, Pair
 from tls.certificate import CertificateError
 
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ class OldCredentials:
 
     client_ca: bytes
     peer_ca: bytes
-    signers: Mapping[str, Authority] = dataclasses.field(default_factory=dict[str, Authority])
+    signers: Mapping[str, CA] = dataclasses.field(default_factory=dict[str, CA])
     pairs: Mapping[str, Pair] = dataclasses.field(default_factory=dict[str, Pair])
 
 
@@ -86,10 +86,10 @@ def _classify(field: str) -> tuple[str, bool]:
     return owner, name.endswith("-key")
 
 
-def _signer(owner: str, bundle: bytes, key: bytes) -> Authority:
+def _signer(owner: str, bundle: bytes, key: bytes) -> CA:
     for pem in certificate.split(bundle):
         if _belongs_to(owner, pem, key):
-            signer = Authority(pem, key)
+            signer = CA(pem, key)
             with certificate.parse_errors(f"{owner}-key"):
                 signer.signing_key()
             return signer

@@ -13,7 +13,7 @@ import datetime
 import re
 from typing import TYPE_CHECKING
 
-from tls.ca import Authority
+from tls.ca import CA
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -75,7 +75,7 @@ def merged(known: Mapping[str, int], published: Mapping[str, int]) -> dict[str, 
     return latest({**known, **published}, _MAX_PER_UNIT)
 
 
-def render(signer: Authority, serials: Mapping[str, int]) -> bytes:
+def render(signer: CA, serials: Mapping[str, int]) -> bytes:
     """Return the CRL in DER, signed by `signer`.
 
     One CRL serves both ports, because etcd does not check its issuer.

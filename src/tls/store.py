@@ -77,7 +77,7 @@ class Store:
         if published is None:
             return None
         cached = self._cached_facts(name, published)
-        if cached is not None and cached.chain_ends:
+        if cached is not None and cached.chain_not_after:
             return cached
         try:
             return certificate.parse(published[0], published[2])
@@ -159,7 +159,7 @@ class Store:
         A `facts.json` that an earlier charm revision wrote may lack some fields.
         """
         facts = self._cached_facts(name, published)
-        return facts is not None and facts.serial != "" and facts.chain_ends > 0
+        return facts is not None and facts.serial != "" and facts.chain_not_after > 0
 
     @staticmethod
     def _grant_read(directory: pathlib.Path, readers: int) -> None:
@@ -174,12 +174,12 @@ _FACTS = codec.Codec(
     {
         "sans": codec.Form(max_items=10_000),
         "not_before": codec.Form(minimum=-1e12),
-        "chain_begins": codec.Form(minimum=-1e12),
+        "chain_not_before": codec.Form(minimum=-1e12),
     },
     otherwise=codec.Form(sanitize=True),  # A CA can put any characters into a name.
     # Earlier charm revisions stored a `chain_ends` that ignored the CAs above a trusted
-    # intermediate. The field is now stored under another JSON key, so that value is never read.
-    names={"chain_ends": "ends_to_root"},
+    # intermediate. `chain_not_after` has another JSON key, so that value is never read.
+    names={"chain_not_before": "chain_begins", "chain_not_after": "ends_to_root"},
 )
 
 

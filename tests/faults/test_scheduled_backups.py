@@ -121,9 +121,9 @@ def fakes(now: float, cluster_id: int) -> list[Manifest]:
     for hours in range(1, 201):
         taken_at = now - hours * 3600
         name = manifest.new_id(taken_at, 1, 1)
-        proven_at = taken_at + 60 if hours == 199 else None
+        verified_at = taken_at + 60 if hours == 199 else None
         given = {"id": name, "file": f"{name}.db", "token": "fake", "raft_index": 1000 - hours}
-        given |= {"cluster_id": cluster_id, "proven_at": proven_at}
+        given |= {"cluster_id": cluster_id, "verified_at": verified_at}
         made.append(memory_store.manifest(taken_at, 1, name.encode(), **given))
     return made
 

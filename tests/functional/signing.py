@@ -18,7 +18,7 @@ class Authority:
     def __init__(self, folder: pathlib.Path, name: str = "test") -> None:
         folder.mkdir(parents=True, exist_ok=True)
         self.folder = folder
-        self._own = ca.Authority.create(f"{name} CA", days=1)
+        self._own = ca.CA.create(f"{name} CA", days=1)
         self.pem = folder / f"{name}-ca.pem"
         self.pem.write_bytes(self._own.ca)
 

@@ -45,7 +45,7 @@ from relations.peer.relation import Peers
 from relations.peer.schema import PeerError
 from support import keeper_config, snapshot_archives, watch_messages
 from tls import certificate
-from tls.ca import Authority, Pair
+from tls.ca import CA, Pair
 from tls.generation_uri import GenerationId
 
 if TYPE_CHECKING:
@@ -107,7 +107,7 @@ def _manifests() -> list[bytes]:
         cluster_id=7, generation=1, token="t", revision=7, raft_index=9, etcd_version="3.5.16",
         storage_version="", size=1000, sha256="ab" * 32, stored_size=900,
         stored_sha256="cd" * 32, compression="zstd", keys=3, members=("etcd-0", "etcd-1"),
-        taken_by="etcd/0", taken_at=1_795_000_000.0, duration=1.5, proven_at=1_795_000_100.0,
+        taken_by="etcd/0", taken_at=1_795_000_000.0, duration=1.5, verified_at=1_795_000_100.0,
     )  # fmt: skip
     return [found.to_json().encode()]
 
@@ -116,7 +116,7 @@ def _read_manifest(raw: bytes, _: pathlib.Path) -> None:
     found = Manifest.from_json(_text(raw))
     # Use the manifest as `list-backups` and the keeper do.
     manifest.format_time(found.taken_at)
-    manifest.format_time(found.proven_at or 0)
+    manifest.format_time(found.verified_at or 0)
     assert all(part.isprintable() for part in (found.id, found.taken_by, found.etcd_version))
     assert Manifest.from_json(found.to_json()) == found
 
@@ -193,14 +193,14 @@ def _read_goals(raw: bytes, _: pathlib.Path) -> None:
 
 
 @functools.cache
-def _signer() -> tuple[Authority, Pair]:
-    made = Authority.create("fuzz")
+def _signer() -> tuple[CA, Pair]:
+    made = CA.create("fuzz")
     return made, made.sign("etcd-0", ["198.18.0.10"])
 
 
 def _certificates() -> list[bytes]:
     signer, pair = _signer()
-    old = Authority.create("other")
+    old = CA.create("other")
     return [signer.cert, pair.cert, signer.cert + old.cert, b"Certificate:\n Data:\n" + pair.cert]
 
 

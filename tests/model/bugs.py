@@ -256,7 +256,7 @@ def _labelled_since(backups: Any, record: Generation | None) -> list[simulator.B
 
 def _verified_only(backups: Any, *records: Generation | None) -> simulator.Backup | None:
     """Ignore a backup until it is verified, although it is its cluster's only backup."""
-    return _CHOOSE([backup for backup in backups if backup.proven_at], *records)
+    return _CHOOSE([backup for backup in backups if backup.verified_at], *records)
 
 
 def _confirm_by_sight(view: View) -> tuple[steps.Step, ...] | None:
@@ -592,7 +592,9 @@ BUGS: dict[str, tuple[Callable[[], Any], Any]] = {
     ),
     "downgrades before the data is converted": (_hurried_down, planner.plan),
     "rolls back to a release that cannot read the data": (
-        lambda: _patch(rollout._can_roll_back, lambda view: bool(queries.own_unit(view).before)),
+        lambda: _patch(
+            rollout._can_roll_back, lambda view: bool(queries.own_unit(view).previous_release)
+        ),
         planner.plan,
     ),
     "bootstraps with any attached release": (
@@ -615,7 +617,7 @@ BUGS: dict[str, tuple[Callable[[], Any], Any]] = {
     "never serves its release": (lambda: _without(release_transfer.serve_release), planner.plan),
     "leaves a downgrade enabled": (lambda: _without(rollout.cancel_downgrade), planner.plan),
     "drops a CA whose certificates are in use": (
-        lambda: _taken_for_done(Stage.SHOW),
+        lambda: _taken_for_done(Stage.PRESENT),
         planner.plan,
     ),
     "presents certificates before all trust them": (

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from cluster import plan as planner
 from cluster.model import generation, rotation_record, versions
-from cluster.model.generation import Founder, Generation
+from cluster.model.generation import Generation, InitialMember
 from cluster.model.upgrade_record import Phase
 from cluster.model.view import Policy, Releases, View
 from cluster.plan import Plan
@@ -157,15 +157,17 @@ class History:
 
     def op_restore(self) -> None:
         world = self.world
-        founders = tuple(
-            Founder(m.name, m.url) for m in world.machines.values() if m.alive and m.installed
+        initial_members = tuple(
+            InitialMember(m.name, m.url)
+            for m in world.machines.values()
+            if m.alive and m.installed
         )
         led = world.leader in world.machines
-        if world.proposal is None and world.generation and founders and led:
+        if world.proposal is None and world.generation and initial_members and led:
             world.log("OP restore")
-            self.propose(founders)
+            self.propose(initial_members)
 
-    def propose(self, founders: tuple[Founder, ...]) -> None:
+    def propose(self, initial_members: tuple[InitialMember, ...]) -> None:
         world = self.world
         world.tokens += 1
         number = (world.generation.number if world.generation else 0) + 1
@@ -175,7 +177,7 @@ class History:
             number,
             f"t{world.tokens}",
             generation.Source.BACKUP,
-            founders,
+            initial_members,
             world.restorable(),
             skip_backup=self.random.random() < 0.3,
         )

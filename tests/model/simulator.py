@@ -29,7 +29,7 @@ from cluster.analysis import queries, quorum_loss, recovery_source, revision_bum
 from cluster.analysis.unit_report import LocalFacts
 from cluster.leadership import Leadership
 from cluster.model import generation, overlap, rotation_record, steps, upgrade_record, versions
-from cluster.model.generation import Founder, Generation, LocalFile, SourceDetail
+from cluster.model.generation import Generation, InitialMember, LocalFile, SourceDetail
 from cluster.model.rotation_record import Rotation, Stage
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import (
@@ -175,7 +175,7 @@ class Backup:
     revision: int
     cluster_id: str  # the token of the data that it was read from
     generation: int  # the recorded number, which earlier charm revisions could get wrong
-    proven_at: float | None
+    verified_at: float | None
 
 
 @dataclasses.dataclass(frozen=True)
@@ -207,9 +207,9 @@ class Authority:
         if after is None:
             return Authority.single(record.new)
         both = frozenset((record.old, record.new))
-        if after.stage is Stage.LEARN:
+        if after.stage is Stage.MIGRATE_CLIENTS:
             return Authority(record.old, both, record.new, after)
-        believed = both if after.stage is Stage.SHOW else frozenset((record.new,))
+        believed = both if after.stage is Stage.PRESENT else frozenset((record.new,))
         return Authority(record.new, believed, record.new, after)
 
 
@@ -268,7 +268,7 @@ class Machine:
 
     def may_begin(self, record: Generation) -> bool:
         """Return whether the record still lets this machine start its prepared data."""
-        named = Founder(self.name, self.url) in record.initial_members
+        named = InitialMember(self.name, self.url) in record.initial_members
         return named and self.last_started < record.number
 
     def stop_serving(self) -> None:
@@ -751,16 +751,18 @@ class World:
             rotations(hook.authorities) if self.rotated else (),
             (),
             OVERLAP,
-            leads and self.founders_started(machine, generation),
+            leads and self.initial_members_started(machine, generation),
         )
 
-    def founders_started(self, machine: Machine, generation: Generation | None) -> bool:
-        """Return whether the peer ports show that all founders run and have had a quorum."""
+    def initial_members_started(self, machine: Machine, generation: Generation | None) -> bool:
+        """Return whether the peer ports show that all initial members have had a quorum."""
         if generation is None or not generation.blocks_clients:
             return False
         near = self.peers(machine, generation.token)
         urls = {m.url for m in near if m.serves == generation.number}
-        complete = all(founder.peer_url in urls for founder in generation.initial_members)
+        complete = all(
+            initial_member.peer_url in urls for initial_member in generation.initial_members
+        )
         return complete and self.quorum_of(near, generation.token) is not None
 
     def tell(
@@ -812,7 +814,7 @@ class World:
         return _releases(
             here.active,
             here.offered,
-            here.before,
+            here.previous,
             data,
             0,
             here.served,
@@ -1128,15 +1130,20 @@ class World:
         return len(voters & {d.member for d in disks}) >= queries.quorum(len(voters))
 
     def check_ready(self, hook: Hook, new: Generation) -> None:
-        """Check that a restore is committed only after every founder has reported it prepared."""
+        """Check that a restore is committed only after all initial members report it prepared."""
         if new.confirmed or new == self.generation or new.source is not generation.Source.BACKUP:
             return
-        for founder in new.initial_members:
-            bag, machine = hook.bags.get(founder.unit), self.machines.get(founder.unit)
+        for initial_member in new.initial_members:
+            bag, machine = (
+                hook.bags.get(initial_member.unit),
+                self.machines.get(initial_member.unit),
+            )
             reported = bag is not None and bag.prepared == new.token
-            reported = reported or (founder.unit == hook.unit and new.token in hook.prepared)
+            reported = reported or (
+                initial_member.unit == hook.unit and new.token in hook.prepared
+            )
             if machine and not reported and new.token not in machine.prepared:
-                raise Violation(f"committed before {founder.unit} was prepared")
+                raise Violation(f"committed before {initial_member.unit} was prepared")
 
     def check_onward(self, hook: Hook) -> None:
         """Check that only a later generation replaces a confirmed one."""
@@ -1304,7 +1311,7 @@ class World:
 
     def do_Discard(self, machine: Machine, hook: Hook, step: steps.Discard) -> None:
         g = self.generation
-        wanted = g and g.token == step.token and g.founder(machine.name) and not g.confirmed
+        wanted = g and g.token == step.token and g.initial_member(machine.name) and not g.confirmed
         # A rollback starts from the retained data, not from prepared data.
         wanted = wanted and g.source is not generation.Source.PREVIOUS
         if g and wanted and machine.last_started < g.number:
@@ -1349,7 +1356,7 @@ class World:
     def do_Bootstrap(self, machine: Machine, hook: Hook, step: steps.Bootstrap) -> None:
         g = step.generation
         self.committed(g.token)
-        if not g.founder(machine.name) or machine.current is not None:
+        if not g.initial_member(machine.name) or machine.current is not None:
             raise (Violation if machine.current is None else Refused)(
                 "founded without being named"
             )
@@ -1397,7 +1404,7 @@ class World:
 
     def switch(self, machine: Machine, release: str) -> None:
         old = machine.releases
-        machine.releases = dataclasses.replace(old, active=release, before=old.active)
+        machine.releases = dataclasses.replace(old, active=release, previous=old.active)
         machine.may_run = release
 
     def do_Switch(self, machine: Machine, hook: Hook, step: steps.Switch) -> None:
@@ -1427,13 +1434,13 @@ class World:
 
     def do_SwitchBack(self, machine: Machine, hook: Hook, step: steps.SwitchBack) -> None:
         hook.me = dataclasses.replace(
-            hook.me, upgrade_failure=Failure(str(step.number), step.reason), fit=0
+            hook.me, upgrade_failure=Failure(str(step.number), step.reason), checked_upgrade=0
         )
         self.switch(machine, step.release)
         self.run(machine)
 
     def do_RecordUpgrade(self, machine: Machine, hook: Hook, step: steps.RecordUpgrade) -> None:
-        if versions.is_later_patch(step.record.before, step.record.to):
+        if versions.is_later_patch(step.record.previous, step.record.to):
             raise Violation(f"{machine.name} goes back to the earlier patch {step.record.to}")
         hook.writes["upgrade"] = step.record
 
@@ -1459,7 +1466,7 @@ class World:
                 hook.me, upgrade_failure=Failure(str(number), "it panics")
             )
         else:
-            hook.me = dataclasses.replace(hook.me, fit=number, upgrade_failure=None)
+            hook.me = dataclasses.replace(hook.me, checked_upgrade=number, upgrade_failure=None)
 
     def do_ReleaseLock(self, machine: Machine, hook: Hook, step: steps.ReleaseLock) -> None:
         machine.released_lock = hook.restart_lock.number

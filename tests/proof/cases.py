@@ -158,7 +158,7 @@ def unconfirmed(lab: labs.Lab) -> None:
     lab.hold(late, "before Adopt")
     lab.run("restore", leader, lost=True, path=taken["path"])
     if not lab.await_held(late, "before Adopt", 180):
-        lab.complain("no founder adopted the restored data within 180 s")
+        lab.complain("no initial member adopted the restored data within 180 s")
     with lab.acting("damage the prepared data", late):
         spoil = (
             "for db in /var/lib/etcd/prepared/*/etcd/member/snap/db; do "
@@ -190,7 +190,7 @@ def undecided(lab: labs.Lab) -> None:
     lab.hold(still, "before Adopt")
     lab.run("restore", leader, lost=True, path=taken["path"])
     if not lab.await_held(still, "before Adopt", 180):
-        lab.complain("no founder adopted the restored data within 180 s")
+        lab.complain("no initial member adopted the restored data within 180 s")
     lab.chaos("pause", still)
     # Clients cannot reach an unconfirmed cluster, so ask systemd, which knows when it has quorum.
     stamped = f"grep -q {lab.record()['token']} /var/lib/etcd/current/stamp.json"
@@ -207,7 +207,7 @@ def undecided(lab: labs.Lab) -> None:
         lab.juju.cli("chaos", "cut", *lab.machines(cut), "--from", away)
     lab.after(lambda: lab.juju.cli("chaos", "heal", *lab.machines(cut)))
     lab.expect(
-        f"neither confirmed nor rolled back {CONFIRM + 60:g} s after a founder was cut off",
+        f"neither confirmed nor rolled back {CONFIRM + 60:g} s after a member was cut off",
         # A rollback is the generation after the restored one. It needs no quorum to be decided.
         lambda: lab.record()["number"] > before + (not lab.record()["confirmed"]),
         CONFIRM + 60,

@@ -136,7 +136,7 @@ def add(
 ) -> Manifest:
     """Store a verified backup that is `days` old."""
     at = time.time() - days * DAY
-    made = manifest(at, revision, **{"proven_at": at, "compacted": revision, **changes})
+    made = manifest(at, revision, **{"verified_at": at, "compacted": revision, **changes})
     store.child("here/snapshots").put_bytes(made.file, SNAPSHOT)
     folder(store, keys).write_manifest(made)
     return made

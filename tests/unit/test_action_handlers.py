@@ -15,7 +15,7 @@ from ops import testing
 import errors
 from backup import create
 from cluster.model import generation
-from cluster.model.generation import Founder, Generation, RemoteBackup
+from cluster.model.generation import Generation, InitialMember, RemoteBackup
 from cluster.model.view import Alarm, Disk, DiskFacts, Member, Service, Unit
 from commands import action_base, cluster_commands, etcd_admin, restore, undelete
 from commands.previews import recover_preview
@@ -135,8 +135,8 @@ def test_restore_sets_maintenance_status_at_once(
     monkeypatch.setattr(fast_path, "FILE", tmp_path / "idle.json")
     fast_path.FILE.write_text("the state of the last healthy hook")
     detail = RemoteBackup(first_revision=9, revision=5)
-    founders = (Founder("etcd/0", "https://198.18.0.10:2380"),)
-    proposal = Generation(2, "two", generation.Source.BACKUP, founders, detail)
+    initial_members = (InitialMember("etcd/0", "https://198.18.0.10:2380"),)
+    proposal = Generation(2, "two", generation.Source.BACKUP, initial_members, detail)
     monkeypatch.setattr(restore, "_stored_source", lambda *_: restore.Source(detail, ()))
     monkeypatch.setattr(backups_restore, "build_proposal", lambda *_, **__: proposal)
     monkeypatch.setattr(backups_restore, "start_share", lambda *_: None)
@@ -151,7 +151,7 @@ def test_restore_sets_maintenance_status_at_once(
 
 
 @pytest.mark.parametrize(
-    ("founder", "confirm", "expected"),
+    ("initial_member", "confirm", "expected"),
     [
         ("etcd/1", False, "in progress on etcd/1"),
         ("etcd/1", True, "in progress on etcd/1"),
@@ -162,7 +162,7 @@ def test_recover_fails_if_it_does_not_start(
     context: testing.Context,
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: pathlib.Path,
-    founder: str,
+    initial_member: str,
     confirm: bool,
     expected: str,
 ):
@@ -171,9 +171,9 @@ def test_recover_fails_if_it_does_not_start(
     monkeypatch.setattr(service, "state", lambda: Service.STOPPED)
     found = Disk("one", facts=DiskFacts(2, 90, 40))
     monkeypatch.setattr(DataRoot, "inspect_disk", lambda *_, **__: found)
-    founders = (Founder(founder, "https://198.18.0.11:2380"),)
-    proposal = Generation(1, "one", generation.Source.SURVIVOR, founders)
-    bag = {"proposal": schema.encode_generation(proposal)} if founder else {}
+    initial_members = (InitialMember(initial_member, "https://198.18.0.11:2380"),)
+    proposal = Generation(1, "one", generation.Source.SURVIVOR, initial_members)
+    bag = {"proposal": schema.encode_generation(proposal)} if initial_member else {}
     before = state(leader=True, bags={"local_app_data": bag})
     params = {"unit": "etcd/0", "confirm": confirm}
     with pytest.raises(testing.ActionFailed, match=expected):
@@ -194,8 +194,8 @@ def test_recover_names_leaving_unit_with_data(
 ):
     monkeypatch.setattr(service, "DATA_ROOT", tmp_path)
     juju["etcd/1"] = "dying"
-    founders = (Founder("etcd/1", "https://198.18.0.11:2380"),)
-    record = Generation(1, "one", generation.Source.NEW, founders, confirmed=True)
+    initial_members = (InitialMember("etcd/1", "https://198.18.0.11:2380"),)
+    record = Generation(1, "one", generation.Source.NEW, initial_members, confirmed=True)
     peer = Unit("etcd/1", token=token or None, facts=DiskFacts(2, 90, 40))
     relation = testing.PeerRelation(
         "cluster",
@@ -217,8 +217,8 @@ def test_recover_skips_replaced_or_damaged_data(
     monkeypatch.setattr(service, "DATA_ROOT", tmp_path)
     found = Disk("two", facts=DiskFacts(2, 90, 4000))
     monkeypatch.setattr(DataRoot, "inspect_disk", lambda *_, **__: found)
-    founders = (Founder("etcd/0", "https://198.18.0.10:2380"),)
-    record = Generation(2, "two", generation.Source.SURVIVOR, founders, confirmed=True)
+    initial_members = (InitialMember("etcd/0", "https://198.18.0.10:2380"),)
+    record = Generation(2, "two", generation.Source.SURVIVOR, initial_members, confirmed=True)
     peer = Unit("etcd/1", facts=DiskFacts(7, 9000, 40), **other)
     relation = testing.PeerRelation(
         "cluster",

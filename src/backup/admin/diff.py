@@ -74,7 +74,7 @@ def read_target(
     with serve_target(backups, target) as client:
         # Read at the target revision, not at the newest revision. The temporary etcd deletes keys
         # as their leases expire, so its newest revision may lack some of the keys.
-        yield client.iter_prefix(prefix, target.way.revision)
+        yield client.iter_prefix(prefix, target.plan.revision)
 
 
 @contextlib.contextmanager
@@ -83,10 +83,10 @@ def serve_target(backups: operations.Operations, target: RestoreTarget) -> Gener
 
     This raises the same exceptions as `read_target`.
     """
-    base, segments = target.way.base, archive.chain_digest(target.way.segments)
+    base, segments = target.plan.base, archive.chain_digest(target.plan.segments)
     backup = fetch.source_of(backups.folder, base)
     with create.work_directory(backups.workdir) as folder:
-        source = backup.to_point_in_time(revision=target.way.revision, segments=segments)
+        source = backup.to_point_in_time(revision=target.plan.revision, segments=segments)
         remote, other = backups.remotes_for(target.found.listing, base.id)
         fetched = fetch.fetch(source, folder / "fetched", remote, other=other, keys=backups.keys)
         with verify.serve_snapshot(fetched.path, folder / "past") as client:

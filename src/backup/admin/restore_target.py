@@ -26,7 +26,7 @@ class RestoreTarget:
     """A point in time that can be restored.
 
     Attributes:
-        way: the plan for building the target revision: a backup, and the archive segments to
+        plan: the plan for building the target revision: a backup, and the archive segments to
             replay onto it.
         found: all recovery points in the folder.
         later_revisions: how many later revisions of the same cluster the restore omits.
@@ -36,7 +36,7 @@ class RestoreTarget:
             restore should produce.
     """
 
-    way: RebuildPlan
+    plan: RebuildPlan
     found: RecoveryPoints
     later_revisions: int
     at: float | None = None
@@ -50,16 +50,16 @@ class RestoreTarget:
         if self.at is not None:
             at = manifest.format_time(self.at)
             when = f", which was the newest revision at {at} (within {self.uncertainty:.1f} s)"
-        users = "".join(f"; {remark}" for remark in self.auth.remarks(self.way.base))
+        users = "".join(f"; {remark}" for remark in self.auth.remarks(self.plan.base))
         return (
-            f"revision {self.way.revision}{when}; {self.later_revisions} later revisions are left "
-            f"out; built from backup {self.way.description}{users}"
+            f"revision {self.plan.revision}{when}; {self.later_revisions} later revisions are "
+            f"left out; built from backup {self.plan.description}{users}"
         )
 
     def authentic(self, keys: Keys) -> bool:
         """Return whether this application signed the backup and all segments that are used."""
-        signed = self.way.base.id in self.found.listing.authentic
-        return signed and all(segment.is_authentic(keys) for segment in self.way.segments)
+        signed = self.plan.base.id in self.found.listing.authentic
+        return signed and all(segment.is_authentic(keys) for segment in self.plan.segments)
 
 
 def choose(
@@ -98,9 +98,9 @@ def choose_at(
             segments = found.segments_leading_to(point.revision, timeline, at)
             headers = auth_history.read_headers(backups.archive(cluster_name), segments, folder)
         auth = auth_history.target_at(point.revision, at, found.trusted_backups(timeline), headers)
-        way = found.plan_rebuild(point.revision, timeline, auth)
-    later = _newest_revision(backups, found, timeline) - way.revision
-    return RestoreTarget(way, found, later, at, point.uncertainty, auth)
+        plan = found.plan_rebuild(point.revision, timeline, auth)
+    later = _newest_revision(backups, found, timeline) - plan.revision
+    return RestoreTarget(plan, found, later, at, point.uncertainty, auth)
 
 
 def point_at(backups: operations.Operations, at: float) -> RecoveryPoint:

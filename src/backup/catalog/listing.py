@@ -145,7 +145,9 @@ class Listing:
         could leave the cluster no revision numbers to use. Ignoring unsigned backups is safe,
         because the newest signed backup covers all earlier revisions.
         """
-        return max((max(m.high, m.revision) for m in self.signed or self.manifests), default=0)
+        return max(
+            (max(m.highest_revision, m.revision) for m in self.signed or self.manifests), default=0
+        )
 
     @property
     def newest(self) -> Manifest | None:
@@ -158,7 +160,7 @@ class Listing:
 
         Unsigned manifests are ignored, because their verification time could be forged.
         """
-        return next((m for m in self.signed if m.proven_at is not None), None)
+        return next((m for m in self.signed if m.verified_at is not None), None)
 
     @property
     def newest_archive_verified(self) -> Manifest | None:
@@ -167,7 +169,7 @@ class Listing:
         That verification replays the archive onto the previous backup, and checks that the result
         matches this backup exactly.
         """
-        return next((m for m in self.manifests if m.archive_proven_at is not None), None)
+        return next((m for m in self.manifests if m.archive_verified_at is not None), None)
 
     @property
     def protected_backup(self) -> Manifest | None:
@@ -176,7 +178,7 @@ class Listing:
         This is the newest verified backup that this application signed. If there is no such
         backup, it is the newest backup whose unsigned manifest says that it was verified.
         """
-        unsigned = (m for m in self.manifests if m.proven_at is not None)
+        unsigned = (m for m in self.manifests if m.verified_at is not None)
         return self.newest_verified or next(unsigned, None)
 
 
@@ -334,9 +336,10 @@ def sort_newest_first(
     """Sort backups newest first, keeping the backups of each cluster ID together.
 
     Clusters are ordered by the time of their last backup, ignoring times in the future. A
-    cluster's backups are ordered by revision. The exception is manifests without `high`, which the
-    first charm revision wrote. Its recovery kept the cluster ID and could lower the revision, so
-    these are ordered by generation first, and count as older than all others.
+    cluster's backups are ordered by revision. The exception is manifests without
+    `highest_revision`, which the first charm revision wrote. Its recovery kept the cluster ID and
+    could lower the revision, so these are ordered by generation first, and count as older than all
+    others.
     """
     valid = {
         m.id: at if (at := times[m.id]) <= now + schedule.MAX_CLOCK_SKEW else 0.0
@@ -349,8 +352,8 @@ def sort_newest_first(
         sorted(
             manifests,
             key=lambda m: (
-                last[m.cluster_id], m.cluster_id, math.inf if m.high else m.generation, m.revision,
-                valid[m.id], m.id,
+                last[m.cluster_id], m.cluster_id, math.inf if m.highest_revision else m.generation,
+                m.revision, valid[m.id], m.id,
             ),
             reverse=True,
         )

@@ -54,15 +54,15 @@ class Manifest:
         duration: seconds from the start of the snapshot to the end of its upload.
         hash: etcd's HashKV at `revision`, or 0 if it is unknown.
         hash_compacted: the compact revision that `hash` was computed with.
-        proven_at: when the backup was last verified, or None.
-        carries: what the snapshot holds in addition to keys: `authentication`, `alarms`, both, or
-            "".
-        high: the highest etcd revision that the application knew of, at least `revision`. It is 0
-            in manifests that earlier versions of the charm wrote.
+        verified_at: when the backup was last verified, or None.
+        extra_state: what the snapshot holds in addition to keys: `authentication`, `alarms`, both,
+            or "".
+        highest_revision: the highest etcd revision that the application knew of, at least
+            `revision`. It is 0 in manifests that earlier versions of the charm wrote.
         full_size: the snapshot's size in bytes before its free pages were removed, or 0 if
             removing them was not requested.
-        archive_proven_at: when replaying the archive from the previous backup last reproduced this
-            backup exactly, or None.
+        archive_verified_at: when replaying the archive from the previous backup last reproduced
+            this backup exactly, or None.
         compacted: the oldest revision that the snapshot holds completely, or 0 if it is unknown.
         auth_revision: etcd's counter of changes to users and roles, or 0 if it is unknown.
     """
@@ -88,11 +88,11 @@ class Manifest:
     duration: float
     hash: int = 0
     hash_compacted: int = 0
-    proven_at: float | None = None
-    carries: str = ""
-    high: int = 0
+    verified_at: float | None = None
+    extra_state: str = ""
+    highest_revision: int = 0
     full_size: int = 0
-    archive_proven_at: float | None = None
+    archive_verified_at: float | None = None
     compacted: int = 0
     auth_revision: int = 0
 
@@ -147,12 +147,18 @@ _MANIFEST = codec.Codec(
         "stored_sha256": _HASH,
         "members": codec.Form(max_length=256, max_items=10_000),
         "taken_at": codec.Form(maximum=MAX_TIMESTAMP),
-        "proven_at": codec.Form(maximum=MAX_TIMESTAMP),
-        "archive_proven_at": codec.Form(maximum=MAX_TIMESTAMP),
+        "verified_at": codec.Form(maximum=MAX_TIMESTAMP),
+        "archive_verified_at": codec.Form(maximum=MAX_TIMESTAMP),
         "duration": codec.Form(maximum=MAX_DURATION),
         "hash_compacted": codec.Form(minimum=-1),  # etcd reports -1 before the first compaction
     },
     otherwise=codec.Form(max_length=256),
+    names={
+        "verified_at": "proven_at",
+        "extra_state": "carries",
+        "highest_revision": "high",
+        "archive_verified_at": "archive_proven_at",
+    },
 )
 
 
@@ -178,7 +184,7 @@ def _problem(manifest: Manifest) -> str:
         return f"its compression {manifest.compression[:20]!r} is not supported"
     if manifest.file != manifest.id + SUFFIXES[manifest.compression]:
         return "its file name does not match its ID"
-    if max(manifest.revision, manifest.high) >= revision_bump.LIMIT:
+    if max(manifest.revision, manifest.highest_revision) >= revision_bump.LIMIT:
         return "its revision is implausibly high"
     return ""
 

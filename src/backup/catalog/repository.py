@@ -191,7 +191,7 @@ class Catalog:
         """
         verified = dataclasses.replace(
             manifest,
-            proven_at=float(int(at)),
+            verified_at=float(int(at)),
             keys=keys or manifest.keys,
             hash=hashed[0] or manifest.hash,
             hash_compacted=hashed[1] if hashed[0] else manifest.hash_compacted,

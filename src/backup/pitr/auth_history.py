@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 
 AUTHENTICATION = "authentication"
-"""The value in a `carries` field that means that authentication is enabled.
+"""The value in an `extra_state` field that means that authentication is enabled.
 
 Manifests and generation records have this field.
 """
@@ -86,15 +86,17 @@ class AuthTarget:
 
 def state_of(manifest: Manifest) -> auth.AuthState:
     """Return a backup's auth revision, and whether authentication is enabled in the backup."""
-    return auth.AuthState(manifest.auth_revision, AUTHENTICATION in manifest.carries.split(","))
+    return auth.AuthState(
+        manifest.auth_revision, AUTHENTICATION in manifest.extra_state.split(",")
+    )
 
 
-def with_authentication(carries: str) -> str:
+def with_authentication(extra_state: str) -> str:
     """Add `authentication` to a comma-separated list of what a snapshot holds besides keys.
 
-    The list is the value of a `carries` field, as in `Manifest`. Return the new list.
+    The list is the value of an `extra_state` field, as in `Manifest`. Return the new list.
     """
-    return ",".join(dict.fromkeys(filter(None, (AUTHENTICATION, *carries.split(",")))))
+    return ",".join(dict.fromkeys(filter(None, (AUTHENTICATION, *extra_state.split(",")))))
 
 
 def read_headers(

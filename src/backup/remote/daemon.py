@@ -23,7 +23,7 @@ from backup.remote.process import Process
 from backup.remote.settings import Settings
 from etcd.server import temporary
 from machine import files, processes, waiting
-from tls.ca import Authority
+from tls.ca import CA
 
 if TYPE_CHECKING:
     import pathlib
@@ -51,7 +51,7 @@ class Daemon(Process):
         super().__init__(settings)
         self.folder = folder
         (self._port,) = temporary.free_ports(1)
-        signer = Authority.create("uploads")
+        signer = CA.create("uploads")
         pair = signer.sign("rclone", [_LOOPBACK])
         with (
             files.open_directory(folder) as source,

@@ -206,7 +206,7 @@ def _fetch_point_in_time(
     recorded = archive.Archive(remote, source.folder, other)
     try:
         chosen = (source.revision, source.segments)
-        enable = "authentication" in source.carries
+        enable = "authentication" in source.extra_state
         rebuild.rebuild(
             fetched.path, fetched.manifest, *chosen, recorded, keys, enable_auth=enable
         )

@@ -92,10 +92,10 @@ def auth_last_enabled(
 
 def with_authentication(detail: RemoteBackup) -> RemoteBackup:
     """Return a copy of a restore source that will be restored with authentication enabled."""
-    if auth_history.AUTHENTICATION in detail.carries:
+    if auth_history.AUTHENTICATION in detail.extra_state:
         return detail
-    carries = auth_history.with_authentication(detail.carries)
-    return detail.to_point_in_time(carries=carries)
+    extra_state = auth_history.with_authentication(detail.extra_state)
+    return detail.to_point_in_time(extra_state=extra_state)
 
 
 def check_no_newer_backup(listing: Listing, revision: int) -> None:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from cluster.model import generation as generation_model
 from cluster.model import steps
-from cluster.model.generation import Founder, Generation
+from cluster.model.generation import Generation, InitialMember
 from cluster.model.takeover_record import Phase
 from cluster.model.view import Disk, DiskFacts, KnownVoters, Member, Policy, Service, Unit, View
 
@@ -391,15 +391,17 @@ def next_number(view: View) -> int:
     return (view.generation.number if view.generation else 0) + 1
 
 
-def ready_founders(view: View) -> tuple[Founder, ...]:
-    """Return an initial member (`Founder`) for each live unit that has published its peer URL."""
-    return tuple(Founder(u.name, u.peer_url) for u in alive_units(view) if u.peer_url is not None)
+def ready_initial_members(view: View) -> tuple[InitialMember, ...]:
+    """Return an initial member for each live unit that has published its peer URL."""
+    return tuple(
+        InitialMember(u.name, u.peer_url) for u in alive_units(view) if u.peer_url is not None
+    )
 
 
-def is_founder(generation: Generation, unit: Unit) -> bool:
+def is_initial_member(generation: Generation, unit: Unit) -> bool:
     """Return whether the unit, at its current peer URL, is an initial member of `generation`."""
-    founder = generation.founder(unit.name)
-    return founder is not None and founder.peer_url == unit.peer_url
+    initial_member = generation.initial_member(unit.name)
+    return initial_member is not None and initial_member.peer_url == unit.peer_url
 
 
 def may_have_data(view: View, unit: Unit) -> bool:
@@ -437,7 +439,7 @@ def may_start(view: View, unit: Unit) -> bool:
     fetches = generation.source is generation_model.Source.BACKUP and not generation.confirmed
     fetches = fetches and not unit.failure_of(generation.token)
     new = generation.source is generation_model.Source.NEW
-    return is_founder(generation, unit) and (ready or new or fetches)
+    return is_initial_member(generation, unit) and (ready or new or fetches)
 
 
 def is_ready_for(disk: Disk, record: Generation) -> bool:

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 from cluster.analysis import queries
 from cluster.model import generation as generation_model
-from cluster.model.generation import Founder
+from cluster.model.generation import InitialMember
 from cluster.model.view import Unit, View
 
 
-def old_cluster_may_serve(view: View, token: str, founders: tuple[Founder, ...]) -> bool:
-    """Return whether the old cluster could keep a quorum while `founders` start a new cluster.
+def old_cluster_may_serve(
+    view: View, token: str, initial_members: tuple[InitialMember, ...]
+) -> bool:
+    """Return whether the old cluster could keep a quorum while a new cluster starts.
 
-    `token` identifies the old cluster, and `founders` are the new cluster's initial members. Each
+    `token` identifies the old cluster, and `initial_members` start the new cluster. Each
     of them stops its old member before it starts etcd on the new data. If enough of them were
     voters of the old cluster, the two clusters cannot both have quorum. Otherwise, other units
     must stop their old members first.
@@ -25,7 +27,7 @@ def old_cluster_may_serve(view: View, token: str, founders: tuple[Founder, ...])
         generation_model.unit_name(u.member) for u in others if u.member
     }
     unknown = len(queries.unreported_units(view))
-    names = {f.unit for f in founders}
+    names = {each.unit for each in initial_members}
     lists = queries.voter_lists(view, token) if token else ()
     on_old_data |= {u.name for u in view.units if may_have_joined(view, u, token)}
     if token and not lists and (unknown or any(u.name not in names for u in others)):
@@ -77,7 +79,7 @@ def _may_have_started(view: View, unit: Unit, token: str) -> bool:
     return (
         generation is not None
         and generation.token == token
-        and generation.founder(unit.name) is not None
+        and generation.initial_member(unit.name) is not None
         and unit.last_started < generation.number
     )
 

@@ -30,7 +30,7 @@ class Backup(Protocol):
         ...
 
     @property
-    def proven_at(self) -> float | None:
+    def verified_at(self) -> float | None:
         """When it was last verified, or None."""
         ...
 
@@ -65,5 +65,5 @@ def choose(
     usable = taken_since(backups, restored)
     usable = taken_since(usable, lost) or usable
     newest = [backup for backup in usable if backup.cluster_id == usable[0].cluster_id]
-    verified = [backup for backup in newest if backup.proven_at is not None]
+    verified = [backup for backup in newest if backup.verified_at is not None]
     return next(iter(verified or newest), None)

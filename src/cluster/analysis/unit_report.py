@@ -96,7 +96,7 @@ def describe_unit(
         "release": here.active,
         "staged": here.staged,
         "bundled": here.bundled,
-        "before": here.before,
+        "previous_release": here.previous,
         "presented_cas": known.presented_cas,
         "requested_release": me.requested_release if disk.token is None else "",
         "release_offer": me.release_offer if known.releases.served else None,

@@ -4,10 +4,10 @@ etcd loads its trusted CAs only at start-up, but reads its own certificate from 
 handshake. A rotation therefore has these stages:
 
 1. TRUST: a rolling restart makes every member trust both CAs.
-2. LEARN, for the client CA only: clients get certificates from the new CA, and have
+2. MIGRATE_CLIENTS, for the client CA only: clients get certificates from the new CA, and have
    `authority-overlap` to install them. Members still present the old certificates. An
    `etcd-client` application in another model must also confirm that it has read the new CA.
-3. SHOW: members present certificates from the new CA. This needs no restart.
+3. PRESENT: members present certificates from the new CA. This needs no restart.
 4. FORGET: a second rolling restart makes every member trust only the new CA.
 
 A stage begins only when every unit has reported that it finished the previous stage. A unit that
@@ -37,7 +37,7 @@ POLL_HORIZON = 60.0
 
 def needs_restarts(view: View) -> bool:
     """Return whether a rotation is restarting members or soon will. Upgrades must wait for it."""
-    return any(record.stage is not Stage.LEARN for record in view.rotations)
+    return any(record.stage is not Stage.MIGRATE_CLIENTS for record in view.rotations)
 
 
 def restart_order(view: View, units: list[Unit]) -> list[Unit]:
@@ -106,9 +106,9 @@ def _is_done(unit: Unit, record: Rotation) -> bool:
     match record.stage:
         case Stage.TRUST:
             return record.new in unit.trusted_cas
-        case Stage.LEARN:
+        case Stage.MIGRATE_CLIENTS:
             return True
-        case Stage.SHOW:
+        case Stage.PRESENT:
             return record.new in unit.presented_cas and record.old not in unit.presented_cas
         case Stage.FORGET:
             return record.new in unit.trusted_cas and record.old not in unit.trusted_cas
@@ -122,15 +122,18 @@ def _earliest_end(view: View, record: Rotation) -> float:
 
 
 def _awaits_applications(view: View, record: Rotation) -> bool:
-    return record.stage is Stage.LEARN and view.overlap.awaits_confirmation(record.since)
+    return record.stage is Stage.MIGRATE_CLIENTS and view.overlap.awaits_confirmation(record.since)
 
 
 def _deadline(view: View, record: Rotation) -> float:
     """Return the Unix time at which the minimum duration of the current stage has passed."""
-    if record.domain == rotation_record.PEER or record.stage not in (Stage.LEARN, Stage.SHOW):
+    if record.domain == rotation_record.PEER or record.stage not in (
+        Stage.MIGRATE_CLIENTS,
+        Stage.PRESENT,
+    ):
         return record.since
     least = record.since + RELATION_DELAY
-    if record.stage is Stage.SHOW or view.overlap.is_over(record.since, view.now):
+    if record.stage is Stage.PRESENT or view.overlap.is_over(record.since, view.now):
         return least
     return max(least, record.since + view.overlap.lasts)
 
@@ -144,7 +147,7 @@ def describe_progress(view: View) -> list[str]:
 
 
 def _describe_stage(view: View, record: Rotation) -> str:
-    if record.stage is Stage.LEARN:
+    if record.stage is Stage.MIGRATE_CLIENTS:
         until, finish = _deadline(view, record), wording.action_command(view, "finish-rotation")
         if _awaits_applications(view, record):
             return overlap.describe_unconfirmed(view.overlap.unconfirmed, "the new CA", finish)
@@ -159,7 +162,7 @@ def _describe_stage(view: View, record: Rotation) -> str:
     done = total - len(pending_units(view, record))
     progress = {
         Stage.TRUST: "trust the new CA",
-        Stage.SHOW: "present new certificates",
+        Stage.PRESENT: "present new certificates",
         Stage.FORGET: "no longer trust the old CA",
     }
     return f"{done} of {total} units {progress[record.stage]}"

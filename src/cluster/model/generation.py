@@ -31,14 +31,14 @@ class Source(enum.Enum):
     """Where a generation's initial data comes from."""
 
     NEW = "new"  # no data: the application's first cluster
-    BACKUP = "backup"  # a snapshot, restored on every founder
-    SURVIVOR = "survivor"  # the disk of one unit, which is the only founder
+    BACKUP = "backup"  # a snapshot, restored on every initial member
+    SURVIVOR = "survivor"  # the disk of one unit, which is the only initial member
     PREVIOUS = "previous"  # the retained data from before a failed restore or recovery
     TAKEOVER = "takeover"  # a running cluster, which all units join
 
 
 @dataclasses.dataclass(frozen=True)
-class Founder:
+class InitialMember:
     """An initial member of a generation. All other units join later, as learners.
 
     Attributes:
@@ -88,13 +88,13 @@ class Snapshot(SourceDetail):
 
     Attributes:
         sha256: digest of the snapshot, or of the backup that it is built from.
-        carries: what the snapshot contains besides keys: `authentication`, `alarms`, or both,
+        extra_state: what the snapshot contains besides keys: `authentication`, `alarms`, or both,
             separated by a comma. If `authentication` is listed, the initial members turn
             authentication on even if it is off in the snapshot.
     """
 
     sha256: str = ""
-    carries: str = ""
+    extra_state: str = ""
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -202,16 +202,16 @@ class Generation:
     number: int
     token: str
     source: Source
-    initial_members: tuple[Founder, ...]
+    initial_members: tuple[InitialMember, ...]
     detail: SourceDetail = SourceDetail()
     keep: str = ""
     skip_backup: bool = False
     confirmed: bool = False
     takeover: Takeover | None = None
 
-    def founder(self, unit: str) -> Founder | None:
+    def initial_member(self, unit: str) -> InitialMember | None:
         """Return the unit's entry in `initial_members`, or None if it is not an initial member."""
-        return next((f for f in self.initial_members if f.unit == unit), None)
+        return next((m for m in self.initial_members if m.unit == unit), None)
 
     @property
     def is_restored(self) -> bool:
@@ -236,7 +236,7 @@ class Generation:
     @property
     def initial_cluster(self) -> str:
         """The value of `--initial-cluster`: `etcd-0=https://...,etcd-1=https://...`."""
-        return ",".join(f"{f.member}={f.peer_url}" for f in self.initial_members)
+        return ",".join(f"{m.member}={m.peer_url}" for m in self.initial_members)
 
 
 def detail_to_json(detail: SourceDetail) -> dict[str, str]:
@@ -263,6 +263,7 @@ def detail_from_json(source: Source, raw: Mapping[str, str]) -> SourceDetail:
 _STORED_AS: dict[str, str] = {
     "first_revision": "high",
     "by_operator": "ordered",
+    "extra_state": "carries",
 }
 """The keys of the fields that are stored under another name, which earlier revisions read."""
 _NUMBERS = {"size", "revision", "high", "bump", "previous_number", "number", "owner_wrote_at"}

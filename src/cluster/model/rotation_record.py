@@ -19,16 +19,16 @@ class Stage(enum.Enum):
     """The stage of a rotation. The values are stored."""
 
     TRUST = "trust"  # members restart one by one to trust both CAs
-    LEARN = "learn"  # clients get certificates from the new CA; members still present the old
-    SHOW = "show"  # members present certificates from the new CA, and trust both
+    MIGRATE_CLIENTS = "learn"  # clients get new certificates; members still present old ones
+    PRESENT = "show"  # members present certificates from the new CA, and trust both
     FORGET = "forget"  # members restart one by one to trust only the new CA
 
 
 ORDER = {
-    PEER: (Stage.TRUST, Stage.SHOW, Stage.FORGET),
-    CLIENT: (Stage.TRUST, Stage.LEARN, Stage.SHOW, Stage.FORGET),
+    PEER: (Stage.TRUST, Stage.PRESENT, Stage.FORGET),
+    CLIENT: (Stage.TRUST, Stage.MIGRATE_CLIENTS, Stage.PRESENT, Stage.FORGET),
 }
-"""The stages of each domain. The peer CA needs no LEARN, because only the members use it."""
+"""The stages of each domain. The peer CA has no clients to migrate: only members use it."""
 
 
 @dataclasses.dataclass(frozen=True)

@@ -15,7 +15,9 @@ class Phase(enum.Enum):
     """The phase of an upgrade. The values are stored in the databag."""
 
     CHECKING = "checking"  # every unit dry-runs the release on a copy of its data
-    LOWERING = "lowering"  # in a downgrade, etcd converts its data for the older version
+    DOWNGRADING_STORAGE = (
+        "lowering"  # in a downgrade, etcd converts its data for the older version
+    )
     ROLLING = "rolling"  # units switch to the release one at a time
     RETURNING = "rolling-back"  # the release failed on a unit, and the others switch back
     FINISHED = "finished"
@@ -33,7 +35,7 @@ class Upgrade:
 
     Attributes:
         number: 1 for the first upgrade, then increasing.
-        before: the lowest release that units ran when it started.
+        previous: the lowest release that units ran when it started.
         to: the target release.
         phase: its current phase.
         reason: why it failed.
@@ -43,7 +45,7 @@ class Upgrade:
     """
 
     number: int
-    before: str
+    previous: str
     to: str
     phase: Phase = Phase.CHECKING
     reason: str = ""
@@ -54,7 +56,7 @@ class Upgrade:
     @property
     def is_downgrade(self) -> bool:
         """Whether the target is an earlier minor version."""
-        return versions.minor_of(self.to) < versions.minor_of(self.before)
+        return versions.minor_of(self.to) < versions.minor_of(self.previous)
 
     @property
     def action(self) -> str:

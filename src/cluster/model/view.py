@@ -160,8 +160,8 @@ class Unit:
         cut_off: its etcd cannot dial a member that other members can reach.
         release: the release that its data was started or prepared with, "" if it has no data.
         staged: the release that is attached but not yet running there, "" for none.
-        before: the release that it can roll back to.
-        fit: number of the last upgrade whose dry run passed on this unit.
+        previous_release: the release that it can roll back to.
+        checked_upgrade: number of the last upgrade whose dry run passed on this unit.
         upgrade_failure: the number of an upgrade whose release failed on this unit, and the
             reason. The release failed either in the dry run or when etcd started.
         requested_release: the release that it requests from the members before it joins, or "".
@@ -206,8 +206,8 @@ class Unit:
     cut_off: bool = False
     release: str = ""
     staged: str = ""
-    before: str = ""
-    fit: int = 0
+    previous_release: str = ""
+    checked_upgrade: int = 0
     upgrade_failure: Failure | None = None
     requested_release: str = ""
     release_offer: ReleaseOffer | None = None
@@ -421,7 +421,7 @@ class Releases:
     Attributes:
         active: the release that etcd runs at its next start.
         offered: the release in the resource, or else the newest bundled release or the package.
-        before: the release that ran before `active`, while it is retained.
+        previous: the release that ran before `active`, while it is retained.
         data: the cluster version in this unit's data, such as `3.5`. Read only during an upgrade.
         size: this unit's database size in bytes. Read only during an upgrade.
         served: this unit is serving a release to other units.
@@ -432,7 +432,7 @@ class Releases:
 
     active: str = ""
     offered: str = ""
-    before: str = ""
+    previous: str = ""
     data: str = ""
     size: int = 0
     served: bool = False
@@ -483,8 +483,9 @@ class View:
         expiring_cas: which of the cluster's CAs (`peer`, `client`) are due for rotation. Only the
             Juju leader checks this.
         overlap: how long clients have to start trusting a new CA.
-        founders_started: every initial member of the unconfirmed generation is running and has
-            been part of a quorum, according to its peer port. Only the Juju leader checks this.
+        initial_members_started: every initial member of the unconfirmed generation is running and
+            has been part of a quorum, according to its peer port. Only the Juju leader checks
+            this.
         balanced: a load balancer is related.
         repairs: the cluster's automatic repairs, newest first.
     """
@@ -514,7 +515,7 @@ class View:
     rotations: tuple[Rotation, ...] = ()
     expiring_cas: tuple[str, ...] = ()
     overlap: Overlap = dataclasses.field(default_factory=Overlap)
-    founders_started: bool = False
+    initial_members_started: bool = False
     balanced: bool = False
     repairs: tuple[Repair, ...] = ()
 

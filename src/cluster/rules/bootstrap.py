@@ -8,7 +8,13 @@ import math
 from cluster.analysis import queries, quorum_loss, revision_bump
 from cluster.model import generation as generation_model
 from cluster.model import steps
-from cluster.model.generation import Founder, Generation, RemoteBackup, SourceDetail, Survivor
+from cluster.model.generation import (
+    Generation,
+    InitialMember,
+    RemoteBackup,
+    SourceDetail,
+    Survivor,
+)
 from cluster.model.steps import Steps
 from cluster.model.view import Unit, View
 
@@ -22,19 +28,19 @@ def bootstrap(view: View) -> Steps | None:
     """Create the first cluster when all planned units are ready or the wait has timed out."""
     if view.generation is not None or view.proposal is not None or data_without_record(view):
         return None
-    founders = queries.ready_founders(view)
-    if not founders or _awaits_planned_units(view):
+    initial_members = queries.ready_initial_members(view)
+    if not initial_members or _awaits_planned_units(view):
         return None
     if view.policy.recover_total_loss and view.newest_backup is not None:
         return _propose_backup(view, view.newest_backup)
     if view.bootstrap_blocker:
         return None
-    return (steps.Commit(_empty_generation(view, founders)),)
+    return (steps.Commit(_empty_generation(view, initial_members)),)
 
 
 def _awaits_planned_units(view: View) -> bool:
     """Return whether a planned unit is not ready yet, and the wait for it has not timed out."""
-    ready = len(queries.ready_founders(view))
+    ready = len(queries.ready_initial_members(view))
     missing = ready < max(view.planned, len(queries.alive_units(view)))
     return missing and view.elapsed("founding") <= view.policy.bootstrap_wait
 
@@ -47,8 +53,8 @@ def bootstrap_again(view: View) -> Steps | None:
     """
     if not can_never_start(view) or queries.unreported_units(view):
         return None
-    founders = queries.ready_founders(view)
-    return (steps.Commit(_empty_generation(view, founders)),) if founders else None
+    initial_members = queries.ready_initial_members(view)
+    return (steps.Commit(_empty_generation(view, initial_members)),) if initial_members else None
 
 
 def can_never_start(view: View) -> bool:
@@ -66,7 +72,7 @@ def can_never_start(view: View) -> bool:
     able = [
         u
         for u in queries.alive_units(view)
-        if u.last_started < generation.number and queries.is_founder(generation, u)
+        if u.last_started < generation.number and queries.is_initial_member(generation, u)
     ]
     return len(able) < queries.quorum(len(generation.initial_members))
 
@@ -96,7 +102,7 @@ def recover_from_backup(view: View) -> Steps | None:
     """Propose the newest verified backup if all data is lost and `recover-total-loss` is on."""
     if not view.policy.recover_total_loss or view.newest_backup is None:
         return None
-    if not quorum_loss.all_data_lost(view) or not queries.ready_founders(view):
+    if not quorum_loss.all_data_lost(view) or not queries.ready_initial_members(view):
         return None
     return _propose_backup(view, view.newest_backup)
 
@@ -213,16 +219,16 @@ def _propose_survivor(view: View, unit: Unit) -> Steps | None:
                 number=queries.next_number(view),
                 token=view.fresh_token,
                 source=generation_model.Source.SURVIVOR,
-                initial_members=(Founder(unit.name, unit.peer_url),),
+                initial_members=(InitialMember(unit.name, unit.peer_url),),
                 detail=detail,
             )
         ),
     )
 
 
-def _empty_generation(view: View, founders: tuple[Founder, ...]) -> Generation:
+def _empty_generation(view: View, initial_members: tuple[InitialMember, ...]) -> Generation:
     return Generation(
-        queries.next_number(view), view.fresh_token, generation_model.Source.NEW, founders
+        queries.next_number(view), view.fresh_token, generation_model.Source.NEW, initial_members
     )
 
 
@@ -242,7 +248,7 @@ def _from_backup(view: View, detail: SourceDetail) -> Generation:
         queries.next_number(view),
         view.fresh_token,
         generation_model.Source.BACKUP,
-        queries.ready_founders(view),
+        queries.ready_initial_members(view),
         detail,
     )
     # This is the highest revision in any backup on the remote.

@@ -68,7 +68,7 @@ def may_bootstrap(view: View, generation: Generation) -> bool:
     member has never started.
     """
     own = queries.own_unit(view)
-    if not queries.is_founder(generation, own) or own.last_started >= generation.number:
+    if not queries.is_initial_member(generation, own) or own.last_started >= generation.number:
         return False
     made = (
         generation.source is generation_model.Source.NEW or generation.token in view.disk.prepared
@@ -199,5 +199,5 @@ def _is_held_for_recovery(view: View) -> bool:
     return (
         proposal is not None
         and proposal.source is generation_model.Source.SURVIVOR
-        and (proposal.founder(view.me) is not None or view.etcd.members is None)
+        and (proposal.initial_member(view.me) is not None or view.etcd.members is None)
     )

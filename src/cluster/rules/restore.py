@@ -1,25 +1,26 @@
 """The restore protocol: how one generation replaces another, for a restore or a recovery.
 
 1. Propose. The Juju leader publishes the next generation as a proposal.
-2. Prepare. Each founder builds the new data in `prepared/` while the old cluster keeps serving. If
-   a founder fails, leaves or times out, the leader withdraws the proposal and nothing has changed.
-3. Commit. When all founders are prepared, the leader commits the generation and records which data
-   it replaces. Each unit stops etcd, moves its old data to `kept/` and starts the new data, with
-   client access blocked.
+2. Prepare. Each initial member builds the new data in `prepared/` while the old cluster keeps
+   serving. If an initial member fails, leaves or times out, the leader withdraws the proposal and
+   nothing has changed.
+3. Commit. When all initial members are prepared, the leader commits the generation and records
+   which data it replaces. Each unit stops etcd, moves its old data to `kept/` and starts the new
+   data, with client access blocked.
 4. Confirm. When the new cluster is healthy, the leader marks the generation as confirmed. Only
    then do the units let clients in, and delete or move the old data if the operator asked for
    that.
-5. Roll back, instead of step 4. If a founder fails or no quorum forms in time, the leader commits
-   one more generation with the old token, and the units put the old data back.
+5. Roll back, instead of step 4. If an initial member fails or no quorum forms in time, the leader
+   commits one more generation with the old token, and the units put the old data back.
 
 No client can reach an unconfirmed generation, so a rollback never loses an acknowledged write. A
 confirmed generation is never rolled back. The units' part of step 3 is in `local_member`.
 
 Clients are blocked in one of two ways. A restored member first starts "on hold": it rejects every
 connection to its client port, and can be opened without a restart. The leader confirms as soon as
-the peer ports show that all founders have reached a quorum. If that takes too long, the charm must
-query etcd to find out why. Each unit then restarts its member so that it accepts only the charm's
-certificates, and later restarts it again to let clients in.
+the peer ports show that all initial members have reached a quorum. If that takes too long, the
+charm must query etcd to find out why. Each unit then restarts its member so that it accepts only
+the charm's certificates, and later restarts it again to let clients in.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ import math
 from cluster.analysis import queries, quorum_loss, revision_bump, wording
 from cluster.model import generation as generation_model
 from cluster.model import steps
-from cluster.model.generation import Founder, Generation, Rollback
+from cluster.model.generation import Generation, InitialMember, Rollback
 from cluster.model.steps import Steps
 from cluster.model.view import Policy, View
 from cluster.upgrade import direct_switch
@@ -80,8 +81,8 @@ def withdraw(view: View) -> Steps | None:
     if proposal.source is generation_model.Source.SURVIVOR and view.etcd.members is not None:
         reason = "the cluster has quorum again, so no recovery is needed"
         return (steps.Propose(None, reason),)
-    for founder in proposal.initial_members:
-        unit = view.unit(founder.unit)
+    for initial_member in proposal.initial_members:
+        unit = view.unit(initial_member.unit)
         if unit and (failure := unit.failure_of(proposal.token)):
             return (steps.Propose(None, f"{unit.name}: {failure.reason}"),)
     if apart := direct_switch.version_conflict(
@@ -92,8 +93,8 @@ def withdraw(view: View) -> Steps | None:
     if left != proposal.initial_members:
         gone = wording.join_names([f.unit for f in proposal.initial_members if f not in left])
         reason = f"{gone} left the application or changed address. Try again"
-        return (_drop_founders(view, proposal, left, reason),)
-    silent = lagging_founders(view)
+        return (_drop_initial_members(view, proposal, left, reason),)
+    silent = lagging_initial_members(view)
     if silent:
         left = tuple(f for f in proposal.initial_members if f.unit not in silent)
         names = ", ".join(silent)
@@ -101,7 +102,7 @@ def withdraw(view: View) -> Steps | None:
             f"{names} did not prepare the data in time. Try again when every unit is running or "
             "has been removed"
         )
-        return (_drop_founders(view, proposal, left, reason),)
+        return (_drop_initial_members(view, proposal, left, reason),)
     if prepare_time_left(view, proposal) < 0:
         late = ", ".join(f.unit for f in proposal.initial_members if not is_prepared(view, f.unit))
         return (steps.Propose(None, f"{late} did not prepare the data in time"),)
@@ -158,7 +159,7 @@ def roll_back(view: View) -> Steps | None:
     token = rollback_token(view)
     failed = [u for u in view.units if u.failure_of(generation.token)]
     silent = view.etcd.members is None and not queries.others_saw_quorum(view)
-    undecided = view.etcd.held or view.founders_started
+    undecided = view.etcd.held or view.initial_members_started
     late = queries.is_confirm_overdue(view) and silent and not undecided
     if not token or not (failed or late):
         return None
@@ -219,11 +220,11 @@ def confirm(view: View) -> Steps | None:
         return None
     if rollback_token(view) and any(u.failure_of(generation.token) for u in view.units):
         return None
-    healthy = queries.is_confirm_overdue(view) or _founders_healthy(view, generation)
+    healthy = queries.is_confirm_overdue(view) or _initial_members_healthy(view, generation)
     seen = view.etcd.members is not None and healthy
     alone = generation.source is generation_model.Source.SURVIVOR
     reported = queries.others_saw_quorum(view) and (alone or queries.is_confirm_overdue(view))
-    if not (view.founders_started or seen or reported):
+    if not (view.initial_members_started or seen or reported):
         return None
     return (steps.Commit(dataclasses.replace(generation, confirmed=True)),)
 
@@ -235,7 +236,7 @@ def prepare(view: View) -> Steps | None:
     quorum, because the leader that proposed the recovery may merely be cut off.
     """
     proposal = view.proposal
-    if proposal is None or not proposal.founder(view.me) or not view.ready:
+    if proposal is None or not proposal.initial_member(view.me) or not view.ready:
         return None
     if proposal.number != queries.next_number(view) or proposal.token in view.disk.prepared:
         return None
@@ -261,7 +262,7 @@ def report_unusable_data(view: View) -> Steps | None:
         generation is None
         or generation.confirmed
         or not generation.is_restored
-        or not generation.founder(view.me)
+        or not generation.initial_member(view.me)
         or view.disk.token != generation.token
         or not view.disk.broken
         or not rollback_token(view)
@@ -332,9 +333,9 @@ def finish(view: View) -> Steps | None:
     return (steps.Finish(generation),)
 
 
-def _is_still_available(view: View, founder: Founder) -> bool:
-    unit = view.unit(founder.unit)
-    return unit is not None and unit.alive and unit.peer_url in (None, founder.peer_url)
+def _is_still_available(view: View, initial_member: InitialMember) -> bool:
+    unit = view.unit(initial_member.unit)
+    return unit is not None and unit.alive and unit.peer_url in (None, initial_member.peer_url)
 
 
 def is_prepared(view: View, name: str) -> bool:
@@ -347,10 +348,10 @@ def is_prepared(view: View, name: str) -> bool:
     return unit is not None and unit.prepared == view.proposal.token
 
 
-def _drop_founders(
+def _drop_initial_members(
     view: View,
     proposal: Generation,
-    left: tuple[Founder, ...],
+    left: tuple[InitialMember, ...],
     reason: str,
 ) -> steps.Propose:
     """Withdraw a proposed restore or recovery that has lost one of its initial members.
@@ -379,7 +380,7 @@ def ready_timer_key(proposal: Generation) -> str:
     return f"ready:{proposal.token}"
 
 
-def lagging_founders(view: View) -> tuple[str, ...]:
+def lagging_initial_members(view: View) -> tuple[str, ...]:
     """Return the units that are presumed dead because they have not prepared the restore.
 
     Such a unit is still not ready long after the first unit was, and has no healthy member. A unit
@@ -399,9 +400,9 @@ def lagging_founders(view: View) -> tuple[str, ...]:
     )
 
 
-def _founders_healthy(view: View, generation: Generation) -> bool:
-    for founder in generation.initial_members:
-        unit = view.unit(founder.unit)
+def _initial_members_healthy(view: View, generation: Generation) -> bool:
+    for initial_member in generation.initial_members:
+        unit = view.unit(initial_member.unit)
         if unit is None or not unit.alive:
             continue
         member = queries.member_of(view, unit)

@@ -123,7 +123,7 @@ def _check_lifecycle(view: View) -> Status | None:
     if view.bootstrap_blocker:
         return State.AWAITING_DECISION, f"Not bootstrapped: {view.bootstrap_blocker}"
     ready, planned = (
-        len(queries.ready_founders(view)),
+        len(queries.ready_initial_members(view)),
         max(view.planned, len(queries.alive_units(view))),
     )
     return (
@@ -306,7 +306,7 @@ def _describe_confirm_wait(view: View, generation: Generation) -> str:
     late = [
         u.name
         for u in queries.alive_units(view)
-        if generation.founder(u.name)
+        if generation.initial_member(u.name)
         and not queries.is_healthy(view, u.name)
         and (view.etcd.members is not None or not queries.has_committed_data(view, u))
     ]

@@ -96,7 +96,7 @@ def may_join(view: View, release: str) -> bool:
     answered = [member.version for member in view.etcd.members or () if member.version]
     in_use = [preflight.lowest_release(view), min(answered, key=versions.minor_of, default="")]
     if record is not None and record.phase.in_progress:
-        in_use.append(record.to if record.is_downgrade else record.before)
+        in_use.append(record.to if record.is_downgrade else record.previous)
     return all(_is_reachable(versions.minor_of(release), versions.parse(each)) for each in in_use)
 
 

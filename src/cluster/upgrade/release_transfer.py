@@ -62,7 +62,7 @@ def fetch_release(view: View) -> Steps | None:
     release = "" if is_compatible(view, here.active) else members_release(view)
     if not release:
         return None
-    if release in (here.offered, here.before, *here.bundled):
+    if release in (here.offered, here.previous, *here.bundled):
         return (steps.Switch(release),)
     if queries.own_unit(view).requested_release != release:
         return (steps.RequestRelease(release),)

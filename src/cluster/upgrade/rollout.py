@@ -60,16 +60,20 @@ def target_release(view: View, unit: Unit) -> str:
     record = current_record(view)
     if record is None or not unit.release or _failed_on(record, unit):
         return ""
-    if record.phase is Phase.ROLLING and unit.fit == record.number and unit.release != record.to:
+    if (
+        record.phase is Phase.ROLLING
+        and unit.checked_upgrade == record.number
+        and unit.release != record.to
+    ):
         return "" if _runs_later_patch(record, unit) else record.to
     if record.phase is Phase.RETURNING and unit.release == record.to:
-        return unit.before
+        return unit.previous_release
     return ""
 
 
 def _runs_later_patch(record: Upgrade, unit: Unit) -> bool:
     """Return whether the unit has already moved from the target release to a later patch."""
-    return unit.staged != record.to == unit.before and versions.is_later_patch(
+    return unit.staged != record.to == unit.previous_release and versions.is_later_patch(
         unit.release, record.to
     )
 
@@ -81,7 +85,7 @@ def _can_roll_back(view: View) -> bool:
     """
     own = queries.own_unit(view)
     data = versions.minor_of(view.releases.data or own.release)
-    return bool(own.before) and data <= versions.minor_of(own.before)
+    return bool(own.previous_release) and data <= versions.minor_of(own.previous_release)
 
 
 def needs_restart(view: View, unit: Unit) -> bool:
@@ -184,7 +188,7 @@ def start_timer_key(record: Upgrade) -> str:
 def preparation_timer_key(record: Upgrade) -> str:
     """Return the key of the timer that limits an upgrade's dry run or a downgrade's conversion.
 
-    These are the phases CHECKING and LOWERING, which come before the first restart.
+    These are the phases CHECKING and DOWNGRADING_STORAGE, which come before the first restart.
     """
     return f"upgrade-{record.phase.value}:{record.number}"
 
@@ -195,7 +199,7 @@ def timer_keys(view: View) -> tuple[str, ...]:
     if record is None or not record.phase.in_progress:
         return ()
     keys = [healthy_timer_key(view)] if preflight.all_healthy(view) else []
-    if record.phase in (Phase.CHECKING, Phase.LOWERING):
+    if record.phase in (Phase.CHECKING, Phase.DOWNGRADING_STORAGE):
         keys += [] if record.paused else [preparation_timer_key(record)]
     elif view.etcd.local_id is None and queries.own_unit(view).release == record.to:
         keys.append(start_timer_key(record))
@@ -238,10 +242,10 @@ def begin(view: View) -> Steps | None:
     new = new_record(view)
     if _was_tried(record, new.to) or (new.goal and staged not in view.releases.bundled):
         return None
-    patch = versions.minor_of(new.to) == versions.minor_of(new.before)
-    minor = patch or not versions.is_later(_AUTOMATIC_FROM, new.before)
+    patch = versions.minor_of(new.to) == versions.minor_of(new.previous)
+    minor = patch or not versions.is_later(_AUTOMATIC_FROM, new.previous)
     allowed = {"patch": patch, "minor": minor}.get(view.policy.upgrades)
-    if not allowed or versions.is_later(new.before, new.to):
+    if not allowed or versions.is_later(new.previous, new.to):
         return None
     if any(gate.problem for gate in preflight.run_checks(view)):
         return None
@@ -276,7 +280,7 @@ def enable_downgrade(view: View) -> Steps | None:
     repairing a member or finishing such a change.
     """
     record = current_record(view)
-    if record is None or record.phase is not Phase.LOWERING or record.paused:
+    if record is None or record.phase is not Phase.DOWNGRADING_STORAGE or record.paused:
         return None
     if not preflight.all_healthy(view) or preflight.conflicting_change(view, newcomers=False):
         return None
@@ -318,10 +322,10 @@ def _next_phase(view: View, record: Upgrade) -> tuple[Phase, str]:
         if u.upgrade_failure and _failed_on(record, u)
     ]
     failure = ": ".join(failures[0]) if failures else ""
-    if record.phase in (Phase.CHECKING, Phase.LOWERING):
+    if record.phase in (Phase.CHECKING, Phase.DOWNGRADING_STORAGE):
         return (Phase.FAILED, failure) if failure else _next_after_preparation(view, record, units)
     why = failure or record.reason  # the unit that failed may be gone
-    if why and versions.minor_of(view.releases.data) > versions.minor_of(record.before):
+    if why and versions.minor_of(view.releases.data) > versions.minor_of(record.previous):
         return Phase.FINISHED, why  # The cluster version has risen, so no member can roll back.
     if record.phase is Phase.ROLLING:
         if failure:
@@ -345,9 +349,9 @@ def _next_after_preparation(view: View, record: Upgrade, units: list[Unit]) -> t
     healthy = preflight.all_healthy(view) and not preflight.conflicting_change(
         view, newcomers=checks
     )
-    late = [u.name for u in units if u.fit != record.number and u.release != record.to]
+    late = [u.name for u in units if u.checked_upgrade != record.number and u.release != record.to]
     if checks and healthy and not late:
-        return (Phase.LOWERING if record.is_downgrade else Phase.ROLLING), ""
+        return (Phase.DOWNGRADING_STORAGE if record.is_downgrade else Phase.ROLLING), ""
     if not checks and healthy and _is_storage_downgraded(view, record):
         return Phase.ROLLING, ""
     if view.elapsed(preparation_timer_key(record)) <= _preparation_timeout(view):
@@ -380,7 +384,7 @@ def _is_storage_upgraded_again(view: View, record: Upgrade) -> bool:
 def _needs_dry_run(record: Upgrade, unit: Unit) -> bool:
     """Return whether the unit could switch to the release, but has not passed its dry run yet."""
     available = record.to in (unit.staged, *unit.bundled) and unit.release != record.to
-    return available and unit.fit != record.number
+    return available and unit.checked_upgrade != record.number
 
 
 def _failed_on(record: Upgrade, unit: Unit) -> bool:
@@ -422,7 +426,7 @@ def switch_back(view: View) -> Steps | None:
         reason = f"etcd was not ready within {bound:.0f} s"
     else:
         return None
-    return (steps.SwitchBack(record.number, own.before, reason),)
+    return (steps.SwitchBack(record.number, own.previous_release, reason),)
 
 
 def _start_timeout(view: View) -> float:
@@ -454,17 +458,16 @@ def describe_progress(view: View) -> str:
     to += f" (then {upgrade_record.version_of(record.goal)})" if record.goal else ""
     paused = ", paused until you run resume-upgrade" if record.paused else ""
     if record.phase is Phase.CHECKING:
-        done = sum(u.fit == record.number for u in units)
+        done = sum(u.checked_upgrade == record.number for u in units)
         return f"Testing etcd {to} on copies of the data: {done} of {len(units)} units done"
-    if record.phase is Phase.LOWERING:
+    if record.phase is Phase.DOWNGRADING_STORAGE:
         return f"Converting the data for etcd {to}"
     if record.phase is Phase.ROLLING:
         done = sum(u.release == record.to for u in units)
         verb = "Downgrading" if record.is_downgrade else "Upgrading"
         return f"{verb} etcd to {to}: {done} of {len(units)} units done{paused}"
-    return (
-        f"Rolling back to etcd {upgrade_record.version_of(record.before)}{paused}: {record.reason}"
-    )
+    previous = upgrade_record.version_of(record.previous)
+    return f"Rolling back to etcd {previous}{paused}: {record.reason}"
 
 
 def status_notes(view: View) -> list[str]:

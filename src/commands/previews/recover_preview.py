@@ -52,7 +52,7 @@ def _members_from_databags(node: Node) -> tuple[dict[str, str], list[str]]:
     committed, units = node.peers.generation(), node.peers.units()
     if committed is None:
         return {}, []
-    urls = {founder.unit: founder.peer_url for founder in committed.initial_members}
+    urls = {each.unit: each.peer_url for each in committed.initial_members}
     voters = {name for u in units if u.voters_of == committed.token for name in u.voters}
     names = sorted((voters or urls.keys()) - {node.unit})
     urls |= {unit.name: unit.peer_url for unit in units if unit.peer_url}

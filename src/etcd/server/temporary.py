@@ -23,7 +23,7 @@ from etcd.server import exit_reason, service
 from etcd.server.exit_reason import FailureKind
 from machine import files, processes
 from tls import pem_files
-from tls.ca import Authority
+from tls.ca import CA
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
@@ -277,7 +277,7 @@ def free_ports(count: int) -> list[int]:
 
 def create_certificate(folder: pathlib.Path) -> pem_files.TLSFiles:
     """Create a CA and a certificate for CN=root on loopback, both valid for two days."""
-    signer = Authority.create("scratch", days=2)
+    signer = CA.create("scratch", days=2)
     pair = signer.sign("root", ["127.0.0.1"], days=2)
     paths = pem_files.TLSFiles(folder / "ca.pem", folder / "cert.pem", folder / "key.pem")
     for path, pem in ((paths.ca, signer.ca), (paths.cert, pair.cert), (paths.key, pair.key)):

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from hook.context.unit import Node
     from relations.etcd_client import ClientRelation
     from relations.etcd_client_schema import RawRequest
-    from tls.ca import Authority
+    from tls.ca import CA
 
 
 def certificate_rejection(message: str) -> Rejection:
@@ -81,7 +81,7 @@ class RequestReader:
         return ClientCertificate(leaf.common_name, fingerprint, trust_pem, leaf.name_bytes, issued)
 
     @functools.cached_property
-    def _client_ca(self) -> Authority:
+    def _client_ca(self) -> CA:
         authorities = self._node.peers.authorities()
         if authorities is None:
             raise PeerError("Juju does not find the secret with the cluster's CAs")

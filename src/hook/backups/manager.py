@@ -284,16 +284,16 @@ class Backups:
             cluster_name: another cluster's folder, or "" for this application's.
         """
         found = restore_target.choose(self.build_operations(), revision, named, cluster_name)
-        manifest, listing = found.way.base, found.found.listing
+        manifest, listing = found.plan.base, found.found.listing
         _check_version(manifest, service.version(), empty=upgrade.no_unit_has_data(self._node))
         detail = self._detail(listing, manifest, cluster_name).to_point_in_time(
-            revision=found.way.revision,
-            segments=archive.chain_digest(found.way.segments),
+            revision=found.plan.revision,
+            segments=archive.chain_digest(found.plan.segments),
             authentic="yes" if found.authentic(self._keys) else "no",
         )
         if found.auth.enabled:
-            carries = auth_history.with_authentication(detail.carries)
-            detail = dataclasses.replace(detail, carries=carries)
+            extra_state = auth_history.with_authentication(detail.extra_state)
+            detail = dataclasses.replace(detail, extra_state=extra_state)
         return detail, found.description
 
     def highest_revision(self) -> int:
@@ -385,7 +385,7 @@ class Backups:
         return dataclasses.replace(
             fetch.source_of(operations.resolve_folder(self._folder, cluster_name), manifest),
             revision=manifest.revision,
-            carries=manifest.carries,
+            extra_state=manifest.extra_state,
             first_revision=high,
             cluster=f"{manifest.cluster_id:x}",
             authentic="yes" if manifest.id in listing.authentic else "no",
@@ -437,7 +437,7 @@ class Backups:
             key=str(tls.key),
             generation=committed.number if committed else 0,
             token=committed.token if committed else "",
-            high=revision_bump.highest_known(committed),
+            highest_revision=revision_bump.highest_known(committed),
             folder=self._folder,
             interval=settings.backup_interval,
             retention=settings.backup_retention,

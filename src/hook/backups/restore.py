@@ -34,8 +34,8 @@ from backup.restore import fetch, peer_transfer, snapshot_file, unpacker
 from cluster.analysis import queries, revision_bump
 from cluster.model import generation
 from cluster.model.generation import (
-    Founder,
     Generation,
+    InitialMember,
     LocalFile,
     RemoteBackup,
     SharedFile,
@@ -281,7 +281,7 @@ def file_detail(node: Node, path: str, info: SnapshotInfo) -> LocalFile:
         unit=node.unit,
         path=path,
         revision=info.revision,
-        carries=info.extra_state,
+        extra_state=info.extra_state,
         size=info.size,
         sha256=info.sha256,
     )
@@ -362,12 +362,12 @@ def build_proposal(
     if keep:
         check_retention_dir(node, keep)
     committed = node.peers.generation()
-    founders = tuple(
-        Founder(unit.name, unit.peer_url)
+    initial_members = tuple(
+        InitialMember(unit.name, unit.peer_url)
         for unit in node.peers.units()
         if unit.alive and unit.peer_url
     )
-    if not founders:
+    if not initial_members:
         raise errors.DataError(
             "no unit has etcd installed yet. Wait for the installation, then try again"
         )
@@ -392,7 +392,7 @@ def build_proposal(
         number=committed.number + 1 if committed else 1,
         token=secrets.token_hex(16),
         source=generation.Source.BACKUP,
-        initial_members=founders,
+        initial_members=initial_members,
         detail=dataclasses.replace(detail, first_revision=high),
         keep=keep,
         skip_backup=skip_backup,
@@ -482,23 +482,24 @@ def _source(node: Node, detail: SourceDetail) -> fetch.Source:
 
 
 def prepare(
-    node: Node, proposal: Generation, founder: Founder, backups: Backups | None = None
+    node: Node, proposal: Generation, initial_member: InitialMember, backups: Backups | None = None
 ) -> None:
     """Restore a proposal's snapshot into a new directory, without touching the running data.
 
-    `founder` is this unit's entry in the proposal. `backups` is needed for a source on a remote.
+    `initial_member` is this unit's entry in the proposal. `backups` is needed for a source on a
+    remote.
 
     Raises:
         errors.EtcdError: the snapshot cannot be fetched, or does not match the proposal.
     """
-    stamp = Stamp(proposal.token, proposal.number, None, founder.member)
+    stamp = Stamp(proposal.token, proposal.number, None, initial_member.member)
     with _open_snapshot(node, proposal, backups) as (path, bump):
         run_restore = functools.partial(
             snapshot.restore,
-            name=founder.member,
+            name=initial_member.member,
             initial_cluster=proposal.initial_cluster,
             token=proposal.token,
-            peer_url=founder.peer_url,
+            peer_url=initial_member.peer_url,
             bump=bump,
             skip_hash_check=True,  # already checked against the proposal's SHA-256
         )
@@ -565,7 +566,7 @@ def _open_snapshot(
 
 def _enable_auth_if_required(detail: SourceDetail, path: pathlib.Path) -> None:
     """Enable authentication in this unit's copy of the snapshot if the proposal requires it."""
-    if isinstance(detail, generation.Snapshot) and "authentication" in detail.carries:
+    if isinstance(detail, generation.Snapshot) and "authentication" in detail.extra_state:
         try:
             auth.enable(path)
         except (OSError, ValueError) as error:

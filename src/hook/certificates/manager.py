@@ -23,7 +23,7 @@ from machine import files
 from relations import certificates
 from tls import certificate, csr, inventory, renewal, revocation, store
 from tls import chain as tls_chain
-from tls.ca import Authority, KeyType, Usage
+from tls.ca import CA, KeyType, Usage
 from tls.generation_uri import GenerationId
 
 if TYPE_CHECKING:
@@ -319,7 +319,7 @@ class Keyring:
         return status
 
     def _ensure_server(
-        self, response: certificates.Response, ours: Authority, sans: tuple[str, ...]
+        self, response: certificates.Response, ours: CA, sans: tuple[str, ...]
     ) -> CertificateStatus:
         if response.state is certificates.State.NOT_RELATED:
             self._sign("server", ours, self._member, sans, ours.ca)
@@ -335,7 +335,7 @@ class Keyring:
         return self._pending_status(response, ours)
 
     def _install_external(
-        self, response: certificates.Response, ours: Authority, sans: tuple[str, ...]
+        self, response: certificates.Response, ours: CA, sans: tuple[str, ...]
     ) -> str:
         """Install the server certificate from the external CA, if it may be served already.
 
@@ -358,7 +358,7 @@ class Keyring:
             raise certificate.CertificateError(
                 f"{what} expires at {until} UTC, and no replacement has arrived"
             )
-        begins = max(facts.not_before, facts.chain_begins)
+        begins = max(facts.not_before, facts.chain_not_before)
         early = begins > time.time()  # Clients would reject it until then.
         if not installed and (
             early or not self._migration.may_present(chain, self._external_cas(ours))
@@ -376,7 +376,7 @@ class Keyring:
         self._disk.publish("server", chain.presented, response.key, bundle)
         return ""
 
-    def _external_cas(self, ours: Authority) -> bytes | None:
+    def _external_cas(self, ours: CA) -> bytes | None:
         """Return the external CAs in the server certificate's chain as PEM.
 
         Return None if there is no server certificate. The bundle on disk also holds the cluster's
@@ -392,7 +392,7 @@ class Keyring:
                 others = certificate.without(tls_chain.build(cert, bundle).issuers, ours.ca)
         return others
 
-    def _ensure_fallback(self, ours: Authority, sans: tuple[str, ...]) -> None:
+    def _ensure_fallback(self, ours: CA, sans: tuple[str, ...]) -> None:
         """Fall back on a server certificate from the cluster's client CA, which all clients trust.
 
         An external certificate is kept, unless it is about to expire.
@@ -403,7 +403,7 @@ class Keyring:
             self._sign("server", ours, self._member, sans, ours.ca)
             self._publish_serials()
 
-    def _server_ca_bundle(self, ours: Authority, received: bytes) -> bytes:
+    def _server_ca_bundle(self, ours: CA, received: bytes) -> bytes:
         """Return the CAs that verify every member, now and after pending certificate changes.
 
         Units with the same relation data return the same bundle, so a client can take it from any
@@ -414,7 +414,7 @@ class Keyring:
         others = (self._relation.client_ca(), received, own, self._migration.bundle, *chains)
         return certificate.union(ours.ca, self.old_ca.client_ca, *others)
 
-    def _publish_chain(self, ours: Authority) -> None:
+    def _publish_chain(self, ours: CA) -> None:
         """Publish this unit's external CA chain, and stop trusting CAs that no unit uses."""
         chain, client = self._external_cas(ours) or b"", self._disk.read("client")
         if self._peers.publish_chain(chain.decode()) and client is not None:
@@ -438,9 +438,7 @@ class Keyring:
         is_signed = self._relation.has_signed
         return requests.ensure(self._common_name, sans, spent, self._key_type, is_signed)
 
-    def _pending_status(
-        self, response: certificates.Response, ours: Authority
-    ) -> CertificateStatus:
+    def _pending_status(self, response: certificates.Response, ours: CA) -> CertificateStatus:
         """Return the status for an external CA that has not provided a usable certificate.
 
         The current certificate stays in use. Removing the relation would discard that certificate,
@@ -464,7 +462,7 @@ class Keyring:
     def _sign(
         self,
         name: str,
-        signer: Authority,
+        signer: CA,
         common_name: str,
         sans: tuple[str, ...],
         ca: bytes,

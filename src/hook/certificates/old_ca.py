@@ -28,7 +28,7 @@ from tls.old_credentials import CLIENT, PEER, SERVER, OldCredentials
 if TYPE_CHECKING:
     from hook.context.unit import Node
     from tls import store
-    from tls.ca import Authority
+    from tls.ca import CA
 
 OPTION = "take-over-credentials"
 
@@ -75,7 +75,7 @@ class OldCa:
         merged = dataclasses.replace(given, pairs={**fitting, **given.pairs})
         return OldCa(client_ca, peer_ca, self.presented, merged, self.problem)
 
-    def signer(self, name: str) -> Authority | None:
+    def signer(self, name: str) -> CA | None:
         """Return the old CA that should sign the certificate `name`, if its key is known."""
         wanted = self.credentials is not None and name in self.presented
         return self.credentials.signers.get(name) if self.credentials and wanted else None

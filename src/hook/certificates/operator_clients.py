@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from cluster.model import rotation_record
 from hook.context import client_endpoints
 from tls import ca, certificate, client_archive, inventory, issued, revocation
-from tls.ca import Authority, KeyType, Usage
+from tls.ca import CA, KeyType, Usage
 from tls.issued import FULL_ACCESS, Access, IssuedCertificate
 
 if TYPE_CHECKING:
@@ -166,7 +166,7 @@ def server_ca(node: Node) -> bytes:
         return b""
 
 
-def _client_ca(node: Node) -> Authority:
+def _client_ca(node: Node) -> CA:
     authorities = node.peers.authorities()
     if authorities is None:
         raise client_archive.BundleError(

@@ -59,12 +59,12 @@ def expiring_domains(disk: store.Store) -> tuple[str, ...]:
     return tuple(
         domain
         for domain, facts in held.items()
-        if facts and facts.chain_ends and now > _due_at(facts)
+        if facts and facts.chain_not_after and now > _due_at(facts)
     )
 
 
 def _due_at(facts: certificate.Facts) -> float:
-    return facts.chain_ends - (facts.chain_ends - facts.chain_begins) * ROTATE_BELOW
+    return facts.chain_not_after - (facts.chain_not_after - facts.chain_not_before) * ROTATE_BELOW
 
 
 def certificates_signed_by(disk: store.Store, domain: str) -> list[str]:

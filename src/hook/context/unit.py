@@ -255,8 +255,8 @@ class Node:
         found: dict[str, tuple[float, float]] = {}
         for name, facts in self.certificate_facts():
             found[name] = facts.not_before, facts.not_after
-            if facts.chain_ends and name in _REPORT_CA_OF:
-                found[f"{name}-authority"] = facts.chain_begins, facts.chain_ends
+            if facts.chain_not_after and name in _REPORT_CA_OF:
+                found[f"{name}-authority"] = facts.chain_not_before, facts.chain_not_after
         return found
 
     @contextlib.contextmanager

@@ -91,9 +91,9 @@ def dry_run_release(node: Node, record: Upgrade) -> None:
     if why:
         log.warning("The dry run of etcd %s failed: %s", record.to, why)
         unfit = Failure(str(record.number), why)
-        node.state.update_me(upgrade_failure=unfit, fit=0)
+        node.state.update_me(upgrade_failure=unfit, checked_upgrade=0)
     else:
-        node.state.update_me(upgrade_failure=None, fit=record.number)
+        node.state.update_me(upgrade_failure=None, checked_upgrade=record.number)
 
 
 def _run_checks(node: Node, record: Upgrade) -> str:
@@ -238,7 +238,7 @@ def roll_back_release(node: Node, step: steps.SwitchBack) -> None:
     switch_release(step.release)
     log.warning("Rolling back to etcd %s: %s", step.release, step.reason)
     unfit = Failure(str(step.number), step.reason)
-    node.state.update_me(upgrade_failure=unfit, fit=0)
+    node.state.update_me(upgrade_failure=unfit, checked_upgrade=0)
 
 
 def clean_up(node: Node) -> None:

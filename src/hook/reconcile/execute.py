@@ -20,7 +20,7 @@ from etcd.release import downgrade
 from etcd.server import config as etcd_config
 from etcd.server import hold, service
 from etcd.server.config import InitialClusterState
-from hook.backups import archive_tail, founders, restore
+from hook.backups import archive_tail, initial_members, restore
 from hook.context import config_rollout
 from hook.lifecycle import release_transfer, upgrade
 from hook.reconcile import hung_restarts, join_progress, observe
@@ -38,7 +38,7 @@ log = logging.getLogger(__name__)
 PROMOTE_INTERVAL = 0.05  # seconds between attempts to promote a learner
 DOWNGRADE_WAIT = 60.0  # seconds that a hook waits for etcd to downgrade its storage version
 YIELD_WAIT = 2.0  # seconds that a stalled raft leader gets to transfer leadership
-FOUNDERS_WAIT = 5.0  # seconds that the Juju leader waits for the other restored members
+INITIAL_MEMBERS_WAIT = 5.0  # seconds that the Juju leader waits for the other restored members
 START_WAIT = 20  # seconds that a hook waits for a started etcd to become a member
 
 
@@ -84,15 +84,15 @@ class Executor:
     @do.register
     def _(self, step: steps.Prepare) -> None:
         proposal = step.proposal
-        founder = proposal.founder(self._node.unit)
-        if founder is None:
+        initial_member = proposal.initial_member(self._node.unit)
+        if initial_member is None:
             raise errors.DataError(
                 f"{self._node.unit} does not take part in this restore or recovery"
             )
         try:
             if proposal.keep:
                 restore.check_retention_dir(self._node, proposal.keep)
-            restore.prepare(self._node, proposal, founder, self._backups)
+            restore.prepare(self._node, proposal, initial_member, self._backups)
         except (errors.EtcdError, OSError):
             # Delete the partly restored data, because the failure may be due to a full disk.
             self._node.root.discard_prepared(proposal.token)
@@ -188,7 +188,7 @@ class Executor:
         service.start(wait=START_WAIT)
         # Wait for the other restored members, so that this hook can also confirm the restore.
         if hold.is_active() and self._node.peers.is_leader():
-            founders.all_started(self._node, FOUNDERS_WAIT)
+            initial_members.all_started(self._node, INITIAL_MEMBERS_WAIT)
 
     def _configure(self, *, compare: bool = True) -> None:
         """Write the configuration. If that fails, let etcd start with the existing file."""

@@ -16,7 +16,7 @@ from etcd.admin import peer_port
 from etcd.faults import fault_reports
 from etcd.offline import integrity
 from etcd.server import exit_reason, hold, service
-from hook.backups import fencing, founders
+from hook.backups import fencing, initial_members
 from hook.certificates import clock_skew, trust_state
 from hook.context import repair_log
 from hook.lifecycle import upgrade
@@ -72,7 +72,7 @@ class Observer:
         publish.publish_unit_state(node, etcd, disk, releases, report)
 
         units = node.peers.units()
-        started = leader and _founders_started(node, disk)
+        started = leader and _initial_members_started(node, disk)
         old_members = _old_members_still_serving(node, etcd, disk, started) if leader else ()
         view = View(
             me=node.unit,
@@ -98,7 +98,7 @@ class Observer:
             rotations=node.peers.rotations(),
             expiring_cas=trust_state.expiring_domains(node.certificates) if leader else (),
             overlap=node.peers.overlap(node.settings.authority_overlap),
-            founders_started=started,
+            initial_members_started=started,
             balanced=load_balancer.is_balanced(node),
             repairs=repair_log.update(node),
         )
@@ -110,13 +110,17 @@ class Observer:
         )
 
 
-def _founders_started(node: Node, disk: Disk) -> bool:
+def _initial_members_started(node: Node, disk: Disk) -> bool:
     """Return whether all initial members of a restored cluster have reached a quorum.
 
     No member is contacted until this unit has started its own restored data.
     """
     record = node.peers.generation()
-    return record is not None and record.token not in disk.prepared and founders.all_started(node)
+    return (
+        record is not None
+        and record.token not in disk.prepared
+        and initial_members.all_started(node)
+    )
 
 
 def _old_members_still_serving(

@@ -78,7 +78,7 @@ def back_up(
         worker.cluster_from_config(config),
         config.catalog(remote.with_rate_limit(pace.transfer), cache),
         config.own_workdir,
-        create.Origin(config.unit, config.data_root, config.high),
+        create.Origin(config.unit, config.data_root, config.highest_revision),
         pace=pace.read,
         say=log.info,
         lock=lock,
@@ -425,7 +425,7 @@ class BackupScheduler:
         newest = self._newest()
         if newest is None or not self._is_ours(newest):
             return False
-        if newest.id == self._verifier.failed_id and newest.proven_at is None:
+        if newest.id == self._verifier.failed_id and newest.verified_at is None:
             return False  # it failed verification, so it does not count as a backup
         here = self._cluster, self.status.revision
         before = newest.cluster_id, newest.revision

@@ -72,12 +72,12 @@ class Verifier:
         """
         if (
             self.backups_in_use
-            or ours[0].proven_at is not None
+            or ours[0].verified_at is not None
             or ours[0].id == self._attempted_id
         ):
             return False
         # Count all backups since the last verified one, whichever unit or operator took them.
-        since = next((n for n, m in enumerate(ours) if m.proven_at is not None), len(ours))
+        since = next((n for n, m in enumerate(ours) if m.verified_at is not None), len(ours))
         return time.time() >= self.not_before and schedule.is_verification_due(
             config.verify_every, since, verified
         )
@@ -263,11 +263,11 @@ def _revision_already_verified(ours: Sequence[Manifest], manifest: Manifest) -> 
     """
     here = (manifest.cluster_id, manifest.revision)
     same = (m for m in ours if (m.cluster_id, m.revision) == here and m.id != manifest.id)
-    return any(m.archive_proven_at is not None for m in same)
+    return any(m.archive_verified_at is not None for m in same)
 
 
 def _mark_archive_verified(catalog: Catalog, manifest: Manifest) -> Manifest:
-    verified = dataclasses.replace(manifest, archive_proven_at=float(int(time.time())))
+    verified = dataclasses.replace(manifest, archive_verified_at=float(int(time.time())))
     catalog.update_manifest(verified)
     return verified
 

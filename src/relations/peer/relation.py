@@ -32,7 +32,7 @@ from relations.peer.databags import Databags
 from relations.peer.goal_state import DanglingError
 from relations.peer.schema import PeerError
 from tls import ca
-from tls.ca import Authorities
+from tls.ca import ClusterCAs
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -191,11 +191,11 @@ class Peers:
     # The CAs and the backup signing keys are kept in Juju secrets. `state` holds their
     # fingerprints, so that a unit needs to read a secret only after the secret has changed.
 
-    def authorities(self) -> Authorities | None:
+    def authorities(self) -> ClusterCAs | None:
         """Return the cluster's CAs, or None until the leader has created them."""
         content = self.secret(AUTHORITIES)
         try:
-            return None if content is None else Authorities.from_secret(content)
+            return None if content is None else ClusterCAs.from_secret(content)
         except ValueError as error:
             raise PeerError(str(error)) from error
 
@@ -203,7 +203,7 @@ class Peers:
         """Return the fingerprint of the CAs without reading the secret; "" before they exist."""
         return self.state().get(_CAS_FINGERPRINT, "")
 
-    def ensure_authorities(self) -> Authorities | None:
+    def ensure_authorities(self) -> ClusterCAs | None:
         """Return the CAs. On the leader, create them if needed and publish their fingerprint.
 
         Raises:
@@ -220,14 +220,14 @@ class Peers:
         if not leader:
             return authorities
         if authorities is None:
-            authorities = Authorities.create(self._charm.app.name)
+            authorities = ClusterCAs.create(self._charm.app.name)
             self.set_secret(AUTHORITIES, authorities.to_secret())
         if not self.authorities_fingerprint():
             self.follow_bundled()
         self._publish_ca_state(authorities)
         return authorities
 
-    def _publish_ca_state(self, authorities: Authorities) -> None:
+    def _publish_ca_state(self, authorities: ClusterCAs) -> None:
         self.set_state(_CAS_FINGERPRINT, authorities.fingerprint)
         self.set_state(_ROTATIONS, ca.encode_rotations(authorities.rotations))
 
@@ -239,7 +239,7 @@ class Peers:
             raise PeerError(f"The record of CA rotations cannot be read ({error})") from error
 
     def rotate(self, domain: str, done: Stage | None = None, *, again: bool = False) -> None:
-        """Start or advance the rotation of a CA; see `Authority.rotated`. Leader only."""
+        """Start or advance the rotation of a CA; see `CA.rotated`. Leader only."""
         current = self.authorities()
         if current is not None:
             after = current.rotated(domain, done, self._charm.app.name, time.time(), again=again)

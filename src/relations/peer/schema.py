@@ -185,11 +185,16 @@ def _or_empty(form: codec.Form) -> codec.Form:
 _RELEASES = {
     "release": _or_empty(_TOKEN),
     "staged": _or_empty(_TOKEN),
-    "before": _or_empty(_TOKEN),
+    "previous": _or_empty(_TOKEN),
+    "previous_release": _or_empty(_TOKEN),
     "goal": _or_empty(_TOKEN),
     "bundled": _TOKEN,
 }
-_UPGRADE = codec.Codec(Upgrade, {**_RELEASES, "to": _TOKEN, "reason": codec.Form(sanitize=True)})
+_UPGRADE = codec.Codec(
+    Upgrade,
+    {**_RELEASES, "to": _TOKEN, "reason": codec.Form(sanitize=True)},
+    names={"previous": "before"},
+)
 _UNIT = codec.Codec(
     Unit,
     {
@@ -219,6 +224,8 @@ _UNIT = codec.Codec(
         "released_lock": "turn_done",
         "retained": "kept",
         "rejected_options": "refused",
+        "previous_release": "before",
+        "checked_upgrade": "fit",
         "upgrade_failure": "unfit",
         "requested_release": "borrows",
         "release_offer": "lends",

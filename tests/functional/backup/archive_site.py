@@ -107,7 +107,7 @@ class Site:
             lock=self.folder / "lock",
         )
         if verified:
-            manifest = dataclasses.replace(manifest, proven_at=time.time())
+            manifest = dataclasses.replace(manifest, verified_at=time.time())
             self.catalog.update_manifest(manifest)
         return manifest
 

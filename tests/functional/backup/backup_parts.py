@@ -255,8 +255,8 @@ def cluster(
         own = folder / str(number)
         own.mkdir()
         configs.append(temporary.make_config(f"etcd-{number}", own, tls, token=token, **options))
-    founders = ",".join(f"{c.name}={c.advertise_peer_urls[0]}" for c in configs)
-    new = {"initial_cluster": founders, "initial": InitialClusterState.NEW}
+    initial_members = ",".join(f"{c.name}={c.advertise_peer_urls[0]}" for c in configs)
+    new = {"initial_cluster": initial_members, "initial": InitialClusterState.NEW}
     started = [temporary.start(dataclasses.replace(c, **new)) for c in configs]
     deadline = time.monotonic() + waiting.TIMEOUT
 

@@ -50,9 +50,9 @@ FOLDER = "here"
 State = dict[bytes, tuple[bytes, int, int, int, int]]
 
 
-def source_for(way: RebuildPlan) -> fetch.Source:
-    backup, segments = fetch.source_of(FOLDER, way.base), archive.chain_digest(way.segments)
-    return backup.to_point_in_time(revision=way.revision, segments=segments)
+def source_for(plan: RebuildPlan) -> fetch.Source:
+    backup, segments = fetch.source_of(FOLDER, plan.base), archive.chain_digest(plan.segments)
+    return backup.to_point_in_time(revision=plan.revision, segments=segments)
 
 
 class Unit:
@@ -139,12 +139,12 @@ class Scene:
         """Make this many writes, and return the newest revision."""
         return [self.online.put(f"/{number}", "x" * 100) for number in range(count)][-1]
 
-    def restored(self, way: RebuildPlan, ask: Callable[[Client], Any] | None = None) -> Any:
+    def restored(self, plan: RebuildPlan, ask: Callable[[Client], Any] | None = None) -> Any:
         """Rebuild a snapshot as a restoring unit does, and return its data or a query's result."""
         place = self._folder / f"restored-{random.randrange(1 << 60):x}"
         place.mkdir()
-        fetched = fetch.fetch(source_for(way), place / "fetched", self._remote)
-        assert snapshot.verify(fetched.path).revision == way.revision
+        fetched = fetch.fetch(source_for(plan), place / "fetched", self._remote)
+        assert snapshot.verify(fetched.path).revision == plan.revision
         config = temporary.make_config("restored", place, token="restored")
         peer = config.advertise_peer_urls[0]
         snapshot.restore(
@@ -154,7 +154,7 @@ class Scene:
         try:
             with member.client() as online:
                 member.await_healthy(online, lambda: None)
-                assert online.revision() == way.revision
+                assert online.revision() == plan.revision
                 return (ask or state)(online)
         finally:
             member.stop()
@@ -197,13 +197,13 @@ def test_truncating_and_rolling_forward_restore_the_same_data(
     # Skip the first two revisions, so that earlier changes exist.
     revision = random.choice(sorted(known)[2:])
     expected, at = known[revision]
-    way = rolled.plan_rebuild(revision)
-    assert way.segments and scene.restored(way) == expected
+    plan = rolled.plan_rebuild(revision)
+    assert plan.segments and scene.restored(plan) == expected
     assert scene.restored(RebuildPlan(revision, later)) == expected
     named = datetime.datetime.fromtimestamp(at, datetime.timezone.utc).isoformat()
     found = restore_target.choose(scene.own, 0, named)
-    assert abs(known[found.way.revision][1] - at) <= found.uncertainty < 60
-    assert found.later_revisions == later.revision - found.way.revision
+    assert abs(known[found.plan.revision][1] - at) <= found.uncertainty < 60
+    assert found.later_revisions == later.revision - found.plan.revision
     middle, changes = restore_target.preview(scene.own, revision, "", 3)
     assert middle == revision and [c.revision for c in changes[:3]][-1] == revision
     assert changes[2].key.startswith(b"/moment/") and len(changes) <= 6
@@ -221,8 +221,8 @@ def test_truncation_keeps_ttl_of_expired_lease(
     revision = online.put("/session", "goes on", lease)
     keeper.until(lambda s: s.stored >= revision)
     online.revoke(lease)
-    way = RebuildPlan(revision, scene.back_up())
-    assert scene.restored(way, lambda restored: restored.granted_ttl(lease)) == 7200
+    plan = RebuildPlan(revision, scene.back_up())
+    assert scene.restored(plan, lambda restored: restored.granted_ttl(lease)) == 7200
 
 
 def test_archive_loses_no_change_after_archiver_kill_and_remote_outage(
@@ -303,9 +303,9 @@ def test_restored_data_has_user_only_from_its_creation_on(scene, tmp_path):
     unit.until(lambda s: s.stored >= added)
     scene.back_up()
     for revision, users in ((without, []), (added - 1, [b"somebody"])):
-        way = restore_target.choose(scene.own, revision, "").way
-        assert way.revision == revision
-        fetched = fetch.fetch(source_for(way), tmp_path / f"{revision}", scene.own.remote)
+        plan = restore_target.choose(scene.own, revision, "").plan
+        assert plan.revision == revision
+        fetched = fetch.fetch(source_for(plan), tmp_path / f"{revision}", scene.own.remote)
         with bbolt.File(fetched.path) as file:
             assert [key for key, _ in file.items(file.bucket(b"authUsers"))] == users
 
@@ -377,15 +377,15 @@ def test_hash_check_rejects_tampered_segment(scene, tmp_path):
     unit.until(lambda s: s.stored >= last)
     proven = unit.prove(scene.back_up())
     assert (
-        proven.archive_proven_at
+        proven.archive_verified_at
         and scene.own.recovery_points().listing.newest_archive_verified == proven
     )
-    way = scene.own.recovery_points().plan_roll_forward(last, base.cluster_id)
-    assert way and scene.restored(way)[b"/told"][0] == value
+    plan = scene.own.recovery_points().plan_roll_forward(last, base.cluster_id)
+    assert plan and scene.restored(plan)[b"/told"][0] == value
     recorded = scene.own.archive()
     (tmp_path / "seen").mkdir()
-    found = recorded.download(way.segments, tmp_path / "seen")
-    for held, path in zip(way.segments, found, strict=True):
+    found = recorded.download(plan.segments, tmp_path / "seen")
+    for held, path in zip(plan.segments, found, strict=True):
         forged = gzip.compress(
             gzip.decompress(path.read_bytes()).replace(value, b"another value..")
         )

@@ -30,7 +30,7 @@ def test_point_in_time_is_restored(minor: str, tmp_path, authority, s3, monkeypa
         site.wait_archived(revision + 1)
 
         monkeypatch.setattr(service, "INSTALLED", minors.BUILD / "etcd-bundled")
-        assert verifier.verify_backup(site.config, site.catalog, base).proven_at
+        assert verifier.verify_backup(site.config, site.catalog, base).verified_at
         rebuilt = site.snapshot_of(site.backups.select_point_in_time(revision, "")[0])
         with verify.serve_snapshot(rebuilt, tmp_path / "served") as client:
             found = client.get("key")

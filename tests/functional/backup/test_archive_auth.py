@@ -72,7 +72,7 @@ def test_restore_to_revision_keeps_auth_enabled(site):
     for detail in (explicit, automatic):
         assert detail.revision == revision
         assert stored_auth(site.snapshot_of(detail)) == (True, [b"root"])
-        assert "authentication" in detail.carries
+        assert "authentication" in detail.extra_state
     assert site.wait_for(lambda status: status.wanted), "the archiver must request a new backup"
 
 

@@ -142,6 +142,6 @@ def test_archive_on_secondary_remote_is_used_when_primary_is_lost(
     folder.delete_all([entry.name for entry in folder.list()])
     for asked in (own, dataclasses.replace(own, remote=silent)):
         moment = restore_target.choose(asked, revision, "")
-        assert moment.way.segments and moment.later_revisions >= 1
+        assert moment.plan.segments and moment.later_revisions >= 1
         with diff.read_target(asked, moment, "/key") as then:
             assert [(k.value, k.mod_revision) for k in then] == [(b"wanted" * 100, revision)]

@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from etcd.server.temporary import Member
     from functional import signing
 
-ABOUT = create.Origin("etcd/0", pathlib.Path("/nonexistent"), high=10**9)
+ABOUT = create.Origin("etcd/0", pathlib.Path("/nonexistent"), highest_revision=10**9)
 FOLDER = "model-01234567/etcd"
 
 
@@ -97,7 +97,9 @@ def test_backup_is_listed_fetched_and_verified(etcd, any_remote, tmp_path):
     assert listing.manifests == (manifest,)
     assert listing.problems == ()
     assert manifest.revision >= revision
-    assert manifest.high == ABOUT.high, "the manifest must keep the generation's first revision"
+    assert manifest.highest_revision == ABOUT.highest_revision, (
+        "the manifest must keep the generation's first revision"
+    )
     assert manifest.compression == "zstd"
     assert manifest.members == ("etcd-0",)
     assert said and "iB uploaded to" in said[-1]

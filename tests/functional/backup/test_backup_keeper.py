@@ -101,7 +101,7 @@ def test_backups_are_taken_and_verified(unit, etcd, remote, monkeypatch):
     verified = unit.until(lambda s: s.verified_id)
     assert verified.verified_id == status.newest and verified.verification_error == ""
     (manifest,) = Catalog(remote, "here").read().manifests
-    assert manifest.proven_at and manifest.hash and manifest.keys
+    assert manifest.verified_at and manifest.hash and manifest.keys
     assert manifest.taken_by == "etcd/0"
     assert "newest verified" in verified.summary(time.time())
     assert not list((unit.folder / "work").rglob("keeper/*"))

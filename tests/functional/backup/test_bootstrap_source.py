@@ -29,7 +29,7 @@ PEERS = fake_unit.Peers(keys=KEYS)
 
 def manifest(*, verified: bool) -> Manifest:
     now = time.time()
-    return memory_store.manifest(now, 7, cluster_id=1, proven_at=now if verified else None)
+    return memory_store.manifest(now, 7, cluster_id=1, verified_at=now if verified else None)
 
 
 def origin(
@@ -106,8 +106,8 @@ def test_recovery_ignores_unsigned_backups(ready, tmp_path, monkeypatch, keys):
 
 def test_highest_revision_covers_all_backups(ready, tmp_path, monkeypatch):
     old = publish(ready, tmp_path, verified=True)
-    publish(ready, tmp_path, verified=False, high=9000)
-    publish(ready, tmp_path, verified=False, folder="own", high=9500)
+    publish(ready, tmp_path, verified=False, highest_revision=9000)
+    publish(ready, tmp_path, verified=False, folder="own", highest_revision=9500)
     detail, _ = origin(ready, recover=True)
     assert (detail.id, detail.revision, detail.first_revision) == (old.id, 7, 9000)
     monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 5, 16))

@@ -34,7 +34,7 @@ from hook.context.settings import Settings
 from hook.context.unit import Node, Observation
 from relations.peer import goal_state
 from tls import client_archive, pem_files, store
-from tls.ca import Authority, Usage
+from tls.ca import CA, Usage
 from unit import charm_context
 
 if TYPE_CHECKING:
@@ -248,9 +248,9 @@ class Site:
 
     # Clients
 
-    def certificate(self, name: str, signer: Authority | None = None) -> pem_files.TLSFiles:
+    def certificate(self, name: str, signer: CA | None = None) -> pem_files.TLSFiles:
         """Return a certificate from a CA that etcd does not know."""
-        pair = (signer or Authority.create("application CA")).sign(name, (), Usage.CLIENT)
+        pair = (signer or CA.create("application CA")).sign(name, (), Usage.CLIENT)
         return self.files(pair.cert, pair.key)
 
     def files(self, cert: bytes, key: bytes) -> pem_files.TLSFiles:

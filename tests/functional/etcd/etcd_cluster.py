@@ -103,7 +103,7 @@ class Cluster:
         self.nodes.append(node)
         return node
 
-    def found(self, count: int, token: str = "t-1", **options) -> Cluster:
+    def bootstrap(self, count: int, token: str = "t-1", **options) -> Cluster:
         nodes = [self.node(**options) for _ in range(count)]
         initial_cluster = ",".join(f"{n.name}={n.peer_url}" for n in nodes)
         for node in nodes:

@@ -36,7 +36,7 @@ def old(request, monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path):
 
 def test_members_roll_through_the_route(old: etcd_cluster.Cluster, monkeypatch, tmp_path):
     """Two members joined as learners, and each upgrade first rolls one member back."""
-    old.found(1, snapshot_count=50)
+    old.bootstrap(1, snapshot_count=50)
     old.join()
     old.join()
     online, written = old.client(timeout=30), []
@@ -83,7 +83,7 @@ def test_members_roll_through_the_route(old: etcd_cluster.Cluster, monkeypatch, 
 
 def test_backup_verifies_and_restores(old: etcd_cluster.Cluster, monkeypatch, tmp_path):
     """The backup has a compacted history, a lease and a user with a password."""
-    (node,) = old.found(1).nodes
+    (node,) = old.bootstrap(1).nodes
     online, taken = old.client(timeout=30), tmp_path / "taken.db"
     online.put("deleted", "value")
     online.delete("deleted")

@@ -17,7 +17,7 @@ from cluster.access.model import Refusal
 from etcd.server import service
 from functional import minors
 from tls import ca
-from tls.ca import Authority
+from tls.ca import CA
 
 pytestmark = pytest.mark.slow
 
@@ -32,7 +32,7 @@ def username(site, relation):
 
 
 def test_clients_are_limited_to_their_prefix(site):
-    signer = Authority.create("shared CA")
+    signer = CA.create("shared CA")
     first, second = site.certificate("first", signer), site.certificate("second", signer)
     one, two = site.request("/first/", first), site.request("/second/", second)
     site.hook()
@@ -89,7 +89,7 @@ def test_certificate_signed_by_pinned_client_certificate_is_rejected(site):
     tls = site.certificate("app")
     site.request("/app/", tls)
     site.settle()
-    forged = Authority(tls.cert.read_bytes(), tls.key.read_bytes()).sign("root")
+    forged = CA(tls.cert.read_bytes(), tls.key.read_bytes()).sign("root")
     chain = site.files(forged.cert + tls.cert.read_bytes(), forged.key)
     assert site.access(chain, "/app/a") == "untrusted"
 
@@ -108,7 +108,7 @@ def test_go_client_offers_pinned_certificate(site):
 
 def test_certificate_that_go_cannot_parse_is_rejected(site):
     """If the charm added it to etcd's trusted certificates, no member could start."""
-    key, model = ca.new_key(ca.KeyType.EC), Authority.create("dates")
+    key, model = ca.new_key(ca.KeyType.EC), CA.create("dates")
     dates = x509.load_pem_x509_certificate(model.cert)
     uri = x509.UniformResourceIdentifier("http://a..b/%zz")
     cert = (

@@ -21,7 +21,7 @@ KEYS = 30
 @pytest.fixture
 def damaged(cluster) -> etcd_cluster.Node:
     """The only member of a cluster, stopped, with four bytes of its WAL overwritten."""
-    client = cluster.found(1).client()
+    client = cluster.bootstrap(1).client()
     for number in range(KEYS):
         client.put(f"key-{number}", f"value-{number}")
     (node,) = cluster.nodes
@@ -87,7 +87,7 @@ def test_salvage_fails_cleanly_when_wal_and_database_are_damaged(cluster, damage
 @pytest.mark.slow
 def test_salvage_replays_intact_wal_even_if_allowed_to_drop_it(cluster):
     """Permission to drop a damaged WAL must not discard writes that an intact WAL holds."""
-    client = cluster.found(1).client()
+    client = cluster.bootstrap(1).client()
     (node,) = cluster.nodes
     node.stop()
     database = node.data_dir / "member" / "snap" / "db"
@@ -103,7 +103,7 @@ def test_salvage_replays_intact_wal_even_if_allowed_to_drop_it(cluster):
 
 @pytest.mark.slow
 def test_follower_with_outdated_disk_is_detected(cluster):
-    cluster.found(3)
+    cluster.bootstrap(3)
     statuses = {node: cluster.client(node).status(node.client_url) for node in cluster.nodes}
     follower = next(node for node, status in statuses.items() if status.leader != status.member_id)
     others = [node for node in cluster.nodes if node is not follower]

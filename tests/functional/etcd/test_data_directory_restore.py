@@ -29,7 +29,7 @@ DATABASE = "member/snap/db"
 
 def crash(cluster, members=1, more=lambda _: None, **options):
     """Return the data of a killed member whose database file has only the first key."""
-    online = cluster.found(members, **options).client(cluster.nodes[0])
+    online = cluster.bootstrap(members, **options).client(cluster.nodes[0])
     online.put("key-0", "value-0")
     old = online.snapshot(cluster.folder / "old.db").path.read_bytes()[:-32]
     for number in range(1, KEYS):

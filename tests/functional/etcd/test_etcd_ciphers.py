@@ -34,7 +34,7 @@ def spoken(cluster, url: str, *options: str) -> str:
 
 @pytest.mark.parametrize("port", ["client", "peer"])
 def test_weak_ciphers_are_rejected(cluster, port):
-    cluster.found(1)
+    cluster.bootstrap(1)
     node = cluster.nodes[0]
     url = node.client_url if port == "client" else node.peer_url
     weak = "AES128-SHA:AES256-SHA:AES128-GCM-SHA256:AES256-GCM-SHA384:ECDHE-RSA-AES128-SHA"
@@ -49,7 +49,7 @@ def test_weak_ciphers_are_rejected(cluster, port):
 def test_minimum_of_tls_1_3_rejects_tls_1_2(cluster):
     """An older etcd ignores the option and still accepts TLS 1.2, so the charm rejects it."""
     told = etcd_config.unsupported_reason(
-        cluster.found(3, tls_min_version="TLS1.3").nodes[0].config
+        cluster.bootstrap(3, tls_min_version="TLS1.3").nodes[0].config
     )
     node = cluster.nodes[0]
     refuses = not any(spoken(cluster, url, "-tls1_2") for url in (node.client_url, node.peer_url))

@@ -23,7 +23,7 @@ from tls import pem_files
 
 
 def test_status_agrees_with_member_list(cluster):
-    cluster.found(1)
+    cluster.bootstrap(1)
     client = cluster.client()
     membership = client.observe()
     status = client.status()
@@ -38,7 +38,7 @@ def test_status_agrees_with_member_list(cluster):
 
 
 def test_client_reads_writes_and_compacts_keys(cluster):
-    cluster.found(1)
+    cluster.bootstrap(1)
     client = cluster.client()
     assert client.create("a", "1")
     assert not client.create("a", "2")
@@ -61,7 +61,7 @@ def test_client_reads_writes_and_compacts_keys(cluster):
 
 def test_negative_lease_id_can_be_looked_up(cluster):
     """Clients may choose lease IDs. The archiver would stall on one that it cannot look up."""
-    cluster.found(1)
+    cluster.bootstrap(1)
     client = cluster.client()
     request = grpc_channel.messages().LeaseGrantRequest(TTL=600, ID=-5)
     client.transport.call("Lease/LeaseGrant", request)
@@ -74,7 +74,7 @@ def test_negative_lease_id_can_be_looked_up(cluster):
 
 
 def test_another_candidate_is_elected_when_lease_expires(cluster):
-    cluster.found(1)
+    cluster.bootstrap(1)
     client = cluster.client()
     first, second = (election.Election(client, "holder", name) for name in ("etcd/0", "etcd/1"))
     for each in (first, second):
@@ -94,7 +94,7 @@ def test_another_candidate_is_elected_when_lease_expires(cluster):
 
 def test_election_replaces_a_forged_key(cluster):
     """Any client with write access can write the election key, and renew a lease for it."""
-    cluster.found(1)
+    cluster.bootstrap(1)
     client = cluster.client()
     first, second = (election.Election(client, "holder", name) for name in ("etcd-0", "etcd-1"))
     for each in (first, second):
@@ -114,7 +114,7 @@ def test_election_replaces_a_forged_key(cluster):
 
 
 def test_member_joins_as_learner_first(cluster):
-    cluster.found(1)
+    cluster.bootstrap(1)
     client = cluster.client()
     node = cluster.node()
     added = client.add_learner([node.peer_url])
@@ -142,7 +142,7 @@ def test_add_learner_rejects_a_used_address(
     cluster,
 ):
     """DHCP can reassign a dead machine's address before its unit is removed."""
-    cluster.found(1)
+    cluster.bootstrap(1)
     client = cluster.client()
     (first,) = client.members().members
     with pytest.raises(errors.RefusedError, match=f"{first.name} is still registered"):
@@ -150,7 +150,7 @@ def test_add_learner_rejects_a_used_address(
 
 
 def test_move_leader_waits_for_the_transfer(cluster):
-    cluster.found(3)
+    cluster.bootstrap(3)
     client = cluster.client()
     leader = client.leader()
     target = next(m.id for m in client.members().members if m.id != leader)
@@ -160,7 +160,7 @@ def test_move_leader_waits_for_the_transfer(cluster):
 
 
 def test_request_fails_over_to_next_endpoint(cluster):
-    cluster.found(3)
+    cluster.bootstrap(3)
     client = cluster.client()
     client.put("a", "1")
     cluster.nodes[0].stop(9)
@@ -173,7 +173,7 @@ def test_request_fails_over_to_next_endpoint(cluster):
 
 
 def test_lost_quorum_raises_no_quorum_error(cluster):
-    cluster.found(2)
+    cluster.bootstrap(2)
     cluster.nodes[1].stop(9)
     client = cluster.client(cluster.nodes[0], timeout=3)
     cluster.await_no_leader(cluster.nodes[0])
@@ -194,7 +194,7 @@ def test_stopped_member_is_unreachable(cluster):
 
 
 def test_certificate_from_another_ca_is_rejected(cluster, tmp_path):
-    cluster.found(1)
+    cluster.bootstrap(1)
     foreign = signing.Authority(tmp_path / "foreign").issue("root")
     mixed = pem_files.TLSFiles(cluster.tls.ca, foreign.cert, foreign.key)
     with (
@@ -210,7 +210,7 @@ def test_certificate_from_another_ca_is_rejected(cluster, tmp_path):
 
 
 def test_full_database_raises_nospace_alarm(cluster):
-    cluster.found(1, quota_bytes=16 * 1024 * 1024)
+    cluster.bootstrap(1, quota_bytes=16 * 1024 * 1024)
     client = cluster.client()
     with pytest.raises(errors.NoSpaceError):
         for _ in range(40):
@@ -225,7 +225,7 @@ def test_full_database_raises_nospace_alarm(cluster):
 
 
 def test_peer_url_update_is_idempotent(cluster):
-    cluster.found(3)
+    cluster.bootstrap(3)
     client = cluster.client()
     member = client.members().members[2]
     assert client.update_peer_urls(member.id, [f"https://127.0.0.1:{closed_port()}"])
@@ -235,7 +235,7 @@ def test_peer_url_update_is_idempotent(cluster):
 
 def test_two_members_can_swap_addresses(cluster):
     """DHCP can swap addresses after a power cut, but etcd requires unique peer URLs."""
-    cluster.found(3)
+    cluster.bootstrap(3)
     client = cluster.client()
     _, one, other = client.members().members
     with pytest.raises(errors.RefusedError, match="already registered"):
@@ -247,13 +247,13 @@ def test_two_members_can_swap_addresses(cluster):
 
 
 def test_ipv6_endpoint_works(cluster):
-    cluster.found(1, host="::1")
+    cluster.bootstrap(1, host="::1")
     client = cluster.client()
     assert client.members().members[0].client_urls[0].startswith("https://[::1]:")
 
 
 def test_auth_allows_root_and_rejects_others(cluster):
-    cluster.found(1)
+    cluster.bootstrap(1)
     client = cluster.client()
     assert client.auth_enabled() is False
     for command in (
@@ -281,7 +281,7 @@ def test_auth_allows_root_and_rejects_others(cluster):
 
 
 def test_health_reflects_the_loss_of_members(cluster):
-    cluster.found(3)
+    cluster.bootstrap(3)
     client = cluster.client(timeout=3)
     well = health.check_health(client, quota=8 * 1024**3, certificate_days={"server": 9})
     assert well.healthy, well.to_text()

@@ -18,7 +18,7 @@ from etcd.server import config as etcd_config
 from etcd.server import service
 from etcd.server.config import InitialClusterState
 from tls import certificate, pem_files, store
-from tls.ca import Authorities, Authority, Pair, Usage
+from tls.ca import CA, ClusterCAs, Pair, Usage
 
 LOOPBACK = ("127.0.0.1", "localhost")
 
@@ -28,8 +28,8 @@ class Served:
 
     def __init__(self, cluster: etcd_cluster.Cluster) -> None:
         self.cluster = cluster
-        self.ours = Authorities.create("etcd")
-        self.outside = Authority.create("outside CA")
+        self.ours = ClusterCAs.create("etcd")
+        self.outside = CA.create("outside CA")
         self.disk = store.Store(cluster.folder / "unit", owner=None)
         root = cluster.folder / "unit"
         self._publish("peer", self.ours.peer.sign("etcd-0", LOOPBACK), self.ours.peer.ca)
@@ -58,7 +58,7 @@ class Served:
     def tls(self, name: str) -> pem_files.TLSFiles:
         return etcd_config.tls_files(name, self.cluster.folder / "unit")
 
-    def of(self, signer: Authority, common_name: str) -> pem_files.TLSFiles:
+    def of(self, signer: CA, common_name: str) -> pem_files.TLSFiles:
         """Return the TLS files of a client that `signer` signed and that trusts both CAs."""
         disk = store.Store(self.cluster.folder / f"{common_name}-{signer.fingerprint[:8]}", None)
         pair = signer.sign(common_name, (), Usage.CLIENT)

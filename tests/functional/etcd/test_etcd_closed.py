@@ -21,7 +21,7 @@ from etcd.server import config as etcd_config
 from etcd.server import service
 from support import waiting
 from tls import pem_files, store
-from tls.ca import Authorities, Pair, Usage
+from tls.ca import ClusterCAs, Pair, Usage
 
 LOOPBACK = ("127.0.0.1",)
 REFUSED = r"alert (bad certificate|unknown ca)|alert certificate|reset by peer|EOF"
@@ -31,7 +31,7 @@ class Restored:
     """Three members restored from one snapshot, with the certificates that the charm makes."""
 
     def __init__(self, cluster: etcd_cluster.Cluster, bump: int = 0) -> None:
-        self.ours = Authorities.create("etcd")
+        self.ours = ClusterCAs.create("etcd")
         self.cluster = cluster
         self.nodes: list[etcd_cluster.Node] = []
         disk = store.Store(cluster.folder / "units", owner=None)
@@ -98,7 +98,7 @@ class Restored:
 
 @pytest.fixture
 def restored(cluster):
-    cluster.found(1)
+    cluster.bootstrap(1)
     online = cluster.client()
     for number in range(10):
         online.put(f"key-{number}", "before")

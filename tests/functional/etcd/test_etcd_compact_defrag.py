@@ -17,7 +17,7 @@ def fill(online, mebibytes: int) -> None:
 def test_defrag_frees_space_and_handles_leader_last(
     cluster,
 ):
-    cluster.found(3)
+    cluster.bootstrap(3)
     online = cluster.client()
     online.put("kept", "1")
     fill(online, 8)
@@ -33,13 +33,13 @@ def test_defrag_frees_space_and_handles_leader_last(
 
 
 def test_defrag_works_on_a_single_member(cluster):
-    cluster.found(3)
+    cluster.bootstrap(3)
     (done,) = compact_defrag.defragment(cluster.client(), "etcd-1")
     assert done.member.name == "etcd-1"
 
 
 def test_compact_rejects_invalid_revision(cluster):
-    cluster.found(1)
+    cluster.bootstrap(1)
     online = cluster.client()
     for number in range(5):
         online.put("a", str(number))
@@ -52,7 +52,7 @@ def test_compact_rejects_invalid_revision(cluster):
 
 
 def test_defrag_is_rejected_while_a_member_is_dead(cluster):
-    cluster.found(3)
+    cluster.bootstrap(3)
     cluster.nodes[2].stop()
     online = cluster.client(*cluster.nodes[:2])
     with pytest.raises(membership.OperatorError, match=r"Nothing was defragmented.*etcd-2"):
@@ -60,7 +60,7 @@ def test_defrag_is_rejected_while_a_member_is_dead(cluster):
 
 
 def test_defrag_is_rejected_while_cluster_has_a_learner(cluster):
-    cluster.found(1)
+    cluster.bootstrap(1)
     online = cluster.client()
     online.add_learner([cluster.node().peer_url])
     with pytest.raises(membership.OperatorError, match="is a learner"):
@@ -68,7 +68,7 @@ def test_defrag_is_rejected_while_cluster_has_a_learner(cluster):
 
 
 def test_defrag_is_rejected_during_a_snapshot(cluster, tmp_path):
-    cluster.found(1)
+    cluster.bootstrap(1)
     online, other = cluster.client(), cluster.client()
     fill(online, 8)
     refusals: list[str] = []
@@ -85,7 +85,7 @@ def test_defrag_is_rejected_during_a_snapshot(cluster, tmp_path):
 
 
 def test_defrag_is_rejected_during_a_backup(cluster):
-    cluster.found(1)
+    cluster.bootstrap(1)
 
     def held(_):
         return contextlib.nullcontext(False)
@@ -95,7 +95,7 @@ def test_defrag_is_rejected_during_a_backup(cluster):
 
 
 def test_defrag_stops_when_a_member_fails(cluster):
-    cluster.found(3)
+    cluster.bootstrap(3)
     online = cluster.client()
     order = sorted(online.members().members, key=lambda m: (m.id == online.leader(), m.name))
     last = next(node for node in cluster.nodes if node.name == order[-1].name)

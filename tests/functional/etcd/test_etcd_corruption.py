@@ -33,7 +33,7 @@ def corrupt_value(cluster, node) -> None:
 
 def start_with_alarm(cluster, count: int, *corrupt: int):
     """Start a cluster with some corrupt members, and an alarm that names none of them."""
-    cluster.found(count)
+    cluster.bootstrap(count)
     client = cluster.client()
     client.put("kept", VALUE)
     for number in corrupt:
@@ -77,7 +77,9 @@ def test_no_member_is_marked_corrupt_while_one_is_unreachable(cluster):
 
 @pytest.mark.parametrize(("corrupt", "started", "differs"), [(0, 1, 1), (1, 1, 2)])
 def test_startup_check_counts_differing_peers(cluster, corrupt, started, differs):
-    cluster.found(3, snapshot_count=10)  # at start-up, etcd reads its peers from a raft snapshot
+    cluster.bootstrap(
+        3, snapshot_count=10
+    )  # at start-up, etcd reads its peers from a raft snapshot
     client = cluster.client()
     for _ in range(40):
         client.put("kept", VALUE)

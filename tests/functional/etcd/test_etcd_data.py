@@ -35,7 +35,7 @@ BAD_WAL = FailureKind.BAD_WAL
 @pytest.fixture
 def one(cluster):
     """A one-member cluster with 30 keys."""
-    cluster.found(1)
+    cluster.bootstrap(1)
     client = cluster.client()
     for number in range(30):
         client.put(f"key-{number:02}", f"value-{number}")
@@ -96,7 +96,7 @@ def test_only_complete_records_count_in_partly_written_wal(one):
 
 
 def test_data_of_lagging_follower_ranks_below_the_others(cluster):
-    cluster.found(3)
+    cluster.bootstrap(3)
     cluster.nodes[2].stop()
     client = cluster.client(*cluster.nodes[:2])
     for number in range(20):
@@ -148,16 +148,18 @@ def online_at(client, revision):
 
 def test_restored_members_form_one_cluster(one):
     path = taken(one)
-    founders = [etcd_cluster.Node(f"etcd-{i}", one.folder / f"new-{i}", one.tls) for i in range(2)]
-    one.nodes += founders
-    listed = ",".join(f"{n.name}={n.peer_url}" for n in founders)
-    for node in founders:
+    initial_members = [
+        etcd_cluster.Node(f"etcd-{i}", one.folder / f"new-{i}", one.tls) for i in range(2)
+    ]
+    one.nodes += initial_members
+    listed = ",".join(f"{n.name}={n.peer_url}" for n in initial_members)
+    for node in initial_members:
         snapshot.restore(path, node.data_dir, node.name, listed, "t-9", node.peer_url)
         node.start(initial_cluster=listed, token="t-9")
-    one.await_healthy(nodes=founders)
-    client = one.client(*founders)
+    one.await_healthy(nodes=initial_members)
+    client = one.client(*initial_members)
     assert len(client.members().members) == 2
-    hashes = {client.hash_kv(n.client_url, client.revision()).hash for n in founders}
+    hashes = {client.hash_kv(n.client_url, client.revision()).hash for n in initial_members}
     assert len(hashes) == 1
 
 
@@ -269,7 +271,7 @@ def test_database_file_of_a_member_is_restored_only_if_allowed(one):
 
 
 def test_salvage_keeps_acknowledged_writes(cluster):
-    cluster.found(3)
+    cluster.bootstrap(3)
     client = cluster.client()
     for number in range(50):
         client.put(f"{number}", "x")
@@ -297,7 +299,7 @@ def test_salvage_reports_damaged_database(one):
 
 
 def test_restored_alarms_can_be_disarmed(cluster):
-    cluster.found(1, quota_bytes=16 * 1024 * 1024)
+    cluster.bootstrap(1, quota_bytes=16 * 1024 * 1024)
     client = cluster.client()
     with pytest.raises(errors.NoSpaceError):
         for _ in range(40):
@@ -323,7 +325,7 @@ def test_bbolt_reader_agrees_with_etcd(one):
 
 
 def test_exit_caused_by_member_removal_is_recognised(cluster):
-    cluster.found(2)
+    cluster.bootstrap(2)
     joined = cluster.join()
     client = cluster.client(*cluster.nodes[:2])
     member = next(m for m in client.members().members if m.name == joined.name)
@@ -389,7 +391,7 @@ def test_exit_caused_by_any_damaged_wal_byte_is_recognised(one):
 
 @pytest.mark.parametrize("damage", ["no log", "a gap", "no database", "an old database"])
 def test_missing_or_outdated_file_is_recognised_as_damage(cluster, damage):
-    cluster.found(1, snapshot_count=10, quota_bytes=2**30)
+    cluster.bootstrap(1, snapshot_count=10, quota_bytes=2**30)
     node, client = cluster.nodes[0], cluster.client()
     old = None
     for number in range(60):
@@ -507,7 +509,7 @@ def ended(node: etcd_cluster.Node) -> Failure:
 
 @pytest.mark.parametrize("keys", [0, 1, 30, 300])
 def test_own_revision_bump_matches_etcdutl(cluster, keys):
-    cluster.found(1)
+    cluster.bootstrap(1)
     client = cluster.client()
     batch = "x" * 2000
     for number in range(keys):
@@ -602,7 +604,7 @@ def test_restore_works_at_highest_safe_revision(one):
 
 def test_member_that_failed_to_join_counts_as_having_no_data(cluster, tmp_path):
     """etcd creates an empty database before it learns that the member list has changed."""
-    cluster.found(1)
+    cluster.bootstrap(1)
     root = DataRoot(tmp_path / "root", owner=None)
     root.ensure()
     stamp = Stamp("t-1", 1, None, "etcd-1")
@@ -618,7 +620,7 @@ def test_member_that_failed_to_join_counts_as_having_no_data(cluster, tmp_path):
 
 
 def test_database_without_wal_counts_as_data(cluster, tmp_path):
-    cluster.found(1)
+    cluster.bootstrap(1)
     cluster.client().put("kept", "value")
     cluster.nodes[0].stop()
     root = DataRoot(tmp_path / "root", owner=None)

@@ -23,7 +23,7 @@ from keeper import fencing
 from keeper.fencing import FenceGuard, KnownPeers
 from support import keeper_config, waiting
 from tls import ca, generation_uri, pem_files, store
-from tls.ca import Authority
+from tls.ca import CA
 from tls.generation_uri import GenerationId
 
 TOKENS = ("0123456789abcdef", "fedcba9876543210")
@@ -36,7 +36,7 @@ class Members:
         self.cluster, self.folder, self.ca = cluster, folder, ca
         self.disks: list[store.Store] = []
 
-    def found(self, count: int, number: int, token: str) -> list[etcd_cluster.Node]:
+    def bootstrap(self, count: int, number: int, token: str) -> list[etcd_cluster.Node]:
         nodes = []
         for _ in range(count):
             disk = store.Store(self.folder / f"tls-{len(self.disks)}", owner=None)
@@ -74,11 +74,11 @@ class Members:
 
 @pytest.fixture
 def members(cluster, tmp_path) -> Members:
-    return Members(cluster, tmp_path, Authority.create("peer CA"))
+    return Members(cluster, tmp_path, CA.create("peer CA"))
 
 
 def test_peer_certificates_name_the_generation(members, cluster):
-    nodes = members.found(3, 1, TOKENS[0])
+    nodes = members.bootstrap(3, 1, TOKENS[0])
     online = cluster.client()
     assert len(online.members().members) == 3
     first = GenerationId.of(1, TOKENS[0])
@@ -114,7 +114,7 @@ def _refused_handshakes(node) -> list[str]:
 def test_old_majority_stops_when_it_finds_a_later_generation(
     members, cluster, tmp_path, rotations
 ):
-    old = members.found(3, 1, TOKENS[0])
+    old = members.bootstrap(3, 1, TOKENS[0])
     survivor = old[0].peer_url
     guards, roots = [], {}
     for index in (1, 2):
@@ -166,9 +166,9 @@ def test_old_majority_stops_when_it_finds_a_later_generation(
 
 
 def test_untrusted_peer_cannot_fence_members(members, cluster, tmp_path):
-    members.found(1, 1, TOKENS[0])
-    other = Members(cluster, tmp_path / "other", Authority.create("another peer CA"))
-    (stranger,) = other.found(1, 9, TOKENS[1])
+    members.bootstrap(1, 1, TOKENS[0])
+    other = Members(cluster, tmp_path / "other", CA.create("another peer CA"))
+    (stranger,) = other.bootstrap(1, 9, TOKENS[1])
     assert generation_uri.probe_peers([stranger.peer_url], members.peer(0)) == {}
 
 
@@ -178,8 +178,8 @@ def test_members_form_cluster_after_many_ca_rotations_and_reject_retired_ca(memb
     oldest_linked = members.ca
     for _ in range(ca.MAX_LINKS - 1):
         members.rotate()
-    members.rotate(until=Stage.SHOW)
-    nodes = members.found(2, 1, TOKENS[0])
+    members.rotate(until=Stage.PRESENT)
+    nodes = members.bootstrap(2, 1, TOKENS[0])
     urls = [node.peer_url for node in nodes]
     assert len(generation_uri.probe_peers(urls, members.peer(0))) == 2
     assert not [error for node in nodes for error in _refused_handshakes(node)]
@@ -193,7 +193,7 @@ def test_members_form_cluster_after_many_ca_rotations_and_reject_retired_ca(memb
 
     # The holder of a retired CA's key can neither fence the members nor connect to them.
     retired = Members(cluster, members.folder / "retired", oldest_linked)
-    (old,) = retired.found(1, 9, TOKENS[1])
+    (old,) = retired.bootstrap(1, 9, TOKENS[1])
     assert generation_uri.probe_peers([old.peer_url], members.peer(0)) == {}
     assert generation_uri.probe_peers(urls[:1], retired.peer(0)) == {
         urls[0]: GenerationId.of(1, TOKENS[0])

@@ -67,7 +67,7 @@ def held(cluster, tmp_path, monkeypatch):
     monkeypatch.setattr(etcd_config, "CRL", tmp_path / "revoked.crl")
     monkeypatch.setattr(hold, "CONFIG", tmp_path / "held.conf.yaml")
     monkeypatch.setattr(hold, "CRL_LINK", tmp_path / "clients.crl")
-    cluster.found(1)
+    cluster.bootstrap(1)
     cluster.client().put("key", "before")
     made = Held(cluster)
     yield made

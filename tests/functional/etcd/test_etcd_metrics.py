@@ -42,7 +42,7 @@ probe of a peer, or the charm's first report of the unit's status to the keeper.
 @pytest.fixture
 def three(cluster, tmp_path):
     """An exporter for the first of three members."""
-    cluster.found(3)
+    cluster.bootstrap(3)
     made = serve(cluster, tmp_path)
     yield made
     made.close()

@@ -49,11 +49,11 @@ BOUNDS = {
 
 @pytest.mark.parametrize("bound", BOUNDS)
 def test_etcd_starts_with_options_at_their_limits(cluster, bound):
-    cluster.found(1, **BOUNDS[bound])
+    cluster.bootstrap(1, **BOUNDS[bound])
 
 
 def test_idle_watch_gets_progress_notifications(cluster):
-    cluster.found(1, watch_progress=1, gateway=True)
+    cluster.bootstrap(1, watch_progress=1, gateway=True)
     node = cluster.nodes[0]
     at = urllib.parse.urlsplit(node.client_url)
     tls = https.context(cluster.tls.ca, cluster.tls.cert, cluster.tls.key)

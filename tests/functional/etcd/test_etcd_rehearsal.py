@@ -29,7 +29,7 @@ RELEASES = {
 
 def tried(cluster: etcd_cluster.Cluster, program: pathlib.Path, folder: pathlib.Path) -> str:
     """Dry-run a release on a follower in a three-member cluster that has taken writes."""
-    cluster.found(3)
+    cluster.bootstrap(3)
     node = cluster.nodes[1]
     online = cluster.client(node)
     for number in range(20):
@@ -55,7 +55,7 @@ def test_dry_run_skips_raft_snapshots_newer_than_copied_database(
     cluster: etcd_cluster.Cluster, etcd: pathlib.Path, tmp_path: pathlib.Path
 ):
     """Copying a large database takes minutes, in which a busy member takes raft snapshots."""
-    cluster.found(1, snapshot_count=10)
+    cluster.bootstrap(1, snapshot_count=10)
     node, online, taken = cluster.nodes[0], cluster.client(), tmp_path / "taken.db"
     for number in range(25):
         online.put(f"key-{number}", "value")
@@ -121,7 +121,7 @@ def test_stale_learner_records_are_found(monkeypatch: pytest.MonkeyPatch, tmp_pa
         pytest.skip("the distribution's etcd has no such fault")
     monkeypatch.setattr(service, "INSTALLED", early)
     with contextlib.closing(etcd_cluster.Cluster(tmp_path)) as cluster:
-        cluster.found(1)
+        cluster.bootstrap(1)
         cluster.join()
         cluster.join()
         online = cluster.client(cluster.nodes[0])
@@ -149,7 +149,7 @@ def test_upgrade_to_3_7_needs_raft_snapshot(
 ):
     monkeypatch.setattr(service, "INSTALLED", release((3, 5)))
     with contextlib.closing(etcd_cluster.Cluster(tmp_path)) as cluster:
-        cluster.found(3)
+        cluster.bootstrap(3)
         cluster.client().put("key", "value")
         restarted(monkeypatch, cluster, release((3, 6)))
         node = cluster.nodes[1]
@@ -174,7 +174,7 @@ def test_idle_cluster_can_be_downgraded(
 ):
     monkeypatch.setattr(service, "INSTALLED", release(runs))
     with contextlib.closing(etcd_cluster.Cluster(tmp_path)) as cluster:
-        cluster.found(3)
+        cluster.bootstrap(3)
         online, node = cluster.client(), cluster.nodes[1]
         online.put("key", "value")
         taken, program = tmp_path / "taken.db", release(to) / "etcd"
@@ -214,7 +214,7 @@ def test_v2_keys_block_upgrade_to_3_6(monkeypatch: pytest.MonkeyPatch, tmp_path:
     with contextlib.closing(etcd_cluster.Cluster(tmp_path)) as cluster:
         with monkeypatch.context() as by_hand:
             by_hand.setattr(etcd_config, "render", lambda *a: f"{render(*a)}enable-v2: true\n")
-            (node,) = cluster.found(1).nodes
+            (node,) = cluster.bootstrap(1).nodes
         tls = https.context(cluster.tls.ca, cluster.tls.cert, cluster.tls.key)
         put = urllib.request.Request(f"{node.client_url}/v2/keys/old", b"value=1", method="PUT")
         urllib.request.urlopen(put, context=tls, timeout=waiting.TIMEOUT).close()

@@ -22,7 +22,7 @@ MOMENTS = int(os.environ.get("MOMENTS", "3"))
 
 @pytest.fixture
 def history(cluster):
-    cluster.found(1)
+    cluster.bootstrap(1)
     played = recorded_history.History(cluster, seed=MOMENTS)
     played.play(300 + 10 * MOMENTS, MOMENTS)
     return played
@@ -119,7 +119,7 @@ def check(cluster, client, node, history, state, older) -> None:
 
 def test_offline_hash_matches_etcd_after_all_keys_are_deleted(cluster):
     """A wrong hash would make every later point in time fail its verification."""
-    cluster.found(1)
+    cluster.bootstrap(1)
     client, path = cluster.client(), cluster.folder / "taken.db"
     kept = [client.put(f"key-{number % 3}", "x") for number in range(6)][-1]
     gone = [client.delete(f"key-{number}") for number in range(3)]

@@ -17,7 +17,7 @@ from etcd.client.api import Client
 from etcd.server.config import InitialClusterState
 from support import waiting
 from tls import certificate, generation_uri, pem_files, revocation, store
-from tls.ca import Authority, Usage
+from tls.ca import CA, Usage
 
 if TYPE_CHECKING:
     import pathlib
@@ -28,7 +28,7 @@ class Trust:
     """A CA, the certificates that it signed, and its CRL."""
 
     folder: pathlib.Path
-    signer: Authority = dataclasses.field(default_factory=lambda: Authority.create("CA"))
+    signer: CA = dataclasses.field(default_factory=lambda: CA.create("CA"))
 
     def issue(self, name: str, usage: Usage = Usage.BOTH) -> pem_files.TLSFiles:
         pair = self.signer.sign(name, ("127.0.0.1", "localhost"), usage)
@@ -61,7 +61,7 @@ def reaches(url: str, tls: pem_files.TLSFiles, seconds: float = 3.0) -> bool:
     return False
 
 
-def found(cluster, trust: Trust, *shown: pem_files.TLSFiles) -> list:
+def bootstrap(cluster, trust: Trust, *shown: pem_files.TLSFiles) -> list:
     """Bootstrap a cluster with one member for each certificate."""
     for tls in shown:
         node = cluster.node()
@@ -79,7 +79,7 @@ def test_revocation_needs_no_restart(cluster, trust):
     stays, leaves = (trust.issue(n, Usage.CLIENT) for n in ("stays", "leaves"))
     server = trust.issue("etcd-0")
     cluster.tls = stays
-    (node,) = found(cluster, trust, server)
+    (node,) = bootstrap(cluster, trust, server)
     assert reaches(node.client_url, leaves)
     trust.revoke(leaves)
     assert not reaches(node.client_url, leaves)
@@ -92,7 +92,7 @@ def test_peers_reject_a_revoked_member(cluster, trust):
     admin = trust.issue("root", Usage.CLIENT)
     cluster.tls = admin
     tls = [trust.issue(f"etcd-{n}") for n in range(3)]
-    nodes = found(cluster, trust, *tls)
+    nodes = bootstrap(cluster, trust, *tls)
     leaver = nodes[2]
     online = cluster.client(*nodes[:2])
     gone = next(m for m in online.members().members if m.name == leaver.name)

@@ -32,7 +32,7 @@ from relations import certificates
 from relations.peer import network
 from support import waiting
 from tls import pem_files, store
-from tls.ca import Authorities, Usage
+from tls.ca import ClusterCAs, Usage
 
 pytestmark = pytest.mark.slow
 
@@ -48,7 +48,7 @@ class Juju:
     """A fake peer relation that holds only the CAs."""
 
     def __init__(self) -> None:
-        self.own = Authorities.create("etcd")
+        self.own = ClusterCAs.create("etcd")
 
     def __getattr__(self, name: str) -> Any:
         """Return a method that discards writes, and reads an empty databag."""
@@ -57,7 +57,7 @@ class Juju:
         }  # fmt: skip
         return lambda *_: values.get(name)
 
-    def authorities(self) -> Authorities:
+    def authorities(self) -> ClusterCAs:
         return self.own
 
     ensure_authorities = authorities
@@ -269,7 +269,7 @@ def test_old_client_certificates_work_during_ca_overlap(cluster, units, tmp_path
     with Client(endpoints, old) as first:
         stages = rotate(cluster, units, "client")
         for stage in stages:
-            if stage is Stage.SHOW:
+            if stage is Stage.PRESENT:
                 break  # The overlap has ended.
     assert first.done > 20
     assert not first.failed

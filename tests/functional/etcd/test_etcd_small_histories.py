@@ -38,7 +38,7 @@ WRITES = st.dictionaries(
 @pytest.fixture(scope="module")
 def member(etcd, tmp_path_factory):
     with contextlib.closing(etcd_cluster.Cluster(tmp_path_factory.mktemp("small"))) as made:
-        yield made.found(1)
+        yield made.bootstrap(1)
 
 
 class Played:

@@ -52,7 +52,7 @@ def freeze(node) -> None:
 
 
 def test_client_reconnects_without_back_off(cluster):
-    (node,) = cluster.found(1).nodes
+    (node,) = cluster.bootstrap(1).nodes
     client = cluster.client()
     assert client.create("/a", "1")
     node.stop(signal.SIGKILL)
@@ -66,7 +66,7 @@ def test_client_reconnects_without_back_off(cluster):
 
 
 def test_idle_client_survives_a_restart(cluster):
-    (node,) = cluster.found(1).nodes
+    (node,) = cluster.bootstrap(1).nodes
     client = cluster.client()
     revision = client.put("/a", "1")
     node.stop()
@@ -77,7 +77,7 @@ def test_idle_client_survives_a_restart(cluster):
 
 @pytest.mark.slow
 def test_error_type_changes_as_members_are_lost(cluster):
-    cluster.found(3)
+    cluster.bootstrap(3)
     cluster.nodes[0].stop(signal.SIGKILL)
     patient = cluster.client(timeout=20)  # An election may be needed.
     assert [m.healthy for m in patient.observe().members] == [False, True, True]
@@ -95,7 +95,7 @@ def test_error_type_changes_as_members_are_lost(cluster):
 
 
 def test_frozen_member_times_out(cluster):
-    (node,) = cluster.found(1).nodes
+    (node,) = cluster.bootstrap(1).nodes
     client = cluster.client(timeout=1)
     client.status()
     freeze(node)
@@ -108,7 +108,7 @@ def test_frozen_member_times_out(cluster):
 
 
 def test_transaction_skips_an_unresponsive_endpoint(cluster):
-    (node,) = cluster.found(1).nodes
+    (node,) = cluster.bootstrap(1).nodes
     with socket.create_server(("127.0.0.1", 0)) as silent:
         endpoints = [f"127.0.0.1:{silent.getsockname()[1]}", node.client_url]
         with Client(endpoints, cluster.tls, timeout=4) as client:
@@ -116,7 +116,7 @@ def test_transaction_skips_an_unresponsive_endpoint(cluster):
 
 
 def test_conditional_writes_and_leases_work(cluster):
-    client = cluster.found(1).client()
+    client = cluster.bootstrap(1).client()
     lease = client.grant(600)
     revision = client.create("/a", "1", lease)
     assert not client.delete_if_unchanged("/a", revision - 1)
@@ -128,7 +128,7 @@ def test_conditional_writes_and_leases_work(cluster):
 
 
 def test_polling_auth_status_writes_no_raft_entry(cluster):
-    client = cluster.found(1).client()
+    client = cluster.bootstrap(1).client()
     assert not client.auth_enabled()
     before = client.status().raft_index
     assert not any(client.auth_enabled() for _ in range(20))
@@ -137,7 +137,7 @@ def test_polling_auth_status_writes_no_raft_entry(cluster):
 
 
 def test_client_reloads_replaced_certificates(cluster, tmp_path):
-    (node,) = cluster.found(1).nodes
+    (node,) = cluster.bootstrap(1).nodes
     files = signing.Authority(tmp_path / "previous").issue("root")
     with Client([node.client_url], files) as client:
         with pytest.raises(errors.UnreachableError, match="not trusted"):
@@ -148,7 +148,7 @@ def test_client_reloads_replaced_certificates(cluster, tmp_path):
 
 
 def test_unusable_tls_files_raise_charm_error(cluster, tmp_path):
-    (node,) = cluster.found(1).nodes
+    (node,) = cluster.bootstrap(1).nodes
     (tmp_path / "empty").write_bytes(b"")
     (tmp_path / "garbage").write_bytes(b"not PEM")
     for name in ("missing", "empty", "garbage"):
@@ -171,11 +171,11 @@ def test_unusable_tls_files_raise_charm_error(cluster, tmp_path):
 )
 def test_intermediate_ca_is_trusted_without_its_root(cluster, tmp_path, make_key):
     """Some certificate providers send their intermediate CA without the root above it."""
-    node, key = cluster.found(1).nodes[0], make_key()
+    node, key = cluster.bootstrap(1).nodes[0], make_key()
     name = x509.Name.from_rfc4514_string("CN=intermediate")
     leaf = x509.load_pem_x509_certificate(node.tls.cert.read_bytes())
     alt_names = leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    root = serialization.load_pem_private_key(ca.Authority.create("root").key, None)
+    root = serialization.load_pem_private_key(ca.CA.create("root").key, None)
 
     def sign(subject, public_key, issuer, signer, extension) -> bytes:
         now, day = datetime.datetime.now(datetime.timezone.utc), datetime.timedelta(days=1)
@@ -198,7 +198,7 @@ def test_intermediate_ca_is_trusted_without_its_root(cluster, tmp_path, make_key
 
 
 def test_proxy_variables_are_ignored(cluster):
-    cluster.found(1)
+    cluster.bootstrap(1)
     with socket.create_server(("127.0.0.1", 0)) as proxy:
         address = f"http://127.0.0.1:{proxy.getsockname()[1]}"
         names = ("grpc_proxy", "https_proxy", "http_proxy", "HTTPS_PROXY")
@@ -210,7 +210,7 @@ def test_proxy_variables_are_ignored(cluster):
 
 
 def test_subprocesses_can_start_while_requests_run(cluster):
-    cluster.found(1)
+    cluster.bootstrap(1)
     script = """
 client = Client([url], tls)
 reads = threading.Thread(target=lambda: [client.revision() for _ in range(300)])
@@ -224,7 +224,7 @@ reads.join()
 
 def test_client_leaves_no_python_threads(cluster):
     """A thread that is still running would delay the exit of a hook."""
-    cluster.found(1)
+    cluster.bootstrap(1)
     script = """
 client = Client([url], tls)
 client.observe()

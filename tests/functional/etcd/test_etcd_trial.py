@@ -110,7 +110,7 @@ def test_forged_ready_message_is_ignored(forged):
 
 def test_ports_of_running_etcd_are_accepted_even_if_not_recorded(cluster, tmp_path, monkeypatch):
     """The systemd unit of the first charm release did not record where etcd listens."""
-    node = cluster.found(1).nodes[0]
+    node = cluster.bootstrap(1).nodes[0]
     assert "another program" in config_check.find_problem(node.config, tmp_path / "trial")
     monkeypatch.setattr(service, "pids", lambda: [node.process.pid])
     assert listeners.urls() == {node.client_url, node.peer_url}

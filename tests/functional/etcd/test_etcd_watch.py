@@ -43,7 +43,7 @@ def poll_until(watched: ClusterMonitor, triggered: list[str]) -> None:
 
 
 def test_raising_and_clearing_an_alarm_each_trigger_one_hook(cluster, tmp_path):
-    cluster.found(1)
+    cluster.bootstrap(1)
     online = cluster.client()
     watched, triggered = watch(cluster.nodes[0], tmp_path)
     watched.poll()
@@ -62,7 +62,7 @@ def test_raising_and_clearing_an_alarm_each_trigger_one_hook(cluster, tmp_path):
 
 
 def test_lost_quorum_triggers_hook(cluster, tmp_path):
-    cluster.found(2)
+    cluster.bootstrap(2)
     watched, triggered = watch(cluster.nodes[0], tmp_path)
     cluster.nodes[1].stop()
     poll_until(watched, triggered)
@@ -70,7 +70,7 @@ def test_lost_quorum_triggers_hook(cluster, tmp_path):
 
 def test_losing_and_regaining_a_machine_each_trigger_a_hook(cluster, tmp_path):
     """A paused process looks like a dead machine to its clients."""
-    cluster.found(3)
+    cluster.bootstrap(3)
     watched, triggered = watch(cluster.nodes[0], tmp_path)
     watched.poll()
     watched.poll()
@@ -96,7 +96,7 @@ def test_losing_and_regaining_a_machine_each_trigger_a_hook(cluster, tmp_path):
 
 
 def test_member_that_never_started_is_not_reported_unreachable(cluster, tmp_path):
-    cluster.found(1)
+    cluster.bootstrap(1)
     cluster.client().add_learner([cluster.node().peer_url])
     watched, triggered = watch(cluster.nodes[0], tmp_path, leads=True)
     for _ in range(4):
@@ -108,7 +108,7 @@ def test_member_that_never_started_is_not_reported_unreachable(cluster, tmp_path
 
 
 def test_leader_triggers_repeated_hooks_while_member_is_unreachable(cluster, tmp_path):
-    cluster.found(3)
+    cluster.bootstrap(3)
     watched, triggered = watch(cluster.nodes[0], tmp_path, leads=True)
     cluster.nodes[1].stop()
     poll_until(watched, triggered)
@@ -120,7 +120,7 @@ def config_of(watched: ClusterMonitor) -> keeper_files.Config:
 
 
 def test_missing_local_member_triggers_no_hook(cluster, tmp_path):
-    cluster.found(1)
+    cluster.bootstrap(1)
     watched, triggered = watch(cluster.nodes[0], tmp_path)
     cluster.nodes[0].stop()
     watched.poll()

@@ -36,7 +36,7 @@ def drain(responses) -> None:
 @pytest.mark.parametrize("begun", ["before", "after"])
 def test_late_reader_gets_every_change(cluster, monkeypatch, begun):
     monkeypatch.setattr(watch_stream, "_WINDOW", 256 << 10)
-    (node,) = cluster.found(1).nodes
+    (node,) = cluster.bootstrap(1).nodes
     client = cluster.client()
     values = [os.urandom(size) for size in (0, 1, 16 << 10, 1 << 20, *[100] * 50) * 3]
     chain, rows = ContinuityChecker(client.members().cluster_id, 1), []
@@ -52,7 +52,7 @@ def test_late_reader_gets_every_change(cluster, monkeypatch, begun):
 
 
 def test_slow_reader_causes_no_timeout(cluster, monkeypatch):
-    (node,) = cluster.found(1).nodes
+    (node,) = cluster.bootstrap(1).nodes
     client = cluster.client()
     chain = ContinuityChecker(client.members().cluster_id, 1)
     client.put("first", "x")
@@ -67,7 +67,7 @@ def test_slow_reader_causes_no_timeout(cluster, monkeypatch):
 
 def test_watch_waits_for_its_first_revision(cluster, monkeypatch):
     """Probes are sent so often that some are still unanswered when the first write arrives."""
-    (node,) = cluster.found(1).nodes
+    (node,) = cluster.bootstrap(1).nodes
     client = cluster.client()
     chain = ContinuityChecker(client.members().cluster_id, 1)
     monkeypatch.setattr(watch_stream, "_PROBE_INTERVAL", 0.001)
@@ -81,7 +81,7 @@ def test_watch_waits_for_its_first_revision(cluster, monkeypatch):
 @pytest.mark.parametrize("wanted", [0.3, 2.3])
 def test_progress_response_is_requested_at_the_given_time(cluster, monkeypatch, wanted):
     """The request is also on time if a regular probe comes before it."""
-    (node,) = cluster.found(1).nodes
+    (node,) = cluster.bootstrap(1).nodes
     monkeypatch.setattr(watch_stream, "_PROBE_INTERVAL", 2.0)
     with contextlib.closing(watch_stream.WatchStream(node.client_url, cluster.tls, 2)) as stream:
         responses = iter(stream)
@@ -94,7 +94,7 @@ def test_progress_response_is_requested_at_the_given_time(cluster, monkeypatch, 
 
 
 def test_frozen_member_ends_the_watch(cluster, monkeypatch):
-    (node,) = cluster.found(1).nodes
+    (node,) = cluster.bootstrap(1).nodes
     with watched(cluster.client(), node) as responses:
         next(responses)
         monkeypatch.setattr(watch_stream, "_TIMEOUT", 2.0)
@@ -104,7 +104,7 @@ def test_frozen_member_ends_the_watch(cluster, monkeypatch):
 
 
 def test_killed_member_ends_the_watch(cluster):
-    (node,) = cluster.found(1).nodes
+    (node,) = cluster.bootstrap(1).nodes
     client = cluster.client()
     with watched(client, node) as responses:
         next(responses)
@@ -116,7 +116,7 @@ def test_killed_member_ends_the_watch(cluster):
 
 
 def test_loss_of_leader_ends_the_watch(cluster):
-    node, other = cluster.found(2).nodes
+    node, other = cluster.bootstrap(2).nodes
     client = cluster.client(node)
     with watched(client, node) as responses:
         next(responses)
@@ -128,7 +128,7 @@ def test_loss_of_leader_ends_the_watch(cluster):
 
 
 def test_untrusted_certificate_ends_the_watch(cluster, tmp_path):
-    (node,) = cluster.found(1).nodes
+    (node,) = cluster.bootstrap(1).nodes
     ours, theirs = cluster.tls, signing.Authority(tmp_path / "theirs").issue("root")
     for tls, words in (
         (pem_files.TLSFiles(theirs.ca, ours.cert, ours.key), "its certificate is not trusted"),
@@ -142,7 +142,7 @@ def test_untrusted_certificate_ends_the_watch(cluster, tmp_path):
 
 
 def test_only_root_can_watch_with_auth(cluster):
-    (node,) = cluster.found(1).nodes
+    (node,) = cluster.bootstrap(1).nodes
     client = cluster.client()
     chain = ContinuityChecker(client.members().cluster_id, 1)
     cluster.etcdctl("user", "add", "root", "--interactive=false", "--new-user-password=x")

@@ -41,7 +41,7 @@ def leave_empty(client):
 
 
 def take_snapshot(cluster, write):
-    cluster.found(1)
+    cluster.bootstrap(1)
     write(cluster.client())
     return cluster.client().snapshot(cluster.folder / "taken.db").path
 
@@ -106,7 +106,7 @@ def test_in_place_restore_matches_etcdutl_restore(cluster, write):
 @pytest.fixture(params=["scheduled", "tombstone removed", "finished"])
 def compacting(request, cluster):
     """A snapshot whose last write is a delete, at one stage of a compaction up to that write."""
-    client = cluster.found(1).client()
+    client = cluster.bootstrap(1).client()
     for number in range(40):
         client.put(f"key-{number % 20}", "x")
     revision = client.delete("key-7")

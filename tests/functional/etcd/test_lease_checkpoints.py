@@ -21,7 +21,7 @@ def test_lease_keeps_remaining_ttl_after_leader_change_only_with_checkpoints(clu
     (tmp_path / "plain").mkdir()
     plain = etcd_cluster.Cluster(tmp_path / "plain")
     try:
-        clusters = (cluster.found(2, lease_checkpoints=True), plain.found(2))
+        clusters = (cluster.bootstrap(2, lease_checkpoints=True), plain.bootstrap(2))
         leases = {each: each.client().grant(TTL) for each in clusters}
         time.sleep(CHECKPOINT_INTERVAL + 10)
         for each in clusters:

@@ -57,7 +57,7 @@ def back_up(cluster, node):
 
 
 def test_member_that_skipped_raft_entries_is_detected_and_not_backed_up(cluster):
-    cluster.found(3)
+    cluster.bootstrap(3)
     odd = member_faults.follower(cluster)
     good = next(node for node in cluster.nodes if node is not odd)
     member_faults.skip_entries(cluster, odd)
@@ -80,7 +80,7 @@ def test_member_that_skipped_raft_entries_is_detected_and_not_backed_up(cluster)
 
 
 def test_damaged_value_is_found_by_hash(cluster, monkeypatch):
-    cluster.found(3)
+    cluster.bootstrap(3)
     online = cluster.client()
     revision = online.put("kept", damage.VALUE)
     assert admin_health.check_health(online).to_results()["consistency"] == "same-hash"
@@ -98,7 +98,7 @@ def test_damaged_value_is_found_by_hash(cluster, monkeypatch):
 
 
 def test_neither_member_is_marked_diverged_when_only_two_differ(cluster):
-    cluster.found(3)
+    cluster.bootstrap(3)
     odd = member_faults.follower(cluster)
     member_faults.skip_entries(cluster, odd)
     member_faults.follower(cluster, but=odd).stop()
@@ -111,7 +111,7 @@ def test_neither_member_is_marked_diverged_when_only_two_differ(cluster):
 
 
 def test_concurrent_writes_are_not_mistaken_for_divergence(cluster):
-    cluster.found(3)
+    cluster.bootstrap(3)
     stop = threading.Event()
 
     def write(online) -> None:
@@ -130,7 +130,7 @@ def test_concurrent_writes_are_not_mistaken_for_divergence(cluster):
 
 
 def test_member_with_blocked_log_output_is_diagnosed_as_hung(cluster, monkeypatch):
-    cluster.found(3)
+    cluster.bootstrap(3)
     node = member_faults.follower(cluster)
     woken = []
     dog = watchdog.StallWatchdog(lambda: woken.append(True), keeper_file(cluster, node))

@@ -18,8 +18,8 @@ import errors
 from backup.restore import snapshot_file, unpacker
 from cluster.model import generation
 from cluster.model.generation import (
-    Founder,
     Generation,
+    InitialMember,
     Snapshot,
 )
 from commands import backup_commands, restore
@@ -42,7 +42,7 @@ CURRENT = Generation(1, "one", generation.Source.NEW, (), confirmed=True)
 @pytest.fixture
 def online(cluster):
     """A client of a running etcd whose keys have reached its database file."""
-    client = cluster.found(1).client()
+    client = cluster.bootstrap(1).client()
     for number in range(KEYS):
         client.put(f"moved/{number}", "x" * 500)
     client.snapshot(cluster.folder / "snapshot.db")  # this commits pending writes
@@ -54,16 +54,18 @@ def node(tmp_path, online):
     return fake_unit.create(tmp_path / "unit", fake_unit.Peers(record=CURRENT), online=online)
 
 
-def restored(cluster, node, path: pathlib.Path, carries: str = "", **options):
+def restored(cluster, node, path: pathlib.Path, extra_state: str = "", **options):
     """Restore a file as the leader does, start an etcd on the result, and return its client."""
     member = cluster.node(**options)
-    founder = Founder(member.name.replace("-", "/"), member.peer_url)
+    initial_member = InitialMember(member.name.replace("-", "/"), member.peer_url)
     with backups_restore.verified_file(node, str(path)) as file:
         detail = backups_restore.file_detail(node, str(path), file.info)
-        detail = dataclasses.replace(detail, first_revision=detail.revision, carries=carries)
-        proposal = Generation(2, "two", generation.Source.BACKUP, (founder,), detail)
+        detail = dataclasses.replace(
+            detail, first_revision=detail.revision, extra_state=extra_state
+        )
+        proposal = Generation(2, "two", generation.Source.BACKUP, (initial_member,), detail)
         backups_restore.start_share(node, proposal, file.copy.path if file.copy.unpacked else None)
-    backups_restore.prepare(node, proposal, founder)
+    backups_restore.prepare(node, proposal, initial_member)
     (prepared,) = node.root.prepared_dir.iterdir()
     shutil.move(prepared / "etcd", member.data_dir)
     member.start(initial=InitialClusterState.NEW, initial_cluster=proposal.initial_cluster)
@@ -129,7 +131,7 @@ def test_error_identifies_etcd_v2_data(cluster, tmp_path):
     """With keys-version=v2, the classic charm packs the output of `etcdctl backup`."""
     if service.version() >= (3, 5, 0):
         pytest.skip("the classic charm uses the etcdctl of 3.4 for this")
-    (member,) = cluster.found(1).nodes
+    (member,) = cluster.bootstrap(1).nodes
     member.stop()
     backup = ["backup", "--data-dir", member.data_dir, "--backup-dir", tmp_path / "v2" / "uuid"]
     subprocess.run([service.binary("etcdctl"), *backup], env={"ETCDCTL_API": "2"}, check=True)
@@ -195,7 +197,7 @@ def test_restore_can_turn_authentication_on(cluster, node, tmp_path, packed):
     if packed:
         path = snapshot_archives.classic_tarball(cluster.nodes[0].data_dir, tmp_path / "old.tgz")
     original = path.read_bytes()
-    client = restored(cluster, node, path, carries="authentication")
+    client = restored(cluster, node, path, extra_state="authentication")
     assert client.auth_enabled() and len(client.get_prefix("moved/")) == KEYS
     assert path.read_bytes() == original
 
@@ -210,7 +212,7 @@ def test_restore_warns_only_if_it_would_turn_authentication_off(cluster, node):
     cluster.etcdctl("auth", "enable")
     while_running = restore.authentication_warning(node, without_auth)
     assert while_running
-    assert not restore.authentication_warning(node, Snapshot(carries="authentication"))
+    assert not restore.authentication_warning(node, Snapshot(extra_state="authentication"))
     cluster.nodes[0].stop()
     node.online = None
     shutil.copytree(cluster.nodes[0].data_dir, node.root.etcd_dir)

@@ -31,7 +31,7 @@ def finished(monkeypatch) -> dict[str, progress.Report]:
 
 @pytest.mark.slow
 def test_snapshot_verify_and_diff_report_progress(cluster, finished, tmp_path):
-    client = cluster.found(1).client()
+    client = cluster.bootstrap(1).client()
     for number in range(100):
         client.put(f"/app/{number}", b"x" * 20_000)
     client.put("/other", "v")

@@ -43,7 +43,7 @@ def peers(cluster) -> list[clients.Peer]:
 
 @pytest.fixture
 def traffic(cluster) -> Iterator[run.Traffic]:
-    cluster.found(3)
+    cluster.bootstrap(3)
     tls = cluster.tls
     one = run.Traffic(wire.Credentials(*(p.read_bytes() for p in (tls.ca, tls.cert, tls.key))))
     one.start(peers(cluster))

@@ -41,7 +41,7 @@ def is_event(record: Any, watcher: str) -> bool:
 
 @pytest.fixture
 def traffic(cluster) -> Iterator[run.Traffic]:
-    cluster.found(3)
+    cluster.bootstrap(3)
     tls = cluster.tls
     pem = (path.read_bytes() for path in (tls.ca, tls.cert, tls.key))
     one = run.Traffic(wire.Credentials(*pem))

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 def writing(cluster):
-    cluster.found(3)
+    cluster.bootstrap(3)
     with load.Load([node.client_url for node in cluster.nodes], cluster.tls, rate=100) as running:
         yield running
 

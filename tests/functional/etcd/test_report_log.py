@@ -8,7 +8,7 @@ from commands.diagnostics import redaction
 
 
 def test_redaction_removes_keys_and_values_from_debug_log(cluster):
-    cluster.found(1, log_level="debug")
+    cluster.bootstrap(1, log_level="debug")
     client = cluster.client()
     client.put("/planted/put", "planted-value", client.grant(60))
     client.create("/planted/txn", "planted-value")

@@ -254,7 +254,7 @@ def test_ca_rotation_waits_for_requirer_to_confirm(pair):
     pair.paused = True
     site.start_rotation()
     pair.rotate()
-    assert [each.stage for each in site.rotations] == [Stage.LEARN]
+    assert [each.stage for each in site.rotations] == [Stage.MIGRATE_CLIENTS]
     assert f"etcd-client:{pair.id}" in site.rotation_notes[0]
     assert pair.access() == "rw"
 

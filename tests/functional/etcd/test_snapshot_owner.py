@@ -44,7 +44,7 @@ def home(monkeypatch):
 
 @pytest.fixture
 def node(cluster):
-    cluster.found(1)
+    cluster.bootstrap(1)
     online = cluster.client()
     online.put("key", "value")
     return fake_unit.create(pathlib.Path("/nowhere"), online=online, root=ROOT)

@@ -18,7 +18,7 @@ from unit.cluster.test_plan import silent, unit, view
 
 
 def test_probe_distinguishes_frozen_member_from_stopped_member(cluster):
-    (node,) = cluster.found(1).nodes
+    (node,) = cluster.bootstrap(1).nodes
     assert peer_port.probe(node.peer_url) is PeerPort.OPEN
     node.process.send_signal(signal.SIGSTOP)
     os.waitpid(node.process.pid, os.WUNTRACED)
@@ -37,7 +37,7 @@ def test_probe_distinguishes_frozen_member_from_stopped_member(cluster):
     ids=["header", "zeroed-header", "records"],
 )
 def test_status_for_damaged_wal_suggests_recover_action(cluster, offset: int, garbage: bytes):
-    online = cluster.found(1).client()
+    online = cluster.bootstrap(1).client()
     for number in range(30):
         online.put(f"key-{number}", "value")
     (node,) = cluster.nodes

@@ -22,7 +22,7 @@ from support import keeper_config
 @pytest.fixture
 def member(cluster, monkeypatch):
     """A single member, whose configuration file the command reads."""
-    cluster.found(1)
+    cluster.bootstrap(1)
     (node,) = cluster.nodes
     path = node.folder / "rendered.yaml"
     path.write_text(etcd_config.render(node.config))

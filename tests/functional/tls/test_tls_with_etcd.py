@@ -16,7 +16,7 @@ import pytest
 
 from support import waiting
 from tls import certificate, client_archive, store
-from tls.ca import Authorities, Pair, Usage
+from tls.ca import ClusterCAs, Pair, Usage
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -38,7 +38,7 @@ class Etcd:
 
     def __init__(self, at: pathlib.Path):
         self.at = at
-        self.cas = Authorities.create("etcd")
+        self.cas = ClusterCAs.create("etcd")
         self.disk = store.Store(at / "tls", owner=None)
         self.port, self.peer_port = free_port(), free_port()
         self.url = f"https://127.0.0.1:{self.port}"
@@ -140,7 +140,7 @@ def test_gateway_certificate_is_accepted(etcd):
 
 
 def test_client_of_another_ca_is_rejected(etcd, tmp_path):
-    other = Authorities.create("other").client
+    other = ClusterCAs.create("other").client
     disk = store.Store(tmp_path, owner=None)
     pair = other.sign("root", (), Usage.CLIENT)
     disk.publish("client", pair.cert, pair.key, other.ca)
@@ -172,7 +172,7 @@ def test_peer_port_accepts_own_peers(etcd):
 def test_peer_port_rejects_other_certificates(etcd, tmp_path, who):
     directory = etcd.disk.path("client")
     if who != "our client":
-        other = Authorities.create("etcd").peer
+        other = ClusterCAs.create("etcd").peer
         disk = store.Store(tmp_path, owner=None)
         pair = other.sign("etcd-0", SANS)
         disk.publish("peer", pair.cert, pair.key, other.ca)

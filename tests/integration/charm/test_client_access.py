@@ -15,7 +15,7 @@ from etcd.client.api import Client
 from minijuju.machines import image
 from minijuju.testing import packing
 from tls import certificate, pem_files
-from tls.ca import Authority, Usage
+from tls.ca import CA, Usage
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -25,7 +25,7 @@ CHARMS = ROOT / "tests" / "charms"
 MACHINES = {"old": "1", "new": "2", "consumer": "0"}
 """The machine of each application. `old` speaks version 0, and `new` speaks version 1."""
 REQUIRERS = ("old", "new")
-CA = Authority.create("CA of the applications")
+APPLICATION_CA = CA.create("CA of the applications")
 DB_ETCDCTL = """#!/bin/sh
 cd /var/lib/consumer/settings
 exec etcdctl --cacert=ca.pem --cert=cert.pem --key=key.pem --endpoints="$MEMBER" "$@"
@@ -52,7 +52,7 @@ REJECTIONS = ("permission denied", "bad certificate", "unknown certificate", "x5
 
 def new_certificate(name: str) -> dict[str, str]:
     """Return a requirer's options for a new certificate, from a CA that etcd does not know."""
-    pair = CA.sign(name, (), Usage.CLIENT)
+    pair = APPLICATION_CA.sign(name, (), Usage.CLIENT)
     return {"certificate": pair.cert.decode(), "key": pair.key.decode()}
 
 
@@ -175,7 +175,7 @@ def test_rejected_requests_appear_in_status(cluster):
     await_status(cluster, "old", "blocked", str(int(Refusal.PREFIX)))
     print(cluster.says(cluster.leader(), "/new/inside/"))
     assert cluster.units()[cluster.leader()].is_blocked
-    juju.config("new", {"certificate": CA.cert.decode()})
+    juju.config("new", {"certificate": APPLICATION_CA.cert.decode()})
     await_status(cluster, "new", "blocked", str(int(Refusal.CERTIFICATE)))
     assert "permission denied" in etcdctl(cluster, "old", "get /new/inside/key")
     for app in REQUIRERS:

@@ -33,7 +33,7 @@ class UnreachableFolder(Folder):
 def backups(count: int = 3) -> list:
     """Return verified backups, newest first, an hour apart."""
     return [
-        manifest(NOW - 3600 * n, revision=99 - n, proven_at=NOW - 3600 * n) for n in range(count)
+        manifest(NOW - 3600 * n, revision=99 - n, verified_at=NOW - 3600 * n) for n in range(count)
     ]
 
 

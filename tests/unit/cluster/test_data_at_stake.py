@@ -8,7 +8,7 @@ import pytest
 
 from cluster import plan
 from cluster.model import generation, steps
-from cluster.model.generation import Founder, LocalFile, SourceDetail
+from cluster.model.generation import InitialMember, LocalFile, SourceDetail
 from cluster.model.view import Disk, DiskFacts, Failure, Policy, Service, Unit, View
 from unit.cluster.test_plan import (
     STOPPED,
@@ -16,8 +16,8 @@ from unit.cluster.test_plan import (
     do,
     emptied,
     etcd,
-    founders,
     fresh,
+    initial_members,
     member,
     record,
     silent,
@@ -30,8 +30,8 @@ LOST = (("silent:1", 10_000.0 - 61),)
 """Timers for a quorum that has been missing for longer than an election or a restart takes."""
 
 
-def chosen(v: View) -> tuple[Founder, ...]:
-    """Return the founders of the planned proposal."""
+def chosen(v: View) -> tuple[InitialMember, ...]:
+    """Return the initial members of the planned proposal."""
     (step,) = plan.plan(v).steps
     assert isinstance(step, steps.Propose) and step.proposal is not None
     return step.proposal.initial_members
@@ -52,7 +52,7 @@ def test_restored_cluster_that_lost_its_units_is_not_replaced_by_empty_cluster()
     assert do(fresh(generation=restored)) == []
 
 
-def test_wiped_founder_rejoins_as_new_member():
+def test_wiped_initial_member_rejoins_as_new_member():
     """A wiped member has lost its raft votes, so it could elect a second leader."""
     listed = etcd(1, 0, member(1, healthy=False), 2, service=STOPPED, local_id=None)
     v = changed(view(1, disk=Disk(), etcd=listed), 1, token=None, last_started=0)
@@ -61,7 +61,7 @@ def test_wiped_founder_rejoins_as_new_member():
 
 def test_recover_needs_a_unit_with_data():
     v = view(etcd=silent(STOPPED), recover="etcd/2")
-    assert chosen(v) == founders(2)
+    assert chosen(v) == initial_members(2)
     assert "Propose" not in do(changed(v, 2, token=None))
     assert "Propose" not in do(changed(v, 2, alive=False))
 
@@ -85,14 +85,14 @@ def test_planner_waits_for_attached_disk_to_be_read():
     own = Disk(token="old", facts=DiskFacts(1, 5, 5))
     v = changed(fresh(disk=own), 1, token="old")
     assert do(v) == []
-    assert chosen(changed(v, 1, facts=DiskFacts(1, 9, 9))) == founders(1)
+    assert chosen(changed(v, 1, facts=DiskFacts(1, 9, 9))) == initial_members(1)
 
 
 def test_bootstrap_from_attached_disks_waits_for_planned_unit():
     own = Disk(token="old", facts=DiskFacts(1, 5, 5))
     v = changed(fresh(disk=own), 2, peer_url=None)
     assert do(v) == []
-    assert chosen(dataclasses.replace(v, timers=(("founding", v.now - 91),))) == founders(0)
+    assert chosen(dataclasses.replace(v, timers=(("founding", v.now - 91),))) == initial_members(0)
 
 
 def test_older_generation_is_not_recovered():
@@ -106,7 +106,7 @@ def test_older_generation_is_not_recovered():
         timers=LOST,
         policy=Policy(recover_quorum_loss=True),
     )
-    assert chosen(v) == founders(0)
+    assert chosen(v) == initial_members(0)
 
 
 def test_recovery_waits_for_new_units_that_may_have_old_disks():
@@ -153,7 +153,7 @@ def test_overdue_restore_blocks_if_no_unit_has_old_data():
     assert do(own) == ["Commit"]
 
 
-def test_restore_continues_past_failed_founder():
+def test_restore_continues_past_failed_initial_member():
     v = changed(restored_from_nothing(), 2, failure=Failure("two", "its disk is full"))
     assert do(v) == []
     assert "etcd/2: its disk is full" in plan.plan(v).message

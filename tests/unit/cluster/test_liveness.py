@@ -10,7 +10,7 @@ import pytest
 
 from cluster import plan
 from cluster.model import generation, rotation_record, steps
-from cluster.model.generation import Founder, Generation
+from cluster.model.generation import Generation, InitialMember
 from cluster.model.view import Policy
 from model import simulator
 
@@ -291,9 +291,9 @@ def authority(world: simulator.World) -> None:
 
 def restore(world: simulator.World) -> None:
     world.crash(world.leader)
-    founders = [Founder(m.name, m.url) for m in world.machines.values() if m.alive]
+    initial_members = [InitialMember(m.name, m.url) for m in world.machines.values() if m.alive]
     world.proposal = Generation(
-        2, "restored", generation.Source.BACKUP, tuple(founders), world.restorable()
+        2, "restored", generation.Source.BACKUP, tuple(initial_members), world.restorable()
     )
 
 
@@ -378,9 +378,9 @@ def test_restore_is_all_or_nothing(unable: str | None) -> None:
     assert old is not None
     if unable:
         world.machines[unable].unable = True
-    founders = tuple(Founder(m.name, m.url) for m in world.machines.values())
+    initial_members = tuple(InitialMember(m.name, m.url) for m in world.machines.values())
     world.proposal = Generation(
-        old.number + 1, "restored", generation.Source.BACKUP, founders, world.restorable()
+        old.number + 1, "restored", generation.Source.BACKUP, initial_members, world.restorable()
     )
     events.run(300)
     assert settled(world) == healthy(3)
@@ -393,13 +393,13 @@ def test_restore_with_dead_unit_ends_within_minutes(running: bool) -> None:
     world, events = started(3)
     old = world.generation
     assert old is not None
-    founders = tuple(Founder(m.name, m.url) for m in world.machines.values())
+    initial_members = tuple(InitialMember(m.name, m.url) for m in world.machines.values())
     if not running:
         for machine in world.machines.values():
             machine.current, machine.running, machine.enabled = None, False, False
         events.run(30, settle=False)
     world.proposal = Generation(
-        old.number + 1, "restored", generation.Source.BACKUP, founders, world.restorable()
+        old.number + 1, "restored", generation.Source.BACKUP, initial_members, world.restorable()
     )
     dead = world.machines["etcd/2"]
     dead.up = dead.running = False
@@ -417,9 +417,9 @@ def test_restore_with_dead_unit_ends_within_minutes(running: bool) -> None:
 def test_units_can_leave_during_restore(leaving: tuple[int, ...], seconds: int) -> None:
     units = max(2, len(leaving) + 1)
     world, events = started(units)
-    founders = tuple(Founder(m.name, m.url) for m in world.machines.values())
+    initial_members = tuple(InitialMember(m.name, m.url) for m in world.machines.values())
     world.proposal = Generation(
-        2, "restored", generation.Source.BACKUP, founders, world.restorable()
+        2, "restored", generation.Source.BACKUP, initial_members, world.restorable()
     )
     events.run(seconds, settle=False)
     for number in leaving:

@@ -13,7 +13,7 @@ from cluster.analysis import queries, quorum_loss, unit_report
 from cluster.model import generation as generation_model
 from cluster.model import steps
 from cluster.model import view as view_model
-from cluster.model.generation import Founder, Generation, LocalFile, SourceDetail, Survivor
+from cluster.model.generation import Generation, InitialMember, LocalFile, SourceDetail, Survivor
 from cluster.model.view import (
     Alarm,
     Disk,
@@ -38,12 +38,14 @@ def url(number: int) -> str:
     return f"https://198.18.0.{number}:2380"
 
 
-def founders(*numbers: int) -> tuple[Founder, ...]:
-    return tuple(Founder(f"etcd/{n}", url(n)) for n in numbers)
+def initial_members(*numbers: int) -> tuple[InitialMember, ...]:
+    return tuple(InitialMember(f"etcd/{n}", url(n)) for n in numbers)
 
 
 def record(*numbers: int, **values: Any) -> Generation:
-    base = Generation(1, "one", generation_model.Source.NEW, founders(*numbers), confirmed=True)
+    base = Generation(
+        1, "one", generation_model.Source.NEW, initial_members(*numbers), confirmed=True
+    )
     return dataclasses.replace(base, **values)
 
 
@@ -207,16 +209,16 @@ class TestBootstrap:
         v = changed(fresh(timers=(("founding", 10_000.0 - 91),)), 2, peer_url=None)
         (commit,) = planner.plan(v).steps
         assert isinstance(commit, steps.Commit)
-        assert commit.generation.initial_members == founders(0, 1)
+        assert commit.generation.initial_members == initial_members(0, 1)
 
-    def test_founder_bootstraps(self) -> None:
+    def test_initial_member_bootstraps(self) -> None:
         v = fresh(1, generation=record(0, 1, 2, confirmed=False))
         assert do(v) == ["Bootstrap"]
 
-    def test_non_founder_never_bootstraps(self) -> None:
+    def test_non_initial_member_never_bootstraps(self) -> None:
         assert do(fresh(2, generation=record(0, 1, confirmed=False))) == []
 
-    def test_wiped_founder_never_bootstraps(self) -> None:
+    def test_wiped_initial_member_never_bootstraps(self) -> None:
         v = changed(fresh(1, generation=record(0, 1, 2)), 1, last_started=1)
         assert do(v) == []
         listed = etcd(1, 0, member(1, healthy=False), 2, service=STOPPED)
@@ -228,13 +230,13 @@ class TestBootstrap:
         assert "Commit" not in do(v)
         assert "Commit" in do(changed(v, 3, known_token="one"))
 
-    def test_bootstrap_is_repeated_without_removed_founders(self) -> None:
+    def test_bootstrap_is_repeated_without_removed_initial_members(self) -> None:
         v = fresh(generation=record(0, 1, 2, confirmed=False))
         v = dataclasses.replace(v, units=v.units[:1], planned=1)
         (commit,) = planner.plan(v).steps
         assert isinstance(commit, steps.Commit)
         assert (commit.generation.number, commit.generation.token) == (2, "fresh")
-        assert commit.generation.initial_members == founders(0)
+        assert commit.generation.initial_members == initial_members(0)
 
     def test_cluster_bootstraps_from_newest_backup(self) -> None:
         policy = Policy(recover_total_loss=True)
@@ -267,7 +269,7 @@ class TestBootstrap:
         (propose,) = planner.plan(v).steps
         assert isinstance(propose, steps.Propose)
         assert propose.proposal is not None
-        assert propose.proposal.initial_members == founders(1)
+        assert propose.proposal.initial_members == initial_members(1)
 
     def test_disks_from_two_different_clusters_block_bootstrap(self) -> None:
         v = fresh(disk=Disk(token="old", facts=DiskFacts(1, 5, 5)))
@@ -336,7 +338,7 @@ class TestJoining:
         assert planner.plan(v).state is planner.State.STUCK
         assert "juju remove-unit etcd/3" in planner.plan(v).message
 
-    def test_unstarted_founder_bootstraps(self) -> None:
+    def test_unstarted_initial_member_bootstraps(self) -> None:
         v = self.joiner(0, 1, 2, member(3, client_urls=()))
         v = dataclasses.replace(v, generation=record(0, 1, 2, 3))
         assert do(v) == ["Bootstrap"]
@@ -353,7 +355,7 @@ class TestJoining:
         moved = dataclasses.replace(v, units=(*v.units, unit(4, member="etcd-3", started=False)))
         assert do(moved) == []
 
-    def test_late_founder_joins_as_learner(self) -> None:
+    def test_late_initial_member_joins_as_learner(self) -> None:
         v = self.joiner(0, 1, 4, member(3, client_urls=(), healthy=False))
         v = dataclasses.replace(v, generation=record(0, 1, 2, 3))
         assert do(v) == ["RemoveMember"]
@@ -490,7 +492,7 @@ class TestRestore:
         assert isinstance(commit, steps.Commit)
         assert commit.generation.detail == SourceDetail()
 
-    def test_founder_prepares_proposal(self) -> None:
+    def test_initial_member_prepares_proposal(self) -> None:
         assert do(self.proposed(1)) == ["Prepare"]
 
     def test_commit_records_rollback_target(self) -> None:
@@ -542,10 +544,10 @@ class TestRestore:
         assert do(new) == ["AddLearner", "Join", "CatchUp"]
         assert do(dataclasses.replace(new, proposal=restore)) == []
 
-    def test_restore_waits_for_slow_but_healthy_founder(self) -> None:
+    def test_restore_waits_for_slow_but_healthy_initial_member(self) -> None:
         assert do(self.lagging()) != ["Propose"]
 
-    def test_proposal_is_withdrawn_if_founder_is_dead(self) -> None:
+    def test_proposal_is_withdrawn_if_initial_member_is_dead(self) -> None:
         listed = etcd(0, 0, 1, member(2, healthy=False))
         disk = Disk(token="one", prepared=("two",))
         (propose,) = planner.plan(self.lagging(etcd=listed, disk=disk)).steps
@@ -553,7 +555,7 @@ class TestRestore:
         assert propose.proposal is None
         assert "etcd/2" in propose.reason and "--force" not in propose.reason
 
-    def test_dead_founder_is_dropped_from_proposal_if_cluster_has_no_data(self) -> None:
+    def test_dead_initial_member_is_dropped_from_proposal_if_cluster_has_no_data(self) -> None:
         v = self.lagging(etcd=silent(), disk=Disk(prepared=("two",)))
         v = dataclasses.replace(
             v, units=tuple(dataclasses.replace(u, token=None) for u in v.units)
@@ -561,53 +563,53 @@ class TestRestore:
         (propose,) = planner.plan(v).steps
         assert isinstance(propose, steps.Propose)
         assert propose.proposal is not None
-        assert propose.proposal.initial_members == founders(0, 1)
+        assert propose.proposal.initial_members == initial_members(0, 1)
         assert propose.proposal.token == "fresh"
 
-    def test_old_cluster_may_still_serve_if_a_founder_ever_started(self) -> None:
+    def test_old_cluster_may_still_serve_if_an_initial_member_ever_started(self) -> None:
         v = changed(view(2, etcd=silent()), 0, token=None, last_started=0)
-        assert quorum_loss.old_cluster_may_serve(v, "one", founders(2))
+        assert quorum_loss.old_cluster_may_serve(v, "one", initial_members(2))
         v = changed(v, 0, last_started=1)  # it lost its data, and may have joined again since
-        assert quorum_loss.old_cluster_may_serve(v, "one", founders(2))
+        assert quorum_loss.old_cluster_may_serve(v, "one", initial_members(2))
         assert not quorum_loss.old_cluster_may_serve(
-            changed(v, 0, no_quorum=True), "one", founders(2)
+            changed(v, 0, no_quorum=True), "one", initial_members(2)
         )
         all_three = ("etcd/0", "etcd/1", "etcd/2")
         v = changed(v, 1, voters=all_three, voters_of="one")
         later = dataclasses.replace(v, generation=record(2, number=2, token="two"))
-        assert quorum_loss.old_cluster_may_serve(later, "one", founders(2))
+        assert quorum_loss.old_cluster_may_serve(later, "one", initial_members(2))
         assert not quorum_loss.old_cluster_may_serve(
-            changed(later, 0, known_token="two"), "one", founders(2)
+            changed(later, 0, known_token="two"), "one", initial_members(2)
         )
 
     def test_old_cluster_may_still_serve_if_learner_could_complete_quorum(self) -> None:
         v = changed(view(2, etcd=silent()), 0, voters=("etcd/1", "etcd/2"), voters_of="one")
         for number in (1, 2):
             v = changed(v, number, voters=("etcd/1", "etcd/2"), voters_of="one")
-        assert quorum_loss.old_cluster_may_serve(v, "one", founders(2))
+        assert quorum_loss.old_cluster_may_serve(v, "one", initial_members(2))
         assert not quorum_loss.old_cluster_may_serve(
-            changed(v, 0, token="two"), "one", founders(2)
+            changed(v, 0, token="two"), "one", initial_members(2)
         )
 
-    def test_slow_first_founder_gives_other_founders_more_time(self) -> None:
+    def test_slow_first_initial_member_gives_other_initial_members_more_time(self) -> None:
         since = (("proposal:two", 10_000.0 - 700), ("ready:two", 10_000.0 - 310))
         v = dataclasses.replace(self.lagging(etcd=silent()), timers=since)
         assert do(v) != ["Propose"]
 
-    def test_proposal_is_withdrawn_if_founder_is_removed(self) -> None:
+    def test_proposal_is_withdrawn_if_initial_member_is_removed(self) -> None:
         v = self.proposed()
         v = dataclasses.replace(v, units=v.units[:2])
         (step,) = planner.plan(v).steps
         assert isinstance(step, steps.Propose) and step.proposal is None
         assert "etcd/2" in step.reason
 
-    def test_removed_founder_is_dropped_from_proposal_if_quorum_is_lost(self) -> None:
+    def test_removed_initial_member_is_dropped_from_proposal_if_quorum_is_lost(self) -> None:
         v = self.proposed(etcd=silent())
         (propose,) = planner.plan(dataclasses.replace(v, units=v.units[:2])).steps
         assert isinstance(propose, steps.Propose)
         assert propose.proposal is not None
         assert propose.proposal.token == "fresh"
-        assert propose.proposal.initial_members == founders(0, 1)
+        assert propose.proposal.initial_members == initial_members(0, 1)
 
     def test_committed_restore_swaps_data_and_starts_etcd(self) -> None:
         v = self.committed(1, disk=Disk(token="one", prepared=("two",)))
@@ -619,7 +621,7 @@ class TestRestore:
     def test_preparation_is_repeated_if_prepared_data_is_lost(self) -> None:
         assert do(self.committed(1)) == ["Prepare"]
 
-    def test_founder_failure_rolls_back(self) -> None:
+    def test_initial_member_failure_rolls_back(self) -> None:
         v = changed(self.committed(), 2, failure=Failure("two", "bad disk"))
         (commit,) = planner.plan(v).steps
         assert isinstance(commit, steps.Commit)
@@ -746,7 +748,7 @@ class TestRestore:
         v = dataclasses.replace(v, disk=Disk(token="two"))
         assert steps.Start(compare=True) in planner.plan(v).steps
 
-    def test_missing_founder_delays_confirmation(self) -> None:
+    def test_missing_initial_member_delays_confirmation(self) -> None:
         listed = etcd(0, 0, 1, member(2, healthy=False))
         v = self.committed(disk=Disk(token="two"), etcd=listed)
         assert do(v) == []
@@ -796,7 +798,9 @@ class TestLeaving:
             assert planner.plan(v).steps == (steps.Stop(last=True),)
 
     @pytest.mark.parametrize("confirmed", [False, True])
-    def test_founder_can_leave_cluster_that_never_served_clients(self, confirmed: bool) -> None:
+    def test_initial_member_can_leave_cluster_that_never_served_clients(
+        self, confirmed: bool
+    ) -> None:
         """No client knows the cluster, and the remaining units bootstrap once its data is gone."""
         new = unit(3, token=None, started=False, last_started=0)
         v = self.leaving(generation=record(0, 1, confirmed=confirmed), etcd=silent(STOPPED))
@@ -997,7 +1001,7 @@ class TestQuorumLost:
         assert isinstance(propose, steps.Propose)
         assert propose.proposal is not None
         assert propose.proposal.source is generation_model.Source.SURVIVOR
-        assert propose.proposal.initial_members == founders(0)
+        assert propose.proposal.initial_members == initial_members(0)
 
     def test_survivor_stops_etcd_without_waiting_for_clean_shutdown(self) -> None:
         assert steps.Stop(last=True) in planner.plan(self.lost()).steps
@@ -1069,7 +1073,7 @@ class TestQuorumLost:
         (propose,) = planner.plan(self.two()).steps
         assert isinstance(propose, steps.Propose)
         assert propose.proposal is not None
-        assert propose.proposal.initial_members == founders(1)
+        assert propose.proposal.initial_members == initial_members(1)
 
     @pytest.mark.parametrize(
         ("other", "expected"),
@@ -1172,11 +1176,11 @@ class TestQuorumLost:
         ).steps
         assert isinstance(again, steps.Propose)
         assert again.proposal is not None
-        assert again.proposal.initial_members == founders(1)
+        assert again.proposal.initial_members == initial_members(1)
         (ordered,) = planner.plan(dataclasses.replace(v, recover="etcd/0")).steps
         assert isinstance(ordered, steps.Propose)
         assert ordered.proposal is not None
-        assert ordered.proposal.initial_members == founders(0)
+        assert ordered.proposal.initial_members == initial_members(0)
 
     def survivor(self, **values: Any) -> Generation:
         return record(
@@ -1215,7 +1219,7 @@ class TestQuorumLost:
         (propose,) = planner.plan(v).steps
         assert isinstance(propose, steps.Propose)
         assert propose.proposal is not None
-        assert propose.proposal.initial_members == founders(2)
+        assert propose.proposal.initial_members == initial_members(2)
 
     def test_recover_is_ignored_with_quorum(self) -> None:
         assert do(view(recover="etcd/2")) == []
@@ -1260,7 +1264,7 @@ class TestQuorumLost:
         own = dataclasses.replace(v, disk=Disk(retained=("one",)))
         assert planner.plan(own).state is not planner.State.DATA_LOST
 
-    def test_no_total_loss_while_a_founder_is_pending(self) -> None:
+    def test_no_total_loss_while_an_initial_member_is_pending(self) -> None:
         late = record(0, 1, 2, confirmed=False)
         v = view(1, etcd=silent(STOPPED), disk=Disk(), generation=late)
         v = dataclasses.replace(v, units=tuple(emptied(n) for n in range(3)))
@@ -1646,7 +1650,7 @@ class TestCutOff:
         assert any(isinstance(step, steps.ScheduleReconcile) for step in plan.steps)
 
 
-def test_founder_prepared_for_any_generation_may_still_start() -> None:
+def test_initial_member_prepared_for_any_generation_may_still_start() -> None:
     survivor = dataclasses.replace(
         record(1), source=generation_model.Source.SURVIVOR, number=2, token="two", confirmed=False
     )

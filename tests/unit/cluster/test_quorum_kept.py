@@ -43,7 +43,7 @@ def test_member_is_not_removed_after_too_many_join_attempts():
     assert do(changed(v, 1, joins=3)) == []
 
 
-def test_founder_without_data_rejoins():
+def test_initial_member_without_data_rejoins():
     """The unit does not download the backup again, so its voter would never start."""
     made = record(0, 1, 2, number=2, token="two", source=generation.Source.BACKUP)
     never = member(2, client_urls=(), healthy=False)

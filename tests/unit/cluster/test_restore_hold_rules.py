@@ -50,17 +50,17 @@ def lost(me: int = 1, elapsed: float = 5.0, **values) -> View:
 
 
 @pytest.mark.parametrize("elapsed", [1, 1000])
-def test_restore_is_confirmed_once_founders_have_started(elapsed):
-    (commit,) = planner.plan(held(elapsed=elapsed, founders_started=True)).steps
+def test_restore_is_confirmed_once_initial_members_have_started(elapsed):
+    (commit,) = planner.plan(held(elapsed=elapsed, initial_members_started=True)).steps
     assert commit.generation == dataclasses.replace(RESTORED, confirmed=True)
 
 
 def test_running_member_of_old_cluster_delays_confirmation():
-    assert do(held(founders_started=True, old_members_serving=("etcd/7",))) == []
+    assert do(held(initial_members_started=True, old_members_serving=("etcd/7",))) == []
 
 
-def test_founder_failure_rolls_back_even_if_founders_have_started():
-    failed = changed(held(founders_started=True), 2, failure=Failure("two", "bad disk"))
+def test_initial_member_failure_rolls_back_even_if_initial_members_have_started():
+    failed = changed(held(initial_members_started=True), 2, failure=Failure("two", "bad disk"))
     (commit,) = planner.plan(failed).steps
     assert commit.generation.source is Source.PREVIOUS
 

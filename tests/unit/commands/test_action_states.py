@@ -17,8 +17,8 @@ import errors
 from backup import archiver_status
 from cluster.model import generation, view
 from cluster.model.generation import (
-    Founder,
     Generation,
+    InitialMember,
     Rollback,
 )
 from cluster.model.view import Alarm, Disk, DiskFacts, Member, Unit
@@ -56,7 +56,7 @@ ODDLY_NAMED = (
 """Members whose names are not valid keys of an action's results, and a member without a name."""
 RECORD = Generation(
     2, "two", generation.Source.BACKUP,
-    tuple(Founder(f"etcd/{n}", MEMBERS[n].peer_urls[0]) for n in range(3)),
+    tuple(InitialMember(f"etcd/{n}", MEMBERS[n].peer_urls[0]) for n in range(3)),
     Rollback(first_revision=9, reason="no room"), confirmed=True,
 )  # fmt: skip
 FACTS = DiskFacts(2, 90, 40)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.model import generation
-from cluster.model.generation import Founder, Generation
+from cluster.model.generation import Generation, InitialMember
 from cluster.model.view import DiskFacts, Service, Unit
 from commands.previews import recover_preview
 from etcd.server import service
@@ -20,11 +20,11 @@ def test_new_leader_lists_members_from_databags(tmp_path, monkeypatch):
     monkeypatch.setattr(
         fencing, "query_generations", lambda _, urls: {"https://b:2380": None, "": urls}
     )
-    founders = (
-        Founder("etcd/1", "https://b:2380"),
-        Founder("etcd/2", "https://c:2380"),
+    initial_members = (
+        InitialMember("etcd/1", "https://b:2380"),
+        InitialMember("etcd/2", "https://c:2380"),
     )
-    record = Generation(1, "one", generation.Source.NEW, founders, confirmed=True)
+    record = Generation(1, "one", generation.Source.NEW, initial_members, confirmed=True)
     voters = ("etcd/1", "etcd/2", "etcd/3")
     old = Unit("etcd/1", peer_url="https://b:2380", voters=voters, voters_of="one")
     peers = fake_unit.Peers(name="etcd/7", published=Unit("etcd/7"), record=record, others=(old,))

@@ -117,7 +117,7 @@ def test_turning_authentication_off_is_reported(charm, params, enabled):
 
 def test_keeping_authentication_on_gives_no_warning(charm):
     charm.build_node().online.auth_enabled = lambda: True
-    charm.detail = dataclasses.replace(charm.detail, carries="authentication,alarms")
+    charm.detail = dataclasses.replace(charm.detail, extra_state="authentication,alarms")
     results = run(charm, {"backup-id": "latest"})
     assert results["authentication"] == "on" and "warning" not in results
 
@@ -133,7 +133,7 @@ def test_authentication_managed_by_charm_stays_on_after_restore(
     charm.peers.client_access = lambda: json.dumps({"managed_since": managed})
     results = run(charm, params)
     assert results["authentication"] == after and "warning" not in results
-    assert ("authentication" in charm.peers.proposal().detail.carries) is (after == "on")
+    assert ("authentication" in charm.peers.proposal().detail.extra_state) is (after == "on")
 
 
 @pytest.mark.parametrize("params", STORED)

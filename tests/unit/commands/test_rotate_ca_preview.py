@@ -17,7 +17,7 @@ from cluster.model.view import Unit
 from commands.previews import rotate_ca_preview
 from support import fake_unit
 from tls import issued
-from tls.ca import Authorities
+from tls.ca import ClusterCAs
 from tls.issued import IssuedCertificate
 
 RECORD = Generation(1, "one", generation.Source.NEW, (), confirmed=True)
@@ -27,10 +27,10 @@ RECORD = Generation(1, "one", generation.Source.NEW, (), confirmed=True)
 class Peers(fake_unit.Peers):
     """A peer relation with the CAs and the issued client certificates."""
 
-    ours: Authorities = dataclasses.field(default_factory=lambda: Authorities.create("etcd"))
+    ours: ClusterCAs = dataclasses.field(default_factory=lambda: ClusterCAs.create("etcd"))
     handed: str = ""
 
-    def authorities(self) -> Authorities:
+    def authorities(self) -> ClusterCAs:
         return self.ours
 
     def client_certificates(self) -> tuple[str, ...]:
@@ -65,7 +65,7 @@ def test_peer_rotation_affects_no_clients(tmp_path):
 
 
 def test_client_rotation_lists_issued_certificates(tmp_path):
-    now, ours = int(time.time()), Authorities.create("etcd")
+    now, ours = int(time.time()), ClusterCAs.create("etcd")
     known, other = rotation_record.short_fingerprint(ours.client.fingerprint), "0123456789abcdef"
     handed = [
         IssuedCertificate("ab", "operator", now - 12 * 86400 - 60, now + 86400, "etcd/0", known),

@@ -90,7 +90,7 @@ def test_record_survives_unreachable_cluster(leader):
 def test_recovery_keeps_auth_enabled_if_recorded_but_missing_from_backups(leader, enabled):
     leader.etcd.enabled = enabled
     leader.backups.record_auth()
-    backup = RemoteBackup(carries="alarms")
+    backup = RemoteBackup(extra_state="alarms")
     detail = leader.backups._keep_auth(Listing(()), backup)
     expected = ("moment", "authentication,alarms") if enabled else ("remote", "alarms")
-    assert (detail.source, detail.carries) == expected
+    assert (detail.source, detail.extra_state) == expected

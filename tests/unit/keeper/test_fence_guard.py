@@ -20,7 +20,7 @@ import pytest
 import errors
 from backup import keeper_files
 from cluster.model import generation, rotation_record, view
-from cluster.model.generation import Founder, Generation
+from cluster.model.generation import Generation, InitialMember
 from cluster.model.view import Fenced, Member
 from etcd.datadir import stamp
 from etcd.datadir.root import DataRoot
@@ -31,17 +31,17 @@ from keeper import systemd_unit
 from keeper.fencing import FenceGuard, KnownPeers
 from support import keeper_config
 from tls import ca, generation_uri, store
-from tls.ca import Authorities, Authority
+from tls.ca import CA, ClusterCAs
 from tls.generation_uri import GenerationId
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-OURS = Authority.create("peer CA")
+OURS = CA.create("peer CA")
 TOKEN, LATER = "0123456789abcdef", "fedcba9876543210"
 
 
-def certificate(folder: pathlib.Path, *uris: str, signer: Authority = OURS):
+def certificate(folder: pathlib.Path, *uris: str, signer: CA = OURS):
     """Write a peer certificate as the charm does, and return its directory."""
     pair = signer.sign("etcd-0", ["127.0.0.1"], uris=uris)
     disk = store.Store(folder, owner=None)
@@ -125,7 +125,7 @@ def test_generation_is_replaced_only_by_newer_data():
 def test_only_trusted_peers_are_counted(peers, tmp_path):
     own = certificate(tmp_path / "own")
     later, silent = serving(peers, tmp_path, 8, LATER), serving(peers, tmp_path, 0, "")
-    foreign = serving(peers, tmp_path, 9, LATER, signer=Authority.create("another cluster's"))
+    foreign = serving(peers, tmp_path, 9, LATER, signer=CA.create("another cluster's"))
     with socket.create_server(("127.0.0.1", 0)) as deaf:  # a paused machine: it only accepts
         paused = f"https://127.0.0.1:{deaf.getsockname()[1]}"
         began = time.monotonic()
@@ -138,12 +138,12 @@ def test_only_trusted_peers_are_counted(peers, tmp_path):
     assert found == {later.url: GenerationId.of(8, LATER), silent.url: GenerationId()}
 
 
-def rotated(ca: Authority, times: int) -> Authority:
+def rotated(ca: CA, times: int) -> CA:
     """Return the peer CA after complete rotations, each stage stored as the secret stores it."""
-    both = Authorities(ca, OURS)
+    both = ClusterCAs(ca, OURS)
     for stage in (None, *rotation_record.ORDER[rotation_record.PEER]) * times:
         content = both.rotated(rotation_record.PEER, stage, "etcd", time.time()).to_secret()
-        both = Authorities.from_secret(content)
+        both = ClusterCAs.from_secret(content)
     return both.peer
 
 
@@ -163,7 +163,7 @@ def test_generation_is_read_across_ca_rotations(peers, tmp_path, rotations, vers
 @TLS_VERSIONS
 def test_unverified_certificate_is_ignored(peers, tmp_path, version):
     current = rotated(OURS, 1)
-    same_name = Authority.create("peer CA")
+    same_name = CA.create("peer CA")
     signers = [
         OURS,  # retired
         rotated(same_name, 1),  # the CA of another cluster, with its own link certificates
@@ -434,8 +434,10 @@ class Node:
         return (view.Unit("etcd/0", peer_url="https://a:2380"), *self.others)
 
     def generation(self) -> Generation:
-        founders = tuple(Founder(f"etcd/{n}", f"https://{u}:2380") for n, u in enumerate("abc"))
-        return Generation(1, TOKEN, generation.Source.NEW, founders)
+        initial_members = tuple(
+            InitialMember(f"etcd/{n}", f"https://{u}:2380") for n, u in enumerate("abc")
+        )
+        return Generation(1, TOKEN, generation.Source.NEW, initial_members)
 
     def proposal(self) -> None:
         return None

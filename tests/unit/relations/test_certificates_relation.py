@@ -15,7 +15,7 @@ from ops import testing
 
 from relations import certificates
 from tls import certificate
-from tls.ca import Authority, Pair
+from tls.ca import CA, Pair
 
 NAME = "etcd-0-1a2b3c4d"
 SANS = ["198.18.0.10", "etcd-0"]
@@ -23,8 +23,8 @@ State = certificates.State
 
 
 @functools.cache
-def signer() -> Authority:
-    return Authority.create("easyrsa")
+def signer() -> CA:
+    return CA.create("easyrsa")
 
 
 @functools.cache
@@ -156,7 +156,7 @@ def test_newest_certificate_of_ca_units_wins(juju, later):
 
 
 def test_chain_is_added_to_trusted_cas(juju):
-    root = Authority.create("root")
+    root = CA.create("root")
     found = read_response(juju, relation(u0={**provider_databag(), "chain": root.cert.decode()}))
     assert found.ca == signer().cert + root.cert
 

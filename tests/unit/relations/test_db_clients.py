@@ -21,14 +21,14 @@ from hook.context import deployment
 from relations import db
 from relations.peer.relation import Peers
 from tls import certificate, revocation
-from tls.ca import Authorities, Authority, Usage
+from tls.ca import CA, ClusterCAs, Usage
 
 STARTED = {"client_url": "https://198.18.0.11:2379", "started": True}
 
 
 @functools.cache
-def cluster_cas() -> Authorities:
-    return Authorities.create("etcd")
+def cluster_cas() -> ClusterCAs:
+    return ClusterCAs.create("etcd")
 
 
 class Unit:
@@ -84,10 +84,10 @@ class Unit:
     def relate(self, number: int) -> None:
         self.relations[number] = testing.Relation("db", id=number)
 
-    def replace(self, change: Callable[[Authorities], Authorities]) -> None:
+    def replace(self, change: Callable[[ClusterCAs], ClusterCAs]) -> None:
         """Replace the cluster's CAs in the secret, as the leader would."""
         (secret,) = (each for each in self.secrets if each.label == "authorities")
-        known = Authorities.from_secret(secret.latest_content or secret.tracked_content)
+        known = ClusterCAs.from_secret(secret.latest_content or secret.tracked_content)
         content = change(known).to_secret()
         for name in ("latest_content", "tracked_content"):
             object.__setattr__(secret, name, content)
@@ -223,7 +223,7 @@ def test_shared_certificate_is_revoked_after_grace_period(unit, monkeypatch):
 
 def test_replaced_ca_triggers_new_certificate(unit):
     bag = unit.hook()[12]
-    other = Authorities.create("etcd")
+    other = ClusterCAs.create("etcd")
     unit.replace(lambda _: other)
     again = unit.hook()[12]
     assert again["client_cert"] != bag["client_cert"]
@@ -231,14 +231,14 @@ def test_replaced_ca_triggers_new_certificate(unit):
 
 
 def test_expiring_ca_causes_no_renewal_loop(unit):
-    expiring = Authority.create("etcd", db_clients.RENEW_BELOW - 1)
+    expiring = CA.create("etcd", db_clients.RENEW_BELOW - 1)
     unit.replace(lambda cas: dataclasses.replace(cas, client=expiring))
     assert unit.hook() == unit.hook()
 
 
 def test_rotation_reissues_once_new_ca_is_trusted(unit):
     published = [unit.hook()[12]["client_cert"]]
-    for done in (None, Stage.TRUST, Stage.LEARN, Stage.SHOW):
+    for done in (None, Stage.TRUST, Stage.MIGRATE_CLIENTS, Stage.PRESENT):
         unit.replace(lambda cas, done=done: cas.rotated("client", done, "etcd", time.time()))
         published.append(unit.hook()[12]["client_cert"])
     assert published[0] == published[1] != published[2] == published[3] == published[4]

@@ -13,17 +13,17 @@ from hook.context import config_rollout, deployment
 from relations.peer.relation import Peers
 from relations.peer.schema import PeerError
 from tls import issued as tls_issued
-from tls.ca import Authorities, Authority
+from tls.ca import CA, ClusterCAs
 from tls.issued import IssuedCertificate
 
 RELATION = 7
 OPTION = deployment.TRUST_OPTION
 # The first release gave both CA names the same suffix. Later releases give each its own.
-FIRST_RELEASE_CAS = Authorities(
-    Authority.create("etcd peer CA 0a1b2c3d"),
-    Authority.create("etcd client CA 0a1b2c3d"),
+FIRST_RELEASE_CAS = ClusterCAs(
+    CA.create("etcd peer CA 0a1b2c3d"),
+    CA.create("etcd client CA 0a1b2c3d"),
 )
-LATER_CAS = Authorities.create("etcd")
+LATER_CAS = ClusterCAs.create("etcd")
 AGREED = {config_rollout.AGREED: json.dumps({OPTION: False})}
 
 

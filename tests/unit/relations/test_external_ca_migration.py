@@ -24,7 +24,7 @@ from relations import certificates, db
 from relations.peer import schema
 from relations.peer.relation import Peers
 from tls import ca, certificate, issued, store
-from tls.ca import Authorities, Authority
+from tls.ca import CA, ClusterCAs
 from tls.issued import IssuedCertificate
 
 UUID = "1a2b3c4d-0000-4000-8000-000000000000"
@@ -35,8 +35,8 @@ SKEW = datetime.timedelta(days=1)
 
 
 @functools.cache
-def cluster_cas() -> Authorities:
-    return Authorities.create("etcd")
+def cluster_cas() -> ClusterCAs:
+    return ClusterCAs.create("etcd")
 
 
 class Provider:
@@ -59,7 +59,7 @@ class Provider:
         )
 
     def _issue(self, name, signer, request=None, days=365.0):
-        own = Authority.create(name)
+        own = CA.create(name)
         key = serialization.load_pem_private_key(own.key, None)
         subject = request.subject if request else ca.subject(name)
         issuer, signing = signer or (None, key)

@@ -24,7 +24,7 @@ from relations import certificates
 from relations.peer import schema
 from relations.peer.relation import Peers
 from tls import certificate, renewal, store
-from tls.ca import Authorities, Authority, Pair
+from tls.ca import CA, ClusterCAs, Pair
 
 UUID = "1a2b3c4d-0000-4000-8000-000000000000"
 NAME = "etcd-0-1a2b3c4d"
@@ -33,13 +33,13 @@ MOVED = "198.18.0.11"
 
 
 @functools.cache
-def cluster_cas() -> Authorities:
-    return Authorities.create("etcd")
+def cluster_cas() -> ClusterCAs:
+    return ClusterCAs.create("etcd")
 
 
 @functools.cache
-def easyrsa() -> Authority:
-    return Authority.create("easyrsa")
+def easyrsa() -> CA:
+    return CA.create("easyrsa")
 
 
 @functools.cache
@@ -116,7 +116,7 @@ class Unit:
         self,
         kind: str | None = None,
         address: str = ADDRESS,
-        authorities: Authorities | None = None,
+        authorities: ClusterCAs | None = None,
         has_secret: bool = True,
         app_data: dict[str, str] | None = None,
         record: Generation | None = None,
@@ -448,7 +448,7 @@ def test_external_ca_is_trusted_before_it_signs(unit):
 
 def test_cas_of_other_units_are_trusted(unit):
     """A provider that renewed its root gives the new root to units that are added later."""
-    renewed, older = Authority.create("new root"), Authority.create("old root")
+    renewed, older = CA.create("new root"), CA.create("old root")
     unit.ensure("answer")
     assert unit.fresh
     unit.ensure("answer", others={1: renewed.cert, 2: older.cert + renewed.cert, 3: b"garbage"})
@@ -463,7 +463,7 @@ def test_cas_of_other_units_are_trusted(unit):
 
 
 def test_client_bundle_is_the_same_on_all_units(unit):
-    renewed = Authority.create("new root").cert
+    renewed = CA.create("new root").cert
     unit.ensure("answer", others={1: renewed})
     assert unit.chain == easyrsa().cert
     first = unit.disk.read("client")[2]
@@ -543,7 +543,7 @@ def test_new_address_is_added_to_server_and_peer_certificates(unit, kind):
 
 def test_new_peer_ca_reissues_and_trusts_both(unit):
     unit.ensure()
-    new = dataclasses.replace(Authority.create("new"), trust=cluster_cas().peer.cert)
+    new = dataclasses.replace(CA.create("new"), trust=cluster_cas().peer.cert)
     unit.ensure(authorities=dataclasses.replace(cluster_cas(), peer=new))
     assert unit.facts("peer").signer == new.fingerprint
     assert set(unit.trusted_cas("peer")) == {new.cert, cluster_cas().peer.cert}
@@ -555,7 +555,7 @@ def test_replaced_client_ca_is_no_longer_trusted(unit, days):
     app_data = ca_app_databag(unit.csr, days)
     for _ in range(2):
         unit.ensure("nothing", app_data=app_data, trust_clients=True)
-    new = Authority.create("new client")
+    new = CA.create("new client")
     replaced = dataclasses.replace(cluster_cas(), client=new)
     assert unit.ensure(
         "nothing", app_data=app_data, trust_clients=True, authorities=replaced
@@ -600,14 +600,14 @@ def test_unrenewed_certificate_is_rechecked_in_time(unit, monkeypatch):
 def test_expiring_external_ca_falls_back_to_cluster_ca(unit, monkeypatch):
     """EasyRSA gives certificates the same lifetime as its root, so the root expires first."""
     monkeypatch.setitem(globals(), "easyrsa", lambda: short)
-    short = Authority.create("easyrsa", days=100)
+    short = CA.create("easyrsa", days=100)
     unit.ensure("nothing")
     app_data = ca_app_databag(unit.csr)
     assert unit.ensure("nothing", app_data=app_data) == CertificateStatus(True)
     facts = unit.facts("server")
     assert facts.signer == short.fingerprint
     for seconds, expected_text in ((-600, "its CA expires at 20"), (600, "CA 'easyrsa' expired")):
-        now = facts.chain_ends + seconds
+        now = facts.chain_not_after + seconds
         monkeypatch.setattr(certificate_manager.time, "time", lambda now=now: now)
         found = unit.ensure("nothing", app_data=app_data)
         assert (found.ready, found.blocked) == (True, True)

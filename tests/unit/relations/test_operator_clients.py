@@ -17,15 +17,15 @@ from minijuju.agent import actions
 from relations.peer.relation import Peers
 from relations.peer.schema import PeerError
 from tls import client_archive, revocation
-from tls.ca import Authorities
+from tls.ca import ClusterCAs
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 ACTIONS = yaml.safe_load((ROOT / "actions.yaml").read_text())
 
 
 @functools.cache
-def cluster_cas() -> Authorities:
-    return Authorities.create("etcd")
+def cluster_cas() -> ClusterCAs:
+    return ClusterCAs.create("etcd")
 
 
 @pytest.fixture
@@ -103,7 +103,7 @@ def test_certificate_states_follow_ca_rotation(run_hook):
     run_hook(lambda node: operator_clients.issue_certificate(node, "lost", 30))
     run_hook(lambda node: operator_clients.revoke_certificates(node, "", "lost"))
     assert listed() == dict.fromkeys(("early", "while", "late"), "believed") | {"lost": "revoked"}
-    for done in (Stage.LEARN, Stage.SHOW, Stage.FORGET):
+    for done in (Stage.MIGRATE_CLIENTS, Stage.PRESENT, Stage.FORGET):
         run_hook(lambda node, done=done: node.peers.rotate("client", done))
     assert listed() == {
         "early": "replaced", "while": "replaced", "late": "believed", "lost": "revoked"

@@ -15,12 +15,12 @@ from backup.remote import settings as remote_settings
 from backup.remote.selection import Choice
 from backup.remote.settings import Settings
 from relations import s3
-from tls.ca import Authority
+from tls.ca import CA
 
 # The library reads Juju's version through a deprecated function of ops.
 pytestmark = pytest.mark.filterwarnings("ignore:JujuVersion.from_environ:DeprecationWarning")
 
-PEM = Authority.create("s3").cert.decode().strip()
+PEM = CA.create("s3").cert.decode().strip()
 META = {"name": "etcd", "requires": {"s3-credentials": {"interface": "s3"}}}
 
 

@@ -17,7 +17,7 @@ from hook.certificates.manager import Keyring
 from relations import certificates
 from relations.peer.relation import Peers
 from tls import inventory, revocation, store
-from tls.ca import Authorities
+from tls.ca import ClusterCAs
 
 LATER = int(time.time()) + 90 * 86400
 
@@ -156,8 +156,8 @@ def test_serial_limit_keeps_serials_that_expire_last():
 
 
 @functools.cache
-def cluster_cas() -> Authorities:
-    return Authorities.create("etcd")
+def cluster_cas() -> ClusterCAs:
+    return ClusterCAs.create("etcd")
 
 
 def run_hook(juju, disk: store.Store, revoked: str) -> dict[str, str]:

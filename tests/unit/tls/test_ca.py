@@ -17,26 +17,26 @@ from cryptography.hazmat.primitives import serialization
 from cluster.model import rotation_record
 from cluster.model.rotation_record import Stage
 from tls import ca, certificate
-from tls.ca import Authorities, Authority, KeyType, Usage
+from tls.ca import CA, ClusterCAs, KeyType, Usage
 
 
 @functools.cache
-def cluster_cas() -> Authorities:
-    return Authorities.create("etcd")
+def cluster_cas() -> ClusterCAs:
+    return ClusterCAs.create("etcd")
 
 
 def test_secret_round_trip():
     content = cluster_cas().to_secret()
-    assert Authorities.from_secret(content) == cluster_cas()
+    assert ClusterCAs.from_secret(content) == cluster_cas()
     assert all(re.fullmatch(r"[a-z](?:-?[a-z0-9]){2,}", key) for key in content)
 
 
 def test_secret_keeps_both_cas_during_rotation():
-    new = Authority.create("new")
+    new = CA.create("new")
     rotated = dataclasses.replace(
         cluster_cas(), peer=dataclasses.replace(new, trust=cluster_cas().peer.cert)
     )
-    back = Authorities.from_secret(rotated.to_secret())
+    back = ClusterCAs.from_secret(rotated.to_secret())
     old_leaf = cluster_cas().peer.sign("etcd-0")
     new_leaf = back.peer.sign("etcd-0")
     assert certificate.parse(old_leaf.cert, back.peer.ca).signer == cluster_cas().peer.fingerprint
@@ -49,14 +49,14 @@ def test_incomplete_secret_is_rejected(missing):
     content = cluster_cas().to_secret()
     del content[missing]
     with pytest.raises(ValueError, match=missing):
-        Authorities.from_secret(content)
+        ClusterCAs.from_secret(content)
     content[missing] = "garbage"
     with pytest.raises(ValueError, match="is not PEM"):
-        Authorities.from_secret(content)
+        ClusterCAs.from_secret(content)
 
 
 def test_long_application_name_fits_in_ca_name():
-    created = Authorities.create("a" * 200)
+    created = ClusterCAs.create("a" * 200)
     assert created.peer.sign("x" * 64).cert
 
 
@@ -71,7 +71,7 @@ def test_client_ca_rejects_peer_certificate():
 
 
 def test_certificate_expires_with_its_ca():
-    short = Authority.create("short", days=10)
+    short = CA.create("short", days=10)
     facts = certificate.parse(short.sign("x", days=365).cert, short.ca)
     root = certificate.parse(short.cert, short.ca)
     assert facts.not_after == root.not_after
@@ -83,7 +83,7 @@ def test_signing_with_wrong_clock_stays_within_ca_validity(monkeypatch, years):
     signer, now = cluster_cas().peer, ca._now() + datetime.timedelta(days=365 * years)
     monkeypatch.setattr(ca, "_now", lambda: now)
     facts = certificate.parse(signer.sign("etcd-0").cert, signer.ca)
-    assert facts.chain_begins <= facts.not_before < facts.not_after <= facts.chain_ends
+    assert facts.chain_not_before <= facts.not_before < facts.not_after <= facts.chain_not_after
 
 
 def test_peer_certificate_works_for_mutual_tls(tmp_path):
@@ -126,7 +126,7 @@ def test_import_does_not_load_cryptography():
 
 @pytest.mark.parametrize(("kind", "bits"), [("ec", 256), ("rsa", 3072)])
 def test_sign_uses_the_requested_key_type(kind: str, bits: int):
-    signer = Authority.create("CA")
+    signer = CA.create("CA")
     created = signer.sign("alice", (), Usage.CLIENT, key_type=KeyType(kind))
     key = serialization.load_pem_private_key(created.key, password=None)
     assert key.key_size == bits
@@ -135,13 +135,13 @@ def test_sign_uses_the_requested_key_type(kind: str, bits: int):
 
 @pytest.mark.parametrize("domain", rotation_record.DOMAINS)
 def test_rotation_stages_trust_and_sign_in_order(domain: str):
-    before = now = Authorities.create("etcd")
+    before = now = ClusterCAs.create("etcd")
     seen: list[tuple[object, int, bool, bool]] = []
     stage = None
     while stage is None or now.rotations:
         now = now.rotated(domain, stage, "etcd", 1000.0)
         own, old = getattr(now, domain), getattr(before, domain)
-        again = Authorities.from_secret(now.to_secret())
+        again = ClusterCAs.from_secret(now.to_secret())
         assert again == now  # After a crash, the rotation continues from the secret.
         assert again.rotated(domain, stage, "etcd", 2000.0) == now  # No stage is repeated.
         stage = now.rotations[0].stage if now.rotations else None
@@ -151,8 +151,8 @@ def test_rotation_stages_trust_and_sign_in_order(domain: str):
             break
     steps = {
         Stage.TRUST: (2, True, True),
-        Stage.LEARN: (2, True, False),
-        Stage.SHOW: (2, False, False),
+        Stage.MIGRATE_CLIENTS: (2, True, False),
+        Stage.PRESENT: (2, False, False),
         Stage.FORGET: (1, False, False),
     }
     assert seen == [
@@ -164,15 +164,15 @@ def test_rotation_stages_trust_and_sign_in_order(domain: str):
 
 
 def test_restarted_stage_changes_only_its_time():
-    rotating = Authorities.create("etcd").rotated("peer", None, "etcd", 5000.0)
+    rotating = ClusterCAs.create("etcd").rotated("peer", None, "etcd", 5000.0)
     again = rotating.rotated("peer", Stage.TRUST, "etcd", 1000.0, again=True)
     assert again.rotations == (dataclasses.replace(rotating.rotations[0], since=1000.0),)
     assert dataclasses.replace(again.peer, rotation=rotating.peer.rotation) == rotating.peer
 
 
 def test_ca_bundle_is_the_same_whichever_ca_signs():
-    one, two = (Authority.create(name) for name in ("one", "two"))
-    assert Authority(one.cert, one.key, two.cert).ca == Authority(two.cert, two.key, one.cert).ca
+    one, two = (CA.create(name) for name in ("one", "two"))
+    assert CA(one.cert, one.key, two.cert).ca == CA(two.cert, two.key, one.cert).ca
 
 
 def test_secret_without_rotation_has_only_cas():
@@ -180,10 +180,10 @@ def test_secret_without_rotation_has_only_cas():
     assert set(content) == {
         f"{d}-ca-{part}" for d in rotation_record.DOMAINS for part in ("cert", "key")
     }
-    assert Authorities.from_secret(content).rotations == ()
+    assert ClusterCAs.from_secret(content).rotations == ()
 
 
 @pytest.mark.parametrize("text", ["{", '{"domain": "x", "old": "a", "new": "b"}', "[]"])
 def test_malformed_rotation_is_rejected(text: str):
     with pytest.raises(ValueError, match=r"\w"):
-        Authorities.from_secret({**cluster_cas().to_secret(), "peer-ca-rotation": text})
+        ClusterCAs.from_secret({**cluster_cas().to_secret(), "peer-ca-rotation": text})

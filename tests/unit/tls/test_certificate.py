@@ -15,7 +15,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tls import certificate, renewal
-from tls.ca import Authorities, Authority, Pair, Usage
+from tls.ca import CA, ClusterCAs, Pair, Usage
 
 DAY = 86400.0
 NAMES = st.from_regex(r"[a-z][a-z0-9-]{0,20}(\.[a-z]{1,8})?", fullmatch=True)
@@ -24,13 +24,13 @@ SANS = st.lists(st.one_of(NAMES, ADDRESSES), max_size=6)
 
 
 @functools.cache
-def cluster_cas() -> Authorities:
-    return Authorities.create("etcd")
+def cluster_cas() -> ClusterCAs:
+    return ClusterCAs.create("etcd")
 
 
 @functools.cache
-def others() -> Authorities:
-    return Authorities.create("etcd")
+def others() -> ClusterCAs:
+    return ClusterCAs.create("etcd")
 
 
 @functools.cache
@@ -198,7 +198,7 @@ def test_chain_expiry_includes_root_above_trusted_intermediate():
     cert = build_certificate(leaf, intermediate, subject="etcd-0", issuer="i")
     for bundle in (above + issuer, issuer + above):
         facts = certificate.parse(cert, bundle)
-        assert facts.chain_ends == int(soon.timestamp())
+        assert facts.chain_not_after == int(soon.timestamp())
         assert facts.signer == certificate.fingerprint(issuer)
 
 
@@ -239,7 +239,7 @@ def test_fingerprint_ignores_line_endings():
 
 
 def test_union_sorts_all_certificates_except_the_first():
-    own, *others = (Authority.create(f"root {n}").cert for n in range(4))
+    own, *others = (CA.create(f"root {n}").cert for n in range(4))
     expected = certificate.union(own, *others)
     assert certificate.split(expected)[0] == own
     assert set(certificate.split(expected)) == {own, *others}
@@ -260,7 +260,7 @@ def test_union_skips_curves_that_go_does_not_support(curve):
 
 
 def test_union_respects_the_size_limit():
-    own = Authority.create("root").cert
-    many = [Authority.create(f"root {n}").cert for n in range(3)]
+    own = CA.create("root").cert
+    many = [CA.create(f"root {n}").cert for n in range(3)]
     with mock.patch.object(certificate, "MAX_PEM_BYTES", len(own) * 2 + 200):
         assert certificate.split(certificate.union(own, *many)) == [own, min(many)]

@@ -14,9 +14,9 @@ from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 
 from tls import certificate, client_archive
-from tls.ca import Authority, Usage
+from tls.ca import CA, Usage
 
-SIGNER = Authority.create("ca")
+SIGNER = CA.create("ca")
 PAIR = SIGNER.sign("reader", usage=Usage.CLIENT)
 URLS = ["https://198.18.0.10:2379", "https://[2001:db8::1]:2379"]
 

@@ -8,7 +8,7 @@ import time
 import pytest
 
 from tls import ca, certificate, inventory, renewal, store
-from tls.ca import Authorities, Usage
+from tls.ca import ClusterCAs, Usage
 
 DAY = 86400.0
 
@@ -16,7 +16,7 @@ DAY = 86400.0
 @pytest.fixture
 def disk(tmp_path: pathlib.Path) -> store.Store:
     """Return a store like a unit's: two CAs, and one bundle that contains both."""
-    cas, root = Authorities.create("etcd"), store.Store(tmp_path, owner=None)
+    cas, root = ClusterCAs.create("etcd"), store.Store(tmp_path, owner=None)
     both = certificate.bundle(cas.client.ca, cas.peer.ca)
     sans = ("10.0.0.1", "etcd-0", "127.0.0.1")
     for name, signer, usage, trusted in (
@@ -69,5 +69,5 @@ def test_empty_store_lists_nothing(tmp_path):
 
 def test_facts_record_the_chain_validity(disk):
     facts, now = disk.load("server"), time.time()
-    assert facts.chain_begins < now
-    assert facts.chain_ends == pytest.approx(now + ca.CA_DAYS * DAY, abs=2 * DAY)
+    assert facts.chain_not_before < now
+    assert facts.chain_not_after == pytest.approx(now + ca.CA_DAYS * DAY, abs=2 * DAY)

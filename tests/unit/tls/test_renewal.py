@@ -36,6 +36,6 @@ def test_expiring_certificate_is_replaced(left, due):
 def test_clock_outside_ca_validity_renews_nothing(day, due):
     """Members with correct clocks accept the certificate, and renewing it would not help."""
     facts = certificate.Facts(
-        "etcd-0", "ca", (), 10 * DAY, 100 * DAY, "f", "s", "c", chain_ends=3650 * DAY
+        "etcd-0", "ca", (), 10 * DAY, 100 * DAY, "f", "s", "c", chain_not_after=3650 * DAY
     )
     assert renewal.needs_renewal(facts, day * DAY) == due

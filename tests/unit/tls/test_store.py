@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import functools
 import json
 import os
@@ -16,12 +15,12 @@ import pytest
 
 from etcd.server import config as etcd_config
 from tls import certificate, store
-from tls.ca import Authority, Pair
+from tls.ca import CA, Pair
 
 
 @functools.cache
-def signer() -> Authority:
-    return Authority.create("ca")
+def signer() -> CA:
+    return CA.create("ca")
 
 
 @functools.cache
@@ -60,7 +59,7 @@ def test_publish_is_idempotent(disk):
 def test_changed_ca_bundle_is_published(disk):
     publish(disk)
     before = disk.load("peer")
-    more = certificate.bundle(signer().ca, Authority.create("new").ca)
+    more = certificate.bundle(signer().ca, CA.create("new").ca)
     assert publish(disk, ca=more)
     after = disk.load("peer")
     assert before is not None
@@ -132,7 +131,7 @@ def test_invalid_publish_keeps_current_files(disk):
     with pytest.raises(certificate.CertificateError):
         disk.publish("peer", b"garbage", b"", signer().ca)
     with pytest.raises(certificate.CertificateError):
-        disk.publish("peer", pairs()[1].cert, pairs()[1].key, Authority.create("x").ca)
+        disk.publish("peer", pairs()[1].cert, pairs()[1].key, CA.create("x").ca)
     assert disk.has_pair("peer", pairs()[0].cert, pairs()[0].key)
     assert names(disk) == {"peer", "peer-1"}
 
@@ -154,8 +153,9 @@ def test_chain_expiry_of_earlier_revision_is_fixed(disk):
     """An earlier revision stored the expiry of a trusted intermediate, and ignored the root."""
     publish(disk)
     expected, facts = disk.load("peer"), disk.path("peer") / "facts.json"
-    old_facts = {**dataclasses.asdict(expected), "chain_ends": expected.chain_ends + 86400}
-    facts.write_text(json.dumps({**old_facts, "digest": json.loads(facts.read_text())["digest"]}))
+    stored = json.loads(facts.read_text())
+    stored["chain_ends"] = stored.pop("ends_to_root") + 86400
+    facts.write_text(json.dumps(stored))
     # `load` must be right by itself: if the CA does not respond, nothing is published again.
     assert disk.load("peer") == expected
     assert publish(disk) and not publish(disk)

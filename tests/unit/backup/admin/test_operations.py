@@ -101,7 +101,7 @@ def test_listing_shows_which_backups_are_authentic(ours):
 def test_verifying_a_backup_keeps_its_archive_verification_time(tmp_path, monkeypatch):
     """Otherwise EtcdArchiveNotProven would fire until the next write."""
     store, keys = memory_store.Store(), Keys().rotated(NOW)
-    made = memory_store.add(store, 0, 30, keys, proven_at=None)
+    made = memory_store.add(store, 0, 30, keys, verified_at=None)
     commands = operations.Operations(
         remote=store,  # type: ignore[arg-type]
         folder="here",
@@ -113,7 +113,7 @@ def test_verifying_a_backup_keeps_its_archive_verification_time(tmp_path, monkey
 
     def verify_meanwhile(*_: object) -> Verification:
         memory_store.folder(store, keys).write_manifest(
-            dataclasses.replace(made, archive_proven_at=5.0)
+            dataclasses.replace(made, archive_verified_at=5.0)
         )
         return Verification(30, 1, 7, 1, None, 1.0, 1)
 
@@ -121,4 +121,4 @@ def test_verifying_a_backup_keeps_its_archive_verification_time(tmp_path, monkey
     monkeypatch.setattr(verify, "verify_snapshot", verify_meanwhile)
     commands.verify("latest")
     (found,) = memory_store.folder(store, keys).read().manifests
-    assert found.archive_proven_at and found.proven_at and found.hash == 7
+    assert found.archive_verified_at and found.verified_at and found.hash == 7

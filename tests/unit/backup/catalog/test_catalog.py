@@ -41,7 +41,7 @@ def texts(*manifests: Manifest) -> dict[str, str]:
 
 
 def test_manifest_round_trip():
-    for each in (manifest(), manifest(proven_at=NOW), manifest(hash=1, hash_compacted=-1)):
+    for each in (manifest(), manifest(verified_at=NOW), manifest(hash=1, hash_compacted=-1)):
         assert Manifest.from_json(each.to_json()) == each
 
 
@@ -49,11 +49,11 @@ def test_manifest_without_high_field_falls_back_to_its_revision():
     raw = json.loads(manifest(revision=40).to_json())
     del raw["high"]
     old = Manifest.from_json(json.dumps(raw))
-    assert old.high == 0 and Listing((old,)).highest_revision == 40
-    assert Listing((old, manifest(revision=30, high=9000))).highest_revision == 9000
+    assert old.highest_revision == 0 and Listing((old,)).highest_revision == 40
+    assert Listing((old, manifest(revision=30, highest_revision=9000))).highest_revision == 9000
     assert Listing(()).highest_revision == 0
-    ours = manifest(revision=50, high=60)
-    both = (manifest(revision=30, high=9000), ours)
+    ours = manifest(revision=50, highest_revision=60)
+    both = (manifest(revision=30, highest_revision=9000), ours)
     assert Listing(both, authentic=frozenset({ours.id})).highest_revision == 60
 
 
@@ -125,7 +125,7 @@ json_values = st.recursive(
 )
 
 
-@hypothesis.given(st.sampled_from([f.name for f in dataclasses.fields(Manifest)]), json_values)
+@hypothesis.given(st.sampled_from(sorted(json.loads(manifest().to_json()))), json_values)
 def test_manifest_with_arbitrary_field_raises_only_value_error(name, value):
     text = json.dumps({**json.loads(manifest().to_json()), name: value})
     try:
@@ -191,7 +191,7 @@ def test_newer_format_is_reported_and_kept():
 
 
 def test_select_finds_the_named_backup():
-    old = manifest(NOW - 60, proven_at=NOW)
+    old = manifest(NOW - 60, verified_at=NOW)
     new = manifest(NOW)
     both = Listing((new, old))
     assert backup_listing.select(both, "latest") == new
@@ -273,7 +273,7 @@ def test_only_signed_manifests_are_authentic():
     listing = backup_listing.build_listing(entries(ours, forged, others, old), found, NOW, KEYS)
     assert [m.id for m in listing.manifests] == [ours.id, forged.id, others.id, old.id]
     assert listing.authentic == {ours.id}
-    assert listing.manifests[1].proven_at and listing.newest_verified is None
+    assert listing.manifests[1].verified_at and listing.newest_verified is None
     assert (
         backup_listing.build_listing(entries(ours), signed_manifests(ours), NOW).authentic
         == frozenset()
@@ -286,8 +286,8 @@ def test_only_signed_manifests_are_authentic():
 
 
 def test_signed_verified_backup_is_preferred_to_newer_unsigned_backup():
-    ours = manifest(NOW - 60, revision=5, proven_at=NOW)
-    forged = manifest(NOW, revision=6, proven_at=NOW)
+    ours = manifest(NOW - 60, revision=5, verified_at=NOW)
+    forged = manifest(NOW, revision=6, verified_at=NOW)
     listing = backup_listing.build_listing(
         entries(ours, forged), signed_manifests(ours) | texts(forged), NOW, KEYS
     )
@@ -340,7 +340,7 @@ def test_backup_dated_in_the_future_expires_before_newer_backups():
 
 
 def test_unsigned_verified_backup_is_kept_until_a_signed_backup_is_verified():
-    old, new = manifest(NOW - 60, revision=5, proven_at=NOW), manifest(NOW, revision=6)
+    old, new = manifest(NOW - 60, revision=5, verified_at=NOW), manifest(NOW, revision=6)
     rule = schedule.Retention(last=1)
     assert (
         backup_listing.build_listing(entries(old, new), texts(old, new), NOW, KEYS).expired_ids(
@@ -348,7 +348,7 @@ def test_unsigned_verified_backup_is_kept_until_a_signed_backup_is_verified():
         )
         == set()
     )
-    ours = dataclasses.replace(new, proven_at=NOW)
+    ours = dataclasses.replace(new, verified_at=NOW)
     listing = backup_listing.build_listing(
         entries(old, ours), texts(old) | signed_manifests(ours), NOW, KEYS
     )
@@ -369,7 +369,7 @@ def test_listing_reports_the_owner():
 def test_verifying_deleted_backup_leaves_no_manifest():
     store = memory_store.Store()
     folder = memory_store.folder(store)
-    kept, gone = (memory_store.add(store, days, 5, proven_at=None) for days in (0, 1))
+    kept, gone = (memory_store.add(store, days, 5, verified_at=None) for days in (0, 1))
     folder.delete(gone)
     with pytest.raises(RemoteError, match="was deleted"):
         folder.mark_verified(gone, NOW)

@@ -22,7 +22,7 @@ def backup(revision: int, auth_revision: int, *, enabled: bool = False, first: i
         cluster_id=7,
         compacted=first,
         auth_revision=auth_revision,
-        carries="authentication" if enabled else "",
+        extra_state="authentication" if enabled else "",
     )
 
 

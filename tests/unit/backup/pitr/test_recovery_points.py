@@ -239,7 +239,7 @@ def test_time_before_redeployment_uses_old_data(monkeypatch, tmp_path):
     )
     then = RecoveryPoint(70, CLUSTER)
     monkeypatch.setattr(HistoryReader, "point_at", lambda *_: then)
-    assert restore_target.choose(own, 0, "10m").way.base == base(90, 50)
+    assert restore_target.choose(own, 0, "10m").plan.base == base(90, 50)
 
 
 def test_restore_target_with_unsigned_segment_is_not_authentic():
@@ -389,5 +389,5 @@ def test_restore_uses_later_backup_if_segment_is_damaged(
         workdir=tmp_path,
         cluster=types.SimpleNamespace(client=client),
     )
-    way = restore_target.choose(own, 70, "").way
+    way = restore_target.choose(own, 70, "").plan
     assert (way.base.revision, way.segments) == (100, ())

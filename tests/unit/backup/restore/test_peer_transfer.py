@@ -16,9 +16,9 @@ import pytest
 from backup.restore import peer_server, peer_transfer
 from etcd.server import config as etcd_config
 from tls import certificate, revocation, store
-from tls.ca import Authority
+from tls.ca import CA
 
-SIGNER = Authority.create("peers")
+SIGNER = CA.create("peers")
 
 
 def folder(at: pathlib.Path, name: str) -> pathlib.Path:

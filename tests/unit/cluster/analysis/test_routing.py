@@ -11,7 +11,7 @@ from cluster import plan
 from cluster.analysis import queries, routing
 from cluster.analysis.routing import Backend, Pool
 from cluster.model import steps
-from cluster.model.generation import Founder, Generation, Source
+from cluster.model.generation import Generation, InitialMember, Source
 from cluster.model.view import Disk, Etcd, Member, RestartLock, Service, Unit, View
 
 STABLE = ("https://etcd.example.com:2379",)
@@ -133,7 +133,7 @@ def test_published_address_is_withdrawn_at_once_when_no_longer_wanted():
 
 def lock_holder(waited: float, *, balanced: bool = True, healthy: bool = True) -> View:
     """Return the view of a unit that must restart and has had the lock for `waited` seconds."""
-    founders = tuple(Founder(b.unit.name, b.unit.peer_url or "") for b in BACKENDS)
+    initial_members = tuple(InitialMember(b.unit.name, b.unit.peer_url or "") for b in BACKENDS)
     members = (*MEMBERS[:2], member(2, healthy=healthy))
     view = View(
         me="etcd/2",
@@ -143,7 +143,7 @@ def lock_holder(waited: float, *, balanced: bool = True, healthy: bool = True) -
         dying=False,
         planned=3,
         units=tuple(each.unit for each in BACKENDS),
-        generation=Generation(1, "one", Source.NEW, founders, confirmed=True),
+        generation=Generation(1, "one", Source.NEW, initial_members, confirmed=True),
         proposal=None,
         disk=Disk(token="one"),
         etcd=Etcd(Service.RUNNING, members, 7, leader=100, local_id=102, stale=True),

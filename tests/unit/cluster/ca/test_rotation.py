@@ -22,8 +22,8 @@ CLIENT = dataclasses.replace(PEER, domain="client")
 BOTH = ("new", "old")
 DONE: dict[Stage, dict[str, Any]] = {
     Stage.TRUST: {"trusted_cas": BOTH, "presented_cas": ("old",)},
-    Stage.LEARN: {"trusted_cas": BOTH, "presented_cas": BOTH},
-    Stage.SHOW: {"trusted_cas": BOTH, "presented_cas": ("new",)},
+    Stage.MIGRATE_CLIENTS: {"trusted_cas": BOTH, "presented_cas": BOTH},
+    Stage.PRESENT: {"trusted_cas": BOTH, "presented_cas": ("new",)},
     Stage.FORGET: {"trusted_cas": ("new",), "presented_cas": ("new",)},
 }
 """What a unit reports when it has finished each stage."""
@@ -54,7 +54,7 @@ def at(record: Rotation, stage: Stage, **values: Any) -> Rotation:
 
 
 @pytest.mark.parametrize("record", [PEER, CLIENT], ids=lambda each: each.domain)
-@pytest.mark.parametrize("stage", [Stage.TRUST, Stage.SHOW, Stage.FORGET])
+@pytest.mark.parametrize("stage", [Stage.TRUST, Stage.PRESENT, Stage.FORGET])
 def test_stage_waits_for_every_unit(record, stage):
     order = rotation_record.ORDER[record.domain]
     before = order[order.index(stage) - 1] if stage is not Stage.TRUST else None
@@ -88,8 +88,8 @@ def test_unstable_cluster_pauses_rotation(values):
 
 
 def test_learn_stage_lasts_for_the_ca_overlap_period():
-    learning = at(CLIENT, Stage.LEARN)
-    three = (Stage.LEARN,) * 3
+    learning = at(CLIENT, Stage.MIGRATE_CLIENTS)
+    three = (Stage.MIGRATE_CLIENTS,) * 3
 
     def advances(since: float, **ended: float) -> bool:
         known = view(dataclasses.replace(learning, since=since), *three)
@@ -105,7 +105,7 @@ def test_learn_stage_lasts_for_the_ca_overlap_period():
 
 def test_stage_with_future_start_time_is_restarted():
     ahead = at(CLIENT, Stage.TRUST, since=NOW + 3600)
-    done = view(ahead, Stage.SHOW, Stage.SHOW, Stage.SHOW)
+    done = view(ahead, Stage.PRESENT, Stage.PRESENT, Stage.PRESENT)
     assert rotation.advance(done) == (steps.Rotate("client", Stage.TRUST, again=True),)
 
 
@@ -135,15 +135,17 @@ def test_status_shows_stage_and_command():
         assert found.status == "active"
         return found.message.partition("; ")[2]
 
-    trusting = said(at(PEER, Stage.FORGET), Stage.SHOW, Stage.FORGET, Stage.SHOW)
+    trusting = said(at(PEER, Stage.FORGET), Stage.PRESENT, Stage.FORGET, Stage.PRESENT)
     assert "1 of 3" in trusting
-    learning = said(at(CLIENT, Stage.LEARN), *(Stage.LEARN,) * 3)
+    learning = said(at(CLIENT, Stage.MIGRATE_CLIENTS), *(Stage.MIGRATE_CLIENTS,) * 3)
     assert "1970-01-03 03:45 UTC" in learning
     assert "`juju run etcd/leader finish-rotation`" in learning
 
 
 @pytest.mark.parametrize(("ended", "advances"), [(0.0, False), (NOW - 200, False), (NOW, True)])
 def test_unconfirmed_client_holds_rotation_until_operator_ends_it(ended, advances):
-    held = view(at(CLIENT, Stage.LEARN), overlap=overlap.Overlap(0.0, ended, unconfirmed=(7,)))
+    held = view(
+        at(CLIENT, Stage.MIGRATE_CLIENTS), overlap=overlap.Overlap(0.0, ended, unconfirmed=(7,))
+    )
     assert bool(rotation.advance(held)) is rotation.needs_polling(held) is advances
     assert ("etcd-client:7" in rotation.describe_progress(held)[0]) is not advances

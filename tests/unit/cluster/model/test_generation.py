@@ -5,15 +5,15 @@ from __future__ import annotations
 import pytest
 
 from cluster.model import generation
-from cluster.model.generation import Founder, Generation, Source
+from cluster.model.generation import Generation, InitialMember, Source
 
 RECORD = Generation(
     number=3,
     token="f00d",
     source=Source.BACKUP,
     initial_members=(
-        Founder("etcd/0", "https://198.18.0.1:2380"),
-        Founder("etcd/2", "https://[fd00::2]:2380"),
+        InitialMember("etcd/0", "https://198.18.0.1:2380"),
+        InitialMember("etcd/2", "https://[fd00::2]:2380"),
     ),
     keep="/srv/old",
     skip_backup=True,
@@ -21,7 +21,7 @@ RECORD = Generation(
 )
 
 
-def test_initial_cluster_lists_founders() -> None:
+def test_initial_cluster_lists_initial_members() -> None:
     assert RECORD.initial_cluster == (
         "etcd-0=https://198.18.0.1:2380,etcd-2=https://[fd00::2]:2380"
     )

@@ -86,8 +86,8 @@ def test_release_rollback_is_recorded():
     rolling = Upgrade(1, "3.5.16-a", "3.5.35-b", Phase.ROLLING)
     returning = dataclasses.replace(rolling, phase=Phase.RETURNING)
     assert kind(view(upgrade=rolling), steps.Restart(rolling.to)) == ""
-    assert kind(view(upgrade=returning), steps.Restart(rolling.before)) == "release"
-    assert kind(view(etcd=silent()), steps.SwitchBack(1, rolling.before, "exits")) == "release"
+    assert kind(view(upgrade=returning), steps.Restart(rolling.previous)) == "release"
+    assert kind(view(etcd=silent()), steps.SwitchBack(1, rolling.previous, "exits")) == "release"
 
 
 @pytest.mark.parametrize(

@@ -37,8 +37,8 @@ def in_phase(view: View, phase: Phase, *done: int, settled: bool = True) -> View
         values = {
             "release": record.to,
             "staged": "",
-            "before": OLD,
-            "fit": 1,
+            "previous_release": OLD,
+            "checked_upgrade": 1,
             "released_lock": number,
         }
         view = small.changed(view, number, **values)
@@ -46,7 +46,7 @@ def in_phase(view: View, phase: Phase, *done: int, settled: bool = True) -> View
             members[number], version=upgrade_record.version_of(record.to)
         )
     for number in {0, 1, 2} - set(done):
-        view = small.changed(view, number, fit=1 if phase is Phase.ROLLING else 0)
+        view = small.changed(view, number, checked_upgrade=1 if phase is Phase.ROLLING else 0)
     etcd = dataclasses.replace(view.etcd, members=tuple(members))
     view = dataclasses.replace(view, upgrade=record, etcd=etcd)
     since = ((rollout.healthy_timer_key(view), view.now - 60 * settled),)
@@ -115,7 +115,7 @@ def test_each_check_reports_its_problem() -> None:
 def test_unit_dry_runs_first() -> None:
     view = in_phase(cluster(1), Phase.CHECKING)
     assert small.do(view) == ["DryRun"]
-    assert small.do(small.changed(view, 1, fit=1)) == []
+    assert small.do(small.changed(view, 1, checked_upgrade=1)) == []
 
 
 @pytest.mark.parametrize("staged", ["3.5.37-d", ""])
@@ -123,7 +123,7 @@ def test_other_release_cancels_upgrade(staged: str) -> None:
     """This includes attaching the running release, which is how an operator undoes a mistake."""
     view = in_phase(cluster(), Phase.CHECKING)
     for number in range(3):
-        view = small.changed(view, number, fit=1)
+        view = small.changed(view, number, checked_upgrade=1)
     (step,) = planner.plan(small.changed(view, 2, staged=staged)).steps
     assert isinstance(step, steps.RecordUpgrade)
     assert step.record.phase is Phase.FAILED and "another release" in step.record.reason
@@ -138,7 +138,7 @@ def test_running_release_counts_as_staged() -> None:
 def test_followers_upgrade_first() -> None:
     view = in_phase(cluster(), Phase.CHECKING)
     for number in range(3):
-        view = small.changed(view, number, fit=1)
+        view = small.changed(view, number, checked_upgrade=1)
     (step,) = planner.plan(view).steps
     assert isinstance(step, steps.RecordUpgrade) and step.record.phase is Phase.ROLLING
     granted = planner.plan(in_phase(cluster(), Phase.ROLLING)).steps
@@ -331,10 +331,10 @@ def test_downgrade_converts_storage_first() -> None:
     view = cluster(to="3.4.45-d")
     record = Upgrade(1, OLD, "3.4.45-d", generation=1)
     for number in range(3):
-        view = small.changed(view, number, fit=1)
+        view = small.changed(view, number, checked_upgrade=1)
     view = dataclasses.replace(view, upgrade=record)
     (step,) = planner.plan(view).steps
-    assert isinstance(step, steps.RecordUpgrade) and step.record.phase is Phase.LOWERING
+    assert isinstance(step, steps.RecordUpgrade) and step.record.phase is Phase.DOWNGRADING_STORAGE
     view = dataclasses.replace(view, upgrade=step.record)
     for stores, wanted in (
         (("3.5.0", "3.4.0", "3.4.0"), steps.EnableDowngrade("3.4.0")),
@@ -350,7 +350,7 @@ def test_downgrade_converts_storage_first() -> None:
     assert isinstance(step, steps.RecordUpgrade) and step.record.phase is Phase.FAILED
 
 
-@pytest.mark.parametrize("phase", [Phase.LOWERING, Phase.FAILED])
+@pytest.mark.parametrize("phase", [Phase.DOWNGRADING_STORAGE, Phase.FAILED])
 def test_downgrade_starts_stopped_etcd_first(phase: Phase) -> None:
     view = in_phase(cluster(to="3.4.45-d"), phase)
     stopped = small.silent(Service.STOPPED)
@@ -359,7 +359,7 @@ def test_downgrade_starts_stopped_etcd_first(phase: Phase) -> None:
 
 def test_downgrade_yields_to_other_changes() -> None:
     """Otherwise the leader would repeat the conversion forever, and never finish the change."""
-    view = in_phase(cluster(to="3.4.45-d"), Phase.LOWERING)
+    view = in_phase(cluster(to="3.4.45-d"), Phase.DOWNGRADING_STORAGE)
     assert small.do(view) == ["EnableDowngrade"]
     stale = small.changed(view, 1, stale=True)
     assert planner.plan(stale).steps == (steps.Grant("etcd/1", 1),)
@@ -424,7 +424,7 @@ def test_paused_upgrade_still_rolls_back() -> None:
 
 def test_paused_downgrade_has_no_timeout() -> None:
     """No conversion happens during the pause, so the pause must not count as a delay."""
-    view = in_phase(cluster(to="3.4.45-d"), Phase.LOWERING)
+    view = in_phase(cluster(to="3.4.45-d"), Phase.DOWNGRADING_STORAGE)
     assert view.upgrade is not None
     key = rollout.preparation_timer_key(view.upgrade)
     paused = dataclasses.replace(view.upgrade, paused=True)
@@ -459,7 +459,7 @@ def downgrading(phase: Phase, store: str) -> View:
     runs, older = "3.6.16-a", "3.5.36-b"
     view = cluster()
     for number in range(3):
-        view = small.changed(view, number, release=runs, staged=older, fit=1)
+        view = small.changed(view, number, release=runs, staged=older, checked_upgrade=1)
     members = tuple(
         dataclasses.replace(m, version="3.6.16", storage_version=store)
         for m in view.etcd.members or ()
@@ -471,7 +471,7 @@ def downgrading(phase: Phase, store: str) -> View:
 
 def test_newer_release_cannot_join_downgrade() -> None:
     """The cluster version will soon be 3.5, which etcd 3.7 cannot join."""
-    view = downgrading(Phase.LOWERING, "3.6.0")
+    view = downgrading(Phase.DOWNGRADING_STORAGE, "3.6.0")
     known = {
         each: direct_switch.may_join(view, each) for each in ("3.5.36-b", "3.6.16-a", "3.7.3-c")
     }
@@ -486,7 +486,7 @@ def enabled(view: View) -> View:
 
 @pytest.mark.parametrize(
     ("phase", "generation", "cancels"),
-    [(Phase.LOWERING, 1, False), (Phase.FAILED, 1, True), (Phase.ROLLING, 0, True)],
+    [(Phase.DOWNGRADING_STORAGE, 1, False), (Phase.FAILED, 1, True), (Phase.ROLLING, 0, True)],
 )
 def test_leftover_downgrade_is_cancelled(phase: Phase, generation: int, cancels: bool) -> None:
     view = enabled(downgrading(phase, "3.5.0"))
@@ -503,7 +503,7 @@ def test_join_waits_for_downgrade() -> None:
 
 
 def test_waiting_unit_does_not_block_downgrade() -> None:
-    view = downgrading(Phase.LOWERING, "3.6.0")
+    view = downgrading(Phase.DOWNGRADING_STORAGE, "3.6.0")
     view = dataclasses.replace(view, units=(*view.units, Unit("etcd/3")))
     assert small.do(view) == ["EnableDowngrade"]
 
@@ -529,7 +529,7 @@ def test_patch_rescues_member_without_rollback() -> None:
     failed = dataclasses.replace(view.etcd, service=Service.FAILED, local_id=None)
     view = dataclasses.replace(view, etcd=failed, releases=Releases(NEXT, patch, OLD, "3.6"))
     assert direct_switch.patch_failed_member(view) == (steps.Switch(patch), steps.Start())
-    patched = small.changed(view, 1, release=patch, before=NEXT)
+    patched = small.changed(view, 1, release=patch, previous_release=NEXT)
     assert not rollout.target_release(patched, patched.units[1]), "the unit must keep the patch"
 
 
@@ -547,7 +547,7 @@ def restoring(view: View) -> View:
     return dataclasses.replace(view, proposal=proposal)
 
 
-def test_incompatible_founder_fails_restore() -> None:
+def test_incompatible_initial_member_fails_restore() -> None:
     far = Releases("3.7.3-d", "3.7.3-d")
     view = restoring(cluster(2, disk=Disk(), releases=far, etcd=small.silent()))
     stopped = dataclasses.replace(view.etcd, service=Service.STOPPED)

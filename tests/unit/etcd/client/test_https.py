@@ -11,12 +11,12 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 
 from etcd.client import https
-from tls.ca import Authority
+from tls.ca import CA
 
 
-def below(root: Authority) -> Authority:
+def below(root: CA) -> CA:
     """Return an intermediate CA."""
-    own = Authority.create("intermediate")
+    own = CA.create("intermediate")
     made = x509.load_pem_x509_certificate(own.cert)
     above = x509.load_pem_x509_certificate(root.cert)
     now = datetime.datetime.now(datetime.timezone.utc)
@@ -31,13 +31,13 @@ def below(root: Authority) -> Authority:
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .sign(serialization.load_pem_private_key(root.key, None), hashes.SHA256())
     )
-    return Authority(cert.public_bytes(serialization.Encoding.PEM), own.key)
+    return CA(cert.public_bytes(serialization.Encoding.PEM), own.key)
 
 
 def test_intermediate_ca_is_trusted_without_its_root(
     tmp_path: pathlib.Path,
 ):
-    signer = below(Authority.create("root"))
+    signer = below(CA.create("root"))
     pair = signer.sign("etcd-0", ["127.0.0.1"])
     ca, cert, key = (tmp_path / name for name in ("ca", "cert", "key"))
     ca.write_bytes(signer.cert)

@@ -82,10 +82,10 @@ def test_failed_archive_replay_falls_back_to_the_backup(tmp_path, monkeypatch):
         raise RemoteError(error_map.Kind.CORRUPT, "revisions 11 to 20 are bad")
 
     monkeypatch.setattr(rebuild, "rebuild", damaged)
-    founder = generation.Founder("etcd/0", "https://198.18.0.1:2380")
-    proposal = Generation(1, "x", generation.Source.BACKUP, (founder,), found)
+    initial_member = generation.InitialMember("etcd/0", "https://198.18.0.1:2380")
+    proposal = Generation(1, "x", generation.Source.BACKUP, (initial_member,), found)
     with pytest.raises(restore.ReplayFailedError) as caught:
-        restore.prepare(mine._node, proposal, founder, mine)
+        restore.prepare(mine._node, proposal, initial_member, mine)
     peers.published = Unit("etcd/0", failure=Failure("x", str(caught.value)))
     assert mine._latest_source(mine._listing()).revision == 20, "the wording is ignored"
     peers.published = dataclasses.replace(peers.published, replay_failed=True)
@@ -169,14 +169,14 @@ def test_recovery_repeats_last_restore_if_no_newer_backup_exists(tmp_path, monke
     assert detail is None and f"{good.id}) is no longer available" in held
 
 
-@pytest.mark.parametrize("proven_at", [1.0, None], ids=["verified", "unverified"])
+@pytest.mark.parametrize("verified_at", [1.0, None], ids=["verified", "unverified"])
 @pytest.mark.parametrize("source", [generation.Source.BACKUP, generation.Source.SURVIVOR])
-def test_recovery_uses_first_backup_of_new_cluster(tmp_path, monkeypatch, source, proven_at):
+def test_recovery_uses_first_backup_of_new_cluster(tmp_path, monkeypatch, source, verified_at):
     """The backup records the previous generation, as d4dee071 could write it."""
     keys, store = Keys().rotated(1.0), memory_store.Store()
     monkeypatch.setattr(Backups, "remote", lambda _: store)
     old = memory_store.add(store, 2, 10, keys)
-    first = memory_store.add(store, 1, 1000, keys, cluster_id=8, proven_at=proven_at)
+    first = memory_store.add(store, 1, 1000, keys, cluster_id=8, verified_at=verified_at)
     since = archive.Segment(8, 1001, 1189, 1.0, 2.0, "0" * 32).signed(keys, 2.0)
     store.put_bytes(f"here/archive/{since.name}", b"changes")
     monkeypatch.setattr(backup_manager.total_loss, "auth_last_enabled", lambda *_: False)
@@ -206,8 +206,8 @@ def test_recovery_ignores_late_backup_of_old_cluster(tmp_path, monkeypatch):
 def test_backups_of_one_cluster_sort_by_revision():
     """After a rollback, units record different generations for the same data."""
     store = memory_store.Store()
-    older = memory_store.add(store, 2, 10, generation=3, high=10)
-    newer = memory_store.add(store, 1, 20, generation=1, high=20)
+    older = memory_store.add(store, 2, 10, generation=3, highest_revision=10)
+    newer = memory_store.add(store, 1, 20, generation=1, highest_revision=20)
     assert memory_store.ids(store) == [newer.id, older.id]
 
 

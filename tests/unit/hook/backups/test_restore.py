@@ -22,8 +22,8 @@ from backup.restore import fetch
 from cluster.analysis import revision_bump
 from cluster.model import generation
 from cluster.model.generation import (
-    Founder,
     Generation,
+    InitialMember,
     LocalFile,
     RemoteBackup,
     SourceDetail,
@@ -83,8 +83,8 @@ def test_first_revision_exceeds_all_known_revisions(tmp_path, newest):
     made = restore.build_proposal(node, detail)
     assert high_of(made) == 7000 + revision_bump.MARGIN
     assert made.initial_members == (
-        Founder("etcd/0", URL),
-        Founder("etcd/1", URL),
+        InitialMember("etcd/0", URL),
+        InitialMember("etcd/1", URL),
     )
 
 
@@ -182,9 +182,9 @@ def test_repeated_restore_needs_no_more_space(tmp_path, monkeypatch):
     """The files of a killed restore are reused or deleted."""
     path, disk = given(tmp_path), 2 * len(GOOD) + restore.MARGIN
     node = fake_unit.create(tmp_path)
-    founder = Founder("etcd/0", URL)
+    initial_member = InitialMember("etcd/0", URL)
     detail = LocalFile(unit=node.unit, path=str(path), sha256=sha256(GOOD), size=len(GOOD))
-    proposal = Generation(2, "two", generation.Source.BACKUP, (founder,), detail)
+    proposal = Generation(2, "two", generation.Source.BACKUP, (initial_member,), detail)
     half = node.root.begin_prepare(Stamp("two", 2, None, "etcd-0"))
     (half / "db").write_bytes(GOOD)
     node.download_dir.mkdir()
@@ -194,12 +194,12 @@ def test_repeated_restore_needs_no_more_space(tmp_path, monkeypatch):
     )
     monkeypatch.setattr(snapshot, "check_version", lambda *_, **__: None)
     monkeypatch.setattr(restore.in_place, "restore", lambda source, *_: source.read_bytes())
-    restore.prepare(node, proposal, founder)
+    restore.prepare(node, proposal, initial_member)
     assert not node.download_dir.exists()
     disk = 0
     node.download_dir.mkdir()
     with pytest.raises(errors.TargetError):
-        restore.prepare(node, proposal, founder)
+        restore.prepare(node, proposal, initial_member)
     assert not node.download_dir.exists(), "the download must be deleted to free space for etcd"
 
 
@@ -299,11 +299,11 @@ def test_prepare_without_remote_raises_expected_error_type(tmp_path):
     """Any other exception type would fail the hook, and hide why the restore is waiting."""
     node = fake_unit.create(tmp_path)
     node.root.ensure()
-    founder = Founder("etcd/0", URL)
+    initial_member = InitialMember("etcd/0", URL)
     detail = RemoteBackup(folder="prod/etcd", id="any", revision=5)
-    proposal = Generation(4, "four", generation.Source.BACKUP, (founder,), detail)
+    proposal = Generation(4, "four", generation.Source.BACKUP, (initial_member,), detail)
     with pytest.raises(errors.EtcdError) as caught:
-        restore.prepare(node, proposal, founder, Backups(node, selection.OFF, "here"))
+        restore.prepare(node, proposal, initial_member, Backups(node, selection.OFF, "here"))
     assert str(caught.value) == keeper_files.NO_REMOTE
 
 

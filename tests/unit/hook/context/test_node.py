@@ -15,7 +15,7 @@ import pytest
 
 import errors
 from cluster.model import generation, steps
-from cluster.model.generation import Founder, Generation
+from cluster.model.generation import Generation, InitialMember
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.server import service
@@ -28,7 +28,9 @@ from hook.reconcile import driver
 from machine import procfs
 from support import fake_unit
 
-RESTORED = Generation(2, "two", generation.Source.BACKUP, (Founder("etcd/0", "https://a:2380"),))
+RESTORED = Generation(
+    2, "two", generation.Source.BACKUP, (InitialMember("etcd/0", "https://a:2380"),)
+)
 
 
 def unit(at: pathlib.Path, record: Generation | None) -> Node:

@@ -64,7 +64,7 @@ def test_releases_report_cluster_version(
     database.parent.mkdir(parents=True)
     database.write_bytes(b"no database")
     found = upgrade.observe_releases(node)
-    assert (found.active, found.before, found.data) == (NEW, OLD, told)
+    assert (found.active, found.previous, found.data) == (NEW, OLD, told)
     assert found.size == (11 if phase is upgrade_record.Phase.ROLLING else 0)
     assert not stopped
 

@@ -10,7 +10,7 @@ import pytest
 
 import errors
 from cluster.model import generation, steps
-from cluster.model.generation import Founder, Generation, SourceDetail
+from cluster.model.generation import Generation, InitialMember, SourceDetail
 from cluster.model.view import Member, Service, Unit
 from etcd.client import responses
 from etcd.datadir.root import DataRoot
@@ -165,7 +165,7 @@ def test_finish_removes_only_replaced_data(tmp_path: pathlib.Path, skip_backup: 
         number=3,
         token="third",
         source=generation.Source.BACKUP,
-        initial_members=(Founder("etcd/0", URL),),
+        initial_members=(InitialMember("etcd/0", URL),),
         detail=SourceDetail(previous_token="second", previous_number=2),
         keep="" if skip_backup else str(tmp_path / "target"),
         skip_backup=skip_backup,
@@ -181,8 +181,8 @@ def test_cleanup_keeps_data_prepared_for_next_restore(tmp_path: pathlib.Path) ->
     node.root.create_current(Stamp("second", 2, None, "etcd-0"))
     (node.root.begin_prepare(Stamp("third", 3, None, "etcd-0")) / "etcd").mkdir()
     node.root.finish_prepare("third")
-    founders = (Founder(fake_unit.NAME, URL),)
-    second = Generation(2, "second", generation.Source.BACKUP, founders)
+    initial_members = (InitialMember(fake_unit.NAME, URL),)
+    second = Generation(2, "second", generation.Source.BACKUP, initial_members)
     fake_unit.executor(node).do(steps.Finish(second))
     assert node.root.prepared_tokens() == ("third",)
 
@@ -191,8 +191,8 @@ def test_prepare_checks_space_for_old_data(tmp_path, monkeypatch):
     """The leader has checked only its own disk, and no member has stopped yet."""
     monkeypatch.setattr(restore, "prepare", lambda *_: None)
     monkeypatch.setattr(files, "free_bytes", lambda _: 0)
-    founders = (Founder(fake_unit.NAME, URL),)
+    initial_members = (InitialMember(fake_unit.NAME, URL),)
     source, keep = generation.Source.BACKUP, str(tmp_path / "keep")
-    proposal = Generation(2, "new", source, founders, keep=keep)
+    proposal = Generation(2, "new", source, initial_members, keep=keep)
     with pytest.raises(errors.TargetError, match="has 0 MiB free"):
         fake_unit.executor(fake_unit.create(tmp_path)).do(steps.Prepare(proposal))

@@ -13,7 +13,7 @@ import errors
 from backup.remote import selection
 from cluster.analysis import queries
 from cluster.model import generation, steps
-from cluster.model.generation import Founder, Generation
+from cluster.model.generation import Generation, InitialMember
 from cluster.model.view import Alarm, Disk, Etcd, Member, RestartLock, Service, Unit, View
 from etcd.client import responses
 from etcd.datadir.root import DataRoot
@@ -25,8 +25,8 @@ from hook.context import local_state
 from hook.reconcile import observe, publish
 from support import fake_unit
 
-FOUNDERS = (Founder("etcd/0", "https://a:2380"),)
-RECORD = Generation(1, "one", generation.Source.NEW, FOUNDERS, confirmed=True)
+INITIAL_MEMBERS = (InitialMember("etcd/0", "https://a:2380"),)
+RECORD = Generation(1, "one", generation.Source.NEW, INITIAL_MEMBERS, confirmed=True)
 MEMBERS = (Member(1, "etcd-0", ("https://a:2380",), ("https://a:2379",), healthy=True),)
 
 
@@ -130,7 +130,7 @@ def test_old_data_check_cache_is_ignored(unit, monkeypatch, tmp_path):
 @pytest.mark.parametrize("source", [generation.Source.PREVIOUS, generation.Source.NEW])
 def test_retained_data_is_reported_as_available_for_rollback(unit, monkeypatch, source):
     answered(monkeypatch, None)
-    record = Generation(3, "one", source, FOUNDERS)
+    record = Generation(3, "one", source, INITIAL_MEMBERS)
     unit.peers.record = record
     monkeypatch.setattr(DataRoot, "inspect_disk", lambda *_, **__: Disk(retained=("one",)))
     build_view(unit)

@@ -53,11 +53,11 @@ def poll(keeper: BackupScheduler, store: memory_store.Store) -> Listing:
 
 
 def forge(store: memory_store.Store) -> Manifest:
-    return memory_store.add(store, 0, 200, proven_at=None)
+    return memory_store.add(store, 0, 200, verified_at=None)
 
 
 def test_recovery_ignores_forged_backup(keeper, store):
-    ours = memory_store.add(store, 0.1, 100, KEYS, proven_at=None)
+    ours = memory_store.add(store, 0.1, 100, KEYS, verified_at=None)
     forged = forge(store)
     found = poll(keeper, store)
     assert found.newest == forged and found.newest_verified is not None
@@ -83,7 +83,7 @@ def test_manual_verification_does_not_sign(store, tmp_path):
     )
     assert asked.verify("latest")[0].id == forged.id
     found = memory_store.folder(store, KEYS).read()
-    assert found.manifests[0].proven_at and found.authentic == {ours.id}
+    assert found.manifests[0].verified_at and found.authentic == {ours.id}
     asked.verify(ours.id)
     assert memory_store.folder(store, KEYS).read().authentic == {ours.id}
 

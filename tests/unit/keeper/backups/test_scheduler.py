@@ -123,7 +123,7 @@ class Unit:
 
     def take(self) -> Manifest:
         """Store a scheduled or manual backup."""
-        fields = {"proven_at": None, "etcd_version": self.etcd.version}
+        fields = {"verified_at": None, "etcd_version": self.etcd.version}
         return memory_store.add(self.store, 0, self.etcd.written, **fields)
 
     def fake_verify(

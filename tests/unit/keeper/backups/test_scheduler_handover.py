@@ -74,7 +74,7 @@ def poll_once(keeper: BackupScheduler) -> keeper_files.Status:
 
 def test_newer_verified_backup_clears_error(keeper, store):
     memory_store.add(store, 0.02, 10)
-    memory_store.add(store, 0.01, 20, proven_at=None)
+    memory_store.add(store, 0.01, 20, verified_at=None)
     keeper._use_listing(memory_store.folder(store).read(), time.time())
     keeper._update_status(time.time(), verification_error=FAILED)
     keeper._use_listing(memory_store.folder(store).read(), time.time())

@@ -20,27 +20,27 @@ from support import keeper_config, memory_store
 def test_idle_cluster_archive_stays_verified(store, tmp_path):
     """Otherwise EtcdArchiveNotProven would fire for as long as the cluster is idle."""
     memory_store.add(store, 12, 10)
-    before = memory_store.add(store, 1, 30, archive_proven_at=1.0, hash=5)
+    before = memory_store.add(store, 1, 30, archive_verified_at=1.0, hash=5)
     newest = memory_store.add(store, 0, 30, hash=5)
     folder = memory_store.folder(store)
     config = keeper_config.build(folder=tmp_path, archive_interval=10.0)
     found = verifier.verify_archive(config, store, folder, folder.read(), newest)
-    assert found.archive_proven_at and before.archive_proven_at
+    assert found.archive_verified_at and before.archive_verified_at
     assert folder.read().newest_archive_verified == found
 
 
 def test_archive_with_gap_is_not_verified(store, tmp_path):
-    memory_store.add(store, 12, 10, archive_proven_at=1.0, hash=5)
+    memory_store.add(store, 12, 10, archive_verified_at=1.0, hash=5)
     newest = memory_store.add(store, 0, 30, hash=6)
     folder = memory_store.folder(store)
     config = keeper_config.build(folder=tmp_path, archive_interval=10.0)
     found = verifier.verify_archive(config, store, folder, folder.read(), newest)
-    assert found.archive_proven_at is None
+    assert found.archive_verified_at is None
 
 
 def test_timeout_scales_with_backup_size(store, tmp_path, monkeypatch: pytest.MonkeyPatch):
     """Otherwise no large backup is verified, and `recover-total-loss` has nothing to restore."""
-    manifest = memory_store.add(store, 0, 30, proven_at=None, size=8 * 10**9)
+    manifest = memory_store.add(store, 0, 30, verified_at=None, size=8 * 10**9)
     given = []
     found = dataclasses.asdict(Verification(30, 1, 5, 1, matched=True, seconds=1.0, memory=0))
     monkeypatch.setattr(worker, "_child", lambda *args, **_: given.append(args) or found)
@@ -62,7 +62,9 @@ def test_archive_timeout_covers_base_download(store, tmp_path, monkeypatch: pyte
     monkeypatch.setattr(worker, "_child", lambda *args, **_: given.append(args[2]) or {})
     config = keeper_config.build(folder=tmp_path, archive_interval=10.0, interval=86400.0)
     folder = memory_store.folder(store)
-    assert verifier.verify_archive(config, store, folder, folder.read(), newest).archive_proven_at
+    assert verifier.verify_archive(
+        config, store, folder, folder.read(), newest
+    ).archive_verified_at
     assert given[0] > 2 * size / schedule.rate_limits(size, config.interval).transfer
 
 

@@ -18,7 +18,7 @@ from ops import testing
 from backup.catalog.signing import Keys
 from cluster import leadership
 from cluster.model import generation, overlap
-from cluster.model.generation import Founder, Generation
+from cluster.model.generation import Generation, InitialMember
 from cluster.model.rotation_record import Stage
 from cluster.model.view import DiskFacts, Failure, Fault, ReleaseOffer, RestartLock, Unit
 from etcd.server import config as etcd_config
@@ -27,13 +27,13 @@ from relations.peer.databags import LeadershipLostError
 from relations.peer.goal_state import DanglingError
 from relations.peer.relation import Peers
 from relations.peer.schema import PeerError
-from tls.ca import Authorities
+from tls.ca import ClusterCAs
 
 RECORD = Generation(
     1,
     "token",
     generation.Source.NEW,
-    (Founder("etcd/0", "https://198.18.0.10:2380"),),
+    (InitialMember("etcd/0", "https://198.18.0.10:2380"),),
 )
 URLS = st.sampled_from(
     ["https://198.18.0.10:2379", "https://[fd00::1]:2380", "https://etcd-0.example.com:1"]
@@ -68,7 +68,9 @@ STRATEGIES_BY_FIELD = {
     "options": st.just("") | TOKENS,
     "zone": st.just("") | TOKENS,
     "bundled": st.lists(TOKENS, max_size=3).map(tuple),
-    **dict.fromkeys(("release", "staged", "before", "requested_release"), st.just("") | TOKENS),
+    **dict.fromkeys(
+        ("release", "staged", "previous_release", "requested_release"), st.just("") | TOKENS
+    ),
     "name": st.just("etcd/0"),
 }
 # Built from all fields of `Unit`, so that a new field which is not stored fails the round trip.
@@ -406,13 +408,13 @@ def test_rotation_stage_reaches_every_unit(juju):
     assert juju.out is not None
     with juju.hook(juju.out) as charm:
         peers = Peers(charm)
-        peers.rotate("client", Stage.SHOW)  # a late request from a previous leader
+        peers.rotate("client", Stage.PRESENT)  # a late request from a previous leader
         assert peers.rotations() == (started_rotation,)
         peers.rotate("client", Stage.TRUST)
     with juju.hook(dataclasses.replace(juju.out, leader=False)) as charm:
         peers = Peers(charm)
         (advanced,) = peers.rotations()
-        assert advanced.stage is Stage.LEARN
+        assert advanced.stage is Stage.MIGRATE_CLIENTS
         assert peers.authorities().rotations == (advanced,)
 
 
@@ -523,8 +525,8 @@ def test_leadership_tracking_keeps_leadership_during_slow_step(juju, monkeypatch
 
 
 def test_replaced_cas_reach_every_unit(juju):
-    first = Authorities.create("etcd")
-    second = Authorities.create("etcd")
+    first = ClusterCAs.create("etcd")
+    second = ClusterCAs.create("etcd")
     secret = testing.Secret(first.to_secret(), owner="app", label="authorities")
     with juju.hook(state(peer(), leader=True, secrets=[secret])) as charm:
         peers = Peers(charm)

@@ -8,8 +8,8 @@ import pytest
 
 from cluster.model import generation
 from cluster.model.generation import (
-    Founder,
     Generation,
+    InitialMember,
     RemoteBackup,
     SourceDetail,
 )
@@ -23,8 +23,8 @@ RECORD = Generation(
     token="f00d",
     source=generation.Source.BACKUP,
     initial_members=(
-        Founder("etcd/0", "https://198.18.0.1:2380"),
-        Founder("etcd/2", "https://[fd00::2]:2380"),
+        InitialMember("etcd/0", "https://198.18.0.1:2380"),
+        InitialMember("etcd/2", "https://[fd00::2]:2380"),
     ),
     detail=RemoteBackup(folder="a/b", sha256="cafe", size=7, revision=9),
     keep="/srv/old",

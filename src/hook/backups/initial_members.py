@@ -27,8 +27,8 @@ def all_started(node: Node, wait: float = 0.0) -> bool:
     wanted = GenerationId.of(record.number, record.token)
     tls = etcd_config.tls_files("peer", node.certificates.path("peer").parent)
     until = time.monotonic() + wait
-    for founder in record.initial_members:
-        while not peer_port.has_started(founder.peer_url, wanted, tls):
+    for initial_member in record.initial_members:
+        while not peer_port.has_started(initial_member.peer_url, wanted, tls):
             if time.monotonic() >= until:
                 return False
             time.sleep(_POLL)
