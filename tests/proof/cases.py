@@ -8,7 +8,7 @@ import time
 from typing import TYPE_CHECKING
 
 from cluster.rules import restore
-from proof import archive_cases, member_cases, rotation_cases
+from proof import archive_cases, member_cases, rotation_cases, takeover_cases
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -414,6 +414,11 @@ CASES = {
             "hung-member",
             "a raft leader that serves no reads is named and restarted",
             member_cases.hung_member,
+        ),
+        Case(
+            "takeover",
+            "a takeover loses no write and no quorum, with a fault in each phase",
+            takeover_cases.takeover,
         ),
     )
 }

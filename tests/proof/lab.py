@@ -23,6 +23,7 @@ sys.path[:0] = [str(TESTS / "integration" / "charm"), str(TESTS / "faults")]
 
 import bucket  # noqa: E402 - from the directories above
 import cluster_under_test  # noqa: E402
+import plain_etcd  # noqa: E402, F401 - for the cases
 import steps  # noqa: E402
 import test_clock  # noqa: E402
 
@@ -30,7 +31,7 @@ from proof import records  # noqa: E402
 from proof.traffic import clients, run, wire  # noqa: E402
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Sequence
 
 STATUS_EVERY = 1.5
 """Seconds between two polls of `juju status`."""
@@ -111,8 +112,11 @@ class Lab:
         self.cluster.wait_healthy(units, timeout=420)
         self._poll_status()
 
-    def begin(self) -> None:
-        """Start the traffic."""
+    def begin(
+        self, credentials: wire.Credentials | None = None, peers: Sequence[clients.Peer] = ()
+    ) -> None:
+        """Start the traffic, by default on the units and with a certificate from the charm."""
+        self._credentials = credentials or self._credentials
         self.complaints = []
         self.refused = False
         if self._credentials is None:
@@ -122,7 +126,7 @@ class Lab:
         self._traffic = run.Traffic(self._credentials)
         self._last_statuses.clear()
         self._poll_status()
-        self._traffic.start(self._peers())
+        self._traffic.start(peers or self._peers())
         self._watching.clear()
         self._watcher = threading.Thread(target=self._watch, daemon=True)
         self._watcher.start()

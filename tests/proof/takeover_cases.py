@@ -1,0 +1,72 @@
+"""A takeover with a fault in each of its phases."""
+
+from __future__ import annotations
+
+import pathlib
+import tempfile
+
+from proof import lab as labs
+from proof.traffic import clients, wire
+
+_SERVING = "Serving alongside the old members"
+
+
+def takeover(lab: labs.Lab) -> None:
+    """Join with killed hooks, cancel with a machine off, and finish without the Juju leader."""
+    folder = pathlib.Path(tempfile.mkdtemp())
+    old = labs.plain_etcd.PlainEtcd.start(lab.juju, folder, "bundled", 3)
+    old.deploy_charm(lab.charm, 3, old.secret(labs.plain_etcd.KUBEADM_FIELDS))
+    before = old.state()
+    _all_say(lab, "Ready to take over", 420)
+    members = [clients.Peer(f"old/cp{key}", f"{at}:2379") for key, at in old.machines.items()]
+    lab.begin(wire.Credentials.read(folder), members)
+
+    kills = [
+        f"kill {when} {step}" for step in ("AddLearner", "Join") for when in ("before", "after")
+    ]
+    for unit in lab.units():
+        with lab.acting("kill hooks", unit, "around AddLearner and Join"):
+            labs.steps.order(lab.cluster, unit, kills)
+    # Juju does not repeat a killed hook that the charm scheduled, but update-status follows.
+    lab.juju.model_config({"update-status-hook-interval": "1m"})
+    _start(lab)
+
+    off = lab.others(lab.cluster.leader())[0]
+    lab.chaos("kill", off, undo="start")
+    lab.run("cancel-take-over", confirm=True, force=True)
+    lab.expect("the old cluster is not as it was", lambda: old.state() == before, 180)
+    lab.heal()
+    _all_say(lab, "The takeover was cancelled")
+    _start(lab)
+
+    leader = lab.cluster.leader()
+    lab.hold(leader, "after RemoveMember")
+    lab.run("finish-take-over", confirm=True, force=True)
+    if not lab.await_held(leader, "after RemoveMember"):
+        lab.complain("no old member was removed")
+    lab.chaos("kill", leader)
+    survivor = lab.others(leader)[0]
+    waiting = f"Finishing the takeover: waiting for {leader}"
+    lab.expect("the old members stay", lambda: lab.cluster.says(survivor, waiting, 5), 300)
+    lab.remove_by_force(leader)
+    lab.juju.add_unit("etcd")
+    lab.settle(3, 300)
+    if lab.record().get("takeover"):
+        lab.complain("the takeover did not finish")
+
+
+def _start(lab: labs.Lab) -> None:
+    def is_ready() -> bool:
+        return lab.cluster.run("take-over").results["ready"] == "true"
+
+    lab.within(120, is_ready, every=5)
+    lab.run("take-over", confirm=True)
+    _all_say(lab, _SERVING, 420)
+
+
+def _all_say(lab: labs.Lab, words: str, timeout: float = 240) -> None:
+    def say_it() -> bool:
+        units = lab.cluster.units().values()
+        return bool(units) and all(words in unit.workload_status.message for unit in units)
+
+    lab.expect(f"not all units report {words!r}", say_it, timeout)
