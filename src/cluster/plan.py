@@ -157,7 +157,7 @@ TAKEOVER_UNIT_RULES: tuple[Rule, ...] = (
     join.promote,
     takeover.join_old_cluster,
     rolling_restart.restart,
-    local_member.retry_start,
+    takeover.retry_start,
     stalls.yield_leadership,
     release_transfer.serve_release,
 )

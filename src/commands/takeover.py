@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from typing import TYPE_CHECKING, Any
 
 from cluster.analysis import queries, wording
@@ -26,6 +27,12 @@ if TYPE_CHECKING:
     from cluster.model.view import Member, View
     from cluster.takeover.preconditions import OldCluster
     from hook.context.unit import Node
+
+_CLASSIC_NAME = re.compile(r"[a-z][a-z0-9-]*[a-z][0-9]+")  # such as etcd0
+_CLASSIC_WARNING = (
+    "If the classic charm runs the old members, remove its units one at a time instead. Each "
+    "removes its own member, and its hook fails if that member is already gone"
+)
 
 
 @registry.action("take-over")
@@ -112,6 +119,8 @@ def _finish(host: ActionHost, confirm: bool, force: bool, drop_old_ca: bool) -> 
         return {"message": "The takeover is already finished"}
     _refuse_if(requests.finish_obstacle(view))
     results = _check_clients(node, old, refuse=confirm and not force)
+    if node.external_ca and all(_CLASSIC_NAME.fullmatch(member.name) for member in old):
+        results["warning"] = _CLASSIC_WARNING
     if not confirm:
         return results | {
             "message": "Nothing was changed yet. Once the old members are removed, the takeover "
@@ -167,10 +176,16 @@ def _check_clients(
         activity = old_cluster.measure_activity(client, members)
     seen = [(wording.member_label(member), activity.get(member.id)) for member in members]
     used = [name for name, a in seen if a and (a.writes if writes_only else a.has_clients)]
-    if used and refuse:
+    unknown = [m.name for m in members if m.healthy and m.id not in activity]
+    if refuse and used:
         raise RefusedError(
             f"Clients still use {wording.join_names(used)}. Nothing was changed. Move those "
             "clients, or add force=true"
+        )
+    if refuse and unknown:
+        raise RefusedError(
+            f"The metrics of {wording.join_names(unknown)} cannot be read, so it may still have "
+            "clients. Nothing was changed. Try again, or add force=true"
         )
     rows = [
         (name, *(map(str, (a.watches, a.writes, a.reads)) if a else ("unknown",) * 3))
@@ -178,7 +193,8 @@ def _check_clients(
     ]
     period = f"IN {old_cluster.SAMPLE_SECONDS:.0f} S"
     columns = ("NAME", "OPEN WATCHES", f"WRITES {period}", f"READS {period}")
-    return {"clients": formatting.format_table(columns, rows), "in-use": " ".join(used) or "none"}
+    in_use = " ".join(used + unknown) or "none"
+    return {"clients": formatting.format_table(columns, rows), "in-use": in_use}
 
 
 def _observe(host: ActionHost) -> tuple[Node, View, run.Certificates]:

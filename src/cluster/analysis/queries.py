@@ -168,8 +168,12 @@ def awaits_takeover(view: View) -> bool:
 
 
 def is_old_member(member: Member, application: str, units: Iterable[Unit]) -> bool:
-    """Return whether a member of a cluster that is being taken over is not the application's."""
-    ours = _is_named_after(member, application)
+    """Return whether a member of a cluster that is being taken over is not the application's.
+
+    A learner that has never started counts as the application's, although its unit may be gone.
+    The old cluster had no learner when the takeover began.
+    """
+    ours = _is_named_after(member, application) or (member.learner and not member.name)
     return not ours and not any(is_member_of(member, unit) for unit in units)
 
 

@@ -70,7 +70,7 @@ def finish_obstacle(view: View) -> str:
     if phase in (Phase.REMOVING, Phase.SWITCHING):
         return "The takeover is already being finished. See `juju status`"
     if phase is not Phase.JOINING:
-        return _NO_TAKEOVER
+        return "The takeover is being cancelled" if phase is Phase.CANCELLING else _NO_TAKEOVER
     if view.etcd.members is None:
         return _NO_QUORUM
     late = [

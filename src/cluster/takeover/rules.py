@@ -101,8 +101,10 @@ def matching_release(releases: Releases, version: str) -> str:
 def join_old_cluster(view: View) -> Steps | None:
     """Join as a learner, if this unit meets the preconditions and has the right release."""
     record = view.generation
-    if record is None or record.takeover is None or record.takeover.phase is not Phase.JOINING:
+    if record is None or record.takeover is None:
         return None
+    if record.takeover.phase is Phase.REMOVING and units_form_quorum(view):
+        return None  # It joins when the old members are gone, unless their removal needs it.
     if view.disk.token is not None or not view.ready or view.etcd.members is None:
         return None
     if not has_reported(record, queries.own_unit(view)) or join_problem(view):
@@ -124,6 +126,11 @@ def set_aside_removed(view: View) -> Steps | None:
     if view.etcd.members is None or view.disk.token is None or queries.own_member(view):
         return None
     return (steps.Stop(), steps.SetAside("its member was removed from the cluster"))
+
+
+def retry_start(view: View) -> Steps | None:
+    """Start a failed etcd again, unless its data differs: that start would raise an alarm."""
+    return None if view.disk.differs else local_member.retry_start(view)
 
 
 def remove_stuck_learner(view: View) -> Steps | None:
@@ -201,7 +208,7 @@ def withdraw(view: View) -> Steps | None:
     if view.etcd.members is None:
         if not queries.has_own_data(view):
             return stop
-        return local_member.start(view) or local_member.retry_start(view) or wait
+        return local_member.start(view) or retry_start(view) or wait
     old, own = queries.old_members(view), queries.own_member(view)
     for member in view.etcd.members:
         unit = queries.unit_of(view, member)

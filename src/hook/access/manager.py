@@ -21,7 +21,7 @@ from etcd.client import auth
 from etcd.offline import trust_check
 from etcd.server import service
 from hook.access import operator_users, passwords, record, requests
-from hook.backups.manager import Problem
+from hook.backups.manager import AUTH_KEY, Problem
 from hook.certificates import operator_clients
 from hook.context import client_endpoints, deployment
 from machine.untrusted import InputError
@@ -67,7 +67,8 @@ def reconcile(node: Node, endpoint: EtcdClients, *, db_related: bool) -> AccessS
     if not node.peers.is_leader() or node.peers.dying or not node.state.me.token:
         return AccessStatus()
     if node.takeover:  # The old cluster must not get any user of ours.
-        wanted = endpoint.related or node.settings.authentication is not None
+        needs_user = db_related and bool(node.peers.state().get(AUTH_KEY))
+        wanted = needs_user or endpoint.related or node.settings.authentication is not None
         return AccessStatus(notice="etcd's users change only after the takeover" if wanted else "")
     with node.peers.tracking_leadership():
         return _Reconcile(node, endpoint, db_related=db_related).run()

@@ -31,7 +31,7 @@ def build_report(
     waiting = bool(node.settings.take_over) and (record is None or phase is Phase.CANCELLED)
     if not node.ready or not (waiting or phase):
         return None
-    joins = phase is Phase.JOINING and disk.token is None
+    joins = phase in (Phase.JOINING, Phase.REMOVING) and disk.token is None
     problem = ""
     if (waiting or joins) and not node.peers.dying:
         _, checks = examine(node, etcd, releases, credentials_problem)
