@@ -264,9 +264,7 @@ def _rules(view: View) -> tuple[Rule, ...]:
 
 def _takeover_rules(view: View) -> tuple[Rule, ...]:
     if view.dying or queries.takeover_phase(view) is Phase.CANCELLING:
-        alone = view.etcd.members is not None and not queries.old_members(view)
-        own = leave.leave if view.dying and alone else takeover.withdraw
-        return (takeover.advance, own) if view.leader else (own,)
+        return (takeover.advance, takeover.withdraw) if view.leader else (takeover.withdraw,)
     return (*TAKEOVER_LEADER_RULES, *TAKEOVER_UNIT_RULES) if view.leader else TAKEOVER_UNIT_RULES
 
 

@@ -48,11 +48,13 @@ def _describe_waiting(view: View) -> str:
 
 def _describe_withdrawal_wait(view: View) -> str:
     """Return why this unit's member must stay in the old cluster, or ""."""
-    if not queries.has_own_data(view):
+    if not rules.may_have_member(view):
         return ""
     if view.etcd.members is None:
         return "the cluster has no quorum. Start its members, or fix the network"
     own = queries.own_member(view)
+    if not queries.old_members(view):
+        return ""
     blocked = rules.all_withdraw(view) and not rules.old_members_form_quorum(view)
     if own is None or not (blocked or not queries.may_remove(view, own)):
         return ""

@@ -195,25 +195,34 @@ def all_withdraw(view: View) -> bool:
     return queries.takeover_phase(view) is Phase.CANCELLING or not queries.alive_units(view)
 
 
+def may_have_member(view: View) -> bool:
+    """Return whether the cluster may list a member of this unit, even if its data is lost."""
+    own, record = queries.own_unit(view), view.generation
+    joined = record is not None and own.last_started >= record.number
+    return joined or own.joins > 0 or queries.has_own_data(view)
+
+
 def withdraw(view: View) -> Steps | None:
     """Take this unit's member out of the old cluster, when its unit leaves or all units do.
 
     Until then etcd keeps running, because the old members count it towards their quorum.
 
     When all units withdraw, they do not take turns. Any order is safe once two things hold: the
-    old members have quorum among themselves, and every remaining member of ours is healthy.
+    old members have quorum among themselves, and every remaining member of ours is healthy. If the
+    old members have left, the units wait for the leader to end the takeover.
     """
     stop: Steps = (steps.Stop(last=True),) if view.etcd.service is Service.RUNNING else ()
     wait = (_WAIT,) if view.dying else None
     if view.etcd.members is None:
-        if not queries.has_own_data(view):
+        if not may_have_member(view):
             return stop
         return local_member.start(view) or retry_start(view) or wait
     old, own = queries.old_members(view), queries.own_member(view)
     for member in view.etcd.members:
         unit = queries.unit_of(view, member)
         leaves = all_withdraw(view) or member == own or unit is None or not unit.alive
-        if leaves and member not in old and not queries.counts_for_quorum(member):
+        expendable = not queries.counts_for_quorum(member) or queries.is_gone(view, member)
+        if leaves and expendable and member not in old:
             return (steps.RemoveMember(member.id),) if queries.may_remove(view, member) else wait
     if own is None:
         return stop if view.dying else set_aside_removed(view) or stop
@@ -222,4 +231,4 @@ def withdraw(view: View) -> Steps | None:
     if queries.waits_for_lock_holder(view) or not queries.may_remove(view, own):
         return wait
     transfer = _hand_over(view, list(old)) if view.etcd.leader == own.id else ()
-    return (*transfer, steps.RemoveMember(own.id))
+    return (*(transfer or local_member.transfer_leadership(view, own)), steps.RemoveMember(own.id))
