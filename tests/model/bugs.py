@@ -16,11 +16,12 @@ from cluster.model import generation as generation_model
 from cluster.model import steps
 from cluster.model.generation import Generation, SourceDetail
 from cluster.model.rotation_record import Rotation, Stage
-from cluster.model.view import DiskFacts, Releases, Service, Unit, View
+from cluster.model.view import DiskFacts, Member, Releases, Service, Unit, View
 from cluster.plan import Plan
 from cluster.rules import bootstrap, join, leave, local_member, restore
+from cluster.takeover import rules as takeover_rules
 from cluster.upgrade import direct_switch, preflight, release_transfer, rollout
-from model import check, simulator
+from model import check, simulator, takeover
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -31,6 +32,7 @@ _ALL_LOST = quorum_loss.all_data_lost
 _BEGIN = revision_bump.first_revision
 _ENDED = loop.Outcome
 _CHOOSE = recovery_source.choose
+_MAY_RESTART = queries.may_restart
 
 
 def _never(_: View) -> None:
@@ -681,3 +683,54 @@ def caught(name: str, limit: int, first: int | None = None) -> tuple[int, str]:
             if why:
                 return seed, why
     return -1, ""
+
+
+def _may_restart_as_usual(view: View, member: Member) -> bool:
+    return _MAY_RESTART(dataclasses.replace(view, generation=None), member)
+
+
+def _remove_leader(view: View, _: object) -> steps.Steps:
+    return (steps.RemoveMember(view.etcd.leader or 0),)
+
+
+@contextlib.contextmanager
+def _any_minor_version() -> Iterator[None]:
+    with (
+        _patch(takeover_rules.matching_release, lambda releases, _: releases.active),
+        _patch(release_transfer.is_compatible, _always),
+        _patch(direct_switch.may_join, _always),
+    ):
+        yield
+
+
+TAKEOVER_BUGS: dict[str, tuple[Callable[[], Any], str, str]] = {
+    "bootstraps instead of waiting": (
+        lambda: _patch(queries.awaits_takeover, _no),
+        "start",
+        "starts a cluster",
+    ),
+    "joins with the next minor version": (_any_minor_version, "start", "joins with"),
+    "restarts one of two members": (
+        lambda: _patch(queries.may_restart, _may_restart_as_usual),
+        "start progress stale progress",
+        "cost the quorum",
+    ),
+    "removes the old raft leader": (
+        lambda: _patch(takeover_rules._hand_over, _remove_leader),
+        "start finish",
+        "while it is the raft leader",
+    ),
+    "drops the old peer CA before all units have switched": (
+        lambda: _patch(takeover_rules.awaited_units, lambda _: []),
+        "start finish silence progress progress progress progress",
+        "do not trust",
+    ),
+}
+"""Bugs in a takeover, each with the events and a part of the violation that must expose it."""
+
+
+def caught_in_takeover(name: str, limit: int) -> int:
+    """Return the first seed whose takeover exposes the bug, or -1."""
+    context, events, violation = TAKEOVER_BUGS[name]
+    with context():
+        return next((n for n in range(limit) if violation in takeover.play(n, events)), -1)

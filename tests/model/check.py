@@ -772,12 +772,24 @@ def verbs_of(seed: int) -> tuple[str, ...]:
     return UPGRADES if seed % 5 == 0 else ()
 
 
+def _history(seed: int, verbs: tuple[str, ...], trace: bool = False) -> History:
+    """Return the history of a seed. By default, one in twenty is a takeover."""
+    from model import takeover  # It imports this module.
+
+    if verbs == ("takeover",) or (not verbs and seed % 20 == 4):
+        return takeover.History(seed, trace=trace)
+    return History(seed, verbs=verbs or verbs_of(seed), trace=trace)
+
+
 def _play(job: tuple[int, tuple[str, ...]]) -> tuple[int, str]:
     seed, verbs = job
     try:
-        return seed, play(seed, verbs=verbs or verbs_of(seed))
+        _history(seed, verbs).run()
+    except simulator.Violation as violation:
+        return seed, str(violation)
     except Exception as error:
         return seed, f"{type(error).__name__}: {error}"
+    return seed, ""
 
 
 def main() -> int:
@@ -786,12 +798,13 @@ def main() -> int:
     parser.add_argument("--histories", type=int, default=100_000)
     parser.add_argument("--first", type=int, default=0, help="first seed")
     parser.add_argument("--workers", type=int, default=multiprocessing.cpu_count())
-    parser.add_argument("--verbs", default="", help="only these, by comma: " + ", ".join(VERBS))
+    events = f"`takeover`, or only these, by comma: {', '.join(VERBS)}"
+    parser.add_argument("--verbs", default="", help=events)
     parser.add_argument("--show", type=int, help="print the history of this seed and stop")
     options = parser.parse_args()
     verbs = tuple(filter(None, options.verbs.split(",")))
     if options.show is not None:
-        history = History(options.show, verbs=verbs or verbs_of(options.show), trace=True)
+        history = _history(options.show, verbs, trace=True)
         try:
             history.run()
         except simulator.Violation as violation:

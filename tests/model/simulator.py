@@ -1580,6 +1580,15 @@ class World:
         active = [m for m in present if m.current and m.current.member != record.id]
         if not record.learner and len(active) < queries.quorum(len(rest)):
             raise Refused("unhealthy cluster")
+        self.check_removal(machine, hook, record)
+        self.changed_at = self.now
+        self.commit(machine, token, tuple(r for r in best.members if r is not record))
+        for m in self.peers(machine, token):
+            if m.current and m.current.member == record.id:
+                m.running, m.failed, m.broken = False, True, "removed"
+
+    def check_removal(self, machine: Machine, hook: Hook, record: Record) -> None:
+        """Check that no unit removes the running voter of another unit that stays."""
         owner = next(
             (
                 m
@@ -1596,11 +1605,6 @@ class World:
             and not record.learner
         ):
             raise Violation(f"removed the member of {owner.name}, a live unit")
-        self.changed_at = self.now
-        self.commit(machine, token, tuple(r for r in best.members if r is not record))
-        for m in self.peers(machine, token):
-            if m.current and m.current.member == record.id:
-                m.running, m.failed, m.broken = False, True, "removed"
 
     def do_UpdateMember(self, machine: Machine, hook: Hook, step: steps.UpdateMember) -> None:
         token, best, _ = self.change(machine)

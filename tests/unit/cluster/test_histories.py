@@ -11,7 +11,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from model import bugs, check, document, simulator
+from model import bugs, check, document, simulator, takeover
 
 pytestmark = pytest.mark.usefixtures("untraced")
 PLAY = settings(
@@ -73,6 +73,30 @@ def test_total_loss_histories_keep_invariants(first: int) -> None:
 @pytest.mark.parametrize("first", blocks(100, 1000))
 def test_route_histories_keep_invariants(first: int) -> None:
     assert not violations(first, check.ROUTES)
+
+
+@pytest.mark.parametrize("seeds", [range(20), slow(range(20, 1000))], ids=["few", "many"])
+def test_takeover_histories_keep_invariants(seeds: range) -> None:
+    assert not {seed: why for seed in seeds if (why := takeover.play(seed))}
+
+
+@pytest.mark.parametrize(
+    ("seed", "script"),
+    [
+        (16, "start progress progress progress all_old_leave remove_application"),
+        (0, "start progress progress wipe cut remove_application"),
+        (6, "start slow progress lose cancel"),
+        (1, "start finish lose add"),
+    ],
+)
+def test_rare_takeover_converges(seed: int, script: str) -> None:
+    assert not takeover.play(seed, script)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", bugs.TAKEOVER_BUGS)
+def test_injected_takeover_bug_is_detected(name: str) -> None:
+    assert bugs.caught_in_takeover(name, limit=100) >= 0
 
 
 def test_alarm_without_a_majority_converges() -> None:
