@@ -44,7 +44,7 @@ from relations.peer import goal_state, schema
 from relations.peer.relation import Peers
 from relations.peer.schema import PeerError
 from support import keeper_config, snapshot_archives, watch_messages
-from tls import certificate
+from tls import certificate, old_credentials
 from tls.ca import CA, Pair
 from tls.generation_uri import GenerationId
 
@@ -169,7 +169,13 @@ def _records() -> list[bytes]:
         "detail": {"source": "remote", "folder": "a/b", "sha256": "ab" * 32, "size": "1"},
         "keep": "", "skip_backup": False,
     }  # fmt: skip
-    return [json.dumps(record).encode()]
+    takeover = {
+        "phase": "joining",
+        "cluster_id": 7,
+        "version": "3.5",
+        "endpoints": ["https://a:1"],
+    }
+    return [json.dumps(each).encode() for each in (record, {**record, "takeover": takeover})]
 
 
 def _read_record(raw: bytes, _: pathlib.Path) -> None:
@@ -220,6 +226,19 @@ def _check(cert: bytes, key: bytes, ca: bytes) -> None:
         certificate.check_pair(cert, key, ca, "etcd-0", ["198.18.0.10"])
     except certificate.CertificateError as error:
         assert "\n" not in str(error)
+
+
+def _credentials() -> list[bytes]:
+    signer, pair = _signer()
+    parts = (signer.cert + signer.key,), (signer.cert, pair.cert, pair.key, pair.cert + pair.key)
+    return [b"\0".join(each) for each in parts]
+
+
+def _read_credentials(raw: bytes, _: pathlib.Path) -> None:
+    fields = ("ca-crt", "peer-cert", "peer-key", "client-pem", "peer-ca-cert")
+    found = old_credentials.parse(dict(zip(fields, _text(raw).split("\0"), strict=False)))
+    for signer in found.signers.values():
+        signer.sign("etcd-0", ["198.18.0.10"])
 
 
 def _uris() -> list[bytes]:
@@ -498,6 +517,9 @@ TARGETS = {
     "goal state": Target(_read_goals, _goals, (PeerError,)),
     "authorities": Target(_read_authorities, _certificates, (certificate.CertificateError,)),
     "certificate": Target(_read_pair, _certificates),
+    "takeover credentials": Target(
+        _read_credentials, _credentials, (certificate.CertificateError,)
+    ),
     "certificate URIs": Target(_read_uris, _uris),
     "signed certificates": Target(
         _read_signed_certificates, _signed_certificates, (certificate.CertificateError,)

@@ -21,15 +21,17 @@ from cluster.model.generation import (
     InitialMember,
     Rollback,
 )
+from cluster.model.takeover_record import Phase, Takeover
 from cluster.model.view import Alarm, Disk, DiskFacts, Member, Unit
 from cluster.status import messages
 from commands import action_base, cluster_commands, etcd_admin
 from etcd import protowire
-from etcd.admin import membership
+from etcd.admin import membership, old_cluster
 from etcd.client import api, grpc_channel, responses
 from etcd.client.api import Client
 from etcd.datadir.root import DataRoot
 from etcd.server import service
+from hook import run
 from hook.backups import fencing
 from hook.context.unit import Node
 from hook.lifecycle import admin_command
@@ -84,6 +86,14 @@ class Situation:
     facts: DiskFacts | None = FACTS
 
 
+def taking_over(phase: Phase, answers: bool = True) -> Situation:
+    takeover = Takeover(phase, 7, "3.5", URLS[3:])
+    record = Generation(
+        2, "two", generation.Source.TAKEOVER, (), confirmed=True, takeover=takeover
+    )
+    return Situation((*MEMBERS, *ODDLY_NAMED[:2]), answers, record=record)
+
+
 UNREACHABLE = Situation((), None)
 NEXT = dataclasses.replace(RECORD, number=3, token="three", confirmed=False)
 S = messages.State
@@ -127,6 +137,9 @@ SITUATIONS: dict[messages.State, tuple[Situation, ...]] = {
     S.STUCK: (Situation(MEMBERS[1:]),),
     S.CONFLICT: (Situation((), None, record=None),),
     S.DATA_LOST: (Situation((), None, facts=None),),
+    S.TAKEOVER: (taking_over(Phase.REMOVING),),
+    S.TAKEOVER_BLOCKED: (taking_over(Phase.JOINING, False),),
+    S.TAKEOVER_SERVING: (taking_over(Phase.JOINING),),
 }
 
 
@@ -192,6 +205,14 @@ class Etcd(Client):
         raise errors.UnreachableError("the stream ended")
 
 
+def observed(found: Situation) -> view.View:
+    """Return the planner's view. The real `run.observe` would write to this machine's /etc."""
+    etcd = view.Etcd(members=found.members if found.answers else None)
+    units = tuple(Unit(f"etcd/{number}") for number in range(3))
+    records = found.record, found.proposal
+    return view.View("etcd/0", True, 0.0, True, False, 3, units, *records, Disk(), etcd, "fresh")
+
+
 @pytest.fixture
 def enter(monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path):
     """Put the unit into a situation."""
@@ -216,6 +237,8 @@ def enter(monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path):
         monkeypatch.setattr(
             fencing, "query_generations", lambda *_: dict.fromkeys(list(named)[:1])
         )
+        monkeypatch.setattr(run, "observe", lambda _, node: (node, observed(found), None))
+        monkeypatch.setattr(old_cluster, "SAMPLE_SECONDS", 0.0)
         if found.record is None:
             return  # Without a generation, the real `Node.client` raises an error.
         monkeypatch.setattr(Node, "client", lambda *_, **__: contextlib.nullcontext(Etcd(found)))
@@ -275,6 +298,8 @@ def params(action: str, folder: pathlib.Path) -> list[dict[str, Any]]:
             {"domain": "client"},
             {"domain": "peer", "confirm": True},
         ],
+        "finish-take-over": [{}, {"confirm": True}, {"drop-old-ca": True}],
+        "cancel-take-over": [{}, {"confirm": True}],
         "report": [{"target": str(folder)}],
         "debug": [{"target": "relative"}],
         "usage": [{"sample": 0}],

@@ -24,6 +24,7 @@ from cluster.model.view import (
 )
 from cluster.status import messages
 from cluster.status.messages import State
+from unit.cluster.takeover.test_takeover_rules import JOINING, REMOVING, awaiting_takeover, during
 from unit.cluster.test_plan import (
     STOPPED,
     changed,
@@ -93,6 +94,9 @@ TYPICAL: dict[State, tuple[View, list[str]]] = {
         view(etcd=silent(STOPPED), disk=Disk(), units=(emptied(0),), **TIMED_OUT),
         ["juju storage", RESTORE],
     ),
+    State.TAKEOVER: (during(REMOVING), []),
+    State.TAKEOVER_BLOCKED: (awaiting_takeover(), [f"{RUN} take-over"]),
+    State.TAKEOVER_SERVING: (during(JOINING), [f"{RUN} finish-take-over"]),
 }
 
 

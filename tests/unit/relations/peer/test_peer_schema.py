@@ -13,6 +13,7 @@ from cluster.model.generation import (
     RemoteBackup,
     SourceDetail,
 )
+from cluster.model.takeover_record import Phase, Takeover
 from cluster.model.view import RestartLock
 from machine.untrusted import InputError
 from relations.peer import schema
@@ -48,6 +49,21 @@ def test_generation_keeps_released_format() -> None:
         "size": "7",
         "revision": "9",
     }
+
+
+@pytest.mark.parametrize("phase", ["joining", "removing", "switching", "cancelling", "cancelled"])
+def test_takeover_keeps_its_format(phase: str) -> None:
+    endpoints = ("https://198.18.0.1:2379", "https://[fd00::2]:2379")
+    takeover = {"phase": phase, "cluster_id": 2**64 - 1, "version": "3.5", "endpoints": endpoints}
+    stored = json.dumps(
+        {"number": 1, "token": "f00d", "source": "takeover", "founders": [], "detail": {}}
+        | {"keep": "", "skip_backup": False, "confirmed": True, "takeover": takeover},
+        sort_keys=True,
+    )
+    record = schema.decode_generation(stored)
+    assert record.takeover == Takeover(Phase[phase.upper()], 2**64 - 1, "3.5", endpoints)
+    assert schema.encode_generation(record) == stored
+    assert "takeover" not in schema.encode_generation(RECORD)
 
 
 def test_generation_of_earlier_revision_is_read() -> None:

@@ -1,0 +1,158 @@
+"""A unit's certificates in each phase of a takeover."""
+
+from __future__ import annotations
+
+import json
+import pathlib
+import types
+from typing import Any
+
+import pytest
+from ops import testing
+
+from cluster.model.generation import Generation, Source
+from cluster.model.takeover_record import Phase, Takeover
+from hook.certificates import old_ca
+from hook.certificates.manager import Keyring
+from relations import certificates
+from relations.peer import schema
+from relations.peer.relation import Peers
+from tls import certificate, revocation, store
+from tls.ca import CA, Usage
+from unit.relations.test_keyring import ADDRESS, UUID, cluster_cas, network
+
+OLD, OTHER = CA.create("old"), CA.create("other")
+NAMES = ("peer", "server", "client")
+SIGNER = {"ca-cert": OLD.cert.decode(), "ca-key": OLD.key.decode()}
+PAIRS = {"ca-cert": OLD.cert.decode()} | {
+    f"{name}-pem": (pair.cert + pair.key).decode()
+    for name in NAMES
+    for pair in [OLD.sign(name, [ADDRESS], Usage.CLIENT if name == "client" else Usage.BOTH)]
+}
+credentials = pytest.mark.parametrize("given", [SIGNER, PAIRS], ids=["signer", "pairs"])
+
+
+class Unit:
+    """One unit that keeps its disk between hooks."""
+
+    def __init__(self, juju, at: pathlib.Path):
+        self._juju = juju
+        self.disk = store.Store(at / "tls", owner=None)
+        self.published: dict[str, int] = {}
+        self._databag: dict[str, str] = {}
+
+    def ensure(
+        self,
+        given: dict[str, str] | None,
+        phase: Phase | None = None,
+        *,
+        started: bool = True,
+        dropped: bool = False,
+    ) -> str:
+        """Run one hook in which the secret holds `given`, and return the secret's problem."""
+        bag = {}
+        if started:
+            takeover = phase and Takeover(phase, 7, "3.5", ("https://old:2379",))
+            record = Generation(1, "one", Source.TAKEOVER, (), confirmed=True, takeover=takeover)
+            bag["generation"] = schema.encode_generation(record)
+        if started and not dropped:
+            bag["old-cas"] = json.dumps(dict.fromkeys(("client", "peer"), OLD.cert.decode()))
+        secret = testing.Secret(given or {"removed": "yes"})
+        own = testing.Secret(cluster_cas().to_secret(), owner="app", label="authorities")
+        cluster = testing.PeerRelation(
+            "cluster", local_app_data=bag, local_unit_data=self._databag
+        )
+        state = testing.State(
+            leader=True,
+            relations=[cluster],
+            secrets=[own, secret] if given else [own],
+            networks=[network("cluster", ADDRESS), network("db", ADDRESS)],
+        )
+        with self._juju.hook(state) as charm:
+            peers = Peers(charm)
+            node: Any = types.SimpleNamespace(
+                peers=peers,
+                settings=types.SimpleNamespace(take_over=("https://old:2379",)),
+                options={old_ca.OPTION: secret.id},
+                external_ca=False,
+                application="etcd",
+            )
+            found, relation = old_ca.read(charm.model, node), certificates.Certificates(charm)
+            keyring = Keyring(self.disk, peers, relation, "etcd/0", "etcd", UUID, old_ca=found)
+            if not keyring.is_fresh():
+                assert keyring.ensure().ready
+            keyring.announce_generation()
+            self.published = revocation.parse_unit_serials(peers.certificates()["etcd/0"])
+        self._databag = self._juju.bag(cluster)
+        return found.problem
+
+    def presents_old(self) -> set[str]:
+        """Return the names of the certificates that the old CA has signed."""
+        found = {name: self.disk.load(name) for name in (*NAMES, "gateway")}
+        return {name for name, facts in found.items() if facts.signer == OLD.fingerprint}
+
+    def trusts_old(self) -> set[str]:
+        """Return whose certificates are accepted from the old CA."""
+        bundles = {"peers": "peer", "clients": "gateway", "servers": "client"}
+        return {
+            whom
+            for whom, name in bundles.items()
+            if OLD.cert in certificate.split(self.disk.read(name)[2])
+        }
+
+
+@pytest.fixture
+def unit(juju, tmp_path: pathlib.Path) -> Unit:
+    return Unit(juju, tmp_path)
+
+
+@credentials
+def test_old_ca_is_given_up_step_by_step(unit: Unit, given: dict[str, str]):
+    everyone = {"peers", "clients", "servers"}
+    for arguments, presented, trusted in (
+        ({"started": False}, set(NAMES), everyone),
+        ({"phase": Phase.JOINING}, set(NAMES), everyone),
+        ({"phase": Phase.REMOVING}, set(NAMES), everyone),
+        ({"phase": Phase.SWITCHING}, {"server"}, everyone),
+        ({}, {"server"}, {"clients", "servers"}),
+        ({"dropped": True}, set(), {"servers"}),  # Other units may still present it.
+    ):
+        assert not unit.ensure(given, **arguments)
+        assert (unit.presents_old(), unit.trusts_old()) == (presented, trusted), arguments
+        assert cluster_cas().peer.cert in unit.disk.read("peer")[2]
+
+
+@credentials
+@pytest.mark.parametrize(
+    "later",
+    [None, {"ca-cert": "x"}, {"ca-pem": (OTHER.cert + OTHER.key).decode()}],
+    ids=["removed", "malformed", "another CA"],
+)
+def test_certificates_outlive_the_secret(unit: Unit, given, later):
+    unit.ensure(given, Phase.JOINING)
+    before = [unit.disk.read(name) for name in NAMES]
+    unit.ensure(later, Phase.CANCELLING)
+    assert [unit.disk.read(name) for name in NAMES] == before
+    unit.ensure(later, Phase.SWITCHING)
+    assert unit.presents_old() == {"server"}
+
+
+@credentials
+def test_only_own_serials_can_be_revoked(unit: Unit, given: dict[str, str]):
+    """The leader revokes what a removed unit published, and a certificate may be shared."""
+    unit.ensure(given, Phase.JOINING)
+    own = {unit.disk.load(name).serial for name in ("gateway", "founder")}
+    assert set(unit.published) == own
+
+
+@pytest.mark.parametrize(
+    ("given", "problem"),
+    [
+        (None, "juju grant-secret"),
+        ({"ca-cert": "x"}, "ca-cert is not a PEM"),
+        ({"ca-cert": OLD.cert.decode()}, "needs ca-key"),
+    ],
+)
+def test_unusable_secret_is_reported(unit: Unit, given, problem: str):
+    assert problem in unit.ensure(given, started=False)
+    assert not unit.presents_old()
