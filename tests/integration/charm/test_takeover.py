@@ -153,7 +153,7 @@ def test_cluster_with_authentication_is_taken_over_without_its_ca_key(
             fields |= {f"{field}-cert": f"{name}.crt", f"{field}-key": f"{name}.key"}
         uri = old.deploy_charm(etcd_charm, 3, old.secret(fields), to=list(machines))
         cluster = Cluster(juju)
-        all_say(cluster, "permission denied")
+        all_say(cluster, "lacks the role root")
         fields |= {"client-cert": "root.crt", "client-key": "root.key"}
         juju.update_secret(uri, old.secret(fields))
 

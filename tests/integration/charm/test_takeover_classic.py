@@ -30,7 +30,9 @@ def test_classic_application_is_replaced(juju_model, etcd_charm, easyrsa_charm, 
         classic, cluster = Cluster(juju, "etcd"), Cluster(juju, "store")
         tarball = release.packed(tmp_path / "etcd.tar.gz", release.built("3.5"))
         juju.deploy(easyrsa_charm, "easyrsa")
-        juju.deploy(pack("classic", tmp_path), "etcd", num_units=3, resources={"etcd": tarball})
+        juju.deploy(
+            pack("classic", tmp_path), "etcd", num_units=3, resources={"etcd": str(tarball)}
+        )
         juju.deploy(pack("consumer", tmp_path), "consumer")
         juju.integrate("etcd:certificates", "easyrsa")
         juju.integrate("etcd:db", "consumer")
