@@ -131,6 +131,8 @@ def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:
             results = _results(source, proposal, warning, "nothing was changed yet")
             return {**results, "fingerprint": source.fingerprint}
         restore.start_share(node, proposal, source.unpacked)
+        if source.file:
+            restore.keep_verified_copy(node, source.file)
     # Make the next update-status hook do a full reconcile. Otherwise it could set the status back
     # to active.
     fast_path.invalidate()

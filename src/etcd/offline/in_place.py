@@ -12,6 +12,7 @@ the place of the restored extract. The result holds the same rows as after a nor
 
 from __future__ import annotations
 
+import concurrent.futures
 import fcntl
 import shutil
 import signal
@@ -68,9 +69,12 @@ def restore(
             run_restore(path, directory)
             return
         _apply_changes(database, path)
-        snapshot.check_pages(path)  # So far, `etcdutl` has read only the extract.
-        with progress.phase("Writing the database to disk"):
-            files.fsync(path)
+        # The check needs the CPU and the flush needs the disk, so they run at the same time.
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            flush = pool.submit(files.fsync, path)
+            snapshot.check_pages(path)  # So far, `etcdutl` has read only the extract.
+            with progress.phase("Writing the database to disk"):
+                flush.result()
         files.rename(path, database)
         files.rename(restored, directory)
     except FormatError as error:

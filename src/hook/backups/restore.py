@@ -318,6 +318,19 @@ def start_share(node: Node, proposal: Generation, unpacked: pathlib.Path | None 
         _share(node, unpacked or pathlib.Path(shared.path), port).start(seconds)
 
 
+def keep_verified_copy(node: Node, file: VerifiedFile) -> None:
+    """Keep the copy of a plain file for this unit's `prepare`, which then need not copy it again.
+
+    The other units are served the original, because `prepare` changes the copy.
+    """
+    if not file.copy.unpacked:
+        file.copy.path.replace(_verified_path(node, file.info.sha256))
+
+
+def _verified_path(node: Node, sha256: str) -> pathlib.Path:
+    return node.download_dir / f"verified-{sha256}.db"
+
+
 def _unpacked_path(node: Node, detail: LocalFile) -> pathlib.Path:
     return node.download_dir / f"unpacked-{detail.sha256}.db"
 
@@ -579,6 +592,10 @@ def _fetch(
     node: Node, detail: SourceDetail, directory: pathlib.Path, backups: Backups | None
 ) -> pathlib.Path:
     """Fetch the snapshot that `detail` describes into `directory`, and return its path."""
+    if isinstance(detail, LocalFile) and (kept := _verified_path(node, detail.sha256)).exists():
+        if files.sha256(kept) == detail.sha256:  # It was not synced, and the machine may crash.
+            return kept
+        kept.unlink()
     if (
         isinstance(detail, LocalFile)
         and detail.unit == node.unit

@@ -65,6 +65,7 @@ def restored(cluster, node, path: pathlib.Path, extra_state: str = "", **options
         )
         proposal = Generation(2, "two", generation.Source.BACKUP, (initial_member,), detail)
         backups_restore.start_share(node, proposal, file.copy.path if file.copy.unpacked else None)
+        backups_restore.keep_verified_copy(node, file)
     backups_restore.prepare(node, proposal, initial_member)
     (prepared,) = node.root.prepared_dir.iterdir()
     shutil.move(prepared / "etcd", member.data_dir)
@@ -72,6 +73,22 @@ def restored(cluster, node, path: pathlib.Path, extra_state: str = "", **options
     cluster.await_healthy([member])
     assert not node.download_dir.exists()
     return cluster.client(member)
+
+
+@pytest.mark.parametrize("damaged", ["original", "kept copy"])
+def test_leader_prepares_from_whichever_copy_is_intact(node, tmp_path, damaged):
+    path, member = tmp_path / "snapshot.db", InitialMember("etcd/0", "https://127.0.0.1:2380")
+    with backups_restore.verified_file(node, str(path)) as file:
+        detail = backups_restore.file_detail(node, str(path), file.info)
+        backups_restore.keep_verified_copy(node, file)
+    (kept,) = node.download_dir.iterdir()
+    (path if damaged == "original" else kept).write_bytes(bytes(file.info.size))
+    detail = dataclasses.replace(detail, first_revision=detail.revision)
+    proposal = Generation(2, "two", generation.Source.BACKUP, (member,), detail)
+    backups_restore.prepare(node, proposal, member)
+    (database,) = node.root.prepared_dir.glob("*/etcd/member/snap/db")
+    assert snapshot.revision(database) == detail.revision
+    assert not node.download_dir.exists()
 
 
 def test_classic_tarball_restores_without_a_parameter(cluster, node, tmp_path):
