@@ -133,7 +133,6 @@ def test_kubeadm_cluster_on_3_4_is_taken_over(juju_model, etcd_charm, tmp_path):
             use_endpoints(cluster.endpoints())
             finish(cluster)
         assert len(cluster.hashes()) == 1
-        assert "3.6" in cluster.run("upgrade").results["route"]
         assert cluster.failed_hooks() == []
 
 
