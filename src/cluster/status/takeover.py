@@ -79,12 +79,14 @@ def _describe_own_member(view: View) -> tuple[str, str] | None:
         return "degraded", "Waiting for quorum"
     return BLOCKED, (
         "No quorum during the takeover. Start the old members and the units' machines, or fix "
-        "the network"
+        "the network. If they are lost for good, use a backup in a new application"
     )
 
 
 def _describe_cluster(view: View) -> tuple[str, str] | None:
     old, own = queries.old_members(view), queries.own_member(view)
+    if not old:  # The leader is about to begin the next phase.
+        return BUSY, "Finishing the takeover: waiting for the leader"
     names = ", ".join(map(wording.member_label, old))
     if queries.takeover_phase(view) is Phase.REMOVING:
         if rules.units_form_quorum(view):
