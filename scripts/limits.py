@@ -224,7 +224,7 @@ def timeouts() -> Rows:
             duration(routing.DRAIN_DELAY),
         ),
         (
-            "For requests to a member, to tell whether it still has clients during a takeover",
+            "For requests to a member, to check whether it still has clients during a takeover",
             duration(old_cluster.SAMPLE_SECONDS),
         ),
         (

@@ -138,7 +138,7 @@ class Task:
         try:
             result = work()
         except BaseException as error:
-            # `sys.exit` ends the process from the main thread, but would end any other silently.
+            # `sys.exit` exits the process from the main thread, but silently stops any other.
             in_main = threading.current_thread() is threading.main_thread()
             if in_main and not isinstance(error, Exception):
                 raise

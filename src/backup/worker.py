@@ -49,8 +49,8 @@ _GRACE = 60.0  # seconds that a child process may exceed its timeout before it i
 _MALLOC_SETTINGS = {"MALLOC_ARENA_MAX": "1", "MALLOC_TRIM_THRESHOLD_": "131072"}
 _NICE = 9  # added to the keeper's niceness for background verifications
 _STRIDE = 64 * 1024  # bytes of a rate-limited snapshot between two pauses
-# The result key which says that an error does not prove the backup bad. It must not change:
-# during a refresh, a keeper that still runs the earlier charm revision starts the new worker.
+# The result key which marks an error after which the backup may still be good. It must not
+# change: during a refresh, a keeper of the earlier charm revision can start the new worker.
 _INCONCLUSIVE = "hindered"
 
 

@@ -19,7 +19,7 @@ class CommandResult:
     """The result of an operation, in each output form.
 
     Attributes:
-        text: a table or a sentence, for people.
+        text: a table or a message, for people.
         data: the JSON output.
         results: additional results of the action.
         output_key: the result key that holds the table or the JSON, or "" if the action has none.

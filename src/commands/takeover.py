@@ -153,7 +153,7 @@ def _cancel(host: ActionHost, confirm: bool, force: bool) -> dict[str, Any]:
     node, view, _ = _observe(host)
     _refuse_if(requests.cancel_obstacle(view))
     ours = [m for m in queries.voters(view) if m not in queries.old_members(view)]
-    # The archiver watches on one of these members, so only writes prove a client.
+    # The archiver watches on one of these members, so only writes indicate a client.
     results = _check_clients(node, ours, refuse=confirm and not force, writes_only=True)
     if not confirm:
         command = f"juju run {node.application}/leader cancel-take-over confirm=true"

@@ -1,4 +1,4 @@
-"""Extract each cluster's responses and proven writes from a history.
+"""Extract each cluster's responses and known writes from a history.
 
 A write counts if it was acknowledged, or if its unique value was seen in a read, a watch event or
 a `prev_kv`. A write that got no response and was never seen is not required to exist.

@@ -4,7 +4,7 @@ Only the folder's owner writes and prunes backups; other applications may read. 
 applications with the same `cluster-name` would prune each other's backups.
 
 An application that restores one of the owner's backups inherits the folder, but only if the owner
-is gone. The same restore may be a rehearsal next to a running cluster. An idle cluster takes no
+is gone. The same restore may be a dry run next to a running cluster. An idle cluster takes no
 backups, so its keeper also writes a heartbeat to the folder. The owner counts as gone if it has
 written nothing since the restore, and has missed two heartbeats. Once it has written after the
 restore, only the operator can move the folder: a later outage of the owner changes nothing.

@@ -15,9 +15,7 @@ class Phase(enum.Enum):
     """The phase of an upgrade. The values are stored in the databag."""
 
     CHECKING = "checking"  # every unit dry-runs the release on a copy of its data
-    DOWNGRADING_STORAGE = (
-        "lowering"  # in a downgrade, etcd converts its data for the older version
-    )
+    DOWNGRADING_STORAGE = "lowering"  # etcd converts its data for the older version
     ROLLING = "rolling"  # units switch to the release one at a time
     RETURNING = "rolling-back"  # the release failed on a unit, and the others switch back
     FINISHED = "finished"

@@ -174,7 +174,7 @@ class Unit:
         hung_restarts: how often its hung etcd was restarted within the last hour.
         replay_failed: `failure` arose because archived changes could not be replayed.
         zone: its machine's availability zone, "" if it has none or has not published it.
-        bundled: the releases that its charm carries; see `Releases`.
+        bundled: the releases that its charm includes; see `Releases`.
         takeover: the phase of a takeover that it has seen, and why it cannot join, if there is a
             reason. See `cluster.takeover.rules`.
     """
@@ -425,7 +425,7 @@ class Releases:
         data: the cluster version in this unit's data, such as `3.5`. Read only during an upgrade.
         size: this unit's database size in bytes. Read only during an upgrade.
         served: this unit is serving a release to other units.
-        bundled: the releases that the charm carries, oldest first. Empty if the operator has
+        bundled: the releases that the charm includes, oldest first. Empty if the operator has
             selected the distribution's package.
         packaged: `offered` is the distribution's package.
     """
@@ -441,7 +441,7 @@ class Releases:
 
     @property
     def staged(self) -> str:
-        """`offered`, unless it is active, or is an earlier patch that an older charm carries."""
+        """`offered`, unless it is active, or is an earlier patch that an older charm bundles."""
         older = self.offered in self.bundled and versions.is_later_patch(self.active, self.offered)
         return "" if older or self.offered == self.active else self.offered
 

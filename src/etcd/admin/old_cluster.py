@@ -190,7 +190,7 @@ class Activity:
     Attributes:
         watches: the watch streams that were open at the end.
         writes: the writes, transactions and lease requests.
-        reads: the range requests. They include health checks, so they do not prove a client.
+        reads: the range requests. They include health checks, so they do not imply a client.
     """
 
     watches: int

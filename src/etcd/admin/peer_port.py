@@ -23,7 +23,7 @@ _MAX_RESPONSE = 1 << 20  # bytes
 
 
 def probe(peer_url: str) -> PeerPort:
-    """Return the state of a peer port, to tell a dead machine from a stopped or frozen etcd.
+    """Return a peer port's state, to distinguish a dead machine from a stopped or frozen etcd.
 
     The kernel accepts a connection even for a frozen process. Only a running etcd notices that the
     other side has hung up, and closes the connection too.

@@ -6,7 +6,7 @@ That link changes only while etcd is stopped for an upgrade, so a crash or a reb
 release as before.
 
 A release comes from the distribution's package or from a tarball. The tarball is the resource,
-a copy from another unit, or a *bundled* release, which the charm itself carries.
+a copy from another unit, or a *bundled* release, which the charm itself includes.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ def folder(release: str) -> pathlib.Path:
 
 
 def bundled() -> tuple[str, ...]:
-    """Return the releases that the charm carries, oldest first."""
+    """Return the releases that the charm includes, oldest first."""
     names = (path.name.removesuffix(".tar.gz") for path in BUNDLED.glob("etcd-*.tar.gz"))
     found = (name.removeprefix("etcd-") for name in names if _FOLDER.fullmatch(name))
     return tuple(sorted(found, key=lambda release: versions.parse(release) or ()))
@@ -85,7 +85,7 @@ def bundled_tarball(release: str = "") -> pathlib.Path:
     """Return the tarball of a bundled release, by default of the newest.
 
     Raises:
-        errors.InstallError: the charm carries no release.
+        errors.InstallError: the charm includes no release.
     """
     if not (found := bundled()):
         raise errors.InstallError(f"The etcd bundled with the charm is missing from {BUNDLED}")

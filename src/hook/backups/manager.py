@@ -180,7 +180,7 @@ class Backups:
     def _only_reads(self) -> bool:
         """Return whether this application takes no backups, and uses another one's folder.
 
-        That is a rehearsal of a recovery, which must not write to the remote, not even as a test.
+        That is a dry run of a recovery, which must not write to the remote, not even as a test.
         """
         node = self._node
         if node.settings.backup_interval or not node.settings.cluster_name:

@@ -141,7 +141,7 @@ class LocalState:
         again, which must not be mistaken for a lost disk. Only the first such hook waits for the
         mount, because a running hook blocks every other charm on the machine.
 
-        `place` is the mount point. `advice` tells the operator what to do if it stays unmounted.
+        `place` is the mount point. `advice` is what the operator should do if it stays unmounted.
 
         Raises:
             errors.DataError: the storage was mounted before, and did not return within

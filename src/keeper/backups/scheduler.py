@@ -511,7 +511,7 @@ class BackupScheduler:
             self._listing = dataclasses.replace(self._listing, owner=owner, has_owner_file=True)
 
     def _send_heartbeat(self, config: keeper_files.Config, now: float) -> None:
-        """Show other applications that the folder's owner is running. See `write_access`."""
+        """Signal to other applications that the folder's owner is running. See `write_access`."""
         owner, period = self._listing.owner, min(config.interval, write_access.HEARTBEAT)
         due = abs(now - self._heartbeat_at) >= period
         if not (due and owner and config.claimant.is_recorded_as(owner)):

@@ -29,7 +29,7 @@ class Survey:
     """The cluster at one instant.
 
     `leader` is the raft leader's member ID. `full` means that a NOSPACE alarm is active. This
-    unit's member, `own`, has been told to compact up to the revision `compacted`.
+    unit's member, `own`, has received a request to compact up to the revision `compacted`.
     """
 
     own: Database

@@ -1,6 +1,6 @@
 """Finds what has changed outside a deleted Kubernetes namespace, which an undelete cannot undo.
 
-The API server hands out a deleted Service's cluster IP and node ports again. The garbage collector
+The API server reassigns a deleted Service's cluster IP and node ports. The garbage collector
 deletes the cluster-scoped objects that a deleted namespace owned.
 """
 

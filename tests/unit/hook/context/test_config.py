@@ -307,7 +307,7 @@ def test_new_etcd_option_takes_effect_only_when_changed(monkeypatch):
         return yaml.safe_load(etcd_config.render(config))
 
     before = render(), Settings.parse(DEFAULTS).fingerprint
-    # The new option borrows an existing field.
+    # The new option reuses an existing field.
     monkeypatch.setitem(etcd_options.OPTIONS, "gateway", options.Option("new", True, bool))
     assert (render(), Settings.parse({**DEFAULTS, "new": True}).fingerprint) == before
     assert render(gateway=False)["new"] is False
