@@ -48,6 +48,7 @@ class Peers:
         app_state: the application's key-value state.
         granted: the restart lock.
         rotating: the CA rotations in progress.
+        old_ca_bundles: the client CAs and the peer CAs of a cluster that was taken over.
         keys: the keys that sign backup manifests.
         address: this unit's address, for both peers and clients.
         bind: the address that it listens on.
@@ -75,9 +76,13 @@ class Peers:
     unit_extras: dict[str, dict[str, str]] = dataclasses.field(default_factory=dict[str, Any])
     identity: tuple[str, str, str] = ("etcd", "prod", "01234567-89ab")
     leader: bool = False
+    old_ca_bundles: tuple[bytes, bytes] = (b"", b"")
 
     def is_leader(self) -> bool:
         return self.leader
+
+    def old_cas(self) -> tuple[bytes, bytes]:
+        return self.old_ca_bundles
 
     def generation(self) -> Generation | None:
         return self.record

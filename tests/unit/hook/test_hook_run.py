@@ -22,6 +22,7 @@ from hook.access.manager import AccessStatus
 from hook.backups.manager import Problem
 from hook.certificates import operator_clients
 from hook.certificates.manager import CertificateStatus
+from hook.certificates.old_ca import OldCa
 from hook.lifecycle.admin_command import AdminConfig
 from hook.reconcile.driver import Reconciler
 from relations.peer import databags, goal_state
@@ -31,6 +32,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     import charm
+
+KEYRING: Any = types.SimpleNamespace(old_ca=OldCa())
 
 
 @pytest.fixture
@@ -106,7 +109,7 @@ def test_leadership_is_kept_while_planner_is_slow(wait, leader, monkeypatch):
 
     monkeypatch.setattr(Reconciler, "reconcile", act)
     with pytest.raises(InterruptedError):
-        run.run_planner(leader, node(leader.peers), None, None)
+        run.run_planner(leader, node(leader.peers), KEYRING, None)
 
 
 @pytest.mark.parametrize("transient", [True, False])
@@ -162,5 +165,5 @@ def test_replaced_members_are_hidden_from_later_phases(leader, monkeypatch, toke
     view = types.SimpleNamespace(etcd=Etcd(members=()), disk=Disk(), generation=old)
     monkeypatch.setattr(Reconciler, "reconcile", lambda *_: (None, view))
     leader.peers.set_generation(Generation(2, token, Source.BACKUP, ()))
-    unit, _ = run.run_planner(leader, node(leader.peers), None, None)
+    unit, _ = run.run_planner(leader, node(leader.peers), KEYRING, None)
     assert (unit.members is not None) is known

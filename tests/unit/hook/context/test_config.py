@@ -27,7 +27,8 @@ RANGES = {each.name: each.limits for each in charm_settings.OPTIONS.values() if 
 
 def test_every_option_is_declared_with_its_default():
     declared = {each.name: each.default for each in charm_settings.OPTIONS.values()}
-    assert OPTIONS.keys() ^ declared.keys() == {"client-address", "rclone-config"}
+    read_elsewhere = {"client-address", "rclone-config", "take-over-credentials"}
+    assert OPTIONS.keys() ^ declared.keys() == read_elsewhere
     assert all(declared.get(name, default) == default for name, default in DEFAULTS.items())
 
 
