@@ -270,7 +270,7 @@ def _takeover_rules(view: View) -> tuple[Rule, ...]:
 
 def timer_keys(view: View) -> tuple[str, ...]:
     """Return the keys of the timers that should be running; see `Plan.timers`."""
-    keys = [takeover.TIMER] if takeover.join_problem(view) else []
+    keys = takeover.timer_keys(view)
     generation = view.generation
     if queries.awaits_takeover(view):
         return tuple(keys)

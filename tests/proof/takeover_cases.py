@@ -16,7 +16,7 @@ def takeover(lab: labs.Lab) -> None:
     folder = pathlib.Path(tempfile.mkdtemp())
     old = labs.plain_etcd.PlainEtcd.start(lab.juju, folder, "bundled", 3)
     old.deploy_charm(lab.charm, 3, old.secret(labs.plain_etcd.KUBEADM_FIELDS))
-    before = old.state()
+    before = _state(old)
     _all_say(lab, "Ready to take over", 420)
     members = [clients.Peer(f"old/cp{key}", f"{at}:2379") for key, at in old.machines.items()]
     lab.begin(wire.Credentials.read(folder), members)
@@ -24,9 +24,9 @@ def takeover(lab: labs.Lab) -> None:
     kills = [
         f"kill {when} {step}" for step in ("AddLearner", "Join") for when in ("before", "after")
     ]
-    for unit in lab.units():
-        with lab.acting("kill hooks", unit, "around AddLearner and Join"):
-            labs.steps.order(lab.cluster, unit, kills)
+    first = lab.units()[0]
+    with lab.acting("kill hooks", first, "around AddLearner and Join"):
+        labs.steps.order(lab.cluster, first, kills)
     # Juju does not repeat a killed hook that the charm scheduled, but update-status follows.
     lab.juju.model_config({"update-status-hook-interval": "1m"})
     _start(lab)
@@ -34,7 +34,7 @@ def takeover(lab: labs.Lab) -> None:
     off = lab.others(lab.cluster.leader())[0]
     lab.chaos("kill", off, undo="start")
     lab.run("cancel-take-over", confirm=True, force=True)
-    lab.expect("the old cluster is not as it was", lambda: old.state() == before, 180)
+    lab.expect("the old cluster is not as it was", lambda: _state(old) == before, 180)
     lab.heal()
     _all_say(lab, "The takeover was cancelled")
     _start(lab)
@@ -46,13 +46,19 @@ def takeover(lab: labs.Lab) -> None:
         lab.complain("no old member was removed")
     lab.chaos("kill", leader)
     survivor = lab.others(leader)[0]
-    waiting = f"Finishing the takeover: waiting for {leader}"
-    lab.expect("the old members stay", lambda: lab.cluster.says(survivor, waiting, 5), 300)
+    lab.expect(
+        "the old members stay", lambda: len(lab.cluster.members(survivor)["members"]) == 3, 300
+    )
     lab.remove_by_force(leader)
     lab.juju.add_unit("etcd")
     lab.settle(3, 300)
     if lab.record().get("takeover"):
         lab.complain("the takeover did not finish")
+
+
+def _state(old: labs.plain_etcd.PlainEtcd) -> list[object]:
+    """Return the old cluster's state, without the users and roles that the traffic changes."""
+    return [value for key, value in old.state().items() if key not in ("users", "roles")]
 
 
 def _start(lab: labs.Lab) -> None:

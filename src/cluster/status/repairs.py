@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 
 NOTE_PERIOD = 86400.0
 """Seconds for which the status mentions a repair that replaced data."""
+_REQUESTED_REMOVALS = (takeover_record.Phase.REMOVING, takeover_record.Phase.CANCELLING)
+"""The phases of a takeover in which members leave because the operator asked for that."""
 
 
 def from_step(view: View, step: steps.Step) -> Repair | None:
@@ -23,6 +25,8 @@ def from_step(view: View, step: steps.Step) -> Repair | None:
 
     `view` is the view from which the step was planned.
     """
+    if queries.takeover_phase(view) in _REQUESTED_REMOVALS:
+        return None
     found: tuple[str, str, str] | None = None
     match step:
         case steps.SetAside() if queries.has_own_data(view):
@@ -57,11 +61,6 @@ def _describe_release_rollback(view: View, release: str, cause: str) -> tuple[st
 def _describe_removal(view: View, member_id: int) -> tuple[str, str, str] | None:
     member = next(m for m in view.etcd.members or () if m.id == member_id)
     if member == queries.own_member(view) and view.dying:
-        return None
-    if queries.takeover_phase(view) in (
-        takeover_record.Phase.REMOVING,
-        takeover_record.Phase.CANCELLING,
-    ):
         return None
     if member == queries.own_member(view) and not member.learner:
         # If the unit still has data, the `SetAside` step that follows is the repair.

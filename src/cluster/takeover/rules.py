@@ -25,8 +25,6 @@ if TYPE_CHECKING:
     from cluster.model.steps import Steps
     from cluster.model.view import Member, Releases, Unit, View
 
-TIMER = "takeover"
-"""Key of the timer that runs while a unit cannot join. It makes the checks less frequent."""
 REMOVAL_GAP = 5.0
 """Seconds between the removals of two old members, in which clients can change endpoints."""
 _WAIT = steps.ScheduleReconcile(1.0)
@@ -48,6 +46,13 @@ def join_problem(view: View) -> str:
     """Return the precondition that keeps this unit from joining, or ""."""
     report = queries.own_unit(view).takeover
     return report.reason if report else ""
+
+
+def timer_keys(view: View) -> list[str]:
+    """Return the key of a timer if this unit may wait for long. Polls slow down as it runs."""
+    phase = queries.takeover_phase(view)
+    waits = join_problem(view) or phase in (Phase.SWITCHING, Phase.CANCELLING)
+    return [f"takeover:{report_key(view.generation)}"] if waits else []
 
 
 def with_phase(record: Generation, phase: Phase | None) -> Generation:
