@@ -12,7 +12,10 @@ _SERVING = "Serving alongside the old members"
 
 
 def takeover(lab: labs.Lab) -> None:
-    """Join with killed hooks, cancel with a machine off, and finish without the Juju leader."""
+    """Join with killed hooks, cancel with a machine off, and lose the Juju leader while finishing.
+
+    The leader's machine stays off until the other units have moved to their own peer CA.
+    """
     folder = pathlib.Path(tempfile.mkdtemp())
     old = labs.plain_etcd.PlainEtcd.start(lab.juju, folder, "bundled", 3)
     old.deploy_charm(lab.charm, 3, old.secret(labs.plain_etcd.KUBEADM_FIELDS))
@@ -49,9 +52,11 @@ def takeover(lab: labs.Lab) -> None:
     lab.expect(
         "the old members stay", lambda: len(lab.cluster.members(survivor)["members"]) == 3, 300
     )
-    lab.remove_by_force(leader)
-    lab.juju.add_unit("etcd")
-    lab.settle(3, 300)
+    lab.pass_time(15)
+    if not lab.record().get("takeover"):
+        lab.complain("the old peer CA was dropped while a unit still presented it")
+    lab.heal()
+    lab.settle(3, 600)
     if lab.record().get("takeover"):
         lab.complain("the takeover did not finish")
 
