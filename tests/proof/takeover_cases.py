@@ -47,7 +47,7 @@ def takeover(lab: labs.Lab) -> None:
     lab.run("finish-take-over", confirm=True, force=True)
     if not lab.await_held(leader, "after RemoveMember"):
         lab.complain("no old member was removed")
-    lab.chaos("kill", leader)
+    lab.chaos("kill", leader, undo="start")
     survivor = lab.others(leader)[0]
     lab.expect(
         "the old members stay", lambda: len(lab.cluster.members(survivor)["members"]) == 3, 300
