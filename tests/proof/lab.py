@@ -23,7 +23,7 @@ sys.path[:0] = [str(TESTS / "integration" / "charm"), str(TESTS / "faults")]
 
 import bucket  # noqa: E402 - from the directories above
 import cluster_under_test  # noqa: E402
-import plain_etcd  # noqa: E402, F401 - for the cases
+import plain_etcd  # noqa: E402
 import steps  # noqa: E402
 import test_clock  # noqa: E402
 
@@ -130,6 +130,17 @@ class Lab:
         self._watching.clear()
         self._watcher = threading.Thread(target=self._watch, daemon=True)
         self._watcher.start()
+
+    def deploy_for_takeover(self) -> plain_etcd.PlainEtcd:
+        """Start three members that no charm manages, and deploy three units to take them over."""
+        old = plain_etcd.PlainEtcd.start(self.juju, pathlib.Path(tempfile.mkdtemp()), "bundled", 3)
+        old.deploy_charm(self.charm, 3, old.secret(plain_etcd.KUBEADM_FIELDS))
+        return old
+
+    def begin_on(self, old: plain_etcd.PlainEtcd) -> None:
+        """Start the traffic on an old cluster. Its clients later use the units too."""
+        members = [clients.Peer(f"old/cp{key}", f"{at}:2379") for key, at in old.machines.items()]
+        self.begin(wire.Credentials.read(old.folder), members)
 
     def end(self) -> records.History:
         """Undo the remaining faults, stop the traffic, and return the recorded history."""
@@ -239,6 +250,11 @@ class Lab:
         with self.acting("hold", unit, boundary):
             steps.order(self.cluster, unit, [f"hold {boundary}"])
         self.after(lambda: steps.release(self.cluster, unit))
+
+    def kill_hooks(self, unit: str, orders: Sequence[str]) -> None:
+        """Kill a unit's hook once at each boundary. An order looks like `kill after Join`."""
+        with self.acting("kill hooks", unit, ", ".join(orders)):
+            steps.order(self.cluster, unit, orders)
 
     def await_held(self, unit: str, boundary: str, timeout: float = 120) -> bool:
         """Return whether a hook of the unit reaches the boundary within `timeout` seconds."""

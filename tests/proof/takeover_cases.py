@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-import pathlib
-import tempfile
+from typing import TYPE_CHECKING
 
-from proof import lab as labs
-from proof.traffic import clients, wire
+if TYPE_CHECKING:
+    from plain_etcd import PlainEtcd
+
+    from proof import lab as labs
 
 _SERVING = "Serving alongside the old members"
 
@@ -16,20 +17,15 @@ def takeover(lab: labs.Lab) -> None:
 
     The leader's machine stays off until the other units have moved to their own peer CA.
     """
-    folder = pathlib.Path(tempfile.mkdtemp())
-    old = labs.plain_etcd.PlainEtcd.start(lab.juju, folder, "bundled", 3)
-    old.deploy_charm(lab.charm, 3, old.secret(labs.plain_etcd.KUBEADM_FIELDS))
+    old = lab.deploy_for_takeover()
     before = _state(old)
     _all_say(lab, "Ready to take over", 420)
-    members = [clients.Peer(f"old/cp{key}", f"{at}:2379") for key, at in old.machines.items()]
-    lab.begin(wire.Credentials.read(folder), members)
+    lab.begin_on(old)
 
     kills = [
         f"kill {when} {step}" for step in ("AddLearner", "Join") for when in ("before", "after")
     ]
-    first = lab.units()[0]
-    with lab.acting("kill hooks", first, "around AddLearner and Join"):
-        labs.steps.order(lab.cluster, first, kills)
+    lab.kill_hooks(lab.units()[0], kills)
     # Juju does not repeat a killed hook that the charm scheduled, but update-status follows.
     lab.juju.model_config({"update-status-hook-interval": "1m"})
     _start(lab)
@@ -61,7 +57,7 @@ def takeover(lab: labs.Lab) -> None:
         lab.complain("the takeover did not finish")
 
 
-def _state(old: labs.plain_etcd.PlainEtcd) -> list[object]:
+def _state(old: PlainEtcd) -> list[object]:
     """Return the old cluster's state, without the users and roles that the traffic changes."""
     return [value for key, value in old.state().items() if key not in ("users", "roles")]
 
@@ -77,7 +73,7 @@ def _start(lab: labs.Lab) -> None:
 
 def _all_say(lab: labs.Lab, words: str, timeout: float = 240) -> None:
     def say_it() -> bool:
-        units = lab.cluster.units().values()
-        return bool(units) and all(words in unit.workload_status.message for unit in units)
+        units = lab.units()
+        return bool(units) and all(lab.cluster.says(unit, words, 5) for unit in units)
 
     lab.expect(f"not all units report {words!r}", say_it, timeout)

@@ -42,6 +42,9 @@ class Juju:
     def config(self, _app: str, values: dict[str, Any]) -> None:
         assert values
 
+    def model_config(self, values: dict[str, Any]) -> None:
+        assert values
+
     def cli(self, *words: str) -> str:
         self.commands.append(words)
         if words[0] == "remove-unit":
@@ -68,6 +71,10 @@ class Cluster:
 
     def leader(self) -> str:
         return self.juju.units[0]
+
+    def run(self, action: str) -> Any:
+        assert action == "take-over"
+        return types.SimpleNamespace(results={"ready": "true"})
 
     def await_rotation(self, domain: str) -> None:
         self.signer = f"new {domain} CA"
@@ -126,6 +133,17 @@ class Lab:
     def deploy(self, units: int = 3, **_: Any) -> None:
         self.juju.deploy(self.charm, "etcd", num_units=units)
 
+    def deploy_for_takeover(self) -> Any:
+        self.deploy()
+        return types.SimpleNamespace(state=lambda: {"members": ["cp0"]})
+
+    def begin_on(self, old: Any) -> None:
+        self.begin()
+
+    def kill_hooks(self, unit: str, orders: list[str]) -> None:
+        assert unit in self.juju.units
+        assert all(order.startswith(("kill before ", "kill after ")) for order in orders)
+
     def begin(self) -> None:
         assert len(self.units()) > 0
         self.began = True
@@ -141,7 +159,8 @@ class Lab:
 
     def record(self) -> dict[str, Any]:
         self.number += 2
-        return {"number": self.number, "confirmed": True, "token": f"token-{self.number}"}
+        record = {"number": self.number, "confirmed": True, "token": f"token-{self.number}"}
+        return record | {"takeover": bool(self.undo)}  # It waits for a machine that is off.
 
     def say(self, text: str) -> None:
         self.messages.append(text)
