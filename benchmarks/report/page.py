@@ -59,14 +59,17 @@ start, so a database of many small values needs more memory, and more time witho
 another 1.5 GiB for the keeper and the temporary etcd of a verification.
 """
 _CAUSES = """\
-**A restore takes longer than by hand** because the units agree on each step through Juju. Five
-hooks must run one after the other: the action, the preparation, the commit, the switch to the new
-data, and the opening to clients. Each of them starts Python and imports the charm, and here three
-units do that on shared cores. No hook takes a shortcut around the planner, so that the random
-histories cover the whole protocol. This cost is fixed, so it matters most for a small
-database. The action also copies and verifies a snapshot file before any unit uses it. For a
-large database the charm makes up some of that time, because it does not copy the downloaded file
-again, as `etcdutl` does.
+**A restore takes longer than by hand** because the units agree on each step through Juju. Six hooks
+must run one after the other: the action, the preparation, one for each other unit's report, the
+switch to the new data, and the opening to clients. In a profile on a unit, a hook with nothing to
+do took 1.4 s of CPU time, most of it to import the charm, `ops` and gRPC. Here three units run each
+hook on two shared cores, so the hooks alone use up about the whole goal for 64 MiB. No hook takes a
+shortcut around the planner, so that the random histories cover the whole protocol.
+
+For a large file, the action also copies and verifies it before any unit may use it, and each unit
+checks every page of its own copy. The leader prepares from the action's copy, no unit copies its
+download again as `etcdutl` does, and the check runs while the copy is flushed to disk. None of this
+helps much while all units share the cores and the disk.
 
 **Clients can wait longer than by hand** because they are let in only after the restore is
 confirmed. The units do not stop at the same instant. Once all members have started, the leader
@@ -83,6 +86,9 @@ must time out before clients are let in.
 **Recovery from total loss** starts its 60 seconds only when a hook has noticed the loss. After
 that wait, every unit must report that it still sees no quorum, which takes another round of hooks.
 The units then download the backup.
+
+**A takeover** adds a few hooks to the work by hand, which is a verified snapshot and one learner's
+join. That cost is fixed, so it matters only for a small database.
 
 **`undelete` from the archive** first rebuilds the earlier data and starts a temporary etcd on it.
 It needs neither step while the cluster still has that revision.
