@@ -59,17 +59,17 @@ start, so a database of many small values needs more memory, and more time witho
 another 1.5 GiB for the keeper and the temporary etcd of a verification.
 """
 _CAUSES = """\
-**A restore takes longer than by hand** because the units agree on each step through Juju. Six hooks
-must run one after the other: the action, the preparation, one for each other unit's report, the
-switch to the new data, and the opening to clients. In a profile on a unit, a hook with nothing to
-do took 1.4 s of CPU time, most of it to import the charm, `ops` and gRPC. Here three units run each
-hook on two shared cores, so the hooks alone use up about the whole goal for 64 MiB. No hook takes a
-shortcut around the planner, so that the random histories cover the whole protocol.
+**A restore takes longer than by hand** because the units agree on each step through Juju. Six
+hooks must run one after the other: the action, the preparation, one for each other unit's report,
+the switch to the new data, and the opening to clients. In a profile on a unit, a hook with nothing
+to do took 1.4 s of CPU time, most of it to import the charm, `ops` and gRPC. Here three units run
+each hook on two shared cores, so the hooks alone use up about the whole goal for 64 MiB. No hook
+takes a shortcut around the planner, so that the random histories cover the whole protocol.
 
 For a large file, the action also copies and verifies it before any unit may use it, and each unit
 checks every page of its own copy. The leader prepares from the action's copy, no unit copies its
-download again as `etcdutl` does, and the check runs while the copy is flushed to disk. None of this
-helps much while all units share the cores and the disk.
+download again as `etcdutl` does, and the check runs while the copy is flushed to disk. None of
+this helps much while all units share the cores and the disk.
 
 **Clients can wait longer than by hand** because they are let in only after the restore is
 confirmed. The units do not stop at the same instant. Once all members have started, the leader
