@@ -39,7 +39,7 @@ class Hook:
         """Reconcile, with `do` in place of the execution of each step."""
         self.monkeypatch.setattr(planner, "plan", lambda _: plan)
         observer: Any = types.SimpleNamespace(
-            build_view=lambda **_: types.SimpleNamespace(now=5.0, me="etcd/0")
+            build_view=lambda **_: types.SimpleNamespace(now=5.0, me="etcd/0", generation=None)
         )
         executor = fake_unit.executor(self.node)
         self.monkeypatch.setattr(executor, "do", do)
