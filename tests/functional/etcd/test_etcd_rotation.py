@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     import pathlib
 
 RECORD = Generation(1, "t", generation.Source.NEW, (), confirmed=True)
-TLS_ERRORS = ("x509", "bad certificate", "unknown certificate authority")
+TLS_ERRORS = ("x509:", "bad certificate", "unknown certificate authority")
 """The phrases that etcd logs when it does not trust a peer or a client."""
 
 
