@@ -108,7 +108,7 @@ def _pair(name: str, cert: bytes, key: bytes | None, ca: bytes) -> Pair:
     if facts.usable_until <= time.time():
         raise CertificateError(f"{name}-cert or its CA has expired")
     leaf = certificate.load_all(cert, f"{name}-cert")[0]
-    # A server also connects to itself as a client, for its JSON gateway. That use is optional.
+    # A peer both accepts and opens connections, so its certificate needs both usages.
     for server in {PEER: (True, False), SERVER: (True,), CLIENT: (False,)}[name]:
         if not certificate.allows_usage(leaf, server=server):
             use = "server" if server else "client"

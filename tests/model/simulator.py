@@ -209,8 +209,8 @@ class Authority:
         both = frozenset((record.old, record.new))
         if after.stage is Stage.MIGRATE_CLIENTS:
             return Authority(record.old, both, record.new, after)
-        believed = both if after.stage is Stage.PRESENT else frozenset((record.new,))
-        return Authority(record.new, believed, record.new, after)
+        trusted = both if after.stage is Stage.PRESENT else frozenset((record.new,))
+        return Authority(record.new, trusted, record.new, after)
 
 
 @_changing

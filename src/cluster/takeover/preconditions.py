@@ -21,6 +21,7 @@ DISK_COPIES = 3
 _MIB, _GIB = 1 << 20, 1 << 30
 _OLDEST = (3, 4)  # the first version with learners
 _BY_SNAPSHOT = "Migrate with a snapshot instead"
+_PORT_OK = "This unit reaches every member, and they trust each other's certificates"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -126,8 +127,8 @@ def _check_members(old: OldCluster) -> Check:
         if member.learner or not member.name:
             message = f"{label} has not finished joining. Let it finish, or remove it"
             return Check("members", False, message)
-        plain = [u for u in (*member.peer_urls, *member.client_urls[:1]) if u[:6] != "https:"]
-        if plain:
+        urls = (*member.peer_urls, *member.client_urls[:1])
+        if plain := [url for url in urls if not url.startswith("https:")]:
             return Check("members", False, f"{label} has no TLS at {plain[0]}. {_BY_SNAPSHOT}")
         if member.diverged or not (member.healthy or member.id in old.client_errors):
             message = f"{label} is unhealthy. Repair it, or remove it from the cluster"
@@ -148,14 +149,14 @@ def _check_client_ports(old: OldCluster) -> Check:
             f"Cannot use the client port of {name}: {error}. Start the member, or allow this "
             "unit to reach the URL that it advertises",
         )
-    return Check("client-port", True, "Every member is reachable, and trust works both ways")
+    return Check("client-port", True, _PORT_OK)
 
 
 def _check_peer_ports(old: OldCluster) -> Check:
     name, error = _first_error(old, old.peer_errors)
     if error:
         return Check("peer-port", False, f"Cannot use the peer port of {name}: {error}")
-    return Check("peer-port", True, "Every member is reachable, and trust works both ways")
+    return Check("peer-port", True, _PORT_OK)
 
 
 def _check_authentication(old: OldCluster) -> Check:
@@ -187,7 +188,7 @@ def _check_release(old: OldCluster, unit: Joiner) -> Check:
         message = f"The old members run etcd {running}. Bring them all to one minor version"
         return Check("release", False, message)
     if old.minors[0] < _OLDEST:
-        message = f"etcd {found[0]} has no learners. Upgrade it to 3.4. Or: {_BY_SNAPSHOT.lower()}"
+        message = f"etcd {found[0]} has no learners. Upgrade it to 3.4, or restore a snapshot"
         return Check("release", False, message)
     if release := rules.matching_release(unit.releases, found[0]):
         return Check("release", True, f"The units join with etcd {release.partition('-')[0]}")

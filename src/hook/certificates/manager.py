@@ -135,6 +135,7 @@ class Keyring:
         old_ca: OldCa | None = None,
     ):
         self.old_ca = old_ca or OldCa()
+        # Taken now, because `ensure` adds the relation's certificate to `old_ca`.
         self._old_fingerprint = self.old_ca.fingerprint
         self._pinned = pinned
         self._key_type = KeyType(key_type)

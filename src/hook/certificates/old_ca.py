@@ -77,14 +77,15 @@ class OldCa:
 
     def signer(self, name: str) -> CA | None:
         """Return the old CA that should sign the certificate `name`, if its key is known."""
-        wanted = self.credentials is not None and name in self.presented
-        return self.credentials.signers.get(name) if self.credentials and wanted else None
+        if self.credentials is None or name not in self.presented:
+            return None
+        return self.credentials.signers.get(name)
 
     def pair(self, name: str, disk: store.Store) -> Pair | None:
         """Return the finished certificate from an old CA to present as `name`, if there is one.
 
-        That is the supplied certificate, or else the one in use. A server certificate that is
-        about to expire is given up, because some clients may already trust the cluster's own CA.
+        That is the supplied certificate, or else the one in use. Return None for a server
+        certificate that is about to expire: one from the cluster's own CA works for more clients.
         """
         if name not in self.presented:
             return None
@@ -108,10 +109,10 @@ def read(model: ops.Model, node: Node) -> OldCa:
         return OldCa(*cas, (PEER, SERVER, CLIENT), given, problem)
     client_ca, peer_ca = node.peers.old_cas()
     if not client_ca:
-        return OldCa(peer_ca=peer_ca if phase else b"")
+        return OldCa()
     given, _ = _read_secret(model, node)
     if given and (given.client_ca, given.peer_ca) != (client_ca, peer_ca):
-        given = None
+        given = None  # The secret has changed, and no longer suits the recorded CAs.
     presented = (PEER, SERVER, CLIENT) if phase and phase.has_old_members else (SERVER,)
     return OldCa(client_ca, peer_ca if phase else b"", presented, given)
 

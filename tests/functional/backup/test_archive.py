@@ -371,7 +371,7 @@ def test_undelete_by_time_without_archive_suggests_revision_of_backup(
 def test_hash_check_rejects_tampered_segment(scene, tmp_path):
     unit, value = scene.units[0], b"an honest value"
     base = scene.back_up()
-    scene.online.put("/told", value.decode())
+    scene.online.put("/written", value.decode())
     last = scene.write(5)
     unit.begin(base)
     unit.until(lambda s: s.stored >= last)
@@ -381,7 +381,7 @@ def test_hash_check_rejects_tampered_segment(scene, tmp_path):
         and scene.own.recovery_points().listing.newest_archive_verified == proven
     )
     plan = scene.own.recovery_points().plan_roll_forward(last, base.cluster_id)
-    assert plan and scene.restored(plan)[b"/told"][0] == value
+    assert plan and scene.restored(plan)[b"/written"][0] == value
     recorded = scene.own.archive()
     (tmp_path / "seen").mkdir()
     found = recorded.download(plan.segments, tmp_path / "seen")

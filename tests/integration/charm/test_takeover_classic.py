@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import json
 import pathlib
-import subprocess
-import sys
 
 import jubilant
 import pytest
@@ -18,22 +16,17 @@ pytestmark = [pytest.mark.slow, pytest.mark.minijuju]
 CHARMS = pathlib.Path(__file__).parents[2] / "charms"
 
 
-def pack(name: str, folder: pathlib.Path) -> pathlib.Path:
-    target = folder / f"{name}.charm"
-    argv = [sys.executable, CHARMS / "pack.py", CHARMS / name, target]
-    subprocess.run(argv, check=True, timeout=60, capture_output=True)
-    return target
-
-
-def test_classic_application_is_replaced(juju_model, etcd_charm, easyrsa_charm, tmp_path):
+def test_classic_application_is_replaced(
+    juju_model, etcd_charm, easyrsa_charm, pack_charm, tmp_path
+):
     with juju_model() as juju:
         classic, cluster = Cluster(juju, "etcd"), Cluster(juju, "store")
         tarball = release.packed(tmp_path / "etcd.tar.gz", release.built("3.5"))
         juju.deploy(easyrsa_charm, "easyrsa")
         juju.deploy(
-            pack("classic", tmp_path), "etcd", num_units=3, resources={"etcd": str(tarball)}
+            pack_charm(CHARMS / "classic"), "etcd", num_units=3, resources={"etcd": str(tarball)}
         )
-        juju.deploy(pack("consumer", tmp_path), "consumer")
+        juju.deploy(pack_charm(CHARMS / "consumer"), "consumer")
         juju.integrate("etcd:certificates", "easyrsa")
         juju.integrate("etcd:db", "consumer")
         juju.wait(lambda status: jubilant.all_active(status, "etcd"), successes=1)

@@ -48,7 +48,7 @@ def upgraded(phase: upgrade_record.Phase) -> fake_unit.Peers:
 
 
 @pytest.mark.parametrize(
-    ("phase", "agreed", "told"),
+    ("phase", "agreed", "expected"),
     [
         (upgrade_record.Phase.ROLLING, "3.6.0", "3.6.0"),
         (upgrade_record.Phase.ROLLING, "", ""),
@@ -56,7 +56,11 @@ def upgraded(phase: upgrade_record.Phase) -> fake_unit.Peers:
     ],
 )
 def test_releases_report_cluster_version(
-    tmp_path: pathlib.Path, stopped: list[str], phase: upgrade_record.Phase, agreed: str, told: str
+    tmp_path: pathlib.Path,
+    stopped: list[str],
+    phase: upgrade_record.Phase,
+    agreed: str,
+    expected: str,
 ) -> None:
     online = types.SimpleNamespace(cluster_version=lambda: agreed)
     node = fake_unit.create(tmp_path, upgraded(phase), online=online)
@@ -64,7 +68,7 @@ def test_releases_report_cluster_version(
     database.parent.mkdir(parents=True)
     database.write_bytes(b"no database")
     found = upgrade.observe_releases(node)
-    assert (found.active, found.previous, found.data) == (NEW, OLD, told)
+    assert (found.active, found.previous, found.data) == (NEW, OLD, expected)
     assert found.size == (11 if phase is upgrade_record.Phase.ROLLING else 0)
     assert not stopped
 
