@@ -10,6 +10,20 @@ health:
     Start with this action. For the details of each member, use member-list and endpoint-status.
   additionalProperties: false
 
+check-machine:
+  description: |
+    Check whether this unit's machine is good enough for etcd. The action measures how long fsync
+    takes on the data volume, and the round trip to each other unit. It compares them with etcd's
+    guidance and with heartbeat-interval and election-timeout. It writes less than 5 MiB, is safe
+    on a running member, and works before there is a cluster. Returns ok, summary (what to change),
+    disk, fsync and round-trip-ms. For the state of the cluster, use health instead.
+  params:
+    duration:
+      type: [string, integer]
+      default: 10s
+      description: How long to measure the disk, from 1s to 30s. A number means seconds.
+  additionalProperties: false
+
 snapshot:
   description: |
     Save a snapshot on this unit and verify its hash. Returns snapshot.path, snapshot.size (in
@@ -151,6 +165,14 @@ generate-client-certificates:
         client gets a certificate without a common name, and a password for the etcd user that the
         common-name parameter names. The password appears only in the tarball, not in the action's
         results. With this parameter, run the action on the leader.
+    metrics:
+      type: boolean
+      default: false
+      description: |
+        Issue a certificate for a Prometheus outside Juju. It can read the metrics on metrics-port,
+        and cannot connect to etcd. The tarball is /home/ubuntu/etcd_prometheus.tar.gz, and also
+        holds the scrape configuration, the alert rules and the dashboard. The default common name
+        is "prometheus". With this parameter, run the action on the leader.
   additionalProperties: false
 
 package-client-credentials:

@@ -15,8 +15,9 @@ options:
     type: int
     default: 2381
     description: |
-      TCP port, 1 to 65535, on which each unit serves etcd and backup metrics over TLS. It listens
-      on the loopback address only. 0 turns metrics off.
+      TCP port, 1 to 65535, on which each unit serves etcd and backup metrics over TLS. Other
+      machines can connect only with a certificate from generate-client-certificates metrics=true.
+      0 turns metrics off.
   heartbeat-interval:
     type: int
     default: 100
@@ -135,6 +136,15 @@ options:
       Lowest TLS version for client, peer and metrics connections, one of TLS1.2 and TLS1.3. TLS1.3
       needs at least etcd 3.4.25 or 3.5.8, and is not applied on older releases. With TLS 1.2, only
       cipher suites with forward secrecy and authenticated encryption are used.
+  extra-settings:
+    type: string
+    default: ""
+    description: |
+      Further etcd settings, as flags such as "--max-wals=10 --enable-pprof" or as YAML such as
+      "max-wals: 10". Names may have underscores, and the prefix experimental- is optional: the
+      charm uses the spelling of the running release. Settings that have their own option, that the
+      charm sets, or that endanger data or TLS are refused, and so are settings that the running
+      release does not know. A change is tested first, and restarts the members one at a time.
   backup-remote:
     type: string
     default: ""
@@ -333,6 +343,15 @@ options:
       the distribution offers them. The value "patch" allows later releases of the running minor
       version. The value "minor" also allows the next minor version, and "none" turns automatic
       upgrades off. A release that the policy does not allow waits until you run the upgrade action.
+  paused:
+    type: boolean
+    default: false
+    description: |
+      Whether the charm leaves etcd alone, for example during work on the machines or the network.
+      While paused, it does not start, restart, replace, defragment, recover or upgrade anything on
+      its own initiative, and each unit's status says what it would do. Backups, the archive,
+      fencing and certificate renewal continue, and so do add-unit, remove-unit, restore and
+      recover. You can set this option without quorum.
   recover-nospace:
     type: boolean
     default: true

@@ -48,23 +48,30 @@ nav:
           - how-to/bundle.md
           - how-to/terraform.md
           - how-to/scale.md
+          - how-to/replace-machine.md
           - how-to/zones.md
           - how-to/storage.md
+          - how-to/grow-storage.md
           - how-to/networks.md
+          - how-to/expose.md
           - how-to/load-balancer.md
       - Monitoring and maintenance:
           - how-to/monitor.md
+          - how-to/check-machine.md
           - how-to/usage.md
           - how-to/progress.md
           - how-to/report.md
+          - how-to/pause.md
           - how-to/defragment.md
           - how-to/full-database.md
           - how-to/lease-checkpoints.md
+          - how-to/extra-settings.md
       - Clients and certificates:
           - how-to/client-certificates.md
           - how-to/authentication.md
           - how-to/relate-application.md
           - how-to/kubernetes.md
+          - how-to/kubernetes-events.md
           - how-to/patroni.md
           - how-to/external-ca.md
           - how-to/rotate-ca.md

@@ -19,13 +19,13 @@ LAYERS = {
     " > machine > progress > background > values > errors",
     "hook": "run > maintenance > reconcile, unit_status"
     " > access > backups > certificates, lifecycle > context",
-    "keeper": "service > metrics > archiver, backups, auth_watch, fencing, hash_check, monitor,"
-    " maintenance, reporting, size_recorder, systemd_unit, watchdog",
+    "keeper": "service > exporter > metrics > archiver, backups, auth_watch, disk_watch, fencing,"
+    " hash_check, monitor, maintenance, reporting, size_recorder, systemd_unit, watchdog",
     "backup": "admin > create > source > worker > restore, secondary"
     " > pitr, verify, keeper_files, archiver_status > catalog > remote, schedule",
     "etcd": "admin, release, usage > faults, offline > server > changelog, datadir"
     " > client, storage > protowire",
-    "cluster": "loop > plan, access > status > takeover > rules > upgrade > ca"
+    "cluster": "loop > plan, access > pause, status > takeover > rules > upgrade > ca"
     " > analysis, maintenance > model, leadership",
 }
 # What each package must never import. Policy code does no I/O, and the code that manages etcd

@@ -19,6 +19,7 @@ from etcd.datadir.root import DataRoot
 from etcd.server import service
 from hook import run, unit_status
 from hook.backups.manager import Backups
+from hook.certificates import operator_clients
 from hook.context import config_rollout, deployment
 from hook.context import unit as unit_context
 from hook.context.hook_state import HookState
@@ -205,7 +206,10 @@ class EtcdCharm(ops.CharmBase):
         # Open both the configured port and the port in use: etcd keeps listening on the old one
         # until its rolling restart. Do this on every reconcile, because Juju sends no event for
         # that restart, or when an error that stopped an earlier hook has cleared.
-        self.unit.set_ports(*{node.settings.port, node.port})
+        ports = {node.settings.port, node.port}
+        if node.settings.metrics_port and operator_clients.scraper_certificates(node):
+            ports.add(node.settings.metrics_port)
+        self.unit.set_ports(*ports)
 
     def reconcile(self, node: Node, recover: str | None = None) -> None:
         """Run a full reconcile and keep the resulting status. See `hook.run`."""

@@ -111,5 +111,9 @@ class OptionsError(EtcdError):
     """etcd cannot start with the new options. The previous options stay in use."""
 
 
+class SettingError(OptionsError):
+    """An etcd release cannot use one of the `extra-settings`."""
+
+
 class InstallError(EtcdError):
     """etcd cannot be installed from the given package or resource. Nothing was changed."""

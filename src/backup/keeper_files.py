@@ -40,6 +40,7 @@ CHOSEN = CONFIG.with_name("remote-chosen.json")  # a new remote, until the keepe
 COPY = CONFIG.with_name("remote-copy.json")  # the secondary remote, if there is one
 KEYS = CONFIG.with_name("backup-keys.json")  # the keys that sign manifests
 FENCE = CONFIG.with_name("fence.json")  # `keeper.fencing.KnownPeers`
+SCRAPERS = CONFIG.with_name("scrapers.pem")  # who may read the metrics from another machine
 # The instructions are separate from `CONFIG`, because a change to that file restarts the archiver.
 MAINTENANCE_INSTRUCTIONS = CONFIG.with_name("maintenance.json")
 REASON = files.MEMORY / "reason"  # the reason key of this unit's status
@@ -54,6 +55,7 @@ TIMELINE = STATUS.with_name("revisions.json")  # when the cluster reached each s
 MANIFEST_CACHE = STATUS.with_name("manifests")
 OUTBOX = STATUS.with_name("outbox")  # segments to upload; a restore also adds some
 TASKS = files.MEMORY / "keeper-tasks.json"  # the background tasks that keep failing
+SLOW_DISK = files.MEMORY / "slow-disk"  # the percentage of slow syncs, while there are too many
 # Exists from when authentication is enabled or disabled until the next hook removes it.
 AUTH_CHANGED = files.MEMORY / "auth-changed"
 
@@ -111,7 +113,7 @@ class Config:
         certificates_from: when each of those certificates becomes valid, in seconds since the
             epoch.
         ca_fingerprint: a fingerprint of the CAs in `ca`. The keeper reconnects when it changes.
-        metrics_port: the loopback port for metrics, or 0 to disable them.
+        metrics_port: the port for metrics, or 0 to disable them.
         tls_min_version: for the metrics server, `TLS1.2` or `TLS1.3`.
         keys: path of the application's signing keys, or "" if there are none.
         application: the Juju application's name; "" if an earlier charm revision wrote the file.
@@ -129,6 +131,7 @@ class Config:
         cron: cron expression for backups, in UTC, or "". With one, `interval` is the longest gap
             between two runs.
         takeover: the cluster has old members, so the keeper must not write to it or maintain it.
+        metrics_address: the address on which other machines can read the metrics, or "".
     """
 
     unit: str
@@ -170,6 +173,7 @@ class Config:
     cron: str = ""
     owner_wrote_at: int = 0
     takeover: bool = False
+    metrics_address: str = ""
 
     def to_json(self) -> str:
         """Return the content of the configuration file."""

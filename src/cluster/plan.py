@@ -9,10 +9,11 @@ from __future__ import annotations
 import dataclasses
 from typing import TYPE_CHECKING
 
+from cluster import pause
 from cluster.analysis import queries
 from cluster.ca import rotation
-from cluster.model import generation, steps
-from cluster.model.steps import Steps
+from cluster.model import generation
+from cluster.model.steps import ScheduleReconcile, Steps
 from cluster.model.takeover_record import Phase
 from cluster.model.view import View
 from cluster.rules import (
@@ -70,12 +71,14 @@ class Plan:
         message: the message for `juju status`.
         timers: keys of the timers that should be running. The caller keeps these in `View.timers`,
             starts those that are new, and drops all others.
+        withheld: what this unit would do if the charm were not paused.
     """
 
     steps: Steps
     state: State
     message: str
     timers: tuple[str, ...] = ()
+    withheld: tuple[str, ...] = ()
 
     @property
     def status(self) -> str:
@@ -167,15 +170,18 @@ def plan(view: View) -> Plan:
     """Return this unit's next steps and status."""
     steps, keys = decide(view), timer_keys(view)
     state, message = messages.describe(view)
+    withheld = pause.list_withheld(view, _rules(view)) if view.policy.paused else ()
     if not steps and not view.dying and _needs_polling(view, state):
-        steps = _schedule_poll(view, state)
-    return Plan(steps, state, message, keys)
+        steps = (ScheduleReconcile(SLOW),) if withheld else _schedule_poll(view, state)
+    return Plan(steps, state, message, keys, withheld)
 
 
 def _needs_polling(view: View, state: State) -> bool:
     """Return whether this unit waits for something that triggers no Juju event."""
     if queries.awaits_takeover(view):
         return state is State.INSTALLING or bool(takeover.join_problem(view))
+    if view.policy.paused and state in (State.HEALTHY, State.UPGRADING, State.TAKEOVER_SERVING):
+        return False
     if state is State.TAKEOVER_SERVING:
         return rolling_restart.needs_polling(view)
     quiet = state in (State.DEGRADED, State.UPGRADING) and (
@@ -199,17 +205,17 @@ def _schedule_poll(view: View, state: State) -> Steps:
     """
     proposal = view.proposal
     if queries.awaits_takeover(view):
-        return (steps.ScheduleReconcile(SLOW),)
+        return (ScheduleReconcile(SLOW),)
     if view.generation is None and proposal is None:
-        return (steps.ScheduleReconcile(SLOW),) if view.leader else ()
+        return (ScheduleReconcile(SLOW),) if view.leader else ()
     preparing = proposal is not None and proposal.source is generation.Source.BACKUP
     if state is State.UPGRADING and queries.lock_holder(view) and not queries.holds_lock(view):
         # Slow polling is enough: the unit that holds the restart lock triggers a relation event
         # when it has restarted.
-        return (steps.ScheduleReconcile(SLOW),)
+        return (ScheduleReconcile(SLOW),)
     seconds = SLOW if preparing or state in _SLOW_POLL_STATES else QUICK
     deadlines = (rollout.settles_in, restore.hold_time_left, bootstrap.loss_wait_left)
-    return (steps.ScheduleReconcile(seconds, min(left(view) for left in deadlines)),)
+    return (ScheduleReconcile(seconds, min(left(view) for left in deadlines)),)
 
 
 def only_awaits_new_units(view: View) -> bool:
@@ -243,7 +249,8 @@ def _only_awaits_departures(view: View) -> bool:
 
 def decide(view: View) -> Steps:
     """Return the steps of the first rule that applies and keeps quorum, or () if none does."""
-    for rule in _rules(view):
+    rules = _rules(view)
+    for rule in pause.allowed_rules(view, rules) if view.policy.paused else rules:
         steps = rule(view)
         if steps and queries.keeps_quorum(view, steps):
             return steps
@@ -295,4 +302,5 @@ def timer_keys(view: View) -> tuple[str, ...]:
         keys.append(join.queue_timer_key(view))
     if queries.lock_holder(view):
         keys.append(queries.lock_timer_key(view))
-    return (*keys, *rollout.timer_keys(view))
+    # An upgrade must not time out while the pause keeps it from making progress.
+    return (*keys, *(() if view.policy.paused else rollout.timer_keys(view)))

@@ -28,7 +28,7 @@ from commands import (
 )
 from commands.action_base import ActionHost, CharmInterface
 from commands.diagnostics import actions as diagnostic_actions
-from commands.diagnostics import usage
+from commands.diagnostics import machine, usage
 from commands.result import CommandResult
 from hook.context import progress_status
 from hook.lifecycle import admin_command
@@ -39,7 +39,7 @@ log = logging.getLogger(__name__)
 
 MODULES = (
     *(backup_commands, certificate_actions, diagnostic_actions, endpoints, cluster_commands),
-    *(recover, restore, takeover, undelete_action, upgrade, usage),
+    *(machine, recover, restore, takeover, undelete_action, upgrade, usage),
 )
 """The modules that register actions when they are imported."""
 

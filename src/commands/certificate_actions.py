@@ -16,14 +16,15 @@ from commands.result import CommandResult
 from etcd.admin import formatting
 from hook.access import operator_users
 from hook.certificates import manager as certificate_manager
-from hook.certificates import operator_clients
+from hook.certificates import operator_clients, scraper_clients
 from hook.context import deployment
 from hook.context.unit import Node
 from hook.reconcile import fast_path
 from tls import client_archive, inventory
-from tls.issued import FULL_ACCESS, Access
+from tls.issued import FULL_ACCESS, Access, IssuedCertificate
 
 if TYPE_CHECKING:
+    import pathlib
     from collections.abc import Mapping
 
 
@@ -42,11 +43,19 @@ def _generate_client_certificates(
     key_type: str,
     read_only: bool,
     json_gateway: bool,
+    metrics: bool,
     prefix: str = "",
     common_name: str = "",
 ) -> dict[str, Any]:
     node = host.node
     _check_name_is_string(node, host.given)
+    if metrics:
+        if prefix or read_only or json_gateway:
+            raise RefusedError(
+                "A certificate for metrics has no access to keys, so it takes no prefix, "
+                "read-only or json-gateway. No certificate was issued"
+            )
+        return _issue_for_metrics(host, common_name or "prometheus", validity_days, key_type)
     name = (
         client_archive.check_common_name(common_name)
         if common_name
@@ -57,6 +66,17 @@ def _generate_client_certificates(
         host.require_leader()
     issued = operator_users.issue(node, name, validity_days, key_type, access)
     return _credential_results(node, issued)
+
+
+def _issue_for_metrics(host: ActionHost, name: str, days: int, key_type: str) -> dict[str, Any]:
+    host.require_leader()
+    node = host.node
+    path, issued = scraper_clients.issue(
+        node, client_archive.check_common_name(name), days, key_type
+    )
+    fast_path.invalidate()
+    node.schedule_reconcile_exactly(0)  # Juju sends the leader no event for its own write.
+    return {**_describe_certificate(node, issued, path), "access": "metrics"}
 
 
 @registry.action("package-client-credentials")
@@ -88,6 +108,9 @@ def _certificates(host: ActionHost) -> CommandResult:
 
 @registry.action("list-client-certificates")
 def _list_client_certificates(host: ActionHost) -> CommandResult:
+    scrapers = [
+        (each, "metrics-only") for each in operator_clients.scraper_certificates(host.node)
+    ]
     records = [
         {
             "serial": each.serial,
@@ -97,7 +120,7 @@ def _list_client_certificates(host: ActionHost) -> CommandResult:
             "unit": each.unit,
             "state": state,
         }
-        for each, state in operator_clients.certificate_states(host.node)
+        for each, state in (*operator_clients.certificate_states(host.node), *scrapers)
     ]
     columns = ("SERIAL", "COMMON NAME", "ISSUED", "EXPIRES", "UNIT", "STATE")
     table = formatting.format_table(columns, [list(each.values()) for each in records])
@@ -108,6 +131,7 @@ def _list_client_certificates(host: ActionHost) -> CommandResult:
 def _revoke_client_certificate(host: ActionHost, serial: str, common_name: str) -> dict[str, Any]:
     host.require_leader()
     found = operator_clients.revoke_certificates(host.node, serial, common_name)
+    fast_path.invalidate()
     host.node.schedule_reconcile_exactly(0)  # so that this unit updates its own CRL too
     return {"revoked": " ".join(each.serial for each in found), "common-name": found[0].name}
 
@@ -158,15 +182,21 @@ def _check_name_is_string(node: Node, params: Mapping[str, Any]) -> None:
         )
 
 
-def _credential_results(node: Node, result: operator_users.Issued) -> dict[str, Any]:
-    issued = result.certificate
-    results: dict[str, Any] = {
+def _describe_certificate(
+    node: Node, issued: IssuedCertificate, path: pathlib.Path
+) -> dict[str, Any]:
+    return {
         "common-name": issued.name,
         "serial": issued.serial,
         "expires": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(issued.expires_at)),
         "access": issued.access.describe(),
-        "copy": {"cmd": client_archive.copy_command(node.unit, result.path)},
+        "copy": {"cmd": client_archive.copy_command(node.unit, path)},
     }
+
+
+def _credential_results(node: Node, result: operator_users.Issued) -> dict[str, Any]:
+    issued = result.certificate
+    results = _describe_certificate(node, issued, result.path)
     if result.warning:
         results["warning"] = result.warning
     if issued.name == certificate_manager.ADMIN and _may_have_auth_enabled(node):

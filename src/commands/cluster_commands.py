@@ -24,6 +24,7 @@ from etcd.server import config as etcd_config
 from etcd.server import service
 from hook.backups import restore
 from hook.context import repair_log
+from keeper.maintenance import store as maintenance_store
 from tls import certificate, client_archive, inventory, store
 
 
@@ -43,6 +44,8 @@ def health(host: Host) -> CommandResult:
     with contextlib.suppress(ValueError):  # the keeper is not configured yet
         free = keeper_files.Config.read().free_bytes
     extra = {"backups": text, "repairs": repairs.to_text(repair_log.read())}
+    if maintenance_store.is_paused():
+        extra["paused"] = "true"
     with host.client() as client:
         found = admin_health.check_health(client, host.config.quota, days, extra, free)
     keys = {**found.to_results(), "reason": found.reason(keeper_files.read_reason())}

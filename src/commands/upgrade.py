@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from cluster.model import upgrade_record
 from cluster.model.upgrade_record import Upgrade
@@ -17,6 +17,9 @@ from hook.lifecycle import upgrade
 from hook.reconcile import fast_path
 from hook.reconcile.observe import Observer
 
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
 
 @registry.action("upgrade")
 @registry.action("downgrade")
@@ -26,9 +29,13 @@ def _change_release(host: ActionHost, confirm: bool = False) -> dict[str, Any]:
     host.require_leader()
     node = dataclasses.replace(host.node, ready=True)  # Otherwise etcd would not be contacted.
     view = Observer(node, host.charm.build_backups(node)).build_view(leader=True)
+    local: list[preflight.Check] = []
+    if node.settings.extra:
+        dropped = upgrade.find_dropped_settings(node, preflight.route(view))
+        local.append(preflight.Check("the new release knows all extra-settings", dropped))
     if not confirm:
-        return pre_upgrade_check(view).as_results()
-    upgrade.begin(node, plan_release_change(view, host.action))
+        return pre_upgrade_check(view, local).as_results()
+    upgrade.begin(node, plan_release_change(view, host.action, local))
     node.schedule_reconcile_exactly(0)
     fast_path.invalidate()
     return {
@@ -50,9 +57,12 @@ def _pause_or_resume(host: ActionHost) -> dict[str, Any]:
     return {"upgrade": "paused" if paused else "goes on"}
 
 
-def pre_upgrade_check(view: View) -> CommandResult:
-    """Check whether all units can go through the route to the new etcd release."""
-    found, record = preflight.run_checks(view), rollout.new_record(view)
+def pre_upgrade_check(view: View, local: Sequence[preflight.Check] = ()) -> CommandResult:
+    """Check whether all units can go through the route to the new etcd release.
+
+    `local` has the results of checks that need this machine as well as the view.
+    """
+    found, record = (*preflight.run_checks(view), *local), rollout.new_record(view)
     rows = [(gate.name, gate.problem or "yes") for gate in found]
     data = [{"gate": gate.name, "problem": gate.problem} for gate in found]
     results = {
@@ -70,12 +80,13 @@ def pre_upgrade_check(view: View) -> CommandResult:
     )
 
 
-def plan_release_change(view: View, verb: str) -> Upgrade:
+def plan_release_change(view: View, verb: str, local: Sequence[preflight.Check] = ()) -> Upgrade:
     """Return the record that starts an upgrade or a downgrade along the route.
 
     Args:
         view: the Juju leader's view of the cluster.
         verb: the direction that the operator asked for, `upgrade` or `downgrade`.
+        local: see `pre_upgrade_check`.
 
     Raises:
         membership.OperatorError: a check failed, or the staged release needs the other direction.
@@ -84,7 +95,7 @@ def plan_release_change(view: View, verb: str) -> Upgrade:
         raise membership.OperatorError(
             f"Nothing was changed, because an upgrade or downgrade is already in progress: {state}"
         )
-    problems = [gate.problem for gate in preflight.run_checks(view) if gate.problem]
+    problems = [gate.problem for gate in (*preflight.run_checks(view), *local) if gate.problem]
     if problems:
         raise membership.OperatorError(
             f"Cannot {verb}: {'; '.join(problems)}. Nothing was changed"

@@ -85,6 +85,18 @@ groups:
           runbook_url: docs/troubleshooting/alerts.md#etcdkeepertaskfailing
           summary: The background task {{ $labels.task }} keeps failing on {{ $labels.juju_unit }}
           description: Run `juju ssh {{ $labels.juju_unit }} sudo journalctl -u etcd-keeper` to see why.
+      - alert: EtcdPaused
+        expr: >-
+          max by (juju_model, juju_model_uuid, juju_application)
+          (max_over_time(etcd_charm_paused{%%juju_topology%%}[10m])) == 1
+        for: 4h
+        labels: {severity: warning}
+        annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdpaused
+          summary: The automation of {{ $labels.juju_application }} has been paused for four hours
+          description: >-
+            The charm repairs nothing while it is paused. If the maintenance is over, run
+            `juju config {{ $labels.juju_application }} paused=false`.
       - alert: EtcdNoLeader
         expr: etcd_server_has_leader{%%juju_topology%%} == 0
         for: 1m

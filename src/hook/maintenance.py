@@ -36,8 +36,18 @@ def instruct_keeper(node: Node) -> None:
         rotations=peers.rotations(),
         units=[node.state.me, *(unit for unit in peers.units() if unit.name != node.unit)],
     )
-    instructions = store.Instructions(node.settings.maintenance, hold)
+    instructions = store.Instructions(node.settings.maintenance, hold, node.settings.paused)
     store.write_instructions(instructions, keeper_files.MAINTENANCE_INSTRUCTIONS)
+
+
+def list_withheld(node: Node) -> tuple[str, ...]:
+    """Return what automatic maintenance would do on this unit if the charm were not paused."""
+    report = store.read_report(keeper_files.MAINTENANCE_REPORT)
+    if report.state is not State.DISABLED:
+        return ()
+    if report.full:
+        return ("free space in the database",) if node.settings.recover_nospace else ()
+    return ("defragment this member",) if node.settings.auto_defrag else ()
 
 
 def amend_status(node: Node, status: UnitStatus) -> UnitStatus:

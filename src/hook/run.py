@@ -18,6 +18,7 @@ import ops
 
 import errors
 from backup import keeper_files
+from cluster import pause
 from cluster.plan import Plan, State
 from cluster.status import messages
 from etcd.datadir.root import DataRoot
@@ -40,6 +41,7 @@ from hook.reconcile.execute import Executor
 from hook.reconcile.load_balancer import LoadBalancer
 from hook.reconcile.observe import Observer
 from hook.unit_status import UnitStatus
+from keeper import disk_watch
 
 if TYPE_CHECKING:
     from cluster.model.view import View
@@ -255,7 +257,14 @@ def report_status(
     if plan.state is State.HEALTHY and node.peers.old_cas()[0]:
         notice = notice or "still trusting the old cluster's CA"
     status = unit_status.choose_status(plan, certs, problem, notice)
-    busy = certs.message or plan.steps or plan.timers or failure or clients.busy
+    if slow_disk := disk_watch.status_note(node.unit, node.root.path):
+        status = dataclasses.replace(status, message=f"{status.message}; {slow_disk}")
+    if node.settings.paused:
+        status = maintenance.amend_status(node, status)
+        withheld = (*plan.withheld, *maintenance.list_withheld(node))
+        message = pause.describe(node.application, withheld, status.message)
+        return dataclasses.replace(status, message=message)
+    busy = certs.message or plan.steps or plan.timers or failure or clients.busy or slow_disk
     # No event announces a rotation's deadlines.
     if status.status == "active" and not busy and not node.peers.rotations():
         upgrade.clean_up(node)

@@ -1,27 +1,14 @@
-"""The Prometheus exporter: serves etcd's metrics and the keeper's, over TLS on loopback.
-
-etcd serves its metrics on the client port, which requires a client certificate that a monitoring
-agent does not have. The keeper therefore fetches them and serves them without client
-authentication. They contain no keys or values.
-"""
+"""Renders the metrics page: the keeper's metrics, followed by etcd's. It has no keys or values."""
 
 from __future__ import annotations
 
 import contextlib
 import dataclasses
-import http.server
-import logging
 import math
 import re
-import socketserver
-import ssl
-import threading
-import time
 import types
-import urllib.parse
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING
 
-import background
 import errors
 from backup import archiver_status, keeper_files, schedule
 from cluster.maintenance import policy
@@ -29,28 +16,14 @@ from cluster.maintenance.model import Report
 from cluster.model import versions
 from cluster.model.view import Fault
 from etcd.client.api import Client
-from etcd.faults import fault_reports
-from etcd.server import config as etcd_config
 from etcd.server import service
-from keeper.maintenance import store
 from keeper.monitor import Reachability
-from tls import pem_files
 
 if TYPE_CHECKING:
-    import pathlib
-    import socket
-    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+    from collections.abc import Collection, Iterable, Iterator, Mapping
 
 
-log = logging.getLogger("etcd-keeper")
-
-CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 _ETCD_TIMEOUT = 3.0  # seconds per request; a scrape's three requests fit in Prometheus's 10 s
-_SCRAPER_TIMEOUT = 10.0  # seconds that a scraper has to send its request
-_POLL = 5.0  # seconds between the server's checks for a shutdown, and after an error
-# New connections are rejected while the keeper process has this many threads. About fifteen
-# threads do work other than serving metrics.
-_MAX_THREADS = 36
 _DAY = 86400
 _MAX_ERROR_LENGTH = 200  # characters of an error message that go into a label
 _VERSION = re.compile(r'^etcd_server_version\{server_version="([^"]+)"\} 1$', re.MULTILINE)
@@ -103,6 +76,7 @@ def render(
     faults: Collection[Fault] = (),
     maintenance: Report | None = None,
     tasks: Mapping[str, str] = types.MappingProxyType({}),
+    paused: bool = False,
 ) -> str:
     """Return the metrics page: the keeper's metrics, followed by etcd's.
 
@@ -119,6 +93,7 @@ def render(
         faults: the faults that the watchdog reports for this unit's member.
         maintenance: the latest report of automatic maintenance.
         tasks: the result of `background.failures`.
+        paused: the option `paused` is set.
     """
     families = [
         _gauge("etcd_charm_member_up", "Whether this unit's etcd responds.", seen is not None),
@@ -127,6 +102,7 @@ def render(
             "Whether this unit's etcd blocks clients until a restore is confirmed.",
             closed,
         ),
+        _gauge("etcd_charm_paused", "Whether the charm's automation is paused.", paused),
         _labelled(
             "etcd_charm_member_fault",
             "Whether this unit's member has a fault: it serves no reads (hung, slow-disk, busy), "
@@ -301,149 +277,3 @@ def _family(name: str, text: str, samples: Iterable[tuple[Mapping[str, str], flo
 
 def _escaped(text: str) -> str:
     return text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
-
-
-class Exporter:
-    """Serves the metrics page on the configured port, in a background thread."""
-
-    def __init__(
-        self,
-        config: pathlib.Path = keeper_files.CONFIG,
-        status: pathlib.Path = keeper_files.STATUS,
-        tls: pem_files.TLSFiles | None = None,
-        sight: Callable[[], Reachability | None] = lambda: None,
-    ) -> None:
-        """Create the exporter. It starts to listen in `apply_config`.
-
-        Args:
-            config: the keeper's configuration file.
-            status: the keeper's status file.
-            tls: the certificate and key to serve with. Defaults to etcd's server certificate.
-            sight: returns which members respond to this unit.
-        """
-        self._config = config
-        self._status = status
-        self._tls = tls or etcd_config.tls_files("server")
-        self._sight = sight
-        self._server: _Server | None = None
-        self._task = background.Task("metrics")
-        self._last_logged = ""
-
-    def apply_config(self) -> None:
-        """Listen on the configured port. If the port is in use, the next call tries again."""
-        config = self._read_config()
-        port = config.metrics_port if config else 0
-        if self._server and self._server.server_address[1] == port and self._task.running:
-            return
-        self.close()
-        if not port:
-            return
-        address = f"{keeper_files.METRICS_HOST}:{port}"
-        try:
-            self._server = _Server(port, self)
-        except OSError as error:
-            self._log_once(f"Cannot serve metrics on {address}: {error.strerror}")
-            return
-        self._log_once(f"Serving metrics on https://{address}{keeper_files.METRICS_PATH}")
-        self._task.repeat(self._server.handle_request, 0.0, _POLL)
-
-    def close(self) -> None:
-        """Stop serving."""
-        server, self._server = self._server, None
-        if server is not None:
-            self._task.stop()
-            server.server_close()
-
-    def render_page(self) -> str:
-        """Collect the current metrics and return the page."""
-        config = self._read_config()
-        seen = scrape_etcd(config) if config is not None else None
-        status = keeper_files.Status.read(self._status)
-        closed, reason = service.blocks_clients(), keeper_files.read_reason()
-        archived = archiver_status.Status.read(
-            self._status.with_name(keeper_files.ARCHIVE_STATUS.name)
-        )
-        return render(
-            config,
-            status,
-            seen,
-            time.time(),
-            closed,
-            self._sight(),
-            reason,
-            archived,
-            config.free_bytes if config is not None else None,
-            (fault_reports.current_stall(), fault_reports.read(fault_reports.DATA).fault),
-            store.read_report(self._status.with_name(keeper_files.MAINTENANCE_REPORT.name)),
-            background.failures(),
-        )
-
-    def tls_context(self) -> ssl.SSLContext:
-        """Return a new TLS context. Each connection gets its own, so renewals apply at once."""
-        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        tls.minimum_version = ssl.TLSVersion.TLSv1_2
-        if (config := self._read_config()) and config.tls_min_version != etcd_config.TLS_1_2:
-            tls.minimum_version = ssl.TLSVersion.TLSv1_3
-        tls.set_ciphers(etcd_config.OPENSSL_CIPHERS)
-        tls.load_cert_chain(self._tls.cert, self._tls.key)
-        return tls
-
-    def _read_config(self) -> keeper_files.Config | None:
-        with contextlib.suppress(ValueError):  # the keeper has no configuration yet
-            return keeper_files.Config.read(self._config)
-        return None
-
-    def _log_once(self, message: str) -> None:
-        if message != self._last_logged:
-            log.info("%s", message)
-        self._last_logged = message
-
-
-class _Server(socketserver.ThreadingTCPServer):
-    allow_reuse_address = True
-    daemon_threads = True
-    timeout = _POLL
-
-    def __init__(self, port: int, exporter: Exporter) -> None:
-        super().__init__((keeper_files.METRICS_HOST, port), _Handler)
-        self.exporter = exporter
-
-    def verify_request(self, request: Any, client_address: Any) -> bool:
-        """Reject a connection if too many threads are running.
-
-        Any local user can connect, and must not be able to use up the threads that backups need.
-        """
-        return threading.active_count() < _MAX_THREADS
-
-    def finish_request(self, request: Any, client_address: Any) -> None:
-        """Do the TLS handshake in the connection's thread, so an idle client blocks no others."""
-        plain: socket.socket = request
-        plain.settimeout(_SCRAPER_TIMEOUT)
-        with self.exporter.tls_context().wrap_socket(plain, server_side=True) as secured:
-            super().finish_request(secured, client_address)
-
-    def handle_error(self, request: Any, client_address: Any) -> None:
-        """Log a failed connection at debug level only, because the scraper reports it."""
-        log.debug("A scraper's connection failed", exc_info=True)
-
-
-class _Handler(http.server.BaseHTTPRequestHandler):
-    def do_GET(self) -> None:
-        """Respond with the metrics page."""
-        if urllib.parse.urlsplit(self.path).path != keeper_files.METRICS_PATH:
-            self.send_error(http.HTTPStatus.NOT_FOUND)
-            return
-        try:
-            body = cast("_Server", self.server).exporter.render_page().encode()
-        except Exception:
-            log.exception("Cannot collect the metrics")
-            self.send_error(http.HTTPStatus.INTERNAL_SERVER_ERROR)
-            return
-        self.send_response(http.HTTPStatus.OK)
-        self.send_header("Content-Type", CONTENT_TYPE)
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-    def log_message(self, format: str, *args: Any) -> None:  # noqa: A002 - http.server's name
-        """Do not log requests: a scraper sends one every minute."""

@@ -29,9 +29,10 @@ from typing import TYPE_CHECKING
 import background
 from etcd.admin import drain
 from etcd.usage import trend
-from keeper import metrics, reporting, size_recorder, systemd_unit, watchdog
+from keeper import disk_watch, reporting, size_recorder, systemd_unit, watchdog
 from keeper.auth_watch import AuthWatch
 from keeper.backups.scheduler import BackupScheduler
+from keeper.exporter import Exporter
 from keeper.fencing import FenceGuard
 from keeper.maintenance.maintainer import Maintainer, Paths
 from keeper.monitor import ClusterMonitor
@@ -60,7 +61,8 @@ def _start_tasks(
     """Start every task except the scheduler. `on_removal` is called if the unit is removed."""
     trigger = hooks.request
     monitor, guard = ClusterMonitor(trigger), FenceGuard(trigger, on_removal)
-    exporter = metrics.Exporter(sight=lambda: monitor.reachability)
+    exporter = Exporter(sight=lambda: monitor.reachability)
+    remote_exporter = Exporter(sight=lambda: monitor.reachability, remote=True)
     exporter.apply_config()
     tasks: list[background.Task] = []
     # Each row has the task's name, its step, its usual interval, and the delay after an error.
@@ -73,6 +75,8 @@ def _start_tasks(
         ("auth-watch", AuthWatch(trigger).poll, 5.0, 5.0),
         ("size-recorder", size_recorder.record_size, trend.INTERVAL, 60.0),
         ("metrics-port", exporter.apply_config, 5.0, 5.0),
+        ("remote-metrics-port", remote_exporter.apply_config, 5.0, 5.0),
+        ("disk-watch", disk_watch.DiskWatch(trigger).poll, disk_watch.INTERVAL, 60.0),
         ("hook-trigger", hooks.deliver, 0.0, 5.0),
         ("task-report", lambda: reporting.report_failures(trigger), 5.0, 5.0),
     ):

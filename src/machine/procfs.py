@@ -58,3 +58,15 @@ def replaced_code(pid: int) -> set[pathlib.Path]:
         for _, permissions, _, _, _, path in mappings
         if "x" in permissions
     }
+
+
+def describe_disk(folder: pathlib.Path) -> str:
+    """Return the device and the mount point that hold a folder, such as `/dev/vdb on /srv`."""
+    path, found = pathlib.Path(os.path.realpath(folder)), str(folder)
+    longest = 0
+    with contextlib.suppress(OSError):
+        for row in (_PROC / "self/mounts").read_text(errors="replace").splitlines():
+            device, point = (field.replace("\\040", " ") for field in row.split()[:2])
+            if path.is_relative_to(point) and len(point) >= longest:  # A later mount hides others.
+                found, longest = f"{device} on {point}", len(point)
+    return found

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 ENDPOINT = "cos-agent"
 KEY = "config"
 _FILES = pathlib.Path(__file__).resolve().parent.parent / "cos"
+DASHBOARD = _FILES / "dashboard.json"
 
 
 class Cos:
@@ -101,5 +102,5 @@ def alert_rules(topology: dict[str, str], charm: str) -> dict[str, Any]:
 @functools.cache
 def dashboard() -> str:
     """Return the Grafana dashboard, compressed and encoded for the databag."""
-    content = json.loads((_FILES / "dashboard.json").read_text())
+    content = json.loads(DASHBOARD.read_text())
     return base64.b64encode(lzma.compress(json.dumps(content).encode())).decode()

@@ -20,7 +20,7 @@ import errors
 from tls.ca import Pair
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
 
 
 _HOME = pathlib.Path("/home/ubuntu")
@@ -182,9 +182,6 @@ def write(
 ) -> pathlib.Path:
     """Write the tarball so that only `owner` can read it, and return its path.
 
-    An unprivileged user owns the directory and could place symlinks in it. So the file is created
-    under a random name and then renamed.
-
     Args:
         pair: the client's certificate and key.
         ca: the CAs that verify the servers, as PEM.
@@ -197,7 +194,17 @@ def write(
     Raises:
         BundleError: the directory or the owner does not exist, or the file cannot be written.
     """
-    content = _build_tarball(pair, ca, endpoints, login, classic=classic)
+    return write_tarball(_build_tarball(pair, ca, endpoints, login, classic=classic), path, owner)
+
+
+def write_tarball(
+    content: bytes, path: pathlib.Path, owner: str | None = "ubuntu"
+) -> pathlib.Path:
+    """Write a file that only `owner` can read, and return its path. See `write` for the errors.
+
+    An unprivileged user owns the directory and could place symlinks in it. So the file is created
+    under a random name and then renamed.
+    """
     try:
         user = pwd.getpwnam(owner) if owner else None
     except KeyError:
@@ -250,6 +257,11 @@ def _build_tarball(
     if login:
         files["username"] = (f"{login.user}\n".encode(), 0o644)
         files["password"] = (f"{login.password}\n".encode(), 0o600)
+    return pack(files, classic=classic)
+
+
+def pack(files: Mapping[str, tuple[bytes, int]], *, classic: bool = False) -> bytes:
+    """Return a tarball of the files, which are given by name with their content and mode."""
     out = io.BytesIO()
     with tarfile.open(fileobj=out, mode="w:gz") as tar:
         if classic:

@@ -15,7 +15,7 @@ import dataclasses
 import re
 from typing import Any
 
-from values import durations, options
+from values import durations, extra_settings, options
 from values.invalid import InvalidValueError
 from values.options import Raw
 
@@ -71,6 +71,11 @@ def _etcd_duration(text: str, seconds: float) -> str:
     return durations.format_seconds(seconds, days=False)
 
 
+def _normalize_extra(text: str, _: Raw) -> str:
+    names = [option.name for option in OPTIONS.values()]
+    return extra_settings.to_text(extra_settings.parse(text, names))
+
+
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EtcdOptions:
     """The values of the options that etcd reads. `config.yaml` explains each option."""
@@ -103,6 +108,9 @@ class EtcdOptions:
         },
     )
     lease_checkpoints: bool = options.plain("lease-checkpoints", False)
+    extra: tuple[tuple[str, str], ...] = options.text(
+        "extra-settings", "", extra_settings.parse, _normalize_extra
+    )
 
     def added_values(self) -> dict[str, Any]:
         """Return the later options that differ from their defaults, by their names."""

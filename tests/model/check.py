@@ -773,9 +773,11 @@ def verbs_of(seed: int) -> tuple[str, ...]:
 
 
 def _history(seed: int, verbs: tuple[str, ...], trace: bool = False) -> History:
-    """Return the history of a seed. By default, one in twenty is a takeover."""
-    from model import takeover  # It imports this module.
+    """Return the history of a seed. Of every twenty, one is a takeover and one has pauses."""
+    from model import pauses, takeover  # They import this module.
 
+    if verbs == ("pauses",) or (not verbs and seed % 20 == 6):
+        return pauses.History(seed, trace=trace)
     if verbs == ("takeover",) or (not verbs and seed % 20 == 4):
         return takeover.History(seed, trace=trace)
     return History(seed, verbs=verbs or verbs_of(seed), trace=trace)
@@ -798,7 +800,7 @@ def main() -> int:
     parser.add_argument("--histories", type=int, default=100_000)
     parser.add_argument("--first", type=int, default=0, help="first seed")
     parser.add_argument("--workers", type=int, default=multiprocessing.cpu_count())
-    events = f"`takeover`, or only these, by comma: {', '.join(VERBS)}"
+    events = f"`takeover`, `pauses`, or only these, by comma: {', '.join(VERBS)}"
     parser.add_argument("--verbs", default="", help=events)
     parser.add_argument("--show", type=int, help="print the history of this seed and stop")
     options = parser.parse_args()

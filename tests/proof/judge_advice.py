@@ -14,13 +14,18 @@ _DESTRUCTIVE = re.compile(
     re.IGNORECASE,
 )
 
+_REPLACEMENT = re.compile(
+    r"(\S+)-(\d+) is not responding\. [^`;]* `juju remove-unit --force \1/\2`, then `juju add-unit"
+)
+"""Replacing the one member that is reported down loses nothing while the others take writes."""
+
 
 def advice(facts: Facts, bounds: Bounds) -> list[Finding]:
     """Find destructive advice that was given to a healthy cluster, or stayed after an outage."""
     found: list[Finding] = []
     healthy = _healthy_periods(facts, bounds)
     for at, until, who, text in _messages(facts):
-        if not _DESTRUCTIVE.search(text):
+        if not _DESTRUCTIVE.search(_REPLACEMENT.sub("", text)):
             continue
         why = ""
         for begin, end in healthy:

@@ -68,7 +68,12 @@ class ControlPlane:
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
 
     def start(
-        self, endpoints: Sequence[str], etcd: TLSFiles, encrypted: str, controllers: bool
+        self,
+        endpoints: Sequence[str],
+        etcd: TLSFiles,
+        encrypted: str,
+        controllers: bool,
+        flags: Sequence[str] = (),
     ) -> None:
         """Start the API server and, if asked for, the controllers. Wait until they work."""
         signing_key = self._write("service-accounts.key", _new_private_key())
@@ -90,6 +95,7 @@ class ControlPlane:
             f"--service-account-signing-key-file={signing_key}",
             "--service-cluster-ip-range=10.96.0.0/16",
             f"--encryption-provider-config={self._encryption_config(encrypted)}",
+            *flags,
         )
         self.wait_for("the API server", lambda: self.exists("/readyz"))
         if not controllers:

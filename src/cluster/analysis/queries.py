@@ -544,3 +544,11 @@ def reported_failure(view: View) -> bool:
     if generation is None or generation.confirmed:
         return False
     return own_unit(view).failure_of(generation.token) is not None
+
+
+def is_first_start(view: View) -> bool:
+    """Return whether starting this unit's etcd belongs to a bootstrap, a restore or a join."""
+    unconfirmed = view.generation is not None and not view.generation.confirmed
+    member = own_member(view)
+    joining = member is not None and (member.learner or not has_started(member))
+    return unconfirmed or view.disk.blocks_clients or joining

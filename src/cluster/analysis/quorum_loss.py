@@ -161,7 +161,7 @@ def _has_new_address(unit: Unit, member: str) -> bool:
 
 def may_auto_recover(view: View) -> bool:
     """Return whether the charm may recover from a surviving disk without an operator."""
-    return view.policy.recover_quorum_loss or never_served(view)
+    return not view.policy.paused and (view.policy.recover_quorum_loss or never_served(view))
 
 
 def never_served(view: View) -> bool:

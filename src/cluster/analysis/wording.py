@@ -13,6 +13,11 @@ def action_command(view: View, action: str) -> str:
     return f"`juju run {view.application}/leader {action}`"
 
 
+def resume_command(application: str) -> str:
+    """Return the command that ends a pause, in backticks."""
+    return f"`juju config {application} paused=false`"
+
+
 def force_remove(units: Iterable[str]) -> str:
     """Return the command that removes these units by force, in backticks."""
     return f"`juju remove-unit --force {' '.join(units)}`"

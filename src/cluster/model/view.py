@@ -397,6 +397,7 @@ class Policy:
         recover_nospace: the keeper frees space and disarms NOSPACE automatically.
         upgrades: which upgrades start automatically: `patch`, `minor` (and patch) or `none`.
         take_over: wait for a takeover instead of bootstrapping a cluster.
+        paused: the charm must not act on its own initiative; see `cluster.pause`.
     """
 
     bootstrap_wait: float = 90.0
@@ -412,6 +413,7 @@ class Policy:
     recover_nospace: bool = True
     upgrades: str = "patch"
     take_over: bool = False
+    paused: bool = False
 
 
 @dataclasses.dataclass(frozen=True)

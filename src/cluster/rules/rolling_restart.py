@@ -22,7 +22,7 @@ def grant_lock(view: View) -> Steps | None:
     number = view.restart_lock.number
     holder = view.unit(view.restart_lock.unit)
     waiting = rollout.restart_order(
-        view, [u for u in queries.alive_units(view) if _wants_lock(view, u)]
+        view, [u for u in queries.alive_units(view) if wants_lock(view, u)]
     )
     unused = queries.lock_holder(view) is not None
     if not waiting and not unused:
@@ -64,7 +64,8 @@ def _moved_out_of_reach(view: View, unit: Unit) -> bool:
     return queries.has_moved(member, unit)
 
 
-def _wants_lock(view: View, unit: Unit) -> bool:
+def wants_lock(view: View, unit: Unit) -> bool:
+    """Return whether the unit's etcd must restart, which needs the restart lock."""
     return (
         queries.needs_config_restart(view, unit)
         or rollout.needs_restart(view, unit)
@@ -77,7 +78,7 @@ def needs_polling(view: View) -> bool:
 
     Juju sends no event when the lock's holder times out.
     """
-    return view.leader and any(_wants_lock(view, u) for u in queries.alive_units(view))
+    return view.leader and any(wants_lock(view, u) for u in queries.alive_units(view))
 
 
 def restart(view: View) -> Steps | None:
@@ -126,7 +127,7 @@ def _drain_time_left(view: View, member: Member) -> float:
 def _should_release_lock(view: View) -> bool:
     """Return whether this unit does not need the lock, or has waited too long to use it."""
     late = view.elapsed(queries.lock_timer_key(view)) > view.policy.quorum_wait
-    return late or not _wants_lock(view, queries.own_unit(view))
+    return late or not wants_lock(view, queries.own_unit(view))
 
 
 def _is_isolated_by_move(view: View, member: Member) -> bool:

@@ -104,7 +104,7 @@ def describe_unit(view: View, unit: Unit) -> str:
     if unit.fault not in _CAUSES:
         return ""
     if unit.fault is Fault.SLOW_DISK:
-        advice = f"Check the disk of {unit.name}"
+        advice = f"Check the disk of {unit.name} with `juju run {unit.name} check-machine`"
     elif unit.fault is Fault.BUSY:
         advice = "Wait for it to finish"
     elif unit.hung_restarts >= RESTART_LIMIT:

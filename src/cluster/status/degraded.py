@@ -76,7 +76,14 @@ def _describe_unreachable(view: View, member: Member) -> str:
             f"{headline} since its address changed. The charm will restart it after "
             f"{stranded[0].name}"
         )
-    return f"{headline}. Start the machine of {unit.name}, or fix the network"
+    advice = f"{headline}. Start the machine of {unit.name}, or fix the network"
+    if not queries.may_remove(view, member):
+        return advice
+    # Remove first: etcd accepts no new member while one is unreachable.
+    return (
+        f"{advice}. If the machine is lost for good, run {wording.force_remove([unit.name])}, "
+        f"then `juju add-unit {view.application}`"
+    )
 
 
 def _describe_on_running_machine(view: View, member: Member, unit: Unit) -> str:
@@ -159,7 +166,7 @@ def _cluster_problems(view: View) -> Iterator[str]:
 
 
 def _nospace_advice(view: View) -> str:
-    if not view.policy.recover_nospace:
+    if not view.policy.recover_nospace or view.policy.paused:
         first, second, last = (
             wording.action_command(view, a) for a in ("compact", "defrag", "alarm-disarm")
         )

@@ -227,7 +227,15 @@ def _check_fenced(view: View) -> Status | None:
 
 
 def _check_down(view: View) -> Status | None:
-    if not view.etcd.failure or not queries.has_own_data(view):
+    if not queries.has_own_data(view):
+        return None
+    stopped = view.etcd.service in (Service.STOPPED, Service.FAILED)
+    if view.policy.paused and stopped and not view.etcd.failure:
+        return State.DOWN, (
+            f"etcd is stopped. To start it, run `juju exec --unit {view.me} -- systemctl start "
+            "--no-block etcd`"
+        )
+    if not view.etcd.failure:
         return None
     return State.DOWN, (
         f"etcd cannot run: {view.etcd.failure}. The data is unchanged. "
@@ -351,7 +359,7 @@ def _check_losses(view: View) -> Status | None:
 
 def _describe_data_loss(view: View) -> Status:
     headline = "No unit has the cluster's data"
-    if view.policy.recover_total_loss and view.newest_backup is not None:
+    if view.policy.recover_total_loss and view.newest_backup and not view.policy.paused:
         return State.RECOVERING, f"{headline}. Restoring the newest verified backup"
     if view.bootstrap_blocker:
         return State.DATA_LOST, f"{headline}, and {view.bootstrap_blocker}"

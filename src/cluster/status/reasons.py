@@ -262,10 +262,10 @@ REASONS: Mapping[str, Reason] = {
     ),
     "down": Reason(
         "blocked",
-        ("etcd cannot run: …",),
+        ("etcd cannot run: …", "etcd is stopped. …"),
         "etcd exits at start-up although its data is usable, for example because the disk is "
-        "full or a port is in use.",
-        "It keeps trying to start etcd.",
+        "full or a port is in use. Or etcd was stopped while the charm is paused.",
+        "It keeps trying to start etcd, unless it is paused.",
         "Fix the cause that the message names. For details, run "
         "`juju ssh UNIT journalctl -u etcd`.",
     ),

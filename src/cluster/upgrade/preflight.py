@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import dataclasses
 
-from cluster.analysis import queries
+from cluster.analysis import queries, wording
 from cluster.ca import rotation
 from cluster.model import upgrade_record, versions
 from cluster.model.view import Member, Unit, View
@@ -146,6 +146,8 @@ def conflicting_change(view: View, *, newcomers: bool = True) -> str:
         newcomers: count units that have not joined yet. Pass False during a downgrade, because
             those units wait for the downgrade to finish.
     """
+    if view.policy.paused:
+        return f"the charm is paused. Run {wording.resume_command(view.application)}"
     if view.proposal is not None or (view.generation and not view.generation.confirmed):
         return "a restore or recovery is in progress. Wait for it to finish"
     if queries.any_unit_leaving(view):

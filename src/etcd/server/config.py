@@ -9,11 +9,12 @@ import functools
 import hashlib
 import pathlib
 import re
-from typing import Any
+from typing import Any, TypeAlias
 
 import errors
 from machine import files
 from tls import pem_files
+from values import extra_settings
 from values.etcd_options import OPTIONS, EtcdOptions
 
 CONFIG = pathlib.Path("/etc/etcd/etcd.conf.yaml")
@@ -42,6 +43,8 @@ TLS_1_3_FROM = {(3, 4): (3, 4, 25), (3, 5): (3, 5, 8)}
 """The first release of 3.4 and of 3.5 that has `tls-min-version`. Later versions all have it."""
 GiB = 1024**3
 _LEASE_CHECKPOINT_GATES = ("LeaseCheckpoint=true", "LeaseCheckpointPersist=true")
+Entries: TypeAlias = "tuple[tuple[str, str | float | bool], ...]"
+"""Names and values for the configuration file."""
 
 
 class InitialClusterState(enum.Enum):
@@ -90,6 +93,7 @@ class Config(EtcdOptions):
             difference raises a CORRUPT alarm, which the old members of a takeover never asked for.
         metrics_urls: additional HTTPS URLs that serve only metrics and health.
         revoked: the path of the CRL, or None for no CRL.
+        extra_entries: `extra` for this version; see `known_settings.resolve`.
     """
 
     name: str
@@ -110,6 +114,7 @@ class Config(EtcdOptions):
     compare: bool = True
     check_hashes: bool = True
     revoked: pathlib.Path | None = None
+    extra_entries: Entries = ()
 
     def __post_init__(self) -> None:
         """Reject any URL that would serve plaintext."""
@@ -135,7 +140,10 @@ def render(config: Config, force_new_cluster: bool = False) -> str:
     `force_new_cluster` starts a one-member cluster from existing data. Use it only on a copy.
     """
     values = {field.name: getattr(config, field.name) for field in dataclasses.fields(config)}
+    extra = dict(config.extra_entries)
+    extra_gates = str(extra.pop(extra_settings.FEATURE_GATES, "")).split(",")
     values |= {
+        "extra": extra,
         "options": {option.name: getattr(config, field) for field, option in OPTIONS.items()},
         "added": config.added_values(),
         "data_dir": str(config.data_dir),
@@ -145,6 +153,7 @@ def render(config: Config, force_new_cluster: bool = False) -> str:
             f"CompactHashCheck={str(config.check_hashes).lower()}",
             "StopGRPCServiceOnDefrag=true",
             *(_LEASE_CHECKPOINT_GATES if config.lease_checkpoints else ()),
+            *filter(None, map(str.strip, extra_gates)),
         ],
         "ciphers": CIPHERS,
         "own_gateway": GATEWAY_CERT_SINCE,

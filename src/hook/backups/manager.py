@@ -23,6 +23,7 @@ from cluster.model import versions
 from cluster.model.generation import RemoteBackup
 from etcd.server import service
 from hook.backups import fencing
+from hook.certificates import operator_clients
 from hook.lifecycle import upgrade
 from keeper import reporting, systemd_unit
 from machine import files, processes
@@ -114,6 +115,9 @@ class Backups:
         """
         fencing.write_fence_config(self._node)
         self.record_auth()
+        scrapers = b"".join(operator_clients.scraper_certificates(self._node).values())
+        if scrapers or keeper_files.SCRAPERS.exists():
+            files.write(keeper_files.SCRAPERS, scrapers.decode(), 0o644)
         settings, problem = self._choose_keeper_remote()
         unread = self._copy.state is selection.State.UNREADABLE
         systemd_unit.ensure(
@@ -427,6 +431,7 @@ class Backups:
         committed = node.peers.generation()
         tls, claimant = node.admin_tls(), self._claimant
         facts, dates = dict(node.certificate_facts()), node.certificate_dates()
+        scraped = operator_clients.scraper_certificates(node)
         return keeper_files.Config(
             unit=node.unit,
             member=node.member,
@@ -460,6 +465,7 @@ class Backups:
             unavailable_reason=self._refusal,
             cron=settings.backup_cron,
             takeover=node.takeover is not None,
+            metrics_address=node.addresses.client_bind if scraped else "",
         )
 
 

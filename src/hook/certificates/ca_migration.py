@@ -13,7 +13,7 @@ from cluster.model.rotation_record import short_fingerprint
 from hook.certificates import operator_clients
 from machine import codec
 from machine.untrusted import InputError
-from tls import certificate, issued, revocation
+from tls import certificate, issued, revocation, scrapers
 
 if TYPE_CHECKING:
     from hook.context.unit import Node
@@ -158,7 +158,10 @@ class CaMigration:
             if staying and certificates.get(name)
         ]
         revoked = revocation.parse_revoked_serials(peers.revoked())
-        client_certs = issued.unexpired(peers.client_certificates(), now)
+        client_certs = (
+            *issued.unexpired(peers.client_certificates(), now),
+            *scrapers.read(peers.scrapers(), revoked, now),
+        )
         trusted = (each for each in client_certs if not each.signer or each.signer in self._ours)
         issued_at = tuple(float(each.issued_at) for each in trusted if each.serial not in revoked)
         overlap = peers.overlap(self._overlap)

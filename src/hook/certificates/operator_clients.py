@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from cluster.model import rotation_record
 from hook.context import client_endpoints
-from tls import ca, certificate, client_archive, inventory, issued, revocation
+from tls import ca, certificate, client_archive, inventory, issued, revocation, scrapers
 from tls.ca import CA, KeyType, Usage
 from tls.issued import FULL_ACCESS, Access, IssuedCertificate
 
@@ -78,6 +78,12 @@ def issued_certificates(node: Node) -> tuple[IssuedCertificate, ...]:
     return issued.unexpired(node.peers.client_certificates(), time.time())
 
 
+def scraper_certificates(node: Node) -> dict[IssuedCertificate, bytes]:
+    """Return the valid certificates that can read only the metrics, each with its PEM."""
+    bundle = node.peers.scrapers()
+    return scrapers.read(bundle, revoked_serials(node), time.time()) if bundle else {}
+
+
 def record_issued(node: Node) -> None:
     """On the leader, copy the units' lists of issued certificates to the application databag.
 
@@ -134,7 +140,7 @@ def revoke_certificates(node: Node, serial: str, name: str) -> tuple[IssuedCerti
         raise client_archive.BundleError("give either serial or common-name. Nothing was revoked")
     known = revoked_serials(node)
     wanted = serial.lower().replace(":", "").lstrip("0")
-    valid = issued_certificates(node)
+    valid = (*issued_certificates(node), *scraper_certificates(node))
     # Earlier charm revisions used input such as `CN=alice` literally as the common name, so match
     # both the name as typed and the parsed name.
     names = {name}

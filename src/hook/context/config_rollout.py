@@ -105,6 +105,10 @@ def apply_options(node: Node, *, options_only: bool) -> None:
     except errors.OptionsError as error:
         if node.settings.fingerprint == node.state.me.options:
             log.warning("Keeping etcd's current configuration: %s", error)
+            if isinstance(error, errors.SettingError):  # The release has changed under them.
+                files.remove(configurator.FINGERPRINT_FILE)  # Check again in every hook.
+                problem = f"{error}. Change the option extra-settings"
+                node.state.settings = dataclasses.replace(node.settings, problem=problem)
             return  # etcd already runs with these options, so they are not the cause.
         log.warning("etcd cannot start with the new options: %s", error)
         _reject(node, str(error))

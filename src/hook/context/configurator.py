@@ -7,12 +7,14 @@ from typing import TYPE_CHECKING
 
 from etcd.release import install
 from etcd.server import config as etcd_config
-from etcd.server import service
+from etcd.server import known_settings, service
 from etcd.server.config import InitialClusterState
 from hook.context import config_validation
 from machine import files
 
 if TYPE_CHECKING:
+    import pathlib
+
     from hook.context.unit import Node
 
 log = logging.getLogger(__name__)
@@ -81,9 +83,13 @@ class EtcdConfigurator:
             install.await_install()  # the test start needs etcd, and apt changes the data root
         self._validate(self._build())
 
-    def config_for(self, version: tuple[int, int, int]) -> etcd_config.Config:
-        """Return this unit's configuration for a given version of etcd."""
-        return self._build(version=version)
+    def config_for(self, program: pathlib.Path | None = None) -> etcd_config.Config:
+        """Return this unit's configuration for an etcd binary, by default the active one.
+
+        Raises:
+            errors.SettingError: that etcd cannot use the `extra-settings`.
+        """
+        return self._build(program=program)
 
     def _validate(self, config: etcd_config.Config) -> None:
         config_validation.validate_config(
@@ -96,13 +102,16 @@ class EtcdConfigurator:
         initial_cluster: str = "",
         token: str = "",
         compare: bool = True,
-        version: tuple[int, int, int] | None = None,
+        program: pathlib.Path | None = None,
     ) -> etcd_config.Config:
         node, wanted = self._node, self._node.settings
         # Before `GATEWAY_CERT_SINCE`, etcd's HTTP gateway logs in with the server certificate.
         # That works only if the CA of that certificate is trusted for clients.
         server_is_client = wanted.trust_client_authority or not node.external_ca
-        version = version or service.version()
+        version = service.version(program)
+        extra = wanted.extra and known_settings.resolve(
+            program or service.binary("etcd"), wanted.extra
+        )
         listen = (node.addresses.client_bind, "127.0.0.1")
         return etcd_config.Config(
             name=node.member,
@@ -122,5 +131,6 @@ class EtcdConfigurator:
             compare=compare,
             check_hashes=node.takeover is None,
             revoked=etcd_config.CRL if etcd_config.CRL.exists() else None,
+            extra_entries=extra,
             **wanted.etcd_values(),
         )

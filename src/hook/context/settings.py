@@ -32,7 +32,8 @@ ETCD: Mapping[str, str] = {
 """The options that need a restart of etcd, each with its attribute of `Settings`."""
 _NEED_UNIT = ("archive_retention", "authority_overlap")
 """Durations that need a unit. Days misread as seconds would delete data or lock clients out."""
-_SECRETS = ("rclone-config", "take-over-credentials")
+_NOT_RECORDED = ("rclone-config", "take-over-credentials", "paused")
+"""Options that never fall back to their previous values when another option is unusable."""
 
 
 class SettingsError(errors.Error):
@@ -149,6 +150,7 @@ class Settings(EtcdOptions):
         "auto-defrag-free-bytes", 100 << 20, 1 << 20, 64 << 30
     )
     take_over: tuple[str, ...] = options.text("take-over", "", _old_urls)
+    paused: bool = options.plain("paused", False)
     client_urls: tuple[str, ...] = ()
     raw: Raw = dataclasses.field(default_factory=dict[str, Value], compare=False, repr=False)
     problem: str = dataclasses.field(default="", compare=False)
@@ -174,7 +176,7 @@ class Settings(EtcdOptions):
         settings = cls(
             **values,
             client_urls=client_urls,
-            raw={key: value for key, value in raw.items() if key not in _SECRETS},
+            raw={key: value for key, value in raw.items() if key not in _NOT_RECORDED},
             notice=_retention_notice(raw),
             requested_fingerprint=_fingerprint(raw),
         )
@@ -208,6 +210,7 @@ class Settings(EtcdOptions):
             recover_nospace=self.recover_nospace,
             upgrades=self.upgrades,
             take_over=bool(self.take_over),
+            paused=self.paused,
         )
 
     @property
@@ -216,12 +219,12 @@ class Settings(EtcdOptions):
         retention = self.auto_compaction_retention
         periodic = self.auto_compaction_mode == "periodic"
         return Options(
-            auto_defrag=self.auto_defrag,
+            auto_defrag=self.auto_defrag and not self.paused,
             single_member=self.defrag_single_member,
             window=self.defrag_window,
             free_percent=self.defrag_free_percent,
             free_bytes=self.defrag_free_bytes,
-            recover_nospace=self.recover_nospace,
+            recover_nospace=self.recover_nospace and not self.paused,
             keep_seconds=etcd_options.history_seconds(retention) if periodic else 0.0,
             keep_revisions=0 if periodic else int(retention),
             max_request=self.max_request_bytes,
@@ -328,13 +331,15 @@ def _keep_agreed_spelling(settings: Settings, agreed: Raw) -> Settings:
     if settings.auto_compaction_mode == "periodic" and previous != current:
         with contextlib.suppress(InvalidValueError):
             if etcd_options.history_seconds(previous) == etcd_options.history_seconds(current):
-                return Settings.parse({**settings.raw, key: previous})
+                return Settings.parse({**settings.raw, key: previous, "paused": settings.paused})
     return settings
 
 
 def _previous(raw: Raw, agreed: Raw) -> Settings | None:
+    # A record from an earlier charm revision lacks the later options, which had their defaults.
+    later = {"extra-settings": "", "lease-checkpoints": False}
     try:
-        return Settings.parse({**raw, **agreed}) if agreed else None
+        return Settings.parse({**raw, **later, **agreed}) if agreed else None
     except SettingsError:
         return None
 

@@ -19,13 +19,15 @@ from etcd.datadir import inspection
 from etcd.offline import snapshot
 from etcd.release import dry_run, staging
 from etcd.server import config as etcd_config
-from etcd.server import service
+from etcd.server import known_settings, service
 from hook.context import config_validation, configurator
 from hook.context.configurator import EtcdConfigurator
 from machine import files, systemd
 from relations.peer import relation
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from cluster.model.upgrade_record import Upgrade
     from hook.context.unit import Node
 
@@ -68,6 +70,23 @@ def begin(node: Node, record: Upgrade) -> None:
     node.peers.set_upgrade(record)
 
 
+def find_dropped_settings(node: Node, route: Sequence[str]) -> str:
+    """Return which of the `extra-settings` a release on the route lacks, or "" if none does.
+
+    Raises:
+        errors.EtcdError: a release cannot be unpacked or run.
+    """
+    for release in route:
+        staging.ensure_unpacked(release)
+        program = staging.folder(release) / "etcd"
+        if unknown := known_settings.find_unknown(program, node.settings.extra):
+            return (
+                f"etcd {upgrade_record.version_of(release)} has no setting {', '.join(unknown)}. "
+                "Change the option extra-settings first"
+            )
+    return ""
+
+
 def no_unit_has_data(node: Node) -> bool:
     """Return whether no unit has data, in which case any etcd release can be started directly."""
     return not any(unit.token for unit in node.peers.units())
@@ -103,6 +122,10 @@ def _run_checks(node: Node, record: Upgrade) -> str:
         return str(error)
     remove_dry_run_files(node)
     saved, program = node.root.path / SNAPSHOT_NAME, staging.folder(record.to) / "etcd"
+    try:
+        config = EtcdConfigurator(node).config_for(program)
+    except errors.SettingError as error:
+        return f"{error}. Change the option extra-settings"
     with Client([node.local_url], node.current_admin_tls()) as online:
         need = dry_run.required_bytes(node.root.etcd_dir, online.status(node.local_url).db_size)
         free = _make_room(node, need)
@@ -132,10 +155,9 @@ def _run_checks(node: Node, record: Upgrade) -> str:
             "correct the list, first attach the newest patch release of etcd "
             f"{versions.dotted(running[:2])}"
         )
-    config = EtcdConfigurator(node).config_for(to)
     down = to[:2] < running[:2]
     present = (
-        EtcdConfigurator(node).config_for(running)
+        EtcdConfigurator(node).config_for()
         if down or dry_run.needs_raft_snapshot(running, to)
         else None
     )
@@ -192,7 +214,7 @@ def force_raft_snapshot(node: Node, release: str) -> None:
     # If this hook is killed, the next one must rewrite the configuration.
     files.remove(configurator.FINGERPRINT_FILE)
     etcd_config.ensure_config(
-        dataclasses.replace(EtcdConfigurator(node).config_for(running), snapshot_count=1)
+        dataclasses.replace(EtcdConfigurator(node).config_for(), snapshot_count=1)
     )
     before = dry_run.newest_snapshot(node.root.etcd_dir)
     reads = inspection.database_size(node.root.etcd_dir) / queries.DISK_READ_RATE

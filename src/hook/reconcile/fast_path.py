@@ -100,7 +100,8 @@ def invalidate() -> None:
 def status_if_unchanged() -> str:
     """Return the recorded status message, or "" if anything has changed since."""
     try:
-        if keeper_files.AUTH_CHANGED.exists() or drain.has_requests():
+        flags = (keeper_files.AUTH_CHANGED, keeper_files.SLOW_DISK)
+        if any(flag.exists() for flag in flags) or drain.has_requests():
             return ""
         idle, report = _CODEC.read_json(FILE.read_text()), maintenance_store.read_report()
         repaired = any(at >= idle.at for at in report.recoveries)

@@ -20,11 +20,13 @@ class Instructions:
     """The charm's instructions for automatic maintenance.
 
     `options` holds the operator's settings. `hold` names the charm operation, if any, that
-    maintenance must wait for.
+    maintenance must wait for. `paused` is only reported: during a pause, `options` turns all
+    maintenance off.
     """
 
     options: Options
     hold: Hold = Hold.NONE
+    paused: bool = False
 
 
 _INSTRUCTIONS = codec.Codec(Instructions)
@@ -42,6 +44,12 @@ def read_instructions(path: pathlib.Path) -> Instructions | None:
     with contextlib.suppress(OSError, ValueError):
         return _INSTRUCTIONS.read_json(path.read_text())
     return None
+
+
+def is_paused(path: pathlib.Path = keeper_files.MAINTENANCE_INSTRUCTIONS) -> bool:
+    """Return whether the option `paused` was set in this unit's last hook."""
+    instructions = read_instructions(path)
+    return instructions is not None and instructions.paused
 
 
 def write_report(report: Report, path: pathlib.Path) -> None:

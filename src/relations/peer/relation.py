@@ -435,6 +435,14 @@ class Peers:
         """
         return self._bags.set_record(_CLIENT_CERTIFICATES, text)
 
+    def scrapers(self) -> str:
+        """Return the PEM certificates that were issued for reading the metrics."""
+        return self._bags.get_app("metrics-certificates")
+
+    def set_scrapers(self, bundle: str) -> bool:
+        """Write the certificates that were issued for reading the metrics. Leader only."""
+        return self._bags.set_record("metrics-certificates", bundle)
+
     def client_access(self) -> str:
         """Return the leader's record of the clients' grants and trusted certificates, as text.
 

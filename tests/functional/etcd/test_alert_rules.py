@@ -44,6 +44,7 @@ class Scenario:
         free: the free bytes on the data disk.
         fault: the fault that each unit's watchdog reports.
         task_problem: why a background task of each keeper keeps failing.
+        paused: the charm is paused.
     """
 
     units: int = 3
@@ -57,6 +58,7 @@ class Scenario:
     free: int = 1 << 34
     fault: Fault = Fault.NONE
     task_problem: str = ""
+    paused: bool = False
 
     def pages(self, minute: int) -> dict[int, str]:
         """Return each unit's metrics page in this minute."""
@@ -97,6 +99,7 @@ class Scenario:
             free=self.free,
             faults=[self.fault],
             tasks={"fencing": self.task_problem},
+            paused=self.paused,
         )
 
     @property
@@ -194,6 +197,12 @@ def test_rules_pass_promtool_check(tmp_path):
 )  # fmt: skip
 def test_scenario_fires_only_the_expected_alerts(tmp_path, scenario, expected):
     assert firing(tmp_path, scenario, expected, MINUTES - 1) == ""
+
+
+@pytest.mark.parametrize(("minute", "expected"), [(240, set[str]()), (255, {"EtcdPaused"})])
+def test_forgotten_pause_fires_after_four_hours(tmp_path, monkeypatch, minute, expected):
+    monkeypatch.setattr(sys.modules[__name__], "MINUTES", 256)
+    assert firing(tmp_path, Scenario(1, paused=True), expected, minute) == ""
 
 
 @dataclasses.dataclass(frozen=True)

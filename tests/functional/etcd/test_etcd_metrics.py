@@ -14,7 +14,7 @@ import etcd_cluster
 import pytest
 
 from backup import keeper_files
-from keeper import metrics
+from keeper.exporter import Exporter
 from keeper.monitor import ClusterMonitor, Reachability
 from relations import cos
 from support import keeper_config
@@ -57,7 +57,7 @@ def exporter(cluster, tmp_path):
     made.close()
 
 
-def serve(cluster, folder) -> metrics.Exporter:
+def serve(cluster, folder) -> Exporter:
     (port,) = etcd_cluster.free_ports(1)
     tls = cluster.tls
     config = keeper_config.build(
@@ -78,16 +78,16 @@ def serve(cluster, folder) -> metrics.Exporter:
         watched.poll()
         return watched.reachability
 
-    made = metrics.Exporter(path, folder / "status.json", tls, sight)
+    made = Exporter(path, folder / "status.json", tls, sight)
     made.apply_config()
     return made
 
 
-def port_of(exporter: metrics.Exporter) -> int:
+def port_of(exporter: Exporter) -> int:
     return keeper_files.Config.read(exporter._config).metrics_port
 
 
-def scrape(exporter: metrics.Exporter, path: str = "/metrics", ca: str | None = None):
+def scrape(exporter: Exporter, path: str = "/metrics", ca: str | None = None):
     context = ssl.create_default_context(cafile=ca) if ca else ssl._create_unverified_context()
     connection = http.client.HTTPSConnection(
         "127.0.0.1", port_of(exporter), timeout=10, context=context

@@ -1,91 +1,13 @@
-"""Run the commands of the tutorial and of the quorum loss guide, as a reader would.
-
-Every `bash` block of a page runs in order. An HTML comment directly above a block changes how:
-
-    <!-- test: skip -->             do not run it
-    <!-- test: instead COMMAND -->  run COMMAND, where the reader has to fill in a value
-    <!-- test: expect REGEX -->     its output must match
-    <!-- test: until REGEX -->      repeat it until its output matches
-    <!-- test: healthy COUNT -->    first wait until COUNT units are healthy
-"""
+"""The commands of the tutorial and of the quorum loss guide work as they are written."""
 
 from __future__ import annotations
 
-import os
 import pathlib
-import re
-import shutil
-import subprocess
 
 import jubilant
 import pytest
-from cluster_under_test import Cluster, eventually
-
-DOCS = pathlib.Path(__file__).parents[3] / "docs"
-CHARM_NAME = "etcd_ubuntu@24.04-amd64.charm"
-BLOCK = re.compile(
-    r"^(?:<!-- test: (\w+) ?([^\n]*?) -->\n)?```bash\n(.*?)^```", re.DOTALL | re.MULTILINE
-)
-
-
-class Shell:
-    """A reader's shell: variables and the working directory carry over between blocks."""
-
-    def __init__(self, juju: jubilant.Juju, home: pathlib.Path):
-        binary = shutil.which(juju.cli_binary)
-        assert binary
-        assert juju.model
-        (home / "bin").mkdir()
-        (home / "bin" / "juju").write_text(
-            f'#!/bin/sh\nHOME="{pathlib.Path.home()}" exec "{binary}" "$@"\n'
-        )
-        (home / "bin" / "juju").chmod(0o755)
-        self._saved = home / "environment"
-        self._env = os.environ | {
-            "HOME": str(home),
-            "PWD": str(home),
-            "PATH": f"{home / 'bin'}:{os.environ['PATH']}",
-            "JUJU_MODEL": juju.model,
-        }
-
-    def run(self, commands: str, *, check: bool = True) -> str:
-        """Run a block and return its output, including standard error."""
-        done = subprocess.run(
-            ["bash", "-aeuo", "pipefail", "-c", f"{commands}\nenv -0 > {self._saved}"],
-            cwd=self._env["PWD"], env=self._env, text=True, timeout=660, check=False,
-            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-        )  # fmt: skip
-        print(f"$ {commands.strip()}\n{done.stdout}", flush=True)
-        if done.returncode == 0:
-            saved = self._saved.read_text().split("\0")[:-1]
-            self._env = dict(line.split("=", 1) for line in saved)
-        assert done.returncode == 0 or not check, f"{commands}\n{done.stdout}"
-        return done.stdout
-
-    def repeat(self, commands: str, pattern: str) -> None:
-        """Run a block until its output matches."""
-        eventually(lambda: re.search(pattern, self.run(commands, check=False)), 240, every=10)
-
-
-def follow(page: str, shell: Shell, cluster: Cluster) -> None:
-    """Run the blocks of a page."""
-    blocks = BLOCK.findall((DOCS / page).read_text())
-    assert blocks
-    for directive, argument, commands in blocks:
-        match directive:
-            case "":
-                shell.run(commands)
-            case "instead":
-                shell.run(argument)
-            case "expect":
-                assert re.search(argument, shell.run(commands)), commands
-            case "until":
-                shell.repeat(commands, argument)
-            case "healthy":
-                cluster.wait_healthy(int(argument))
-                assert f"Healthy with {argument} known peers" in shell.run(commands)
-            case _:
-                assert directive == "skip", directive
+from cluster_under_test import Cluster
+from reader import Shell, follow
 
 
 @pytest.fixture(scope="module")
@@ -93,9 +15,7 @@ def shell(
     juju: jubilant.Juju, etcd_charm: pathlib.Path, tmp_path_factory: pytest.TempPathFactory
 ) -> Shell:
     """A shell in a directory that holds the packed charm."""
-    home = tmp_path_factory.mktemp("reader")
-    (home / CHARM_NAME).symlink_to(etcd_charm)
-    return Shell(juju, home)
+    return Shell(juju, tmp_path_factory.mktemp("reader"), etcd_charm)
 
 
 def test_tutorial_commands_recover_deleted_keys(juju: jubilant.Juju, shell: Shell):

@@ -11,7 +11,8 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from model import bugs, check, document, simulator, takeover
+from cluster import pause
+from model import bugs, check, document, pauses, simulator, takeover
 
 pytestmark = pytest.mark.usefixtures("untraced")
 PLAY = settings(
@@ -97,6 +98,18 @@ def test_rare_takeover_converges(seed: int, script: str) -> None:
 @pytest.mark.parametrize("name", bugs.TAKEOVER_BUGS)
 def test_injected_takeover_bug_is_detected(name: str) -> None:
     assert bugs.caught_in_takeover(name, limit=100) >= 0
+
+
+@pytest.mark.parametrize("seeds", [range(60), slow(range(60, 1000))], ids=["few", "many"])
+def test_histories_with_pauses_keep_invariants(seeds: range) -> None:
+    for seed in seeds:
+        pauses.History(seed).run()
+
+
+def test_repair_during_a_pause_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pause, "AUTOMATIC", {})
+    with pytest.raises(simulator.Violation, match="during a pause"):
+        test_histories_with_pauses_keep_invariants(range(60))
 
 
 def test_alarm_without_a_majority_converges() -> None:

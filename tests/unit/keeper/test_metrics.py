@@ -16,7 +16,7 @@ import yaml
 
 from backup import keeper_files
 from cluster.model.view import Fault
-from keeper import metrics
+from keeper import exporter, metrics
 from keeper.monitor import Reachability
 from support import keeper_config, memory_store
 
@@ -169,7 +169,7 @@ class Silent:
 def test_connection_flood_leaves_threads_free():
     """At the systemd task limit, neither rclone nor a temporary etcd could start."""
     with contextlib.ExitStack() as stack:
-        server = stack.enter_context(metrics._Server(0, Silent()))
+        server = stack.enter_context(exporter._Server("127.0.0.1", 0, Silent()))
         server.socket.listen(100)
         threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
         stack.callback(server.shutdown)

@@ -462,6 +462,25 @@ def test_destructive_advice_is_reported_if_wrong(
     assert verdicts(*given, ended=220.0) == ({Verdict.ADVICE} if bad else set())
 
 
+@pytest.mark.parametrize(("unit", "bad"), [("etcd/1", False), ("etcd/2", True)])
+def test_advice_may_replace_only_the_member_that_is_down(unit: str, bad: bool) -> None:
+    given: list[records.Record] = []
+    prev = None
+    for revision in range(2, 200):
+        given.append(put(float(revision), revision, f"v{revision}", prev))
+        prev = kv(f"v{revision}", revision, version=revision - 1, created=2)
+    advice = (
+        "etcd-1 is not responding. Start the machine of etcd/1, or fix the network. If the "
+        f"machine is lost for good, run `juju remove-unit --force {unit}`, then "
+        "`juju add-unit etcd`"
+    )
+    given += [
+        records.Status(100.0, "etcd/0", "waiting", advice),
+        records.Status(101.0, "etcd/0", "active", "Healthy with 3 known peers"),
+    ]
+    assert verdicts(*given, ended=200.0) == ({Verdict.ADVICE} if bad else set())
+
+
 def test_figures_ignore_clients_pinned_to_one_member() -> None:
     given = [
         *BEFORE,

@@ -1,0 +1,91 @@
+"""Judges a machine's disk and network against etcd's guidance and the configured timeouts.
+
+The guidance is from etcd's FAQ and its tuning guide: 99% of the syncs of the write-ahead log
+should take less than 10 ms, the heartbeat interval should be 0.5 to 1.5 times the round-trip time,
+and the election timeout at least 10 times the round-trip time.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import math
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping, Sequence
+
+FSYNC_GUIDANCE_MS = 10.0
+_MAX_ELECTION_MS = 50_000  # etcd's limit
+_STEP_MS = 50  # suggested intervals are multiples of this
+
+
+@dataclasses.dataclass(frozen=True)
+class Measurements:
+    """What one unit measured. Times are in milliseconds.
+
+    Attributes:
+        disk: the device and the mount point of the data volume.
+        syncs: the time of each sync that finished.
+        disk_error: why the disk could not be measured to the end, or "".
+        round_trips: the round-trip times to each other unit, empty if the unit did not respond.
+    """
+
+    disk: str
+    syncs: Sequence[float]
+    disk_error: str
+    round_trips: Mapping[str, Sequence[float]]
+
+
+def percentile(times: Sequence[float], share: float) -> float:
+    """Return the smallest time that `share` of the times do not exceed, or 0 if there is none."""
+    return sorted(times)[math.ceil(share * len(times)) - 1] if times else 0.0
+
+
+def list_problems(
+    found: Measurements, heartbeat_ms: int, election_ms: int, application: str
+) -> list[str]:
+    """Return each problem with what to change, or an empty list if the machine is good enough."""
+    return [
+        *_disk_problems(found),
+        *(
+            f"{unit} does not respond on its peer port. Check its machine and the firewall"
+            for unit, times in found.round_trips.items()
+            if not times
+        ),
+        *_timeout_problems(found, heartbeat_ms, election_ms, application),
+    ]
+
+
+def _disk_problems(found: Measurements) -> Iterator[str]:
+    if found.disk_error:
+        yield f"Cannot measure {found.disk}: {found.disk_error}"
+    if (slow := percentile(found.syncs, 0.99)) > FSYNC_GUIDANCE_MS:
+        yield (
+            f"{found.disk} is too slow: fsync takes {slow:.1f} ms at the 99th percentile, and "
+            f"etcd needs less than {FSYNC_GUIDANCE_MS:.0f} ms. Move the data to an SSD that "
+            "nothing else uses, with `juju add-storage UNIT data=POOL,SIZE`"
+        )
+
+
+def _timeout_problems(
+    found: Measurements, heartbeat_ms: int, election_ms: int, application: str
+) -> Iterator[str]:
+    """Yield advice if the timeouts are too short. A sync delays heartbeats as the network does."""
+    delays = {f"a round trip to {u}": percentile(t, 0.5) for u, t in found.round_trips.items()}
+    delays["a slow fsync"] = percentile(found.syncs, 0.99)
+    cause, delay = max(delays.items(), key=lambda item: item[1])
+    if heartbeat_ms >= delay / 2 and election_ms >= 10 * delay:
+        return
+    headline = (
+        f"heartbeat-interval={heartbeat_ms} and election-timeout={election_ms} risk needless "
+        f"elections, because {cause} takes {delay:.0f} ms"
+    )
+    heartbeat = max(heartbeat_ms, _STEP_MS * math.ceil(delay / _STEP_MS))
+    if 10 * delay > _MAX_ELECTION_MS:
+        yield f"{headline}. No timeout that etcd accepts is long enough"
+        return
+    election = min(max(election_ms, 10 * heartbeat), _MAX_ELECTION_MS)
+    yield (
+        f"{headline}. Run `juju config {application} heartbeat-interval={heartbeat} "
+        f"election-timeout={election}`"
+    )

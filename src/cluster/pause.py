@@ -1,0 +1,115 @@
+"""What the option `paused` holds back: every rule by which the charm acts on its own initiative.
+
+The other rules still apply. They either finish an operator's command, such as `add-unit` or
+`restore`, or stop an etcd that must not run. A restore or recovery that has been proposed also
+runs to its end, because clients are blocked while it is half done.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import TYPE_CHECKING
+
+from cluster.analysis import queries, quorum_loss, wording
+from cluster.ca import rotation
+from cluster.model import steps
+from cluster.model.steps import Steps
+from cluster.model.view import View
+from cluster.rules import alarms, bootstrap, join, leave, local_member, rolling_restart, stalls
+from cluster.takeover import rules as takeover
+from cluster.upgrade import direct_switch, rollout
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Mapping
+
+    Rule = Callable[[View], Steps | None]
+
+_START, _RESTART = "start etcd", "restart etcd"
+_RECOVER, _UPGRADE = "recover the cluster", "continue the upgrade"
+_REPLACE, _REMOVE_LEARNER = "replace this unit's member", "remove a stuck learner"
+_ROLL = "restart the members one at a time"
+
+AUTOMATIC: Mapping[Rule, str] = {
+    bootstrap.bootstrap_again: "bootstrap the cluster again",
+    bootstrap.recover_from_backup: "restore the newest verified backup",
+    local_member.stop_for_recovery: _RECOVER,
+    local_member.start: _START,
+    local_member.retry_start: _START,
+    local_member.replace_bad_data: _REPLACE,
+    join.remove_previous_member: _REPLACE,
+    join.remove_stuck_learner: _REMOVE_LEARNER,
+    leave.remove_orphaned_member: "remove the member of a removed unit",
+    rolling_restart.grant_lock: _ROLL,
+    rolling_restart.restart: _RESTART,
+    stalls.restart_hung: _RESTART,
+    stalls.yield_leadership: "move raft leadership",
+    alarms.compare_members: "compare the members' data",
+    alarms.disarm_leftovers: "disarm the alarm of a removed member",
+    rotation.begin: "rotate an expiring CA",
+    rotation.advance: "continue the CA rotation",
+    rollout.begin: "upgrade etcd",
+    rollout.advance: _UPGRADE,
+    rollout.dry_run: _UPGRADE,
+    rollout.enable_downgrade: "continue the downgrade",
+    rollout.cancel_downgrade: "turn off etcd's downgrade mode",
+    rollout.switch_back: "return to the previous etcd release",
+    direct_switch.patch_failed_member: "switch to a later patch release",
+    takeover.grant_lock: _ROLL,
+    takeover.remove_stuck_learner: _REMOVE_LEARNER,
+    takeover.set_aside_removed: _REPLACE,
+    takeover.retry_start: _START,
+}
+"""The rules that a pause holds back, each with the words that follow "would" in the status.
+
+`bootstrap.recover_from_survivor` also serves the `recover` action, so it is not listed. Its
+automatic case ends in `quorum_loss.may_auto_recover`.
+"""
+
+
+def allowed_rules(view: View, rules: Iterable[Rule]) -> tuple[Rule, ...]:
+    """Return the rules that apply during a pause, in order."""
+    return (*(rule for rule in rules if not _is_withheld(view, rule)), _release_lock)
+
+
+def _is_withheld(view: View, rule: Rule) -> bool:
+    if rule not in AUTOMATIC:
+        return False
+    return AUTOMATIC[rule] != _START or not queries.is_first_start(view)
+
+
+def _release_lock(view: View) -> Steps | None:
+    """Release the restart lock, which would keep this member off the load balancer."""
+    return (steps.ReleaseLock(),) if queries.holds_lock(view) else None
+
+
+def resumed(view: View) -> View:
+    """Return the view as it would be without the pause."""
+    return dataclasses.replace(view, policy=dataclasses.replace(view.policy, paused=False))
+
+
+def list_withheld(view: View, rules: Iterable[Rule]) -> tuple[str, ...]:
+    """Return what this unit would do now without the pause. `rules` are the rules it would try."""
+    free = resumed(view)
+    found = [
+        AUTOMATIC[rule]
+        for rule in rules
+        if _is_withheld(view, rule) and _acts(free, rule(free) or ())
+    ]
+    # These two are known before any rule returns a step, because they first wait for other units.
+    if rolling_restart.wants_lock(free, queries.own_unit(free)) and _ROLL not in found:
+        found.append(_RESTART)
+    if quorum_loss.is_choosing_survivor(free):
+        found.append(_RECOVER)
+    return tuple(dict.fromkeys(found))
+
+
+def _acts(view: View, planned: Steps) -> bool:
+    idle = (steps.ScheduleReconcile, steps.ReleaseLock)
+    changes = any(not isinstance(step, idle) for step in planned)
+    return changes and queries.keeps_quorum(view, planned)
+
+
+def describe(application: str, withheld: Iterable[str], message: str) -> str:
+    """Return a unit's status message, with the pause first and the way to end it last."""
+    would = f", would {wording.join_names(tasks)}" if (tasks := list(withheld)) else ""
+    return f"Paused{would}; {message}; to resume, run {wording.resume_command(application)}"

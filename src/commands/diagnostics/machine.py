@@ -1,0 +1,72 @@
+"""The `check-machine` action: is this machine's disk and network good enough for etcd?"""
+
+from __future__ import annotations
+
+import urllib.parse
+from typing import TYPE_CHECKING, Any
+
+from cluster.analysis import machine_check
+from cluster.analysis.machine_check import Measurements, percentile
+from cluster.model import generation
+from commands import registry
+from commands.action_base import ActionHost, RefusedError
+from machine import latency, procfs
+from values import durations
+from values.invalid import InvalidValueError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from hook.context.unit import Node
+
+MAX_SECONDS = 30
+
+
+@registry.action("check-machine")
+def _check_machine(host: ActionHost, duration: str) -> dict[str, Any]:
+    seconds, node = _parse_duration(duration), host.node
+    # The data is about to move to attached storage, and the data root may not exist yet.
+    root = node.move_to or node.root.path
+    folder = next(path for path in (root, *root.parents) if path.is_dir())
+    disk = procfs.describe_disk(folder)
+    host.say(f"Measuring {disk} for {seconds:.0f} s")
+    syncs, disk_error = latency.measure_syncs(folder, seconds)
+    found = Measurements(disk, syncs, disk_error, dict(_measure_peers(node)))
+    settings = node.settings
+    problems = machine_check.list_problems(
+        found, settings.heartbeat_ms, settings.election_ms, node.application
+    )
+    advice = [problem.replace(" UNIT ", f" {node.unit} ") for problem in problems]
+    unknown = [u.name for u in node.peers.units() if u.name not in (node.unit, *found.round_trips)]
+    notes = [f"{unit} has no address yet, so it was not measured" for unit in unknown]
+    verdict = advice or ["This machine is good enough for etcd. Nothing needs to change"]
+    results: dict[str, Any] = {
+        "ok": str(not problems).lower(),
+        "summary": "\n".join([*verdict, *notes]),
+        "disk": disk,
+    }
+    if syncs:
+        shares = {"median-ms": 0.5, "p99-ms": 0.99, "max-ms": 1.0}
+        times = {key: f"{percentile(syncs, share):.2f}" for key, share in shares.items()}
+        results["fsync"] = {**times, "count": str(len(syncs))}
+    for unit, trips in found.round_trips.items():
+        median = f"{percentile(trips, 0.5):.2f}" if trips else "unreachable"
+        results[f"round-trip-ms.{generation.member_name(unit)}"] = median
+    return results
+
+
+def _parse_duration(text: str) -> float:
+    try:
+        seconds = durations.parse(text, bare_unit=1)
+    except InvalidValueError:
+        seconds = 0
+    if not 1 <= seconds <= MAX_SECONDS:
+        raise RefusedError(f"duration must be from 1s to {MAX_SECONDS}s. Nothing was measured")
+    return seconds
+
+
+def _measure_peers(node: Node) -> Iterator[tuple[str, list[float]]]:
+    for unit in node.peers.units():
+        if unit.name != node.unit and unit.peer_url:
+            url = urllib.parse.urlsplit(unit.peer_url)
+            yield unit.name, latency.measure_round_trips(url.hostname or "", url.port or 0)

@@ -1,0 +1,81 @@
+"""Watches etcd's own fsync metrics, and reports a slow disk before the member stalls."""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import math
+from typing import TYPE_CHECKING
+
+import errors
+from backup import keeper_files
+from etcd.client import metrics
+from etcd.client.api import Client
+from machine import files, procfs
+
+if TYPE_CHECKING:
+    import pathlib
+    from collections.abc import Callable
+
+INTERVAL = 30.0  # seconds between samples
+WINDOW = 300.0  # seconds
+SLOW_SYNC = 0.128
+"""Seconds. This is the first bucket of etcd's histogram above the default heartbeat interval."""
+_SLOW_SHARE = 0.01
+_MIN_SLOW_SYNCS = 10  # An idle member syncs so rarely that one outlier would exceed the share.
+_SYNCS = "etcd_disk_wal_fsync_duration_seconds"
+
+
+class DiskWatch:
+    """Writes `keeper_files.SLOW_DISK` while too many of the recent syncs were slow."""
+
+    def __init__(
+        self,
+        trigger_hook: Callable[[], object],
+        config: pathlib.Path = keeper_files.CONFIG,
+        report: pathlib.Path = keeper_files.SLOW_DISK,
+    ) -> None:
+        self._trigger_hook = trigger_hook
+        self._config = config
+        self._report = report
+        # Each sample has the number of all syncs, and of slow syncs, since etcd started.
+        self._samples = collections.deque[tuple[float, float]](maxlen=int(WINDOW / INTERVAL) + 1)
+
+    def poll(self) -> None:
+        """Take a sample. If etcd does not respond, the last report stays."""
+        with contextlib.suppress(ValueError, errors.EtcdError):
+            config = keeper_files.Config.read(self._config)
+            with Client([config.local], config.tls) as client:
+                self.record(client.metrics(config.local))
+
+    def record(self, page: str) -> None:
+        """Add a sample from etcd's metrics page. Trigger a hook if the verdict has changed."""
+        count = metrics.total(page, f"{_SYNCS}_count")
+        slow = count - metrics.total(page, f"{_SYNCS}_bucket", f'le="{SLOW_SYNC}"')
+        if self._samples and (count < self._samples[-1][0] or slow < self._samples[-1][1]):
+            self._samples.clear()  # etcd has restarted.
+        self._samples.append((count, slow))
+        count, slow = count - self._samples[0][0], slow - self._samples[0][1]
+        was_slow, is_slow = (
+            self._report.exists(),
+            slow >= max(_MIN_SLOW_SYNCS, _SLOW_SHARE * count),
+        )
+        if is_slow:
+            keeper_files.write(self._report, str(math.ceil(100 * slow / count)))
+        else:
+            self._report.unlink(missing_ok=True)
+        if is_slow != was_slow:
+            self._trigger_hook()
+
+
+def status_note(
+    unit: str, data: pathlib.Path, report: pathlib.Path = keeper_files.SLOW_DISK
+) -> str:
+    """Return a note that names the disk of the folder `data` if it is slow, or else ""."""
+    percent = files.read_or_empty(report)
+    if not percent.isdigit():
+        return ""
+    return (
+        f"slow disk {procfs.describe_disk(data)}: {percent}% of recent syncs took over "
+        f"{SLOW_SYNC * 1000:.0f} ms. Run `juju run {unit} check-machine`"
+    )

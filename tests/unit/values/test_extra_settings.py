@@ -1,0 +1,87 @@
+"""The option `extra-settings`: its spellings, and the settings that it refuses."""
+
+from __future__ import annotations
+
+import pytest
+
+from hook.context import settings
+from hook.context.settings import Settings, SettingsError
+from values import extra_settings
+
+EXPECTED = (("compaction-batch-limit", "500"), ("enable-pprof", "true"), ("max-wals", "10"))
+
+
+def parse(text: str) -> Settings:
+    return Settings.parse({"extra-settings": text})
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "--max-wals=10 --enable-pprof --compaction-batch-limit=500",
+        "--max-wals 10 \\\n  --enable-pprof \\\n  --experimental-compaction-batch-limit 500",
+        "-max-wals=10 -enable-pprof=True -compaction-batch-limit='500' --max-wals=10",
+        "max-wals=10, enable-pprof=true, compaction-batch-limit=500",
+        'ETCD_MAX_WALS="10"\r\nETCD_ENABLE_PPROF=true\r\nETCD_EXPERIMENTAL_COMPACTION_BATCH_LIMIT=500',
+        "# tuning\nmax-wals: 10  # more\nenable_pprof: true\ncompaction-batch-limit: '500'\n",
+        "\ufeff---\r\nmax-wals: 10\r\nenable-pprof: TRUE\r\ncompaction-batch-limit: 500\r\n",
+        '{"max-wals": 10, "enable-pprof": true, "experimental-compaction-batch-limit": 500}',
+    ],
+)
+def test_every_spelling_gives_the_same_settings(text):
+    assert parse(text).extra == EXPECTED
+    assert parse(text).fingerprint == parse(extra_settings.to_text(EXPECTED)).fingerprint
+
+
+@pytest.mark.parametrize(
+    "text", ["cors: [https://a, https://b]", "--cors 'https://a, https://b'", "--cors=", "a: b,,"]
+)
+def test_canonical_text_reads_back(text):
+    found = extra_settings.parse(text)
+    assert extra_settings.parse(extra_settings.to_text(found)) == found
+
+
+@pytest.mark.parametrize("text", ["", " \n", "{}", "# nothing yet"])
+def test_empty_value_restarts_nothing(text):
+    assert parse(text).fingerprint == Settings.parse({}).fingerprint
+    assert parse(text).has_default_etcd_options
+
+
+@pytest.mark.parametrize(
+    ("text", "named"),
+    [
+        ("--snapshot-count=5", "the option snapshot-count"),
+        ("experimental-watch-progress-notify-interval: 1s", "the option watch-progress"),
+        ("--experimental-enable-lease-checkpoint", "the option lease-checkpoints"),
+        ("--max-wals=3 --unsafe-no-fsync", "Remove unsafe-no-fsync"),
+        ("ETCD_FORCE_NEW_CLUSTER=true", "Remove force-new-cluster"),
+        ("--wal-dir /tmp", "Remove wal-dir"),
+        ("--listen-client-http-urls=http://0.0.0.0:1", "Remove listen-client-http-urls"),
+        ("ClientAutoTLS: true", "Remove clientautotls"),
+        ("client-transport-security: {client-cert-auth: false}", "Remove client-transport"),
+        ("--experimental-peer-skip-client-san-verification", "Remove peer-skip-client-san"),
+        ("--feature-gates=A=true,InitialCorruptCheck=false", "Remove InitialCorruptCheck"),
+        ("--log-outputs=/dev/null", "Remove log-outputs"),
+        ("max-wals: 1\nmax_wals: 2", "max-wals is given twice"),
+        ("max-wals 10", "'max-wals' has no value"),
+        ("max-wals: [", "not valid YAML"),
+        ("--cors='a", "quotation mark"),
+        ('cors: "a\\nunsafe-no-fsync: true"', "one line"),
+        ("max wals!=1", "has no value"),
+    ],
+)
+def test_bad_setting_is_refused_by_name(text, named):
+    with pytest.raises(SettingsError, match=named):
+        parse(text)
+
+
+def test_refused_setting_falls_back_to_a_record_that_lacks_the_option():
+    found = settings.resolve({"extra-settings": "--name=x"}, {"port": 2379}, {}, "etcd")
+    assert found.extra == () and "Remove name" in found.problem
+
+
+def test_pause_applies_while_another_option_is_invalid():
+    agreed = Settings.parse({"paused": False, "port": 2379}).raw
+    found = settings.resolve({"paused": True, "port": 0}, agreed, {}, "etcd")
+    assert found.problem and found.policy.paused
+    assert not found.maintenance.auto_defrag and not found.maintenance.recover_nospace
