@@ -39,10 +39,11 @@ def add_and_remove_unit(shared: SharedCluster) -> Cost:
 
     The unit is removed again afterwards.
     """
-    return shared.cached("add-unit", lambda: _add_unit(shared))
+    return shared.cached("add-unit", lambda: add_and_remove_once(shared))
 
 
-def _add_unit(shared: SharedCluster) -> Cost:
+def add_and_remove_once(shared: SharedCluster) -> Cost:
+    """Add a unit and remove it again. Return the cost of adding it."""
     cluster = shared.cluster
     before = set(cluster.units())
     os.sync()

@@ -42,24 +42,34 @@ class RestoreCost(Cost):
 
 def measure_file(shared: SharedCluster) -> Iterator[Figure]:
     """Compare a restore from a snapshot on the leader with copying that file by hand."""
-    charm = restore_from_file(shared)
+    charm, rss = restore_from_file(shared), member_memory(shared)
+    manual = restore_file_by_hand(shared, _snapshot(shared))
+    size = shared.size
+    yield Figure(figures.FILE_RESTORE, charm.seconds, manual.seconds, _TIME_GOALS.get(size))
+    yield Figure(figures.DOWNTIME, charm.downtime, manual.downtime, _DOWNTIME_GOAL)
+    yield Figure("Peak memory of the charm in a restore", charm.memory, unit="MiB")
+    yield Figure(figures.MEMBER_MEMORY, rss, unit="MiB")
+
+
+def member_memory(shared: SharedCluster) -> float:
+    """Return the resident memory of the largest etcd, in MiB."""
+    lines = shared.cluster.everywhere(_MEMBER_RSS).values()
+    return max(int(line.split()[1]) for line in lines) / 1024
+
+
+def restore_file_by_hand(shared: SharedCluster, path: str) -> RestoreCost:
+    """Return the cost of copying a snapshot from the leader to all units, and restoring it."""
     cluster, leader = shared.cluster, shared.cluster.leader()
-    rss = max(int(line.split()[1]) for line in cluster.everywhere(_MEMBER_RSS).values())
-    cluster.shell(leader, f"install --mode=644 {_snapshot(shared)} {_FILE}")
+    cluster.shell(leader, f"install --mode=644 {path} {_FILE}")
     with tempfile.NamedTemporaryFile() as local:
 
         def copy(unit: str) -> None:
             if unit != leader:
                 cluster.juju.scp(local.name, f"{unit}:{_FILE}")
 
-        manual = _restore_by_hand(
+        return _restore_by_hand(
             shared, copy, first=lambda: cluster.juju.scp(f"{leader}:{_FILE}", local.name)
         )
-    size = shared.size
-    yield Figure(figures.FILE_RESTORE, charm.seconds, manual.seconds, _TIME_GOALS.get(size))
-    yield Figure(figures.DOWNTIME, charm.downtime, manual.downtime, _DOWNTIME_GOAL)
-    yield Figure("Peak memory of the charm in a restore", charm.memory, unit="MiB")
-    yield Figure(figures.MEMBER_MEMORY, rss / 1024, unit="MiB")
 
 
 def measure_s3(shared: SharedCluster) -> Iterator[Figure]:
@@ -76,12 +86,12 @@ def measure_s3(shared: SharedCluster) -> Iterator[Figure]:
 
 def restore_from_file(shared: SharedCluster) -> RestoreCost:
     """Return the cost of restoring a snapshot file, at the current database size."""
-    return shared.cached("file-restore", lambda: _restore(shared, path=_snapshot(shared)))
+    return shared.cached("file-restore", lambda: restore_once(shared, path=_snapshot(shared)))
 
 
 def restore_from_s3(shared: SharedCluster) -> RestoreCost:
     """Return the cost of restoring a backup from S3, at the current database size."""
-    return shared.cached("s3-restore", lambda: _restore(shared, backup_id=shared.backup_id()))
+    return shared.cached("s3-restore", lambda: restore_once(shared, backup_id=shared.backup_id()))
 
 
 def _snapshot(shared: SharedCluster) -> str:
@@ -89,7 +99,8 @@ def _snapshot(shared: SharedCluster) -> str:
     return shared.cached("snapshot", lambda: shared.run_action("snapshot")[0]["snapshot"]["path"])
 
 
-def _restore(shared: SharedCluster, **source: str) -> RestoreCost:
+def restore_once(shared: SharedCluster, **source: str) -> RestoreCost:
+    """Run the `restore` action with these parameters, and return its cost."""
     leader = shared.cluster.leader()
     os.sync()
     with shared.probe() as probe, PeakMemory() as peak:
@@ -137,7 +148,8 @@ def _restore_by_hand(
     # off etcd's corruption check at start-up.
     everywhere(
         "systemctl stop etcd-keeper 'etcd-wake-*.timer'; "
-        "sed -i 's/corrupt-check: true/corrupt-check: false/' /etc/etcd/etcd.conf.yaml"
+        "sed -i 's/corrupt-check: true/corrupt-check: false/;"
+        "s/InitialCorruptCheck=true/InitialCorruptCheck=false/' /etc/etcd/etcd.conf.yaml"
     )
     os.sync()
     with shared.probe() as probe:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import dataclasses
 import textwrap
 from typing import TYPE_CHECKING
 
 from benchmarks import ROOT
 from benchmarks.report import plot, results
 from benchmarks.support import figures
-from benchmarks.support.figures import format_amount, format_size
+from benchmarks.support.figures import format_amount
 
 if TYPE_CHECKING:
     import pathlib
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
 
 DOCS = ROOT / "docs"
 PAGE = "reference/performance.md"
-_SIZING = (1024, 4096, 8192)  # database sizes in MiB
+_SIZING = (50_000, 500_000, 2_000_000)  # numbers of keys
 # The disk space needed, as a multiple of the database size: 1 for the database, 2 for taking a
 # backup, and 2 for verifying a backup.
 _DISK_FACTOR = 5
@@ -30,33 +31,32 @@ _PLOTS = {
     ),
     "images/restore-downtime.svg": (figures.DOWNTIME, {figures.DOWNTIME: "The charm"}),
 }
-_SIZING_ROWS = {
-    figures.MEMBER_MEMORY: "Memory of etcd",
-    figures.FILE_RESTORE: "Restore from a file",
-    figures.S3_RESTORE: "Restore from S3",
-    figures.DOWNTIME: "Time without writes in a restore",
-}
+_SIZING_ROWS = (
+    *(figures.MEMBER_MEMORY, figures.BACKUP, figures.VERIFICATION, figures.FILE_RESTORE),
+    *(figures.DOWNTIME, figures.ADD_UNIT, figures.USAGE, figures.UNDELETE),
+)
 _INTRODUCTION = """\
 `make bench` compares the charm with the same work done by hand, in the same run. It records a
 figure here only if the machine was idle when the run began. `make bench BENCH=list` prints all
 benchmarks, including any that have no figure here.
 
 All members, the clients and the S3 server run in containers on one host, and share its cores and
-its disk. Ratios therefore carry over to other hardware better than times do. The restore and
-recovery figures each come from a single run, so expect them to vary.
+its disk. Ratios therefore carry over to other hardware better than times do. The figures of
+`many-keys` are medians of three runs. The other restore and recovery figures each come from a
+single run, on values of 512 KiB, so expect them to vary.
 """
 _SIZING_NOTES = """\
-An extrapolated value continues the straight line through the two largest measured sizes. To
-measure your own hardware and size, run `make bench BENCH="restore restore-s3 --sizes=1024,4096"`.
+The data is like that of a Kubernetes cluster: objects of 1 to 4 KiB in 100 namespaces, of which
+every fifth also has an older version. An extrapolated value continues the straight line through
+the two measured sizes. To measure your own hardware, run `make bench BENCH=many-keys`.
 
 The disk space is calculated, not measured. It holds the database, and the [free
 space](limits.md#disk-space) for a backup and a verification at the same time, which also covers a
 restore. Add the size of the database for each earlier restore whose replaced data you keep.
 
-The memory of etcd includes the pages of its database file. The benchmarks fill the database with
-values of 512 KiB. etcd keeps an index of all keys and revisions in memory and builds it at every
-start, so a database of many small values needs more memory, and more time without writes. Leave
-another 1.5 GiB for the keeper and the temporary etcd of a verification.
+The memory of etcd includes the pages of its database file. Leave another 1.5 GiB for the keeper
+and the temporary etcd of a verification. The time for a new unit starts when its machine has the
+packages. The `undelete` finds the objects in the cluster's own history.
 """
 _CAUSES = """\
 **A restore takes longer than by hand** because the units agree on each step through Juju. Six
@@ -130,7 +130,14 @@ def render(recorded: Sequence[Result]) -> dict[str, str]:
 
 def _by_size(recorded: Sequence[Result], name: str) -> list[Figure]:
     named = (result.figure for result in recorded if result.figure.name == name)
-    return sorted(named, key=lambda figure: figure.size)
+    return sorted((figure for figure in named if figure.size), key=lambda figure: figure.size)
+
+
+def _by_keys(recorded: Sequence[Result], name: str, factor: int = 1) -> list[Figure]:
+    """Return a figure, times `factor`, for each number of keys. `size` holds that number."""
+    named = (r.figure for r in recorded if r.figure.name == name and r.figure.keys)
+    scaled = (dataclasses.replace(f, size=f.keys, value=factor * f.value) for f in named)
+    return sorted(scaled, key=lambda figure: figure.size)
 
 
 def _plot_series(recorded: Sequence[Result], labels: dict[str, str]) -> Iterator[plot.Series]:
@@ -147,12 +154,14 @@ def _plot_series(recorded: Sequence[Result], labels: dict[str, str]) -> Iterator
 
 
 def _sizing_table(recorded: Sequence[Result]) -> str:
-    rows = [
-        [label, *(estimate(_by_size(recorded, name), size) for size in _SIZING)]
-        for name, label in _SIZING_ROWS.items()
-    ]
-    disk = ["Disk", *(f"{format_size(_DISK_FACTOR * size)} (calculated)" for size in _SIZING)]
-    return _table(["For each of three units", *map(format_size, _SIZING)], [disk, *rows])
+    series = {
+        figures.DATABASE_SIZE: _by_keys(recorded, figures.DATABASE_SIZE),
+        "Disk": _by_keys(recorded, figures.DATABASE_SIZE, _DISK_FACTOR),
+        **{name: _by_keys(recorded, name) for name in _SIZING_ROWS},
+    }
+    rows = [[name, *(estimate(each, keys) for keys in _SIZING)] for name, each in series.items()]
+    rows[1] = [cell.replace("measured)", "calculated)") for cell in rows[1]]
+    return _table(["With three units", *(f"{keys:,} keys" for keys in _SIZING)], rows)
 
 
 def estimate(measured: Sequence[Figure], size: int) -> str:
@@ -160,7 +169,7 @@ def estimate(measured: Sequence[Figure], size: int) -> str:
 
     Args:
         measured: the figure at each measured size, in ascending order.
-        size: the database size in MiB.
+        size: the size to estimate, in the unit of `Figure.size`.
     """
     if exact := next((figure for figure in measured if figure.size == size), None):
         return f"{format_amount(exact.value, exact.unit)} (measured)"

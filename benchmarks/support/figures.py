@@ -17,6 +17,12 @@ FILE_RESTORE = "Restore of three members from a file"
 S3_RESTORE = "Restore of three members from S3"
 DOWNTIME = "Time without writes during a restore"
 MEMBER_MEMORY = "Memory of one member after a restore"
+DATABASE_SIZE = "Size of the database"
+BACKUP = "Backup to S3"
+VERIFICATION = "Verification of a backup"
+ADD_UNIT = "Joining of a new unit"
+USAGE = "`usage`"
+UNDELETE = "`undelete` of a namespace with 1% of the keys"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -31,6 +37,7 @@ class Figure:
         unit: the unit of `value` and `baseline`.
         against: what the baseline is.
         size: the database size in MiB, or 0 if it does not matter.
+        keys: the number of keys, if the data set is defined by that instead.
     """
 
     name: str
@@ -40,6 +47,7 @@ class Figure:
     unit: str = "s"
     against: str = "by hand"
     size: int = 0
+    keys: int = 0
 
     @property
     def ratio(self) -> float | None:
@@ -56,6 +64,8 @@ class Figure:
     @property
     def title(self) -> str:
         """The name, with the database size if there is one."""
+        if self.keys:
+            return f"{self.name}, {self.keys:,} keys"
         return f"{self.name}, {format_size(self.size)}" if self.size else self.name
 
     def describe_baseline(self) -> str:

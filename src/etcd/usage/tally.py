@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import re
 import sqlite3
 from typing import TYPE_CHECKING
@@ -18,7 +19,7 @@ from etcd import protowire
 from etcd.changelog import events
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Iterable, Iterator
+    from collections.abc import Generator, Iterable, Iterator
 
     from etcd.client.responses import KeyValue
     from etcd.storage.bbolt_live import Row
@@ -46,11 +47,11 @@ INSERT INTO keys VALUES (?, ?, ?, ?, 1, ?, ?, ?) ON CONFLICT (key) DO UPDATE SET
     grown = grown + excluded.writes * (excluded.live - live)
 """
 _SUM_BY_PREFIX = """
-SELECT group_of(key), SUM(live > 0), SUM(live), SUM(changes - (live > 0)), SUM(stored - live),
+SELECT {group}, SUM(live > 0), SUM(live), SUM(changes - (live > 0)), SUM(stored - live),
     COUNT(lease), COUNT(DISTINCT lease), SUM(writes), SUM(written), SUM(grown)
 FROM keys WHERE key >= :prefix AND (:prefix = x'' OR substr(key, 1, length(:prefix)) = :prefix)
-GROUP BY 1 ORDER BY {order} DESC, SUM(stored) DESC, 1 LIMIT :top
 """
+_RANKED = "GROUP BY 1 ORDER BY {order} DESC, SUM(stored) DESC, 1 LIMIT :top"
 ORDERS = {
     "size": "SUM(stored)",
     "keys": "SUM(live > 0)",
@@ -142,7 +143,9 @@ class Tally:
 
     def total(self, prefix: bytes = b"") -> PrefixUsage:
         """Return the sums over all keys with a prefix."""
-        return next(iter(self._query(prefix, lambda _: prefix, "size", 1)), PrefixUsage(prefix))
+        query = _SUM_BY_PREFIX.format(group=":prefix")
+        _, *sums = self._database.execute(query, {"prefix": prefix}).fetchone()
+        return PrefixUsage(prefix, *(each or 0 for each in sums))
 
     def by_prefix(
         self, prefix: bytes, depth: int, top: int, order: str = "size"
@@ -152,13 +155,9 @@ class Tally:
         `group_of` explains how `depth` forms the groups. They are ranked by `order`, which is one
         of `ORDERS`, and the first `top` groups are returned.
         """
-        return self._query(prefix, lambda key: group_of(key, prefix, depth), order, top)
-
-    def _query(
-        self, prefix: bytes, group: Callable[[bytes], bytes], order: str, top: int
-    ) -> list[PrefixUsage]:
+        group = functools.partial(group_of, prefix=prefix, depth=depth)
         self._database.create_function("group_of", 1, group)
-        query = _SUM_BY_PREFIX.format(order=ORDERS[order])
+        query = _SUM_BY_PREFIX.format(group="group_of(key)") + _RANKED.format(order=ORDERS[order])
         found = self._database.execute(query, {"prefix": prefix, "top": top})
         return [PrefixUsage(*columns) for columns in found]
 
