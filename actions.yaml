@@ -899,3 +899,36 @@ unpin-backup:
       description: The backup's ID, as shown by list-backups.
   required: [backup-id]
   additionalProperties: false
+
+export-credentials:
+  description: |
+    Put what a standby at another site needs into a Juju secret: the client CA with its private key,
+    the records of client certificates, and the keys that sign backups. Whoever reads that secret
+    has full access to this cluster. From now on, this cluster stops if its standby is promoted. It
+    needs archive=true. Returns secret-id, folder and copy.cmd (a command that saves the secret to a
+    file). Run this action on the leader, and again whenever the standby asks for it.
+  additionalProperties: false
+
+promote:
+  description: |
+    Make this standby the cluster, with the newest data that its primary has archived. Clients keep
+    their certificates, users and passwords. If the credentials of the remote allow it, the primary
+    is ordered to stop. Without confirm=true, the action only returns revision, restorable-to, lost,
+    obstacles and run (the command that promotes). Run this action on the leader. To replace the
+    data of a running cluster, use restore instead.
+  params:
+    confirm:
+      type: boolean
+      default: false
+      description: Promote the standby. This cannot be undone.
+    force:
+      type: boolean
+      default: false
+      description: |
+        Promote despite the obstacles in the preview: the primary may be running, the remote cannot
+        be read, or the remote shows writes that cannot be restored.
+    rehearsal:
+      type: boolean
+      default: false
+      description: Leave the primary running, and write nothing to its folder on the remote.
+  additionalProperties: false

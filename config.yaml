@@ -257,6 +257,14 @@ options:
       optionally server-cert and server-key. If the peers have a CA of their own, give peer-ca-cert
       and optionally peer-ca-key. Leave this option unset if the certificates endpoint is integrated
       with that cluster's CA.
+  standby-of:
+    type: secret
+    description: |
+      A Juju user secret that you have granted to this application, with the output of another
+      application's export-credentials action. Set this option when you deploy, together with the
+      remote that holds that application's backups. This application then starts no cluster and
+      only reads those backups, until you run the promote action. If you reset the option before
+      that, it starts an empty cluster. The option has no effect once there is a cluster.
   certificate-extra-sans:
     type: string
     default: ""

@@ -88,6 +88,7 @@ nav:
           - how-to/restore-point-in-time.md
           - how-to/recover-quorum-loss.md
           - how-to/recover-total-loss.md
+          - how-to/standby.md
       - Updates and migration:
           - how-to/upgrade-etcd.md
           - how-to/refresh.md

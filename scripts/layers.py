@@ -18,10 +18,10 @@ LAYERS = {
     "": "charm, launch > commands > hook > keeper > relations > backup > etcd > tls > cluster"
     " > machine > progress > background > values > errors",
     "hook": "run > maintenance > reconcile, unit_status"
-    " > access > backups > certificates, lifecycle > context",
+    " > standby > access > backups > certificates, lifecycle > context",
     "keeper": "service > exporter > metrics > archiver, backups, auth_watch, disk_watch, fencing,"
-    " hash_check, monitor, maintenance, reporting, size_recorder, systemd_unit, watchdog",
-    "backup": "admin > create > source > worker > restore, secondary"
+    " hash_check, monitor, maintenance, reporting, size_recorder, standby, systemd_unit, watchdog",
+    "backup": "admin, standby > create > source > worker > restore, secondary"
     " > pitr, verify, keeper_files, archiver_status > catalog > remote, schedule",
     "etcd": "admin, release, usage > faults, offline > server > changelog, datadir"
     " > client, storage > protowire",

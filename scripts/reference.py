@@ -170,6 +170,7 @@ def _command_parsers(parser: argparse.ArgumentParser) -> list[argparse.ArgumentP
 def metrics() -> Iterator[str]:
     """Yield a table of the charm's metrics, rendered from a sample state that has all of them."""
     from backup import archiver_status, keeper_files
+    from backup.standby.status import Status as StandbyStatus
     from keeper import metrics
     from keeper.monitor import Reachability
 
@@ -180,7 +181,15 @@ def metrics() -> Iterator[str]:
     status = keeper_files.Status(error="x", window_since=1.0)
     archived = archiver_status.Status(at=1.0)
     text = metrics.render(
-        config, status, seen, 0.0, sight=sight, reason="x", archived=archived, free=1
+        config,
+        status,
+        seen,
+        0.0,
+        sight=sight,
+        reason="x",
+        archived=archived,
+        free=1,
+        standby=StandbyStatus(),
     )
     found = sorted(re.findall(r"# HELP (\w+) (.*)", text))
     yield table(("Metric", "Description"), ((f"`{name}`", help_text) for name, help_text in found))

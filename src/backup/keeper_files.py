@@ -40,6 +40,7 @@ CHOSEN = CONFIG.with_name("remote-chosen.json")  # a new remote, until the keepe
 COPY = CONFIG.with_name("remote-copy.json")  # the secondary remote, if there is one
 KEYS = CONFIG.with_name("backup-keys.json")  # the keys that sign manifests
 FENCE = CONFIG.with_name("fence.json")  # `keeper.fencing.KnownPeers`
+STANDBY = CONFIG.with_name("standby.json")  # on a standby: `backup.standby.follower.Primary`
 SCRAPERS = CONFIG.with_name("scrapers.pem")  # who may read the metrics from another machine
 # The instructions are separate from `CONFIG`, because a change to that file restarts the archiver.
 MAINTENANCE_INSTRUCTIONS = CONFIG.with_name("maintenance.json")
@@ -50,6 +51,7 @@ AUTH_RECORDED = files.MEMORY / "auth-recorded"
 # Written by the keeper.
 STATUS = pathlib.Path("/var/lib/etcd-keeper/status.json")  # `Status`
 ARCHIVE_STATUS = STATUS.with_name("archive.json")  # `backup.archiver_status.Status`
+STANDBY_STATUS = STATUS.with_name("standby.json")  # `backup.standby.status.Status`
 MAINTENANCE_REPORT = STATUS.with_name("maintenance.json")
 TIMELINE = STATUS.with_name("revisions.json")  # when the cluster reached each sampled revision
 MANIFEST_CACHE = STATUS.with_name("manifests")
@@ -132,6 +134,7 @@ class Config:
             between two runs.
         takeover: the cluster has old members, so the keeper must not write to it or maintain it.
         metrics_address: the address on which other machines can read the metrics, or "".
+        export_fingerprint: that of a current export for a standby, or "" if none was ever made.
     """
 
     unit: str
@@ -174,6 +177,7 @@ class Config:
     owner_wrote_at: int = 0
     takeover: bool = False
     metrics_address: str = ""
+    export_fingerprint: str = ""
 
     def to_json(self) -> str:
         """Return the content of the configuration file."""

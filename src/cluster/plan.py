@@ -164,6 +164,8 @@ TAKEOVER_UNIT_RULES: tuple[Rule, ...] = (
     stalls.yield_leadership,
     release_transfer.serve_release,
 )
+# Until its promotion, which is a restore, a standby has only these.
+STANDBY_RULES: tuple[Rule, ...] = (direct_switch.switch_empty_unit, restore.discard_prepared)
 
 
 def plan(view: View) -> Plan:
@@ -180,6 +182,8 @@ def _needs_polling(view: View, state: State) -> bool:
     """Return whether this unit waits for something that triggers no Juju event."""
     if queries.awaits_takeover(view):
         return state is State.INSTALLING or bool(takeover.join_problem(view))
+    if state in (State.STANDBY, State.REPLACED):
+        return False
     if view.policy.paused and state in (State.HEALTHY, State.UPGRADING, State.TAKEOVER_SERVING):
         return False
     if state is State.TAKEOVER_SERVING:
@@ -260,6 +264,8 @@ def decide(view: View) -> Steps:
 def _rules(view: View) -> tuple[Rule, ...]:
     if queries.awaits_takeover(view):
         return ()
+    if queries.awaits_promotion(view):
+        return STANDBY_RULES
     if queries.has_old_members(view):
         return _takeover_rules(view)
     if view.dying:
@@ -279,7 +285,7 @@ def timer_keys(view: View) -> tuple[str, ...]:
     """Return the keys of the timers that should be running; see `Plan.timers`."""
     keys = takeover.timer_keys(view)
     generation = view.generation
-    if queries.awaits_takeover(view):
+    if queries.awaits_takeover(view) or queries.awaits_promotion(view):
         return tuple(keys)
     if generation is None and queries.ready_initial_members(view):
         keys.append("founding")

@@ -21,6 +21,7 @@ from commands import (
     recover,
     registry,
     restore,
+    standby,
     takeover,
     takeover_guard,
     undelete_action,
@@ -39,7 +40,7 @@ log = logging.getLogger(__name__)
 
 MODULES = (
     *(backup_commands, certificate_actions, diagnostic_actions, endpoints, cluster_commands),
-    *(machine, recover, restore, takeover, undelete_action, upgrade, usage),
+    *(machine, recover, restore, standby, takeover, undelete_action, upgrade, usage),
 )
 """The modules that register actions when they are imported."""
 

@@ -195,6 +195,7 @@ def _describe_certificate(
 
 
 def _credential_results(node: Node, result: operator_users.Issued) -> dict[str, Any]:
+    fast_path.invalidate()  # The next hook must notice that a standby's export is out of date.
     issued = result.certificate
     results = _describe_certificate(node, issued, result.path)
     if result.warning:

@@ -10,6 +10,8 @@ import time
 
 import errors
 from backup import archiver_status, create, keeper_files
+from backup.catalog import manifest
+from backup.standby.status import Status as StandbyStatus
 from cluster.analysis import zones
 from cluster.model import generation
 from cluster.model.view import Member
@@ -24,6 +26,7 @@ from etcd.server import config as etcd_config
 from etcd.server import service
 from hook.backups import restore
 from hook.context import repair_log
+from hook.standby import unit as standby_unit
 from keeper.maintenance import store as maintenance_store
 from tls import certificate, client_archive, inventory, store
 
@@ -32,6 +35,8 @@ from tls import certificate, client_archive, inventory, store
 def health(host: Host) -> CommandResult:
     """Report the cluster's health; exit with code 1 if it is unhealthy."""
     now = time.time()
+    if keeper_files.STANDBY.exists():
+        return _standby_health(now)
     status = keeper_files.Status.read()
     archived = archiver_status.Status.read().summary(
         now, status.window_since, status.archive_verified_at
@@ -51,6 +56,20 @@ def health(host: Host) -> CommandResult:
     keys = {**found.to_results(), "reason": found.reason(keeper_files.read_reason())}
     results = {**keys, "summary": found.to_text()}
     return CommandResult(found.to_text(), keys, results, ok=found.healthy)
+
+
+def _standby_health(now: float) -> CommandResult:
+    found = StandbyStatus.read()
+    reason, text = standby_unit.describe(found, now)
+    ok = reason == standby_unit.READY
+    keys = {"healthy": str(ok).lower(), "reason": reason}
+    if found.backup:
+        keys |= {"backup-id": found.backup, "revision": str(found.revision)}
+        keys["restorable-to"] = manifest.format_time(found.restorable_at)
+        keys["lag-seconds"] = f"{found.lag(now):.1f}"
+    if found.proven_at:
+        keys["proven-at"] = manifest.format_time(found.proven_at)
+    return CommandResult(text, keys, {**keys, "summary": text}, ok=ok)
 
 
 @registry.shared("member-list", "member list")

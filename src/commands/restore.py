@@ -110,6 +110,11 @@ def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:
         errors.Error: the restore was not started, and nothing was changed.
     """
     node = charm.build_node()
+    if node.is_standby:
+        raise RefusedError(
+            "This application is a standby. Nothing was changed. To make it the cluster, run "
+            f"`juju run {node.application}/leader promote`"
+        )
     # Reading a large snapshot file takes a long time, so keep the Juju leadership lease meanwhile.
     with charm.peers.tracking_leadership(), _open_source(charm, node, params) as found:
         source = _keep_authentication(node, found)

@@ -6,7 +6,7 @@ groups:
       - alert: EtcdMemberDown
         expr: >-
           (etcd_charm_member_up{%%juju_topology%%}
-          unless ignoring (reason) etcd_charm_status{reason="joining",%%juju_topology%%}) == 0
+          unless ignoring (reason) etcd_charm_status{reason=~"joining|standby.*",%%juju_topology%%}) == 0
           unless etcd_charm_member_closed{%%juju_topology%%} == 1
         for: 3m
         labels: {severity: critical}
@@ -407,3 +407,23 @@ groups:
             The backups on the secondary remote of {{ $labels.juju_application }} are
             {{ $value | humanizeDuration }} behind
           description: Backups to the primary remote continue. Run `juju run {{ $labels.juju_application }}/leader health` to see the cause.
+      - alert: EtcdStandbyLate
+        expr: >-
+          etcd_standby_lag_seconds{%%juju_topology%%}
+          > 300 + 3 * etcd_standby_interval_seconds{%%juju_topology%%}
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdstandbylate
+          summary: The standby {{ $labels.juju_unit }} is {{ $value | humanizeDuration }} behind its primary
+          description: A promotion now would lose that much. Run `juju status` for the standby and for the primary.
+      - alert: EtcdStandbyNeedsAttention
+        expr: >-
+          etcd_standby_problem{%%juju_topology%%}
+          + etcd_standby_export_outdated{%%juju_topology%%} > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdstandbyneedsattention
+          summary: The standby {{ $labels.juju_unit }} may not be able to replace its primary
+          description: Run `juju status` for the standby to see why.

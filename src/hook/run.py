@@ -18,9 +18,10 @@ import ops
 
 import errors
 from backup import keeper_files
+from backup.standby.status import Status as StandbyStatus
 from cluster import pause
 from cluster.plan import Plan, State
-from cluster.status import messages
+from cluster.status import messages, reasons
 from etcd.datadir.root import DataRoot
 from etcd.release import install
 from hook import maintenance, unit_status
@@ -40,6 +41,7 @@ from hook.reconcile.driver import Reconciler
 from hook.reconcile.execute import Executor
 from hook.reconcile.load_balancer import LoadBalancer
 from hook.reconcile.observe import Observer
+from hook.standby import unit as standby_unit
 from hook.unit_status import UnitStatus
 from keeper import disk_watch
 
@@ -224,10 +226,13 @@ def configure_tools(charm: Charm, node: Node) -> Problem | None:
     """Configure the keeper, `etcd-admin` and `cos-agent`. Return any problem to report."""
     problem = None
     try:
-        if node.ready and node.root.stamp() is not None:
+        backups = charm.build_backups(node)
+        problem = standby_unit.configure(charm.model, node, backups)
+        if node.ready and (node.root.stamp() is not None or node.is_standby):
             # An unreachable remote takes a minute to time out.
             with node.peers.tracking_leadership():
-                problem = charm.build_backups(node).configure_keeper()
+                found = backups.configure_keeper()
+            problem = problem or found
         maintenance.instruct_keeper(node)
         admin_command.ensure(node.charm_dir, AdminConfig.from_node(node))
         if node.settings.problem:
@@ -236,7 +241,7 @@ def configure_tools(charm: Charm, node: Node) -> Problem | None:
         log.warning("Cannot update the configuration of etcd-keeper and etcd-admin: %s", error)
         problem = Problem.from_write_error(error)
     # Publishing before a cluster exists would raise alerts for units that only wait to start.
-    if node.peers.generation() is not None and charm.cos.related:
+    if (node.peers.generation() is not None or node.is_standby) and charm.cos.related:
         port, ca = node.settings.metrics_port, operator_clients.server_ca(node)
         charm.cos.publish(port, ca, served=keeper_files.CONFIG.exists())
     return problem
@@ -257,6 +262,10 @@ def report_status(
     if plan.state is State.HEALTHY and node.peers.old_cas()[0]:
         notice = notice or "still trusting the old cluster's CA"
     status = unit_status.choose_status(plan, certs, problem, notice)
+    if status.reason == State.STANDBY.value:
+        reason, message = standby_unit.describe(StandbyStatus.read())
+        message = "; ".join(filter(None, (message, notice, certs.message)))
+        return UnitStatus(reason, reasons.REASONS[reason].status, message)
     if slow_disk := disk_watch.status_note(node.unit, node.root.path):
         status = dataclasses.replace(status, message=f"{status.message}; {slow_disk}")
     if node.settings.paused:

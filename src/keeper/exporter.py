@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 import background
 from backup import archiver_status, keeper_files
+from backup.standby.status import Status as StandbyStatus
 from etcd.faults import fault_reports
 from etcd.server import config as etcd_config
 from etcd.server import service
@@ -123,6 +124,7 @@ class Exporter:
             store.read_report(self._status.with_name(keeper_files.MAINTENANCE_REPORT.name)),
             background.failures(),
             store.is_paused(self._config.with_name(keeper_files.MAINTENANCE_INSTRUCTIONS.name)),
+            StandbyStatus.read() if keeper_files.STANDBY.exists() else None,
         )
 
     def tls_context(self) -> ssl.SSLContext:

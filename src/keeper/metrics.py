@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 import errors
 from backup import archiver_status, keeper_files, schedule
+from backup.standby.status import Status as StandbyStatus
 from cluster.maintenance import policy
 from cluster.maintenance.model import Report
 from cluster.model import versions
@@ -77,6 +78,7 @@ def render(
     maintenance: Report | None = None,
     tasks: Mapping[str, str] = types.MappingProxyType({}),
     paused: bool = False,
+    standby: StandbyStatus | None = None,
 ) -> str:
     """Return the metrics page: the keeper's metrics, followed by etcd's.
 
@@ -94,6 +96,7 @@ def render(
         maintenance: the latest report of automatic maintenance.
         tasks: the result of `background.failures`.
         paused: the option `paused` is set.
+        standby: the status of a standby unit, or None on any other unit.
     """
     families = [
         _gauge("etcd_charm_member_up", "Whether this unit's etcd responds.", seen is not None),
@@ -125,6 +128,8 @@ def render(
         families.append(_gauge("etcd_charm_disk_free_bytes", text, free))
     if sight is not None:
         families += _reachability(sight)
+    if standby is not None:
+        families += _standby(standby, now)
     interval = config.interval if config and not config.off else 0
     text = "Configured time between backups, or 0 if backups are off."
     families.append(_gauge("etcd_backup_interval_seconds", text, interval))
@@ -176,6 +181,21 @@ def _reachability(sight: Reachability) -> Iterator[str]:
     yield _gauge("etcd_charm_members_answering", text, sum(sight.responds.values()))
     text = "How many more voters can fail, as seen from this unit. Negative if quorum is lost."
     yield _gauge("etcd_charm_quorum_margin", text, sight.quorum_margin)
+
+
+def _standby(status: StandbyStatus, now: float) -> Iterator[str]:
+    text = "On a standby: the Unix time up to which it can restore its primary, or 0."
+    yield _gauge("etcd_standby_restorable_timestamp_seconds", text, status.restorable_at)
+    text = "Seconds of the primary's writes that the standby may lack. +Inf without a backup."
+    yield _gauge("etcd_standby_lag_seconds", text, status.lag(now))
+    text = "Time between the primary's uploads to the change archive."
+    yield _gauge("etcd_standby_interval_seconds", text, status.interval)
+    text = "The Unix time at which the standby last rebuilt its newest state, or 0."
+    yield _gauge("etcd_standby_proven_timestamp_seconds", text, status.proven_at)
+    text = "Whether the standby's status names a problem."
+    yield _gauge("etcd_standby_problem", text, bool(status.problem(now)))
+    text = "Whether the standby needs a new export from its primary."
+    yield _gauge("etcd_standby_export_outdated", text, status.export_outdated)
 
 
 def _maintenance(report: Report, now: float) -> Iterator[str]:

@@ -15,6 +15,7 @@ import errors
 from backup import keeper_files
 from cluster.model.view import Member
 from etcd.client.api import Client
+from keeper.maintenance import store
 
 if TYPE_CHECKING:
     import pathlib
@@ -79,6 +80,7 @@ class ClusterMonitor:
         self._clock = clock
         self._seen: Reachability | None = None
         self._seen_at = 0.0
+        self._responded = True
         self._reported: tuple[tuple[str, ...], tuple[str, ...]] = ((), ())
         self._reported_at: float | None = None
         self._gap = _BACKOFF[0]
@@ -93,12 +95,15 @@ class ClusterMonitor:
         """Poll once, and return the seconds until the next poll.
 
         If this unit's own etcd does not respond, nothing is done: systemd reports its failure.
+        The exception is a pause, in which the operator may stop and start etcd by hand.
         """
         try:
             config = keeper_files.Config.read(self._config)
             found = probe_members(config)
         except (ValueError, OSError, errors.EtcdError):
+            self._notice_own_member(responds=False)
             return _POLL_INTERVAL
+        self._notice_own_member(responds=True)
         now, before = self._clock(), self._seen
         self._seen, self._seen_at = found, now
         if before is None or before.problems != found.problems:
@@ -110,6 +115,12 @@ class ClusterMonitor:
             self._trigger_hook()
             self._rechecked_at = now
         return _POLL_INTERVAL
+
+    def _notice_own_member(self, *, responds: bool) -> None:
+        instructions = self._config.with_name(keeper_files.MAINTENANCE_INSTRUCTIONS.name)
+        if responds != self._responded and store.is_paused(instructions):
+            self._trigger_hook()
+        self._responded = responds
 
     def _report(self, found: Reachability, now: float) -> None:
         """Trigger a hook for a change, and back off if changes are frequent.

@@ -36,6 +36,8 @@ from keeper.exporter import Exporter
 from keeper.fencing import FenceGuard
 from keeper.maintenance.maintainer import Maintainer, Paths
 from keeper.monitor import ClusterMonitor
+from keeper.standby.primary import PrimaryLink
+from keeper.standby.tasks import StandbyTasks
 from machine import untrusted
 
 if TYPE_CHECKING:
@@ -64,7 +66,10 @@ def _start_tasks(
     exporter = Exporter(sight=lambda: monitor.reachability)
     remote_exporter = Exporter(sight=lambda: monitor.reachability, remote=True)
     exporter.apply_config()
-    tasks: list[background.Task] = []
+    standby = StandbyTasks(trigger)
+    # Verifying a large backup can take hours, so this task has no timeout.
+    tasks = [background.Task("standby-backups")]
+    tasks[0].repeat(standby.follow_backups, 5.0, 60.0)
     # Each row has the task's name, its step, its usual interval, and the delay after an error.
     for name, step, interval, retry in (
         ("monitor", monitor.poll, 5.0, 5.0),
@@ -77,6 +82,8 @@ def _start_tasks(
         ("metrics-port", exporter.apply_config, 5.0, 5.0),
         ("remote-metrics-port", remote_exporter.apply_config, 5.0, 5.0),
         ("disk-watch", disk_watch.DiskWatch(trigger).poll, disk_watch.INTERVAL, 60.0),
+        ("standby-archive", standby.follow_archive, 1.0, 30.0),
+        ("standby-fencing", PrimaryLink(trigger).check, 1.0, 5.0),
         ("hook-trigger", hooks.deliver, 0.0, 5.0),
         ("task-report", lambda: reporting.report_failures(trigger), 5.0, 5.0),
     ):

@@ -8,7 +8,7 @@ import time
 from typing import TYPE_CHECKING
 
 from cluster.rules import restore
-from proof import archive_cases, member_cases, rotation_cases, takeover_cases
+from proof import archive_cases, member_cases, rotation_cases, standby_cases, takeover_cases
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -419,6 +419,11 @@ CASES = {
             "takeover",
             "a takeover loses no write and no quorum, with a fault in each phase",
             takeover_cases.takeover,
+        ),
+        Case(
+            "promotion",
+            "a promoted standby has every archived write, and the primary stops when it returns",
+            standby_cases.promotion,
         ),
     )
 }

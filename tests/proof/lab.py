@@ -24,6 +24,7 @@ sys.path[:0] = [str(TESTS / "integration" / "charm"), str(TESTS / "faults")]
 import bucket  # noqa: E402 - from the directories above
 import cluster_under_test  # noqa: E402
 import plain_etcd  # noqa: E402
+import standbys  # noqa: E402
 import steps  # noqa: E402
 import test_clock  # noqa: E402
 
@@ -485,6 +486,11 @@ class Lab:
             return "vault" in told
 
         cluster_under_test.eventually(takes)
+
+    def deploy_standby(self, address: str) -> cluster_under_test.Cluster:
+        """Deploy a standby on the bucket at this address. Assign it to `cluster` to act on it."""
+        self.say("deploying the standby")
+        return standbys.deploy(self.cluster, self.charm, address)
 
     def share_machine(self, *units: str) -> None:
         """Put a small charm on the units' machines, so that the machines outlive etcd's units."""

@@ -63,21 +63,31 @@ def rebuild(
             downloads.mkdir(mode=0o700, exist_ok=True)
             with progress.phase("Downloading the archive", total, measure=written):
                 files = source.download(found, downloads)
-            headers = [segment.read_header_at(each) for each in files]
-            _check_space(path.parent, sum(header.size for header in headers))
-            with progress.phase("Replaying the archived changes"):
-                replay.roll_forward(
-                    path, files, revision, base.cluster_id, leases=lambda _: _ttls(headers)
-                )
-            _check_hash(
-                path, base, revision, [hashed for each in headers for hashed in each.hashes]
-            )
+            roll_forward(path, base, revision, files)
         if enable_auth:
             _enable_auth(path)
     except errors.ArchiveError as error:
         raise RemoteError(error_map.Kind.CORRUPT, str(error)) from error
     finally:
         shutil.rmtree(downloads, ignore_errors=True)
+
+
+def roll_forward(
+    path: pathlib.Path, base: Manifest, revision: int, segments: list[pathlib.Path]
+) -> None:
+    """Replay checked segment files onto the backup at `path`, up to a revision.
+
+    Raises:
+        errors.ArchiveError: a segment is malformed, or the result has the wrong hash.
+        RemoteError: the disk has too little space.
+    """
+    headers = [segment.read_header_at(each) for each in segments]
+    _check_space(path.parent, sum(header.size for header in headers))
+    with progress.phase("Replaying the archived changes"):
+        replay.roll_forward(
+            path, segments, revision, base.cluster_id, leases=lambda _: _ttls(headers)
+        )
+    _check_hash(path, base, revision, [hashed for each in headers for hashed in each.hashes])
 
 
 def _size(folder: pathlib.Path) -> int:

@@ -137,17 +137,20 @@ def _relation_permissions(prefix: str) -> list[Permission]:
 
 
 def plan_changes(
-    etcd: AuthStore, accounts: Mapping[str, Account], stale_passwords: Iterable[str] = ()
+    etcd: AuthStore,
+    accounts: Mapping[str, Account],
+    stale_passwords: Iterable[str] = (),
+    inherited: Iterable[str] = (),
 ) -> list[Change]:
     """Return the changes that make the charm's users and roles match `accounts`.
 
     Users and roles that the charm did not create are never changed. The sequence can be
     interrupted anywhere: planning again completes it. `stale_passwords` names the users whose
-    password in etcd may differ from the charm's.
+    password in etcd may differ from the charm's. The `inherited` users are not deleted.
     """
     stale = set(stale_passwords)
     changes: list[Change] = []
-    for user in sorted(etcd.permissions):
+    for user in sorted(etcd.permissions.keys() - set(inherited)):
         foreign = etcd.is_foreign(user)
         if user in accounts and not foreign:
             continue

@@ -289,6 +289,8 @@ class AccessRecord:
         secrets: the labels of the Juju secrets that were created for the relations.
         digests: a hash of the content of each of those secrets, by label. It shows whether a
             secret needs an update, without a call to Juju to read it.
+        inherited: the users that the primary's charm created, if this is a promoted standby. They
+            stay as they are until a relation or a certificate of this application claims them.
     """
 
     managed_since: float = 0.0
@@ -298,6 +300,7 @@ class AccessRecord:
     released: dict[str, float] = dataclasses.field(default_factory=dict[str, float])
     secrets: tuple[str, ...] = ()
     digests: dict[str, str] = dataclasses.field(default_factory=dict[str, str])
+    inherited: tuple[str, ...] = ()
 
     @property
     def relation_users(self) -> dict[str, int]:

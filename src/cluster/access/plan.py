@@ -68,8 +68,9 @@ def plan_access(view: AccessView) -> AccessPlan:
             if account.has_password and (account.create or user in etcd.permissions)
         }
         stale = (user for user in wanted if passwords.get(user) != record.passwords.get(user))
-        changes = accounts.plan_changes(etcd, wanted, stale)
-        record = dataclasses.replace(record, passwords=passwords)
+        inherited = tuple(user for user in record.inherited if user not in wanted)
+        changes = accounts.plan_changes(etcd, wanted, stale, inherited)
+        record = dataclasses.replace(record, passwords=passwords, inherited=inherited)
         if enable:
             changes += accounts.plan_enable(etcd)
         elif view.option is False and etcd.enabled:

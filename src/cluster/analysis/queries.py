@@ -167,6 +167,11 @@ def awaits_takeover(view: View) -> bool:
     return takeover_phase(view) is Phase.CANCELLED
 
 
+def awaits_promotion(view: View) -> bool:
+    """Return whether the application is a standby, which starts no cluster by itself."""
+    return view.policy.standby and view.generation is None and view.proposal is None
+
+
 def is_old_member(member: Member, application: str, units: Iterable[Unit]) -> bool:
     """Return whether a member of a cluster that is being taken over is not the application's.
 

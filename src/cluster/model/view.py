@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import enum
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, ClassVar, NamedTuple
 
 from cluster.model import versions
 from cluster.model.overlap import Overlap
@@ -87,9 +87,11 @@ class Fenced:
 
     Attributes:
         number: the newer generation's number, or 0 if none was found.
-        where: a peer URL that serves the generation, "" if unknown.
+        where: a peer URL that serves the generation, "" if unknown. If a standby has replaced the
+            cluster, this is `STANDBY` and its name, and `number` is this cluster's own.
     """
 
+    STANDBY: ClassVar[str] = "standby "
     number: int = 0
     where: str = ""
 
@@ -398,6 +400,7 @@ class Policy:
         upgrades: which upgrades start automatically: `patch`, `minor` (and patch) or `none`.
         take_over: wait for a takeover instead of bootstrapping a cluster.
         paused: the charm must not act on its own initiative; see `cluster.pause`.
+        standby: wait for a promotion instead of bootstrapping a cluster.
     """
 
     bootstrap_wait: float = 90.0
@@ -414,6 +417,7 @@ class Policy:
     upgrades: str = "patch"
     take_over: bool = False
     paused: bool = False
+    standby: bool = False
 
 
 @dataclasses.dataclass(frozen=True)

@@ -114,7 +114,7 @@ def depends_on_backups(view: View) -> bool:
     """
     if not view.leader or not view.ready or view.proposal is not None:
         return False
-    if queries.awaits_takeover(view):
+    if queries.awaits_takeover(view) or queries.awaits_promotion(view):
         return False
     if view.disk.token is not None or any(unit.token for unit in view.units):
         return False

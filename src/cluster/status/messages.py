@@ -50,6 +50,8 @@ class State(enum.Enum):
     STUCK = "stuck"  # the unit was added too often without becoming a voter
     CONFLICT = "conflict"  # attached disks hold data of several clusters
     DATA_LOST = "data-lost"  # no unit has the cluster's data any more
+    STANDBY = "standby"
+    REPLACED = "replaced"  # the application's standby was promoted
     TAKEOVER = takeover.BUSY
     TAKEOVER_BLOCKED = takeover.BLOCKED
     TAKEOVER_SERVING = takeover.SERVING  # the units serve alongside the old members
@@ -118,6 +120,8 @@ def _check_lifecycle(view: View) -> Status | None:
         return State.INSTALLING, "Installing etcd"
     if view.generation is not None or view.proposal is not None:
         return None
+    if queries.awaits_promotion(view):
+        return State.STANDBY, "Standby: waiting to be promoted"  # The hook knows more.
     if bootstrap.data_without_record(view):
         return _describe_attached_disks(view)
     if view.bootstrap_blocker:
@@ -219,6 +223,11 @@ def _check_fenced(view: View) -> Status | None:
         return None
     if not queries.has_own_data(view):
         return None
+    if where.startswith(view.disk.fenced.STANDBY):
+        return State.REPLACED, (
+            f"Stopped etcd: the {where} was promoted. Point all clients to it. "
+            "The old data is kept"
+        )
     place = f"at {where.removeprefix('https://')}" if where else "elsewhere"
     return State.FENCED, (
         f"Stopped etcd: a restored or recovered cluster runs {place}. "

@@ -276,6 +276,34 @@ REASONS: Mapping[str, Reason] = {
         "the new cluster yet.",
         "It keeps etcd stopped. It rejoins once Juju reports the new cluster.",
     ),
+    "replaced": Reason(
+        "blocked",
+        ("Stopped etcd: the standby … was promoted. …",),
+        "This application's standby was promoted, and has ordered it to stop through the remote.",
+        "It keeps etcd stopped.",
+        "Point all clients to the promoted application. To move back, deploy a new standby here.",
+    ),
+    "standby": Reason(
+        "active",
+        ("Standby: …",),
+        "The application is a standby. It serves no clients, and has proved that it can restore "
+        "its primary.",
+        "It keeps reading the primary's backups and archive.",
+    ),
+    "standby-waiting": Reason(
+        "waiting",
+        ("Standby: …",),
+        "The standby has not yet proved that it can restore its primary.",
+        "It downloads and verifies the newest backup.",
+    ),
+    "standby-blocked": Reason(
+        "blocked",
+        ("Standby: …",),
+        "The standby lacks some of its primary's data, or cannot tell whether it does.",
+        "It keeps what it has, and keeps trying.",
+        "Fix the cause that the message names. If the primary is lost, run "
+        "`juju run APP/leader promote` to see what a promotion would restore.",
+    ),
     "stuck": Reason(
         "blocked",
         ("Failed to join … times within an hour. …",),

@@ -63,7 +63,8 @@ def _only_backups_remain(view: View) -> bool:
     """Return whether no unit has data, so the cluster can only start from a backup."""
     if any(queries.token_of(view, unit) for unit in view.units):
         return False
-    return queries.is_preparing_restore(view) or quorum_loss.all_data_lost(view)
+    expected = queries.is_preparing_restore(view) or queries.awaits_promotion(view)
+    return expected or quorum_loss.all_data_lost(view)
 
 
 def patch_failed_member(view: View) -> Steps | None:

@@ -49,6 +49,8 @@ _START_EMPTY = ". To start a new, empty cluster instead, set cluster-name to an 
 CHECKED = files.MEMORY / "remote-checked"
 AUTH_KEY = "authentication"
 """Key in the application's state. Its value is `on` while authentication is enabled."""
+EXPORT_KEY = "standby-export"
+"""Key in the application's state for `Config.export_fingerprint`."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -91,7 +93,7 @@ class Backups:
         self._node = node
         self._chosen = chosen
         self._copy = copy or selection.OFF
-        self._folder = folder
+        self.folder = folder
 
     @classmethod
     def from_charm(cls, charm: ops.CharmBase, node: Node, related: Choice) -> Backups:
@@ -185,21 +187,24 @@ class Backups:
         """Return whether this application takes no backups, and uses another one's folder.
 
         That is a dry run of a recovery, which must not write to the remote, not even as a test.
+        A standby never writes either, nor does a promoted one without backups: a rehearsal.
         """
         node = self._node
+        if node.is_standby or (node.settings.standby and not node.settings.backup_interval):
+            return True
         if node.settings.backup_interval or not node.settings.cluster_name:
             return False
-        owner = Catalog(self.remote(), self._folder).read_owner()
+        owner = Catalog(self.remote(), self.folder).read_owner()
         return owner is not None and not self._claimant.is_recorded_as(owner)
 
     def ownership_note(self, detail: RemoteBackup) -> str:
         """Return why restoring this backup will not give this application its folder, or ""."""
-        if detail.folder != self._folder or detail.authentic == "yes":
+        if detail.folder != self.folder or detail.authentic == "yes":
             return ""
         heir = dataclasses.replace(
             self._claimant, continues=detail.cluster, owner_wrote_at=detail.owner_wrote_at
         )
-        return heir.denial_reason(self._listing(), self._folder, 0)
+        return heir.denial_reason(self._listing(), self.folder, 0)
 
     def remote(self) -> rclone.Remote:
         """Return the configured remote, even if the keeper still uses the previous one.
@@ -212,11 +217,11 @@ class Backups:
             BackupError: no usable remote is configured.
         """
         if self._chosen.settings is None:
-            raise operations.BackupError(self._refusal)
+            raise operations.BackupError(self.refusal)
         return rclone.Remote(self._chosen.settings)
 
     @property
-    def _refusal(self) -> str:
+    def refusal(self) -> str:
         """Why backup commands are unavailable, or "" if there is a remote."""
         return "" if self._chosen.settings else self._chosen.message or keeper_files.NO_REMOTE
 
@@ -247,11 +252,11 @@ class Backups:
         node, committed = self._node, self._node.peers.generation()
         return operations.Operations(
             remote=self.remote(),
-            folder=self._folder,
+            folder=self.folder,
             about=create.Origin(node.unit, node.root.path, revision_bump.highest_known(committed))
             if committed
             else None,
-            workdir=self._workdir,
+            workdir=self.workdir,
             retention=node.settings.backup_retention,
             keys=self._keys,
             claimant=self._claimant,
@@ -325,17 +330,17 @@ class Backups:
             listing = self._listing()
             secondary.check_visible(listing, self.remote(), self.secondary_remote())
         except (operations.BackupError, RemoteError) as error:
-            return None, f"the backups in {self._folder} cannot be checked: {error}"
+            return None, f"the backups in {self.folder} cannot be checked: {error}"
         unread = self._copy.settings is not None and listing.copied is None
         if listing.primary_error or (unread and not listing.manifests):
             why = listing.primary_error or listing.problems[-1]
-            return None, f"the backups in {self._folder} cannot be checked: {why}"
+            return None, f"the backups in {self.folder} cannot be checked: {why}"
         application = self._node.application
         # Suggest starting an empty cluster only if the application has never had a cluster.
         other = _START_EMPTY if self._node.peers.generation() is None else ""
         if not listing.manifests and listing.unreadable:
             return None, (
-                f"the backups in {self._folder} cannot be checked: the manifest of "
+                f"the backups in {self.folder} cannot be checked: the manifest of "
                 f"{max(listing.unreadable)} cannot be read{other}"
             )
         if not listing.manifests:
@@ -345,13 +350,13 @@ class Backups:
                 return self._keep_auth(listing, self._latest_source(listing)), ""
             except (RemoteError, errors.ArchiveError) as error:
                 return None, (
-                    f"the newest data in the backup folder {self._folder} cannot be determined: "
+                    f"the newest data in the backup folder {self.folder} cannot be determined: "
                     f"{error}. To choose a backup, run `juju run {application}/leader restore "
                     "backup-id=ID`"
                 )
         proven = ", none verified by this application" if settings.recover_total_loss else ""
         return None, (
-            f"the folder {self._folder} has {len(listing.manifests)} backups{proven}. To restore "
+            f"the folder {self.folder} has {len(listing.manifests)} backups{proven}. To restore "
             f"the latest, run `juju run {application}/leader restore backup-id=latest`{other}"
         )
 
@@ -362,7 +367,7 @@ class Backups:
         base = recovery_source.choose(listing.signed, peers.generation(), restored)
         if base is None:
             assert restored is not None  # noqa: S101 - only a restore excludes every backup
-            return total_loss.last_restore_source(restored, listing, self._folder)
+            return total_loss.last_restore_source(restored, listing, self.folder)
         detail = self._detail(listing, base)
         # A replay that has failed would fail on every retry, so recover the backup alone.
         if not any(unit.failure and unit.replay_failed for unit in peers.units()):
@@ -387,7 +392,7 @@ class Backups:
         # application's own backups, because its clients may have seen any of them.
         high = max(listing.highest_revision, self.highest_revision() if cluster_name else 0)
         return dataclasses.replace(
-            fetch.source_of(operations.resolve_folder(self._folder, cluster_name), manifest),
+            fetch.source_of(operations.resolve_folder(self.folder, cluster_name), manifest),
             revision=manifest.revision,
             extra_state=manifest.extra_state,
             first_revision=high,
@@ -397,10 +402,10 @@ class Backups:
         )
 
     def _archive(self) -> archive.Archive:
-        return archive.Archive(self.remote(), self._folder, self.secondary_remote(), self._keys)
+        return archive.Archive(self.remote(), self.folder, self.secondary_remote(), self._keys)
 
     def _listing(self, cluster_name: str = "") -> Listing:
-        folder = operations.resolve_folder(self._folder, cluster_name)
+        folder = operations.resolve_folder(self.folder, cluster_name)
         first = Catalog(self.remote(), folder, keys=self._keys)
         copy = self.secondary_remote()
         return secondary.read(first, copy and Catalog(copy, folder, keys=self._keys))
@@ -423,7 +428,8 @@ class Backups:
         return Claimant(*place, committed.token, detail.cluster, detail.owner_wrote_at)
 
     @property
-    def _workdir(self) -> pathlib.Path:
+    def workdir(self) -> pathlib.Path:
+        """The directory for temporary copies of the database, on the data disk."""
         return self._node.root.path / "backup"
 
     def _keeper_config(self) -> keeper_files.Config:
@@ -443,10 +449,10 @@ class Backups:
             generation=committed.number if committed else 0,
             token=committed.token if committed else "",
             highest_revision=revision_bump.highest_known(committed),
-            folder=self._folder,
-            interval=settings.backup_interval,
+            folder=self.folder,
+            interval=0.0 if node.is_standby else settings.backup_interval,
             retention=settings.backup_retention,
-            workdir=str(self._workdir),
+            workdir=str(self.workdir),
             units=sum(unit.alive for unit in node.peers.units()),
             is_leader=node.peers.is_leader(),
             certificates={name: end for name, (_, end) in dates.items()},
@@ -462,10 +468,11 @@ class Backups:
             compact=settings.backup_compact,
             archive_interval=settings.archive_interval if settings.archive else 0.0,
             archive_retention=settings.archive_retention,
-            unavailable_reason=self._refusal,
+            unavailable_reason=self.refusal,
             cron=settings.backup_cron,
             takeover=node.takeover is not None,
             metrics_address=node.addresses.client_bind if scraped else "",
+            export_fingerprint=node.peers.state().get(EXPORT_KEY, ""),
         )
 
 

@@ -97,6 +97,11 @@ def default_common_name(cluster: Peers) -> str:
     return COMMON_NAME if in_use else LEGACY_COMMON_NAME
 
 
+def set_default_common_name(cluster: Peers, name: str) -> None:
+    """Record the default common name. Leader only."""
+    cluster.set_state(_DEFAULT_COMMON_NAME, name)
+
+
 def _is_from_first_release(cluster: Peers) -> bool:
     if not cluster.authorities_fingerprint():
         return False  # a new deployment, which has no CAs yet

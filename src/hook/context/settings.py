@@ -32,7 +32,7 @@ ETCD: Mapping[str, str] = {
 """The options that need a restart of etcd, each with its attribute of `Settings`."""
 _NEED_UNIT = ("archive_retention", "authority_overlap")
 """Durations that need a unit. Days misread as seconds would delete data or lock clients out."""
-_NOT_RECORDED = ("rclone-config", "take-over-credentials", "paused")
+_NOT_RECORDED = ("rclone-config", "take-over-credentials", "standby-of", "paused")
 """Options that never fall back to their previous values when another option is unusable."""
 
 
@@ -83,6 +83,7 @@ class Settings(EtcdOptions):
         backup_cron: a cron expression for backups, or "" for a fixed interval.
         backup_retention: the text that `schedule.Retention` parses.
         extra_sans: additional SANs of the server certificates, with placeholders. See `sans`.
+        standby: the option `standby-of` is set.
         client_urls: the option `client-address`, as sorted URLs.
         authentication: whether etcd's authentication must be on or off, or None for no preference.
         raw: the options that these settings were parsed from, in canonical spelling.
@@ -151,6 +152,7 @@ class Settings(EtcdOptions):
     )
     take_over: tuple[str, ...] = options.text("take-over", "", _old_urls)
     paused: bool = options.plain("paused", False)
+    standby: bool = False
     client_urls: tuple[str, ...] = ()
     raw: Raw = dataclasses.field(default_factory=dict[str, Value], compare=False, repr=False)
     problem: str = dataclasses.field(default="", compare=False)
@@ -175,6 +177,7 @@ class Settings(EtcdOptions):
             raise SettingsError(str(error)) from error
         settings = cls(
             **values,
+            standby=bool(raw.get("standby-of")),
             client_urls=client_urls,
             raw={key: value for key, value in raw.items() if key not in _NOT_RECORDED},
             notice=_retention_notice(raw),
@@ -211,6 +214,7 @@ class Settings(EtcdOptions):
             upgrades=self.upgrades,
             take_over=bool(self.take_over),
             paused=self.paused,
+            standby=self.standby,
         )
 
     @property
@@ -331,7 +335,8 @@ def _keep_agreed_spelling(settings: Settings, agreed: Raw) -> Settings:
     if settings.auto_compaction_mode == "periodic" and previous != current:
         with contextlib.suppress(InvalidValueError):
             if etcd_options.history_seconds(previous) == etcd_options.history_seconds(current):
-                return Settings.parse({**settings.raw, key: previous, "paused": settings.paused})
+                kept = Settings.parse({**settings.raw, key: previous})
+                return dataclasses.replace(kept, paused=settings.paused, standby=settings.standby)
     return settings
 
 
@@ -393,6 +398,8 @@ def _check_conflicts(settings: Settings) -> None:
     for (one, first), (other, second) in itertools.combinations(ports.items(), 2):
         if first == second:
             raise SettingsError(f"{one} and {other} are both {first}. Use different ports")
+    if settings.standby and settings.take_over:
+        raise SettingsError("standby-of and take-over cannot be combined. Reset one of them")
     if problem := remote_settings.encryption_problem(settings.s3_encryption, settings.s3_kms_key):
         raise SettingsError(f"Invalid s3-encryption or s3-kms-key-id: {problem}")
     if settings.election_ms < 5 * settings.heartbeat_ms:  # etcd would not start

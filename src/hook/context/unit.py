@@ -140,6 +140,11 @@ class Node:
         record = self.peers.generation()
         return record.takeover if record is not None and record.has_old_members else None
 
+    @property
+    def is_standby(self) -> bool:
+        """Whether the application is a standby that has not been promoted."""
+        return self.settings.standby and self.peers.generation() is None
+
     def data_token(self) -> str | None:
         """Return the token that identifies the generation of this unit's data.
 

@@ -100,6 +100,7 @@ class Replicator:
 
     def _run_round(self, job: CopyJob) -> None:
         """Run one round, record its result, and schedule the next round."""
+        began = time.monotonic()
         try:
             self._status_fields = self._sync(job)
         except (RemoteError, OSError) as error:
@@ -107,7 +108,11 @@ class Replicator:
             self._fail(job, str(error))
         else:
             self._failures = 0
-            self._next = time.time() + (0.0 if self._more else _LIST_INTERVAL)
+            delay = _LIST_INTERVAL
+            if job.config.export_fingerprint and job.elected:
+                # A standby may follow the copy. Spend at most half of the time on keeping up.
+                delay = min(delay, max(job.config.archive_interval, time.monotonic() - began))
+            self._next = time.time() + (0.0 if self._more else delay)
 
     def _fail(self, job: CopyJob, message: str) -> None:
         self._failures += 1

@@ -242,9 +242,13 @@ class Peers:
         """Start or advance the rotation of a CA; see `CA.rotated`. Leader only."""
         current = self.authorities()
         if current is not None:
-            after = current.rotated(domain, done, self._charm.app.name, time.time(), again=again)
-            self._bags.wrote_record |= self.set_secret(AUTHORITIES, after.to_secret())
-            self._publish_ca_state(after)
+            name = self._charm.app.name
+            self.replace_authorities(current.rotated(domain, done, name, time.time(), again=again))
+
+    def replace_authorities(self, authorities: ClusterCAs) -> None:
+        """Store the CAs, and publish their fingerprint. Leader only."""
+        self._bags.wrote_record |= self.set_secret(AUTHORITIES, authorities.to_secret())
+        self._publish_ca_state(authorities)
 
     def overlap(self, lasts: float) -> Overlap:
         """Return the period for which a replaced CA stays trusted.

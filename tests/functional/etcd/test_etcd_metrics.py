@@ -31,11 +31,16 @@ LATER = {
     "etcd_backup_last_error",
     "etcd_charm_status",
     "etcd_network_peer_round_trip_time_seconds_bucket",
+    "etcd_standby_export_outdated",
+    "etcd_standby_interval_seconds",
+    "etcd_standby_lag_seconds",
+    "etcd_standby_problem",
 }
 """Metrics that are absent at first.
 
 Each appears only after a failure, an archive upload, a copy to the secondary remote, etcd's first
-probe of a peer, or the charm's first report of the unit's status to the keeper.
+probe of a peer, or the charm's first report of the unit's status to the keeper. The last
+four appear only on a standby.
 """
 
 

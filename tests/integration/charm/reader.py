@@ -68,9 +68,12 @@ class Shell:
         eventually(lambda: re.search(pattern, self.run(commands, check=False)), 240, every=10)
 
 
-def follow(page: str, shell: Shell, cluster: Cluster) -> None:
-    """Run the blocks of a page."""
-    blocks = BLOCK.findall((DOCS / page).read_text())
+def follow(page: str, shell: Shell, cluster: Cluster, section: str = "") -> None:
+    """Run the blocks of a page, or only those between the heading `section` and the next."""
+    text = (DOCS / page).read_text()
+    if section:
+        text = text.partition(f"# {section}\n")[2].partition("\n##")[0]
+    blocks = BLOCK.findall(text)
     assert blocks
     for directive, argument, commands in blocks:
         match directive:

@@ -78,7 +78,7 @@ class Traffic:
             self._peers[peer.unit] = peer
             if known is not None:
                 continue
-            name = peer.unit.rpartition("/")[2]
+            name = peer.unit.removeprefix("etcd/").replace("/", "-")
             self._ask(f"pin{name}", peer.unit, PINNED_RATE)
             self._watch(f"watch{name}", peer.unit)
             self._run(clients.Prober(peer, self._credentials, self.record, 1.0).run, self._stop)

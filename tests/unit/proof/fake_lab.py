@@ -252,6 +252,10 @@ class Lab:
     def use_backups(self, address: str) -> None:
         assert self.units(), address
 
+    def deploy_standby(self, address: str) -> Cluster:
+        assert self.units(), address
+        return Cluster(self.juju)
+
     def share_machine(self, *units: str) -> None:
         assert set(units) <= set(self.juju.units)
 

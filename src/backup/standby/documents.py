@@ -1,0 +1,88 @@
+"""The two signed documents by which a primary and its standby talk through the remote."""
+
+from __future__ import annotations
+
+import dataclasses
+import time
+from typing import TYPE_CHECKING, Any
+
+from backup.catalog import manifest
+from backup.remote import error_map
+from backup.remote.error_map import RemoteError
+from machine import codec
+
+if TYPE_CHECKING:
+    from backup.catalog.signing import Keys
+    from backup.remote import rclone
+
+_FOLDER = "standby"
+
+
+@dataclasses.dataclass(frozen=True)
+class Notice:
+    """What the primary's backups cannot show. The primary writes it as `primary.json`.
+
+    Attributes:
+        export: the fingerprint that an export would have now.
+        token: the token of its current generation.
+        highest_revision: the revision at which its last restore or recovery started.
+    """
+
+    export: str = ""
+    token: str = ""
+    highest_revision: int = 0
+
+
+@dataclasses.dataclass(frozen=True)
+class Promotion:
+    """The order to the primary to stop. The promoted standby writes it as `promoted.json`."""
+
+    application: str
+    model: str
+    at: float
+
+
+_NOTICE, _PROMOTION = codec.Codec(Notice), codec.Codec(Promotion)
+
+
+class Documents:
+    """The documents in a primary's folder. Every method raises `RemoteError` if the remote fails.
+
+    `keys` are the primary's signing keys. A document without a valid signature counts as missing.
+    """
+
+    def __init__(self, remote: rclone.Remote, folder: str, keys: Keys) -> None:
+        self._remote = remote.child(folder).child(_FOLDER)
+        self._keys = keys
+
+    def read_notice(self) -> Notice | None:
+        """Return the primary's notice, or None if there is none."""
+        return self._read("primary", _NOTICE)
+
+    def write_notice(self, notice: Notice) -> None:
+        """Replace the primary's notice."""
+        self._write("primary", _NOTICE.to_object(notice))
+
+    def read_promotion(self) -> Promotion | None:
+        """Return the record of a promotion, or None if no standby was promoted."""
+        return self._read("promoted", _PROMOTION)
+
+    def write_promotion(self, promotion: Promotion) -> None:
+        """Record a promotion, which makes the primary stop."""
+        self._write("promoted", _PROMOTION.to_object(promotion))
+
+    def _read(self, kind: str, reader: codec.Codec[Any]) -> Any:
+        try:
+            data = self._remote.get_bytes(f"{kind}.json", manifest.MAX_BYTES)
+            document = manifest.load_document(data.decode())
+            return reader.read(document) if self._keys.verify(kind, document) else None
+        except RemoteError as error:
+            if error.kind is not error_map.Kind.NOT_FOUND:
+                raise
+        except ValueError:
+            pass
+        return None
+
+    def _write(self, kind: str, values: dict[str, Any]) -> None:
+        signed = self._keys.sign(kind, {"format": manifest.FORMAT, **values}, time.time())
+        self._remote.put_bytes(f"{kind}.json", manifest.dump_document(signed).encode())

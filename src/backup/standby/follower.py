@@ -1,0 +1,113 @@
+"""Brings a standby's mirror up to date, and proves that it can be restored. It only reads."""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import TYPE_CHECKING
+
+import errors
+from backup import create, verify
+from backup.catalog.repository import Catalog
+from backup.catalog.signing import Keys
+from backup.pitr.archive import Archive
+from backup.restore import fetch
+from backup.standby import survey as surveys
+from backup.standby.documents import Documents
+from backup.standby.mirror import Mirror
+from backup.standby.survey import Survey
+from machine import codec, files
+
+if TYPE_CHECKING:
+    import pathlib
+
+    from backup.catalog.manifest import Manifest
+    from backup.remote import rclone
+    from backup.standby.mirror import Point
+
+
+@dataclasses.dataclass(frozen=True)
+class Primary:
+    """What a standby needs in order to read its primary's folder. It holds secrets.
+
+    Attributes:
+        folder: the primary's folder on the remote.
+        keys: its signing keys.
+        interval: the seconds between its uploads to the archive.
+        export: the fingerprint of the export that these values come from.
+    """
+
+    folder: str
+    keys: Keys
+    interval: float
+    export: str = ""
+
+
+PRIMARY = codec.Codec(Primary)
+
+
+class Follower:
+    """Reads one primary's folder into the mirror in `workdir`.
+
+    Every method can raise `RemoteError`, `errors.EtcdError` and `OSError`.
+    """
+
+    def __init__(self, remote: rclone.Remote, primary: Primary, workdir: pathlib.Path) -> None:
+        self.primary = primary
+        self.mirror = Mirror(workdir)
+        self.documents = Documents(remote, primary.folder, primary.keys)
+        self._remote = remote
+        self._workdir = workdir
+
+    def survey(self, earlier: Survey | None = None, cache: pathlib.Path | None = None) -> Survey:
+        """Read the folder. With `earlier`, read only the archive again."""
+        primary = self.primary
+        found = earlier or Survey(
+            Catalog(self._remote, primary.folder, cache, primary.keys).read(),
+            self.documents.read_notice(),
+        )
+        if not (newest := surveys.newest_backups(found.listing)):
+            return found
+        segments = Archive(self._remote, primary.folder).list_segments(newest[0].cluster_id)
+        return dataclasses.replace(found, segments=segments)
+
+    def fetch_changes(self, survey: Survey) -> None:
+        """Download the signed segments that follow the mirror's backup. Skip damaged segments."""
+        point, held = self.mirror.point(), set(self.mirror.segments())
+        if point is None:
+            return
+        wanted = [
+            each
+            for each in survey.segments
+            if each.cluster_id == point.base.cluster_id
+            and each.last >= point.base.revision
+            and each not in held
+            and each.is_authentic(self.primary.keys)
+        ]
+        if not wanted:
+            return
+        if problem := files.space_problem(self._workdir, sum(each.size for each in wanted)):
+            raise errors.TargetError(problem)
+        with create.work_directory(self._workdir) as folder:
+            archive = Archive(self._remote, self.primary.folder)
+            for each in archive.download_intact(wanted, folder):
+                self.mirror.add_segment(each, folder / each.file)
+
+    def fetch_backup(self, manifest: Manifest) -> None:
+        """Download a backup and verify it in a temporary etcd. Only then replace the mirror's."""
+        source = fetch.source_of(self.primary.folder, manifest)
+        with create.work_directory(self._workdir) as folder:
+            path = fetch.fetch(source, folder / "fetched", self._remote).path
+            found = verify.verify_snapshot(path, folder / "proof", manifest)
+            comparable = manifest.hash and manifest.hash_compacted == found.compacted
+            if comparable and manifest.hash != found.hash:
+                raise verify.VerificationError("its data does not have the hash in its manifest")
+            path.chmod(0o600)
+            self.mirror.replace_backup(manifest, path)
+
+    def prove(self) -> Point:
+        """Rebuild the newest state and start a temporary etcd on it. Return that state."""
+        with create.work_directory(self._workdir) as folder:
+            point = self.mirror.build(folder / "snapshot.db")
+            expected = dataclasses.replace(point.base, revision=point.revision)
+            verify.verify_snapshot(folder / "snapshot.db", folder / "proof", expected)
+        return point

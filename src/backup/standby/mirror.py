@@ -1,0 +1,145 @@
+"""A standby's own copy of the primary's newest backup, and of the changes since.
+
+The keeper and the `promote` action use the folder at the same time. So every file is complete and
+checked before it is renamed into place, and files are deleted only under a lock.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import fcntl
+import sys
+from typing import TYPE_CHECKING
+
+import errors
+from backup.catalog import compression
+from backup.catalog.manifest import Manifest
+from backup.pitr import auth_history, rebuild, recovery_points
+from backup.pitr.archive import Segment
+from etcd.changelog import segment as segment_file
+from machine import files
+
+if TYPE_CHECKING:
+    import pathlib
+    from collections.abc import Generator
+
+FOLDER = "standby"
+"""The mirror's name in the keeper's working directory."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Point:
+    """The newest state that the mirror can rebuild.
+
+    Attributes:
+        base: the backup.
+        chain: the segments to replay onto it.
+        latest: the segments that end at `revision`, which includes those without changes.
+    """
+
+    base: Manifest
+    chain: tuple[Segment, ...] = ()
+    latest: tuple[Segment, ...] = ()
+
+    @property
+    def revision(self) -> int:
+        """The last revision."""
+        return self.chain[-1].last if self.chain else self.base.revision
+
+    @property
+    def at(self) -> float:
+        """The Unix time up to which every write is included, by the primary's clock."""
+        return max((self.base.taken_at, *(each.ended for each in self.latest)))
+
+
+class Mirror:
+    """The files `ID.db` and `ID.json` of a backup, and `CLUSTER/NAME.seg` of each segment."""
+
+    def __init__(self, workdir: pathlib.Path) -> None:
+        self.path = workdir / FOLDER
+
+    def segments(self) -> list[Segment]:
+        """Return the segments of all clusters."""
+        names = (f"{path.parent.name}/{path.name}" for path in self.path.glob("*/*.seg"))
+        return [each for name in names if (each := Segment.parse(name))]
+
+    def point(self) -> Point | None:
+        """Return the newest state, or None if there is no backup yet."""
+        found: list[Manifest] = []
+        for path in self.path.glob("*.json"):
+            with contextlib.suppress(FileNotFoundError, ValueError):
+                found.append(Manifest.from_json(path.read_text()))
+        if not found:
+            return None
+        base = max(found, key=lambda each: (each.revision, each.id))
+        own = [each for each in self.segments() if each.cluster_id == base.cluster_id]
+        point = Point(base, recovery_points.segment_chain(own, base.revision, sys.maxsize))
+        latest = sorted((s for s in own if s.last == point.revision), key=lambda s: s.ended)
+        return dataclasses.replace(point, latest=tuple(latest))
+
+    def add_segment(self, segment: Segment, checked: pathlib.Path) -> None:
+        """Move a downloaded segment into the mirror."""
+        target = self.path / segment.name
+        self.path.mkdir(mode=0o700, exist_ok=True)
+        target.parent.mkdir(mode=0o700, exist_ok=True)
+        files.fsync(checked)
+        checked.replace(target)
+
+    def replace_backup(self, manifest: Manifest, verified: pathlib.Path) -> None:
+        """Move a verified snapshot into the mirror, and delete what it makes unnecessary."""
+        files.fsync(verified)
+        with self._lock(fcntl.LOCK_EX):
+            files.rename(verified, self.path / f"{manifest.id}.db")
+            files.write(self.path / f"{manifest.id}.json", manifest.to_json(), 0o600)
+            # Manifests go first, so that none is ever left without its snapshot.
+            for path in (*self.path.glob("2*.json"), *self.path.glob("2*.db")):
+                if path.stem != manifest.id:
+                    path.unlink()
+            for each in self.segments():
+                if each.last < manifest.revision:  # A later cluster has higher revisions too.
+                    (self.path / each.name).unlink()
+
+    def auth_state(self, point: Point) -> tuple[bool, bool]:
+        """Return whether authentication is on at a point, and whether users changed before it."""
+        headers = [segment_file.read_header_at(self.path / s.name) for s in point.latest[-2:]]
+        revisions = (reading.auth_revision for each in headers for reading in each.auth)
+        changed = 0 < point.base.auth_revision < max(revisions, default=0)
+        return auth_history.last_enabled([point.base], headers), changed
+
+    def build(self, target: pathlib.Path) -> Point:
+        """Write a snapshot of the newest state to `target`, and return that state.
+
+        Raises:
+            errors.EtcdError: there is no backup, or a file is damaged. Such a file is deleted, so
+                that it is downloaded again.
+            RemoteError: the disk has too little space.
+        """
+        with self._lock(fcntl.LOCK_SH):
+            if (point := self.point()) is None:
+                raise errors.DataError("this unit has no verified backup of the primary yet")
+            base, paths = point.base, [self.path / each.name for each in point.chain]
+            if problem := files.space_problem(self.path, base.size):
+                raise errors.TargetError(problem)
+            target.unlink(missing_ok=True)
+            copied = compression.copy(self.path / f"{base.id}.db", target, base.size)
+            damaged = [
+                p for each, p in zip(point.chain, paths, strict=True) if not each.matches(p)
+            ]
+            damaged += [] if copied.sha256 == base.sha256 else [self.path / f"{base.id}.json"]
+            for path in damaged:
+                path.unlink(missing_ok=True)
+            if damaged:
+                raise errors.DataError(
+                    f"this unit's copy of {damaged[0].stem} was damaged, and is downloaded again"
+                )
+            if paths:
+                rebuild.roll_forward(target, base, point.revision, paths)
+        return point
+
+    @contextlib.contextmanager
+    def _lock(self, kind: int) -> Generator[None]:
+        self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with files.open_directory(self.path) as folder:
+            fcntl.flock(folder, kind)
+            yield

@@ -1,0 +1,86 @@
+"""What the remote holds of a primary, and how that compares with a standby's mirror. No I/O."""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import TYPE_CHECKING
+
+from backup.pitr import auth_history
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
+
+    from backup.catalog.listing import Listing
+    from backup.catalog.manifest import Manifest
+    from backup.pitr.archive import Segment
+    from backup.standby.documents import Notice
+    from backup.standby.mirror import Point
+
+
+def newest_backups(listing: Listing) -> list[Manifest]:
+    """Return the signed backups of the primary's current cluster, newest first.
+
+    Each restore starts far above all earlier revisions, so this needs no clock.
+    """
+    signed = sorted(listing.signed, key=lambda each: (each.revision, each.id), reverse=True)
+    return [each for each in signed if each.cluster_id == signed[0].cluster_id]
+
+
+@dataclasses.dataclass(frozen=True)
+class Survey:
+    """One reading of the primary's folder.
+
+    Attributes:
+        listing: the backups.
+        notice: the primary's notice, or None.
+        segments: all segments of its current cluster, whether or not they are signed.
+    """
+
+    listing: Listing
+    notice: Notice | None = None
+    segments: tuple[Segment, ...] = ()
+
+    @property
+    def last_written(self) -> float:
+        """The Unix time of the primary's last write to the remote, by its own clock."""
+        return max((self.listing.last_written, *(each.ended for each in self.segments)))
+
+    def wanted_backup(
+        self, point: Point | None, damaged: Collection[str], *, only_needed: bool = False
+    ) -> Manifest | None:
+        """Return the backup to download next, or None if the mirror has the best one.
+
+        A backup is needed if it has writes or users that `point` lacks. Any other is worth the
+        download once the primary has verified it, because it shortens the replay.
+        """
+        for each in newest_backups(self.listing):
+            if point and (each.revision, each.id) <= (point.base.revision, point.base.id):
+                return None
+            needed = (
+                point is None
+                or each.revision > point.revision
+                or auth_history.state_of(each) != auth_history.state_of(point.base)
+            )
+            if each.id not in damaged and (needed or (each.verified_at and not only_needed)):
+                return each
+        return None
+
+    def shortfall(self, point: Point) -> str:
+        """Return why `point` is not the newest state that the remote shows, or ""."""
+        listing, newest = self.listing, next(iter(newest_backups(self.listing)), point.base)
+        notice = self.notice
+        if notice and notice.highest_revision > newest.revision and notice.token != newest.token:
+            return "the primary was restored or recovered, and has no backup of its new data yet"
+        if newest.cluster_id != point.base.cluster_id and newest.revision > point.revision:
+            return "the primary was restored or recovered, and this unit lacks its new data"
+        unsigned = [m.revision for m in listing.manifests if m.id not in listing.authentic]
+        unreadable = (int(name.split("-")[2][1:]) for name in listing.unreadable)
+        last = max((newest.revision, *unreadable, *(each.last for each in self.segments)))
+        if max(unsigned, default=0) > max(last, point.revision):
+            return "the newest backup is not signed by a key in the export. Export again"
+        if last > point.revision:
+            return (
+                f"revisions {point.revision + 1} to {last} cannot be restored, because a backup "
+                "or a segment of the archive is missing, damaged or not signed"
+            )
+        return ""

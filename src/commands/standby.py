@@ -1,0 +1,218 @@
+"""The actions for a standby at a second site: `export-credentials` and `promote`."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import time
+from typing import TYPE_CHECKING, Any
+
+import ops
+
+import errors
+from backup.catalog import listing, manifest
+from backup.pitr import auth_history
+from backup.remote.error_map import RemoteError
+from backup.standby.documents import Promotion
+from backup.standby.follower import Follower
+from backup.standby.status import Status
+from cluster.access.model import ROLE_PREFIX
+from cluster.analysis import revision_bump
+from commands import registry
+from commands.action_base import ActionHost, RefusedError
+from etcd.offline import snapshot
+from etcd.storage import bbolt
+from hook.backups import restore
+from hook.backups.manager import EXPORT_KEY
+from hook.reconcile import fast_path
+from hook.standby import export as exports
+
+if TYPE_CHECKING:
+    import pathlib
+
+    from backup.standby.mirror import Point
+    from backup.standby.survey import Survey
+    from cluster.model.generation import Generation
+    from hook.context.unit import Node
+
+ALIVE_PERIOD = 180.0
+"""Seconds, plus one archive interval, within which a running primary writes something."""
+_USERS_CHANGED = (
+    "users or roles changed after the primary's last backup, and those changes will be lost"
+)
+_OUTDATED = (
+    "the export is out of date. Recent revocations will be lost, and if the primary has replaced "
+    "its client CA, clients will need new certificates"
+)
+
+
+@registry.action("export-credentials")
+def _export_credentials(host: ActionHost) -> dict[str, Any]:
+    host.require_leader()
+    node, backups = host.node, host.charm.build_backups(host.node)
+    settings, record = node.settings, node.peers.generation()
+    if record is None or not record.confirmed or node.takeover:
+        raise RefusedError("This application has no cluster of its own yet. Nothing was exported")
+    if backups.refusal:
+        raise RefusedError(f"Nothing was exported, because {backups.refusal}")
+    if not (settings.archive and settings.archive_interval and settings.backup_interval):
+        raise RefusedError(
+            "A standby needs scheduled backups and the archive. Nothing was exported. Check "
+            f"backup-interval, and run `juju config {node.application} archive=true`"
+        )
+    export = exports.build(node, backups.folder)
+    node.peers.set_secret(exports.SECRET, {"export": export.to_text()})
+    node.peers.set_state(EXPORT_KEY, export.fingerprint)
+    fast_path.invalidate()
+    node.schedule_reconcile_exactly(0)  # Juju sends the leader no event for its own write.
+    secret = host.charm.model.get_secret(label=exports.SECRET).get_info().id
+    short = secret.rpartition("/")[2].removeprefix("secret:")
+    return {
+        "secret-id": short,
+        "folder": export.folder,
+        "copy": {"cmd": f"(umask 077; juju show-secret {short} --reveal > etcd-export.txt)"},
+    }
+
+
+@dataclasses.dataclass(frozen=True)
+class _Preview:
+    """What a promotion would do now.
+
+    Attributes:
+        point: the state that it would restore.
+        highest_revision: the highest revision of the primary that is known.
+        obstacles: the reasons to refuse unless the operator forces the promotion.
+        warnings: what else the operator should know.
+    """
+
+    point: Point
+    highest_revision: int
+    obstacles: list[str]
+    warnings: list[str]
+
+
+@registry.action("promote")
+def _promote(host: ActionHost, confirm: bool, force: bool, rehearsal: bool) -> dict[str, Any]:
+    host.require_leader()
+    node, backups = host.node, host.charm.build_backups(host.node)
+    if not node.is_standby or node.peers.proposal() is not None:
+        raise RefusedError(
+            "This application is not a standby, or is being promoted already. Nothing was changed"
+        )
+    export = exports.read(host.charm.model, node)
+    follower = Follower(backups.remote(), export.primary, backups.workdir)
+    with node.peers.tracking_leadership():
+        preview = _preview(follower, rehearsal=rehearsal)
+        if not confirm:
+            return _preview_results(node, preview, rehearsal=rehearsal)
+        if preview.obstacles and not force:
+            raise RefusedError(
+                f"Not promoted: {'; '.join(preview.obstacles)}. Nothing was changed. To promote "
+                "anyway, add force=true"
+            )
+        path = follower.mirror.path / "promoted.snapshot"
+        preview = dataclasses.replace(preview, point=follower.mirror.build(path))
+        proposal = _build_proposal(node, follower, preview, path)
+        restore.start_share(node, proposal)
+        exports.adopt(node, export, _charm_users(path))
+        fenced = "no, because this is a rehearsal" if rehearsal else _fence(node, follower)
+    fast_path.invalidate()
+    node.peers.set_proposal(proposal)
+    node.peers.set_state("withdrawn", "")
+    host.charm.unit.status = ops.MaintenanceStatus("Preparing the promotion")
+    return {
+        **_describe(preview),
+        "first-revision": str(proposal.detail.first_revision),
+        "fenced": fenced,
+        "message": "The promotion has started. Follow the progress with juju status",
+    }
+
+
+def _preview(follower: Follower, *, rehearsal: bool) -> _Preview:
+    """Bring this unit's mirror up to date if the remote responds, and judge the result."""
+    status, survey, obstacles = Status.read(), None, list[str]()
+    try:
+        survey = follower.survey()
+        _catch_up(follower, survey)
+    except RemoteError as error:
+        obstacles.append(f"the remote cannot be read, so it may hold newer writes: {error}")
+    if (point := follower.mirror.point()) is None:
+        why = "; ".join(obstacles) or status.problem(time.time()) or "see juju status"
+        raise RefusedError(f"This unit has no verified backup yet: {why}. Nothing was changed")
+    warnings = [_USERS_CHANGED] if follower.mirror.auth_state(point)[1] else []
+    highest, seen_at = max(point.revision, point.base.highest_revision), status.primary_seen_at
+    outdated, shortfall = status.export_outdated, status.shortfall
+    if survey is not None:
+        notice, shortfall = survey.notice, survey.shortfall(point)
+        noticed = notice.highest_revision if notice else 0
+        highest = max(highest, noticed, survey.listing.highest_revision)
+        seen_at = max(seen_at, survey.last_written)
+        outdated = notice is not None and notice.export != follower.primary.export
+    silence = max(time.time() - seen_at, 0.0)
+    if silence < ALIVE_PERIOD + follower.primary.interval and not rehearsal:
+        ago = listing.format_duration(silence)
+        obstacles.append(f"the primary may be running: it wrote to the remote {ago} ago")
+    obstacles += filter(None, [shortfall])
+    return _Preview(point, highest, obstacles, [*warnings, *([_OUTDATED] if outdated else [])])
+
+
+def _catch_up(follower: Follower, survey: Survey) -> None:
+    """Fetch the newest changes, and a newer backup only if the changes are not enough."""
+    follower.fetch_changes(survey)
+    if wanted := survey.wanted_backup(follower.mirror.point(), (), only_needed=True):
+        # If the backup is damaged, `Survey.shortfall` reports what is lost without it.
+        with contextlib.suppress(RemoteError, errors.EtcdError):
+            follower.fetch_backup(wanted)
+        follower.fetch_changes(survey)
+
+
+def _build_proposal(
+    node: Node, follower: Follower, preview: _Preview, path: pathlib.Path
+) -> Generation:
+    """Check the rebuilt snapshot, and return the generation that restores it."""
+    info = snapshot.verify(path, empty=True)
+    restore.check_quota(node, snapshot.database_size(path))
+    detail = restore.file_detail(node, str(path), info)
+    if follower.mirror.auth_state(preview.point)[0]:
+        extra_state = auth_history.with_authentication(detail.extra_state)
+        detail = dataclasses.replace(detail, extra_state=extra_state)
+    # The second margin covers a restore of the primary that left no trace on the remote.
+    highest = max(preview.highest_revision, info.revision) + revision_bump.MARGIN
+    return restore.build_proposal(node, dataclasses.replace(detail, first_revision=highest))
+
+
+def _charm_users(path: pathlib.Path) -> list[str]:
+    """Return the users in a snapshot that a charm created. Each has a role with its name."""
+    with bbolt.File(path) as file:
+        roles = [name.decode(errors="replace") for name in file.rows(b"authRoles")]
+    return [role.removeprefix(ROLE_PREFIX) for role in roles if role.startswith(ROLE_PREFIX)]
+
+
+def _fence(node: Node, follower: Follower) -> str:
+    """Order the primary to stop, and return the result for the operator."""
+    application, model, _ = node.peers.identity
+    try:
+        follower.documents.write_promotion(Promotion(application, model, float(int(time.time()))))
+    except RemoteError as error:
+        return f"no. Keep the primary's machines off, because it would serve clients: {error}"
+    return "yes. The primary stops as soon as it can read the remote"
+
+
+def _describe(preview: _Preview) -> dict[str, Any]:
+    point, at = preview.point, manifest.format_time(preview.point.at)
+    results = {
+        "backup-id": point.base.id,
+        "revision": str(point.revision),
+        "restorable-to": at,
+        "lost": f"any write that the primary accepted after {at}",
+        "obstacles": "\n".join(preview.obstacles) or "none",
+    }
+    return results | ({"warning": "\n".join(preview.warnings)} if preview.warnings else {})
+
+
+def _preview_results(node: Node, preview: _Preview, *, rehearsal: bool) -> dict[str, Any]:
+    flags = (
+        "rehearsal=true " * rehearsal + "confirm=true" + " force=true" * bool(preview.obstacles)
+    )
+    run = f"juju run {node.application}/leader promote {flags} --wait=1h"
+    return {**_describe(preview), "message": "nothing was changed", "run": run}

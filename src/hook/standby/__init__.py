@@ -1,0 +1,1 @@
+"""The part of a hook that concerns a standby, or a primary that has one."""

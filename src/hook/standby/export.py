@@ -1,0 +1,169 @@
+"""The export: what a standby needs to verify its primary's backups and to serve its clients."""
+
+from __future__ import annotations
+
+import base64
+import dataclasses
+import hashlib
+import re
+import time
+import zlib
+from typing import TYPE_CHECKING
+
+import msgspec
+import ops
+
+import errors
+from backup import keeper_files
+from backup.catalog.signing import Keys
+from backup.standby.follower import Primary
+from hook.access import passwords
+from hook.access import record as access_record
+from hook.certificates import operator_clients
+from hook.context import deployment
+from relations.peer.schema import PeerError
+from tls import issued, revocation
+from tls.ca import ClusterCAs
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from hook.context.unit import Node
+
+OPTION = "standby-of"
+SECRET = "standby-export"  # noqa: S105 - the label of the primary's secret
+_PREFIX = "etcd-export-1:"
+_TEXT = re.compile(rf"{_PREFIX}([A-Za-z0-9_=-]+)")
+_MAX_BYTES = 16 << 20
+
+
+class ExportError(errors.Error):
+    """The option `standby-of` names no usable export."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Export:
+    """The content of an export. Its field names are storage keys.
+
+    Attributes:
+        folder: the primary's folder on the remote.
+        interval: the seconds between its uploads to the archive.
+        keys: the keys that sign its backups.
+        client_ca: its client CA with the private key, as in `ClusterCAs.to_secret`.
+        issued: the client certificates that its operators have issued; see `tls.issued`.
+        revoked: its revoked serial numbers; see `tls.revocation`.
+        passwords: the passwords of its JSON gateway clients, by user.
+        managed_since: see `AccessRecord`.
+        released: see `AccessRecord`.
+        common_name: the default name of its client certificates.
+    """
+
+    folder: str
+    interval: float
+    keys: Keys = dataclasses.field(repr=False)
+    client_ca: dict[str, str] = dataclasses.field(repr=False)
+    issued: str
+    revoked: str
+    passwords: dict[str, str] = dataclasses.field(repr=False)
+    managed_since: float
+    released: dict[str, float]
+    common_name: str
+
+    @property
+    def primary(self) -> Primary:
+        """The part that the keeper of a standby needs."""
+        return Primary(self.folder, self.keys, self.interval, self.fingerprint)
+
+    @property
+    def fingerprint(self) -> str:
+        """A hash that changes with the content, and reveals nothing of it."""
+        return hashlib.sha256(msgspec.json.encode(self, order="sorted")).hexdigest()[:16]
+
+    def to_text(self) -> str:
+        """Return the export as one word, which survives being copied through YAML or JSON."""
+        packed = zlib.compress(msgspec.json.encode(self, order="sorted"))
+        return _PREFIX + base64.urlsafe_b64encode(packed).decode()
+
+    @classmethod
+    def from_text(cls, text: str) -> Export:
+        """Find the output of `to_text` in a text. Raise ValueError if it is missing or damaged."""
+        if (found := _TEXT.search(text)) is None:
+            raise ValueError("it holds no export")
+        unpacker = zlib.decompressobj()
+        try:
+            content = unpacker.decompress(base64.urlsafe_b64decode(found[1]), _MAX_BYTES)
+            if unpacker.eof:
+                return msgspec.json.decode(content, type=cls)
+        except (ValueError, zlib.error, msgspec.DecodeError):
+            pass  # The error's text could quote a secret.
+        raise ValueError("its export is incomplete or damaged")
+
+
+def build(node: Node, folder: str) -> Export:
+    """On the leader of a primary, return what an export holds now."""
+    peers, record = node.peers, access_record.read_record(node.peers)
+    if (authorities := peers.authorities()) is None:
+        raise PeerError("Juju does not find the secret with the cluster's CAs")
+    return Export(
+        folder=folder,
+        interval=node.settings.archive_interval,
+        keys=peers.ensure_backup_keys(keeper_files.read_keys()),
+        client_ca={k: v for k, v in authorities.to_secret().items() if k.startswith("client-")},
+        issued=issued.to_text(operator_clients.issued_certificates(node)),
+        revoked=peers.revoked(),
+        passwords=passwords.read_passwords(peers),
+        managed_since=record.managed_since,
+        released=dict(record.released),
+        common_name=deployment.default_common_name(peers),
+    )
+
+
+def read(model: ops.Model, node: Node) -> Export:
+    """On a standby, return the export in the secret that the option names.
+
+    Raises:
+        ExportError: the secret cannot be read, or holds no export.
+    """
+    uri = str(node.options.get(OPTION))
+    try:
+        content = model.get_secret(id=uri).get_content(refresh=True)
+    except (ops.SecretNotFoundError, ops.ModelError) as error:
+        grant = f"juju grant-secret {uri} {node.application}"
+        raise ExportError(f"the secret in {OPTION} cannot be read. Run `{grant}`") from error
+    try:
+        return Export.from_text("\n".join(content.values()))
+    except ValueError as error:
+        raise ExportError(
+            f"the secret in {OPTION} is unusable: {error}. Run export-credentials on the primary"
+        ) from error
+
+
+def adopt(node: Node, export: Export, users: Iterable[str]) -> None:
+    """On the leader of a standby, take over the primary's client CA and its records of clients.
+
+    The peer CA stays the standby's own, so no old member can ever join the new cluster.
+
+    Args:
+        node: this unit.
+        export: the primary's export.
+        users: the etcd users that the primary's charm created. Those that the export does not
+            explain belong to its relations or to newer certificates, and must not be deleted.
+    """
+    peers = node.peers
+    if (own := peers.authorities()) is None:
+        raise PeerError("Juju does not find the secret with the cluster's CAs")
+    peer_ca = {k: v for k, v in own.to_secret().items() if k.startswith("peer-")}
+    peers.replace_authorities(ClusterCAs.from_secret(peer_ca | export.client_ca))
+    peers.record_client_certificates(export.issued)
+    operator_clients.add_revoked_serials(node, revocation.parse_revoked_serials(export.revoked))
+    if export.passwords:
+        passwords.write_passwords(peers, export.passwords)
+    deployment.set_default_common_name(peers, export.common_name)
+    explained = {each.name for each in issued.unexpired([export.issued], time.time())}
+    record = dataclasses.replace(
+        access_record.read_record(peers),
+        managed_since=export.managed_since,
+        released=export.released,
+        inherited=tuple(sorted(set(users) - explained)),
+    )
+    access_record.write_record(peers, record)

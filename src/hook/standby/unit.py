@@ -1,0 +1,69 @@
+"""Configures the keeper for a standby or its primary, and chooses a standby's status."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+from backup import keeper_files
+from backup.standby import follower
+from backup.standby.mirror import Mirror
+from backup.standby.status import Status
+from hook.backups.manager import EXPORT_KEY, Problem
+from hook.standby import export
+from machine import files
+
+if TYPE_CHECKING:
+    import ops
+
+    from hook.backups.manager import Backups
+    from hook.context.unit import Node
+
+READY, WAITING, BLOCKED = "standby", "standby-waiting", "standby-blocked"
+"""The reason keys of a standby's status."""
+
+
+def configure(model: ops.Model, node: Node, backups: Backups) -> Problem | None:
+    """Tell a standby's keeper which primary to follow. On a primary, publish what has changed.
+
+    Raises:
+        OSError: a file cannot be written.
+    """
+    if node.peers.is_leader() and node.peers.state().get(EXPORT_KEY):
+        node.peers.set_state(EXPORT_KEY, export.build(node, backups.folder).fingerprint)
+    if not node.is_standby:
+        _remove_files(node, backups)
+        return None
+    try:
+        primary = export.read(model, node).primary
+    except export.ExportError as error:  # The keeper continues with the previous export.
+        return Problem(f"Standby: {error}", reason=BLOCKED)
+    before = files.read_or_empty(keeper_files.STANDBY)
+    if before and follower.PRIMARY.read_json(before).folder != primary.folder:
+        return Problem(
+            f"Standby: the export in {export.OPTION} is from another primary. Still following the "
+            "first. For another primary, deploy another application",
+            reason=BLOCKED,
+        )
+    files.ensure_dir(keeper_files.STANDBY.parent)
+    files.write(keeper_files.STANDBY, follower.PRIMARY.to_json(primary), 0o600)
+    return Problem(f"Standby: {backups.refusal}", reason=BLOCKED) if backups.refusal else None
+
+
+def _remove_files(node: Node, backups: Backups) -> None:
+    """End the keeper's work as a standby. Keep the mirror until the promotion is confirmed."""
+    keeper_files.STANDBY.unlink(missing_ok=True)
+    record = node.peers.generation()
+    if record is not None and record.confirmed:
+        keeper_files.STANDBY_STATUS.unlink(missing_ok=True)
+        files.remove(Mirror(backups.workdir).path)
+
+
+def describe(found: Status, now: float = 0.0) -> tuple[str, str]:
+    """Return the reason key and the message of a standby unit's status."""
+    now = now or time.time()
+    problem = found.problem(now)
+    outdated = "the export is out of date. Run export-credentials on the primary"
+    parts = (problem, found.summary(now), outdated if found.export_outdated else "")
+    reason = BLOCKED if problem else READY if found.backup and found.proven_at else WAITING
+    return reason, f"Standby: {'; '.join(filter(None, parts))}"

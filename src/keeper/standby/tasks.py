@@ -1,0 +1,162 @@
+"""The two tasks that keep a standby unit current. Both do nothing on any other unit.
+
+`follow_archive` runs every few seconds. `follow_backups` can take hours, so it has its own thread.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import math
+import pathlib
+import threading
+import time
+from typing import TYPE_CHECKING, Any
+
+import errors
+from backup import keeper_files
+from backup.remote.error_map import RemoteError
+from backup.standby import follower as followers
+from backup.standby import status as statuses
+from backup.standby.follower import Follower
+from backup.standby.status import Status
+from keeper.backups import verifier
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from backup.standby.survey import Survey
+
+_IDLE = 5.0  # seconds between checks while there is nothing to do
+_LIST_INTERVAL = 60.0  # seconds between listings of the backups
+_RETRY = (30.0, 3600.0)  # seconds before a failed download or proof is repeated: first, maximum
+_ERRORS = (RemoteError, errors.EtcdError, OSError)
+
+
+class StandbyTasks:
+    """Follows the primary that `keeper_files.STANDBY` names, and writes the standby's status."""
+
+    def __init__(
+        self,
+        trigger_hook: Callable[[], object],
+        config: pathlib.Path = keeper_files.CONFIG,
+        status: pathlib.Path = keeper_files.STANDBY_STATUS,
+    ) -> None:
+        self._trigger_hook = trigger_hook
+        self._config = config
+        self._status_file = status
+        self._lock = threading.Lock()
+        self._survey: Survey | None = None
+        self._listed_at = self._retry_at = -math.inf
+        self._retry_delay = _RETRY[0]
+        self._damaged: set[str] = set()
+        self._shortfall = ""
+        self._reported: object = None
+        self.status = Status.read(status)
+
+    def _follower(self) -> Follower | None:
+        """Return a follower for the current configuration, or None if this is no standby."""
+        with contextlib.suppress(ValueError, FileNotFoundError, RemoteError):
+            text = self._config.with_name(keeper_files.STANDBY.name).read_text()
+            config = keeper_files.Config.read(self._config)
+            primary = followers.PRIMARY.read_json(text)
+            return Follower(config.root(), primary, pathlib.Path(config.workdir))
+        return None
+
+    def follow_archive(self) -> float:
+        """Download the newest changes, and return the seconds until the next call."""
+        if (follower := self._follower()) is None:
+            return _IDLE
+        began, earlier = time.monotonic(), self._survey
+        # A shortfall usually ends with a new backup, so look for one more often then.
+        period = _LIST_INTERVAL if self.status.backup and not self._shortfall else _IDLE
+        in_full = began - self._listed_at >= period
+        try:
+            cache = self._status_file.with_name(keeper_files.MANIFEST_CACHE.name)
+            self._survey = survey = follower.survey(None if in_full else earlier, cache)
+            follower.fetch_changes(survey)
+        except _ERRORS as error:
+            self._listed_at = -math.inf
+            self._update(remote_error=str(error))
+        else:
+            self._listed_at = began if in_full else self._listed_at
+            self._report(follower, survey, earlier)
+        # A long archive takes long to list. Spend at most half of the time on that.
+        taken = time.monotonic() - began
+        return max(min(follower.primary.interval / 2, _LIST_INTERVAL) - taken, taken)
+
+    def _report(self, follower: Follower, survey: Survey, earlier: Survey | None) -> None:
+        point, notice, primary = follower.mirror.point(), survey.notice, follower.primary
+        shortfall = survey.shortfall(point) if point else ""
+        if point is None and not survey.listing.signed:
+            shortfall = f"the folder {primary.folder} has no backup signed by the primary"
+        # Segments can arrive out of order, so one poll is not enough to report a gap.
+        before, self._shortfall = self._shortfall, shortfall
+        wrote = earlier is not None and survey.last_written > earlier.last_written
+        self._update(
+            interval=primary.interval,
+            backup=point.base.id if point else "",
+            revision=point.revision if point else 0,
+            restorable_at=point.at if point else 0.0,
+            primary_seen_at=time.time() if wrote else self.status.primary_seen_at,
+            remote_error="",
+            shortfall=before and shortfall,
+            export_outdated=notice is not None and notice.export != primary.export,
+        )
+
+    def follow_backups(self) -> float:
+        """Fetch a newer backup and prove the newest state, if either is due."""
+        follower, survey = self._follower(), self._survey
+        if follower is None or survey is None or time.monotonic() < self._retry_at:
+            return _IDLE
+        fetched = self._fetch_backup(follower, survey)
+        due = abs(time.time() - self.status.proven_at) >= statuses.PROOF_INTERVAL
+        if (fetched or due or self.status.proof_error) and follower.mirror.point():
+            self._prove(follower, survey)
+        return _IDLE
+
+    def _fetch_backup(self, follower: Follower, survey: Survey) -> bool:
+        """Download the wanted backup, and return whether the mirror has a new one."""
+        wanted = survey.wanted_backup(follower.mirror.point(), self._damaged)
+        if wanted is None:
+            return False
+        try:
+            follower.fetch_backup(wanted)
+        except _ERRORS as error:
+            if verifier.is_backup_at_fault(error):
+                self._damaged.add(wanted.id)
+            else:
+                self._back_off()
+            self._update(backup_error=f"cannot use backup {wanted.id}: {error}")
+            return False
+        if all(wanted.id > each for each in self._damaged):
+            self._update(backup_error="")
+        return True
+
+    def _prove(self, follower: Follower, survey: Survey) -> None:
+        with contextlib.suppress(*_ERRORS):  # `follow_archive` reports such an error.
+            follower.fetch_changes(survey)
+        try:
+            follower.prove()
+        except _ERRORS as error:
+            self._back_off()
+            self._update(proof_error=str(error))
+        else:
+            self._retry_delay = _RETRY[0]
+            self._update(proof_error="", proven_at=time.time())
+
+    def _back_off(self) -> None:
+        self._retry_at = time.monotonic() + self._retry_delay
+        self._retry_delay = min(2 * self._retry_delay, _RETRY[1])
+
+    def _update(self, **changes: Any) -> None:
+        """Write the status, and trigger a hook if the unit's Juju status must change."""
+        with self._lock:
+            self.status = status = dataclasses.replace(self.status, **changes)
+            keeper_files.write(self._status_file, status.to_json())
+            # The first word tells the kinds of problem apart, and contains no changing number.
+            kind = status.problem(time.time()).partition(" ")[0]
+            state = (kind, bool(status.backup), bool(status.proven_at), status.export_outdated)
+            if state != self._reported:
+                self._reported = state
+                self._trigger_hook()

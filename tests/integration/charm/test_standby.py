@@ -1,0 +1,168 @@
+"""The guide to a standby works as it is written. The tests continue each other, in order."""
+
+from __future__ import annotations
+
+import pathlib
+import re
+import time
+
+import bucket
+import jubilant
+import load
+import pytest
+from cluster_under_test import ETCDCTL, Cluster, eventually
+from reader import Shell, follow
+
+import errors
+from etcd.client.api import Client
+from minijuju.testing import entering
+from tls.pem_files import TLSFiles
+
+GUIDE = "how-to/standby.md"
+INTERVAL = 10  # the default of `archive-interval`, in seconds
+READ_ONLY_PORT = 9001
+pytestmark = pytest.mark.minijuju
+
+
+class Sites:
+    """A primary with authentication and a limited client, and an empty second model."""
+
+    def __init__(self, first, second, charm: pathlib.Path, home: pathlib.Path):
+        self.store, self.address = bucket.serve(first)
+        first.deploy(charm, "etcd", config={"authentication": True})
+        bucket.use(first, self.address)
+        self.primary, self.standby = Cluster(first).wait_healthy(1), Cluster(second, "standby")
+        self.shell = Shell(first, home, charm)
+        self.shell.run(f"first={first.model} second={second.model}")
+        self.home = home
+        self.shop = self.certificate("shop", prefix="/shop/")
+        self.admin = self.certificate("admin")
+        with Client(self.primary.endpoints(), self.shop) as client:
+            self.first_revision = client.put("/shop/kept", "yes")
+
+    def certificate(self, name: str, **params: object) -> TLSFiles:
+        (self.home / name).mkdir()
+        at = next(self.primary.credentials(self.home / name, name, **params).rglob("ca.crt"))
+        return TLSFiles(at, at.with_name("client.crt"), at.with_name("client.key"))
+
+    def follow(self, *sections: str) -> None:
+        for section in sections:
+            follow(GUIDE, self.shell, self.primary, section)
+
+    def stored_files(self) -> str:
+        return self.primary.juju.ssh(self.store, f"sudo find {bucket.FOLDER} -type f")
+
+    def assert_serves_old_client(self, cluster: Cluster) -> None:
+        with Client(cluster.endpoints(), self.shop, timeout=20) as client:
+            assert [kv.value for kv in client.get_prefix("/shop/kept")] == [b"yes"]
+            client.put("/shop/new", "1")
+            with pytest.raises(errors.RefusedError, match="permission denied"):
+                client.put("/other", "1")
+
+
+@pytest.fixture(scope="module")
+def sites(juju, etcd_charm, tmp_path_factory):
+    with jubilant.temp_model() as second:
+        second.wait_timeout = 300
+        entering.admit(second, True)
+        yield Sites(juju, second, etcd_charm, tmp_path_factory.mktemp("reader"))
+        assert Cluster(second, "standby").failed_hooks() == []
+
+
+def test_standby_proves_itself_and_serves_nobody(sites: Sites):
+    assert "archive=true" in sites.primary.refusal("export-credentials")
+    sites.follow("Export the credentials", "Deploy the standby")
+    bucket.use(sites.standby.juju, sites.address, "standby")
+    sites.standby.juju.config("standby", {"archive": True, "authentication": True})
+    sites.follow("Check the standby")
+    assert set(sites.standby.everywhere("systemctl is-active etcd || true").values()) == {
+        "inactive"
+    }
+    assert "promote" in sites.standby.refusal("restore", backup_id="latest")
+    assert "/standby/snapshots" not in sites.stored_files()
+    for juju in (sites.primary.juju, sites.standby.juju):
+        assert "etcd-export-1:" not in juju.debug_log()
+
+
+def test_lag_stays_below_three_intervals(sites: Sites):
+    metrics = "curl -sk https://127.0.0.1:2381/metrics http://127.0.0.1:2381/metrics || true"
+
+    def lag() -> float:
+        text = sites.standby.shell("standby/1", metrics)
+        return float(re.findall(r"^etcd_standby_lag_seconds (\S+)", text, re.MULTILINE)[0])
+
+    with load.Load(sites.primary.endpoints(), sites.admin):
+        eventually(lambda: lag() < 2 * INTERVAL)
+        lags = [time.sleep(1) or lag() for _ in range(4 * INTERVAL)]
+    print(f"highest lag: {max(lags):.1f} s")
+    assert max(lags) < 3 * INTERVAL
+
+
+def test_outdated_export_is_reported(sites: Sites):
+    sites.certificate("late")
+    sites.standby.says("standby/0", "the export is out of date")
+    sites.follow("Export the credentials", "Keep the export current")
+    units = sites.standby.units
+    eventually(lambda: all("export" not in u.workload_status.message for u in units().values()))
+
+
+def test_rehearsal_leaves_the_primary_alone(sites: Sites):
+    sites.primary.juju.ssh(
+        sites.store,
+        "sudo systemd-run --quiet /tmp/rclone serve s3 --read-only --dir-cache-time=1s "
+        f"--auth-key ACCESSKEY,SECRETKEY --addr :{READ_ONLY_PORT} {bucket.ROOT}",
+    )
+    rehearsal = Cluster(sites.standby.juju, "rehearsal")
+    sites.follow("Rehearse")
+    bucket.use(rehearsal.juju, sites.address, "rehearsal", READ_ONLY_PORT)
+    rehearsal.says("rehearsal/0", "proven at")
+    sites.follow("Promote the rehearsal")
+    sites.assert_serves_old_client(rehearsal.wait_healthy(1))
+    sites.follow("End the rehearsal")
+    assert not re.search("promoted|rehearsal", sites.stored_files())
+    assert sites.primary.serves("etcd/0")
+
+
+def test_promotion_keeps_clients_and_archived_writes(sites: Sites):
+    primary, standby = sites.primary, sites.standby
+    with load.Load(primary.endpoints(), sites.admin) as writes:
+        time.sleep(2 * INTERVAL)
+        assert "the primary may be running" in standby.refusal("promote", confirm=True)
+        primary.kill("etcd/0")
+    archived = max(map(int, re.findall(r"/\d+-(\d+)-[^/]*\.seg", sites.stored_files())))
+    assert archived > writes.writes[0].revision
+    sites.follow("Promote")
+    standby.wait_healthy(3)
+    assert writes.survived(archived, standby.endpoints()) == archived
+    sites.assert_serves_old_client(standby)
+    last = max(writes.writes).revision
+    assert standby.status("standby/1")["header"]["revision"] > last
+    watch = f"timeout 20 {ETCDCTL} watch --prefix / --rev={last + 1} 2>&1"
+    assert "compacted" in standby.shell("standby/1", watch, ok=False)
+    assert "not a standby" in standby.refusal("promote", confirm=True)
+    eventually(lambda: "/standby/snapshots" in sites.stored_files(), every=5)
+
+
+def test_primary_stops_when_it_returns(sites: Sites):
+    sites.primary.start("etcd/0")
+    sites.primary.says("etcd/0", "was promoted")
+    sites.primary.shell("etcd/0", "systemctl start etcd", ok=False)
+    assert not sites.primary.serves("etcd/0")
+
+
+def test_going_back_stops_the_running_cluster(sites: Sites, etcd_charm: pathlib.Path):
+    away, home = sites.standby, Cluster(sites.primary.juju, "home")
+    secret = away.run("export-credentials").results["secret-id"]
+    shown = away.juju.cli("show-secret", secret, "--reveal", "--format=json")
+    export = home.juju.add_secret("export", {"export": shown})
+    home.juju.deploy(etcd_charm, "home", config={"standby-of": str(export)})
+    home.juju.grant_secret(export, "home")
+    bucket.use(home.juju, sites.address, "home")
+    home.says("home/0", "proven at")
+    revision = away.status("standby/0")["header"]["revision"]
+    assert home.run("promote", confirm=True, force=True).results["fenced"].startswith("yes")
+    sites.assert_serves_old_client(home.wait_healthy(1))
+    assert home.status("home/0")["header"]["revision"] > revision
+    for unit in away.units():
+        away.says(unit, "was promoted")
+        assert not away.serves(unit)
