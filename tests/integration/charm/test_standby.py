@@ -85,7 +85,11 @@ def test_standby_proves_itself_and_serves_nobody(sites: Sites):
 
 
 def test_lag_stays_below_three_intervals(sites: Sites):
-    metrics = "curl -sk https://127.0.0.1:2381/metrics http://127.0.0.1:2381/metrics || true"
+    metrics = (
+        "python3 -c 'import ssl, urllib.request as u; print(u.urlopen("
+        '"https://127.0.0.1:2381/metrics", context=ssl._create_unverified_context())'
+        ".read().decode())'"
+    )
 
     def lag() -> float:
         text = sites.standby.shell("standby/1", metrics)
