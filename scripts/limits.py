@@ -107,6 +107,11 @@ def disk_space() -> Rows:
             f"{preconditions.DISK_COPIES} times the database, plus room for the write-ahead log",
         ),
         (
+            "A standby",
+            "Three times the database, plus the changes since the last backup. A promotion needs "
+            "one more copy than a restore.",
+        ),
+        (
             "An upgrade",
             f"Twice the database, plus the write-ahead log, plus {upgrade_margin}",
         ),

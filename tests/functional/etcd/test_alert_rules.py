@@ -11,6 +11,7 @@ import pytest
 import yaml
 
 from backup import archiver_status, keeper_files
+from backup.standby.status import Status as StandbyStatus
 from cluster.maintenance.model import Report, State
 from cluster.model.view import Fault
 from keeper import metrics
@@ -203,6 +204,35 @@ def test_scenario_fires_only_the_expected_alerts(tmp_path, scenario, expected):
 def test_forgotten_pause_fires_after_four_hours(tmp_path, monkeypatch, minute, expected):
     monkeypatch.setattr(sys.modules[__name__], "MINUTES", 256)
     assert firing(tmp_path, Scenario(1, paused=True), expected, minute) == ""
+
+
+@dataclasses.dataclass(frozen=True)
+class Standing(Scenario):
+    """One unit of a standby, with this status from the start."""
+
+    status: StandbyStatus = dataclasses.field(default_factory=StandbyStatus)
+
+    def pages(self, minute: int) -> dict[int, str]:
+        config, status = keeper_config.build(units=1), keeper_files.Status()
+        return {
+            0: metrics.render(config, status, None, NOW, reason="standby", standby=self.status)
+        }
+
+
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [
+        ({}, set[str]()),
+        ({"restorable_at": NOW - 400}, {"EtcdStandbyLate", "EtcdStandbyNeedsAttention"}),
+        ({"backup": ""}, {"EtcdStandbyLate"}),
+        ({"proof_error": "wrong hash"}, {"EtcdStandbyNeedsAttention"}),
+        ({"export_outdated": True}, {"EtcdStandbyNeedsAttention"}),
+    ],
+    ids=str,
+)
+def test_standby_fires_only_its_own_alerts(tmp_path, changes, expected):
+    status = dataclasses.replace(StandbyStatus(10.0, "b", 5, NOW - 70, NOW - 900), **changes)
+    assert firing(tmp_path, Standing(status=status), expected, MINUTES - 1) == ""
 
 
 @dataclasses.dataclass(frozen=True)

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import pathlib
 import re
+import subprocess
+import sys
 import time
 
 import bucket
@@ -24,13 +27,25 @@ READ_ONLY_PORT = 9001
 pytestmark = pytest.mark.minijuju
 
 
-class Sites:
-    """A primary with authentication and a limited client, and an empty second model."""
+def gateway(juju: jubilant.Juju) -> str:
+    machine = juju.status().machines["0"]
+    return next((each.gateway for each in machine.network_interfaces.values()), None) or ""
 
-    def __init__(self, first, second, charm: pathlib.Path, home: pathlib.Path):
-        self.store, self.address = bucket.serve(first)
+
+class Sites:
+    """A primary with authentication and a limited client, and a second model.
+
+    The models cannot reach each other. The host serves one bucket to both, on their gateways.
+    """
+
+    def __init__(self, first, second, charm: pathlib.Path, home: pathlib.Path, stack):
         first.deploy(charm, "etcd", config={"authentication": True})
-        bucket.use(first, self.address)
+        second.cli("add-machine")  # A model has no network without a machine.
+        self.first, self.second = (eventually(lambda j=j: gateway(j)) for j in (first, second))
+        self.store = home / "s3"
+        (self.store / "backups").mkdir(parents=True)
+        stack.enter_context(self.serving(bucket.PORT))
+        bucket.use(first, self.first)
         self.primary, self.standby = Cluster(first).wait_healthy(1), Cluster(second, "standby")
         self.shell = Shell(first, home, charm)
         self.shell.run(f"first={first.model} second={second.model}")
@@ -39,6 +54,17 @@ class Sites:
         self.admin = self.certificate("admin")
         with Client(self.primary.endpoints(), self.shop) as client:
             self.first_revision = client.put("/shop/kept", "yes")
+
+    @contextlib.contextmanager
+    def serving(self, port: int, *flags: str):
+        rclone = pathlib.Path(sys.executable).with_name("rclone")
+        addresses = [f"--addr={address}:{port}" for address in (self.first, self.second)]
+        argv = [rclone, "serve", "s3", "-q", "--auth-key=ACCESSKEY,SECRETKEY", *addresses, *flags]
+        with subprocess.Popen([*argv, self.store]) as server:
+            try:
+                yield
+            finally:
+                server.terminate()
 
     def certificate(self, name: str, **params: object) -> TLSFiles:
         (self.home / name).mkdir()
@@ -50,7 +76,7 @@ class Sites:
             follow(GUIDE, self.shell, self.primary, section)
 
     def stored_files(self) -> str:
-        return self.primary.juju.ssh(self.store, f"sudo find {bucket.FOLDER} -type f")
+        return "\n".join(str(path.relative_to(self.store)) for path in self.store.rglob("*.*"))
 
     def assert_serves_old_client(self, cluster: Cluster) -> None:
         with Client(cluster.endpoints(), self.shop, timeout=20) as client:
@@ -62,17 +88,17 @@ class Sites:
 
 @pytest.fixture(scope="module")
 def sites(juju, etcd_charm, tmp_path_factory):
-    with jubilant.temp_model() as second:
+    with jubilant.temp_model() as second, contextlib.ExitStack() as stack:
         second.wait_timeout = 300
         entering.admit(second, True)
-        yield Sites(juju, second, etcd_charm, tmp_path_factory.mktemp("reader"))
+        yield Sites(juju, second, etcd_charm, tmp_path_factory.mktemp("reader"), stack)
         assert Cluster(second, "standby").failed_hooks() == []
 
 
 def test_standby_proves_itself_and_serves_nobody(sites: Sites):
     assert "archive=true" in sites.primary.refusal("export-credentials")
     sites.follow("Export the credentials", "Deploy the standby")
-    bucket.use(sites.standby.juju, sites.address, "standby")
+    bucket.use(sites.standby.juju, sites.second, "standby")
     sites.standby.juju.config("standby", {"archive": True, "authentication": True})
     sites.follow("Check the standby")
     assert set(sites.standby.everywhere("systemctl is-active etcd || true").values()) == {
@@ -111,18 +137,14 @@ def test_outdated_export_is_reported(sites: Sites):
 
 
 def test_rehearsal_leaves_the_primary_alone(sites: Sites):
-    sites.primary.juju.ssh(
-        sites.store,
-        "sudo systemd-run --quiet /tmp/rclone serve s3 --read-only --dir-cache-time=1s "
-        f"--auth-key ACCESSKEY,SECRETKEY --addr :{READ_ONLY_PORT} {bucket.ROOT}",
-    )
     rehearsal = Cluster(sites.standby.juju, "rehearsal")
-    sites.follow("Rehearse")
-    bucket.use(rehearsal.juju, sites.address, "rehearsal", READ_ONLY_PORT)
-    rehearsal.says("rehearsal/0", "proven at")
-    sites.follow("Promote the rehearsal")
-    sites.assert_serves_old_client(rehearsal.wait_healthy(1))
-    sites.follow("End the rehearsal")
+    with sites.serving(READ_ONLY_PORT, "--read-only", "--dir-cache-time=1s"):
+        sites.follow("Rehearse")
+        bucket.use(rehearsal.juju, sites.second, "rehearsal", READ_ONLY_PORT)
+        rehearsal.says("rehearsal/0", "proven at")
+        sites.follow("Promote the rehearsal")
+        sites.assert_serves_old_client(rehearsal.wait_healthy(1))
+        sites.follow("End the rehearsal")
     assert not re.search("promoted|rehearsal", sites.stored_files())
     assert sites.primary.serves("etcd/0")
 
@@ -161,7 +183,7 @@ def test_going_back_stops_the_running_cluster(sites: Sites, etcd_charm: pathlib.
     export = home.juju.add_secret("export", {"export": shown})
     home.juju.deploy(etcd_charm, "home", config={"standby-of": str(export)})
     home.juju.grant_secret(export, "home")
-    bucket.use(home.juju, sites.address, "home")
+    bucket.use(home.juju, sites.first, "home")
     home.says("home/0", "proven at")
     revision = away.status("standby/0")["header"]["revision"]
     assert home.run("promote", confirm=True, force=True).results["fenced"].startswith("yes")

@@ -134,6 +134,8 @@ SITUATIONS: dict[messages.State, tuple[Situation, ...]] = {
     S.DOWN: (Situation(MEMBERS[1:]), UNREACHABLE),
     S.HUNG: (Situation((dataclasses.replace(MEMBERS[0], healthy=False), *MEMBERS[1:])),),
     S.FENCED: (UNREACHABLE,),
+    S.REPLACED: (UNREACHABLE,),
+    S.STANDBY: (Situation((), None, record=None, facts=None),),
     S.STUCK: (Situation(MEMBERS[1:]),),
     S.CONFLICT: (Situation((), None, record=None),),
     S.DATA_LOST: (Situation((), None, facts=None),),

@@ -465,3 +465,20 @@ def test_prefix_removed_from_shared_list_keeps_existing_access(serving):
     serving.settle()
     assert (serving.etcd.prefixes("app"), serving.etcd.prefixes("other")) == (set(), {"/app/"})
     assert not admission.unlisted_shared_prefixes(serving.view, serving.record.grants)
+
+
+def test_inherited_user_stays_until_a_relation_claims_and_releases_it():
+    leader = Leader()
+    leader.ask(request(1, "shop"))
+    leader.settle()
+    leader.ask()
+    leader.change(option=True, record=AccessRecord(managed_since=1.0, inherited=("shop",)))
+    leader.settle()
+    assert "/shop/" in leader.etcd.prefixes("shop")
+
+    leader.ask(request(7, "shop"))
+    leader.settle()
+    assert leader.answered() == {7: "shop"}
+    leader.ask()
+    leader.settle()
+    assert "shop" not in leader.etcd.users

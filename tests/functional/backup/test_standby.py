@@ -1,0 +1,226 @@
+"""A standby follows a real etcd's folder, and tells the truth when something is wrong there."""
+
+from __future__ import annotations
+
+import dataclasses
+import pathlib
+import shutil
+import socket
+import time
+
+import archive_site
+import pytest
+
+from backup.catalog.repository import Catalog
+from backup.catalog.signing import Keys
+from backup.remote import rclone
+from backup.remote import settings as remote_settings
+from backup.standby import follower as followers
+from backup.standby.documents import Documents, Notice, Promotion
+from commands import standby as actions
+from commands.action_base import RefusedError
+from etcd.datadir.root import DataRoot
+from etcd.datadir.stamp import STAMP_FILE, Stamp
+from etcd.offline import snapshot
+from keeper.standby import primary as primary_link
+from keeper.standby import tasks
+from support import keeper_config
+
+
+class Standby:
+    """The keeper's tasks on a standby unit, run one round at a time."""
+
+    def __init__(self, site: archive_site.Site, keys: Keys) -> None:
+        self.folder = site.folder / "standby"
+        self.folder.mkdir()
+        shutil.copy(site.folder / "remote.json", self.folder)
+        primary = followers.Primary(archive_site.FOLDER, keys, 1.0, "export")
+        (self.folder / "standby.json").write_text(followers.PRIMARY.to_json(primary))
+        (self.folder / "keeper.json").write_text(keeper_config.build(folder=self.folder).to_json())
+        self.follower = followers.Follower(site.remote, primary, self.folder / "work")
+        self.tasks = tasks.StandbyTasks(
+            lambda: None, self.folder / "keeper.json", self.folder / "status.json"
+        )
+
+    def follow(self) -> str:
+        """Run both tasks, and return the problem in the status."""
+        self.tasks.follow_archive()
+        self.tasks.follow_backups()
+        self.tasks.follow_archive()
+        self.tasks.follow_archive()
+        return self.tasks.status.problem(time.time())
+
+    def preview(self):
+        """Return what `promote` would do, apart from noticing that the primary is running."""
+        return actions._preview(self.follower, rehearsal=True)
+
+
+@pytest.fixture
+def site(tmp_path, authority, local, monkeypatch):
+    monkeypatch.setattr(tasks, "_LIST_INTERVAL", 0.0)
+    monkeypatch.setattr(tasks, "_IDLE", 0.0)
+    made = archive_site.Site(tmp_path, authority, local)
+    made.online.put("/first", "x")
+    yield made
+    made.close()
+
+
+@pytest.fixture
+def standby(site) -> Standby:
+    return Standby(site, site.keys)
+
+
+def archive_writes(site: archive_site.Site, count: int) -> list[int]:
+    """Take a backup, write keys that each get a segment, and stop the archiver."""
+    site.start_archiver(site.back_up())
+    revisions = []
+    for number in range(count):
+        revisions.append(site.online.put(f"/key/{number}", "x"))
+        site.wait_archived(revisions[-1])
+    site.archiving.close()
+    return revisions
+
+
+def stored(site: archive_site.Site, pattern: str) -> list[pathlib.Path]:
+    return sorted(path for path in (site.folder / "disk").rglob(pattern) if path.is_file())
+
+
+def damage(path: pathlib.Path) -> None:
+    data = bytearray(path.read_bytes())
+    data[len(data) // 2] ^= 0xFF
+    path.write_bytes(data)
+
+
+def test_standby_rebuilds_every_archived_write_without_writing(site, standby):
+    last = archive_writes(site, 2)[-1]
+    before = {path: path.stat().st_mtime_ns for path in stored(site, "*")}
+    assert standby.follow() == ""
+    status = standby.tasks.status
+    assert status.revision == last and status.proven_at and status.lag(time.time()) < 120
+    assert standby.preview().obstacles == []
+    (obstacle,) = actions._preview(standby.follower, rehearsal=False).obstacles
+    assert "the primary may be running" in obstacle
+    standby.follower.mirror.build(site.folder / "built.db")
+    assert snapshot.verify(site.folder / "built.db").revision == last
+    assert {path: path.stat().st_mtime_ns for path in stored(site, "*")} == before
+
+
+@pytest.mark.parametrize("spoil", [pathlib.Path.unlink, damage], ids=["missing", "damaged"])
+def test_gap_is_reported_until_a_backup_covers_it(site, standby, spoil):
+    first, second, third = archive_writes(site, 3)
+    (segment,) = stored(site, f"{second:016}-{second:016}-*.seg")
+    spoil(segment)
+    words = f"revisions {second} to {third} cannot be restored"
+    assert words in standby.follow()
+    assert standby.tasks.status.revision == first
+    preview = standby.preview()
+    assert words in preview.obstacles[0] and preview.point.revision == first
+    assert preview.highest_revision >= first
+
+    site.back_up()
+    assert standby.follow() == ""
+    assert standby.tasks.status.revision == third
+
+
+def test_damaged_backup_leaves_the_older_one_in_place(site, standby):
+    good = site.back_up()
+    assert standby.follow() == ""
+    site.online.put("/second", "x")
+    bad = site.back_up()
+    damage(stored(site, bad.file)[0])
+    assert f"cannot use backup {bad.id}" in standby.follow()
+    assert standby.tasks.status.backup == good.id
+    assert "cannot be restored" in standby.preview().obstacles[0]
+
+    site.online.put("/third", "x")
+    newest = site.back_up()
+    assert standby.follow() == ""
+    assert standby.tasks.status.backup == newest.id
+
+
+def test_damaged_mirror_is_downloaded_again(site, standby, monkeypatch):
+    monkeypatch.setattr(tasks.statuses, "PROOF_INTERVAL", 0.0)
+    made = site.back_up()
+    standby.follow()
+    damage(standby.follower.mirror.path / f"{made.id}.db")
+    assert "was damaged" in standby.follow()
+    standby.tasks._retry_at = 0.0
+    assert standby.follow() == ""
+    assert standby.tasks.status.backup == made.id
+
+
+def test_unreachable_remote_keeps_the_mirror(site, standby):
+    made = site.back_up()
+    standby.follow()
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        config = f"[far]\ntype = webdav\nurl = http://127.0.0.1:{closed.getsockname()[1]}\n"
+        remote = rclone.Remote(remote_settings.from_config("far:backups", config))
+        (standby.folder / "remote.json").write_text(remote.settings.to_json())
+        standby.tasks.follow_archive()
+        standby.follower = standby.tasks._follower()
+        preview = standby.preview()
+    assert "cannot read the primary's backups" in standby.tasks.status.problem(time.time())
+    assert preview.point.revision == made.revision
+    assert "the remote cannot be read" in preview.obstacles[0]
+    shutil.copy(site.folder / "remote.json", standby.folder)
+    assert standby.follow() == ""
+
+
+def test_restored_primary_replaces_the_mirror(site, standby, authority):
+    old = archive_writes(site, 1)[-1]
+    standby.follow()
+    documents = Documents(site.remote, archive_site.FOLDER, site.keys)
+    documents.write_notice(Notice("export", "restored", old + 5))
+    assert "the primary was restored" in standby.follow()
+    preview = standby.preview()
+    assert "the primary was restored" in preview.obstacles[0]
+    assert preview.highest_revision == old + 5
+
+    (site.folder / "restored").mkdir()
+    restored = archive_site.Site(site.folder / "restored", authority, site.remote)
+    try:
+        restored.catalog = Catalog(site.remote, archive_site.FOLDER, keys=site.keys)
+        while restored.online.put("/earlier", "x") <= old + 5:
+            pass
+        made = restored.back_up()
+    finally:
+        restored.close()
+    assert standby.preview().point.base.id == made.id  # `promote` does not wait for the keeper.
+    assert standby.follow() == ""
+    assert (standby.tasks.status.backup, standby.follower.mirror.segments()) == (made.id, [])
+
+
+def test_backups_with_another_signature_are_never_used(site):
+    site.back_up()
+    stranger = Standby(site, Keys().rotated(time.time()))
+    assert "no backup signed by the primary" in stranger.follow()
+    with pytest.raises(RefusedError, match="no verified backup"):
+        stranger.preview()
+
+
+def test_primary_obeys_only_a_signed_promotion(site, standby, monkeypatch):
+    monkeypatch.setattr(primary_link, "POLL_INTERVAL", 0.0)
+    root = DataRoot(site.folder / "root", owner=None)
+    root.current.mkdir(parents=True)
+    (root.current / STAMP_FILE).write_text(Stamp("token", 1, None).to_json())
+    config = dataclasses.replace(
+        site.config, export_fingerprint="newer", is_leader=True, workdir=str(root.path / "backup")
+    )
+    (site.folder / "keeper.json").write_text(config.to_json())
+    stops = []
+    link = primary_link.PrimaryLink(
+        lambda: None, site.folder / "keeper.json", lambda: stops.append(1)
+    )
+    promotion = Promotion("standby", "far", 1.0)
+    forger = Documents(site.remote, archive_site.FOLDER, Keys().rotated(time.time()))
+    forger.write_promotion(promotion)
+    link.check()
+    assert (stops, root.read_fence()) == ([], None)
+    standby.follow()
+    assert standby.tasks.status.export_outdated
+
+    standby.follower.documents.write_promotion(promotion)
+    link.check()
+    link.check()
+    assert (stops, root.read_fence().where) == ([1], "standby standby in model far")

@@ -1,0 +1,33 @@
+"""What the planner does on a standby, and on a primary that a standby has replaced."""
+
+from __future__ import annotations
+
+import dataclasses
+
+from cluster import plan
+from cluster.model.view import Disk, Fenced, View
+from unit.cluster.test_plan import STOPPED, do, silent, unit, view
+
+
+def standby(v: View) -> View:
+    return dataclasses.replace(v, policy=dataclasses.replace(v.policy, standby=True))
+
+
+def test_standby_bootstraps_nothing():
+    units = tuple(unit(number, token=None) for number in range(3))
+    new = view(generation=None, disk=Disk(), etcd=silent(STOPPED), units=units)
+    assert do(new)
+    found = plan.plan(standby(new))
+    assert (found.steps, found.state) == ((), plan.State.STANDBY)
+
+
+def test_option_has_no_effect_on_a_cluster():
+    assert plan.plan(standby(view())) == plan.plan(view())
+
+
+def test_replaced_primary_stays_stopped_and_recovers_nothing():
+    disk = Disk("one", fenced=Fenced(1, f"{Fenced.STANDBY}far in model b"))
+    fenced = view(disk=disk, etcd=silent(STOPPED))
+    policy = dataclasses.replace(fenced.policy, recover_quorum_loss=True, recover_total_loss=True)
+    found = plan.plan(dataclasses.replace(fenced, policy=policy))
+    assert (found.steps, found.state, found.status) == ((), plan.State.REPLACED, "blocked")
