@@ -28,8 +28,10 @@ _PROBE = 'listen-peer-urls: "invalid"\n{name}: [[0]]\n'
 _WRONG_TYPE = re.compile(r"Go struct field \S*\.([\w-]+) of type (\S+?)[.\"]*(?:\s|\}|$)")
 _TERM = re.compile(r"([0-9]{1,18}(?:\.[0-9]{1,9})?)(ns|us|µs|ms|s|m|h)")
 _NANOSECONDS = {"ns": 1, "us": 1e3, "µs": 1e3, "ms": 1e6, "s": 1e9, "m": 60e9, "h": 3600e9}
-_BOOLEANS = {"true": True, "1": True, "yes": True, "on": True}
-_BOOLEANS |= {"false": False, "0": False, "no": False, "off": False}
+_BOOLEANS = {
+    **dict.fromkeys(("true", "1", "yes", "on"), True),
+    **dict.fromkeys(("false", "0", "no", "off"), False),
+}
 
 
 def resolve(program: pathlib.Path, settings: ExtraSettings) -> Entries:

@@ -34,6 +34,8 @@ def configure(model: ops.Model, node: Node, backups: Backups) -> Problem | None:
     if not node.is_standby:
         _remove_files(node, backups)
         return None
+    if node.ready and not node.root.path.is_dir():
+        node.root.ensure()  # The keeper's sandbox can write there only if it exists at its start.
     try:
         primary = export.read(model, node).primary
     except export.ExportError as error:  # The keeper continues with the previous export.
