@@ -82,7 +82,7 @@ class Sites:
         with Client(cluster.endpoints(), self.shop, timeout=20) as client:
             assert [kv.value for kv in client.get_prefix("/shop/kept")] == [b"yes"]
             client.put("/shop/new", "1")
-            with pytest.raises(errors.RefusedError, match="permission denied"):
+            with pytest.raises(errors.RefusedError, match="lacks permission"):
                 client.put("/other", "1")
 
 
