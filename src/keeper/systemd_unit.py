@@ -19,6 +19,8 @@ ORPHANED_PATH_UNIT = "etcd-orphaned.path"
 """These two units clean up after a Juju unit that was force-removed (`hook.lifecycle.removal`)."""
 ORPHANED_EXIT_CODE = 75
 """The keeper's exit code when its Juju unit was removed. systemd does not restart it then."""
+PROMOTION_CHECK_TIMEOUT = 30
+"""Seconds for which a primary's etcd waits at boot if the remote does not respond."""
 _NO_PROGRAM = 203  # systemd's exit code for a missing executable (systemd.exec)
 _REMOVAL_GRACE = 3  # seconds for which the unit's directory must be missing to count as removed
 _FIRST_UNPRIVILEGED_PORT = 1024
@@ -78,7 +80,13 @@ def ensure(
     )
     changed = files.write(keeper_files.CONFIG, config.to_json(), 0o644) or changed
     text = unit_text(
-        charm_dir, config.memory, config.workdir, settings, copy, metrics_port=config.metrics_port
+        charm_dir,
+        config.memory,
+        config.workdir,
+        settings,
+        copy,
+        metrics_port=config.metrics_port,
+        has_standby=bool(config.export_fingerprint),
     )
     renewed = systemd.ensure_services({UNIT: text})
     if renewed or not systemd.service_active(UNIT):
@@ -124,6 +132,7 @@ def unit_text(
     workdir: str,
     *remotes: Settings | None,
     metrics_port: int = 0,
+    has_standby: bool = False,
 ) -> str:
     """Return the text of the keeper's systemd unit.
 
@@ -138,11 +147,15 @@ def unit_text(
             access to the parent directory, because `workdir` itself is created by a rename.
         remotes: the remotes, which may be local folders or need local files.
         metrics_port: the port for metrics, or 0 if they are off.
+        has_standby: at boot, etcd waits until the keeper has looked for a promotion.
     """
     home = charm_dir.parent
     stop = f"systemctl stop --no-block {service.UNIT}"
     clean = f"systemctl start --no-block {ORPHANED_UNIT}"
     orphaned = f"{shell_test_absent(home)} && sleep {_REMOVAL_GRACE} && {shell_test_absent(home)}"
+    check = shlex.join(processes.charm_python(charm_dir, "keeper.standby.primary"))
+    order = f"Before={service.UNIT}\n" if has_standby else ""
+    first = f"ExecStartPre=-timeout {PROMOTION_CHECK_TIMEOUT} {check}\n" if has_standby else ""
     return f"""# Written by the charm; changes made here are lost.
 [Unit]
 Description=etcd-keeper: backups, monitoring and fencing for etcd
@@ -153,9 +166,9 @@ Wants=network-online.target
 RequiresMountsFor={home}
 ConditionPathExists={keeper_files.CONFIG}
 ConditionPathExists={charm_dir}/src/keeper/service.py
-
+{order}
 [Service]
-ExecStart={shlex.join(processes.charm_python(charm_dir, "keeper.service"))}
+{first}ExecStart={shlex.join(processes.charm_python(charm_dir, "keeper.service"))}
 # However the keeper exits, stop etcd if the Juju unit was removed: no hook will do it.
 ExecStopPost=-/bin/sh -c 'if {orphaned}; then {stop}; {clean}; fi'
 Restart=always

@@ -1,6 +1,7 @@
 """On a primary: keeps its standby informed, and stops etcd once the standby has been promoted.
 
-This runs only after the operator has exported credentials for a standby.
+This runs only after the operator has exported credentials for a standby. systemd also runs this
+module once before the keeper, so that a replaced etcd does not start at boot.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from cluster.model.view import Fenced
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Fence
 from etcd.server import service
+from machine import systemd
 
 if TYPE_CHECKING:
     import pathlib
@@ -94,3 +96,7 @@ class PrimaryLink:
         finally:
             self._stop_etcd()
         self._trigger_hook()
+
+
+if __name__ == "__main__" and not systemd.service_active(service.UNIT):
+    PrimaryLink(trigger_hook=lambda: None, stop_etcd=lambda: None).check()

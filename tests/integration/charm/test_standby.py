@@ -174,6 +174,8 @@ def test_primary_stops_when_it_returns(sites: Sites):
     sites.primary.says("etcd/0", "was promoted")
     sites.primary.shell("etcd/0", "systemctl start etcd", ok=False)
     assert not sites.primary.serves("etcd/0")
+    started = "systemctl show etcd --property=ExecMainStartTimestampMonotonic --value"
+    assert sites.primary.shell("etcd/0", started).strip() == "0"
 
 
 def test_going_back_stops_the_running_cluster(sites: Sites, etcd_charm: pathlib.Path):
