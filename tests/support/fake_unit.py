@@ -127,6 +127,9 @@ class Peers:
         changed, self.upgraded = record != self.upgraded, record
         return changed
 
+    def scrapers(self) -> str:
+        return ""
+
     def client_access(self) -> str:
         return ""
 

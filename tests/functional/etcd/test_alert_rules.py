@@ -228,7 +228,7 @@ class Standing(Scenario):
         ({"proof_error": "wrong hash"}, {"EtcdStandbyNeedsAttention"}),
         ({"export_outdated": True}, {"EtcdStandbyNeedsAttention"}),
     ],
-    ids=str,
+    ids=["current", "late", "empty", "unproven", "outdated"],
 )
 def test_standby_fires_only_its_own_alerts(tmp_path, changes, expected):
     status = dataclasses.replace(StandbyStatus(10.0, "b", 5, NOW - 70, NOW - 900), **changes)

@@ -834,7 +834,7 @@ class TestLeaving:
     def test_status_for_dead_machine_suggests_forced_removal(self) -> None:
         """Juju waits for the machine forever, and so do the other members' restarts."""
         v = changed(view(etcd=etcd(0, 0, 1, member(2, healthy=False))), 1, stale=True)
-        assert "--force" not in planner.plan(v).message
+        assert "Start the machine" in planner.plan(v).message
         v = changed(v, 2, alive=False)
         assert do(v) == []
         assert "`juju remove-unit --force etcd/2`" in planner.plan(v).message

@@ -68,7 +68,7 @@ def wait(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
 
 def node(peers: Any, **changes: Any) -> fake_unit.Unit:
     """Return a unit that has data."""
-    root = types.SimpleNamespace(stamp=lambda: "stamp")
+    root = types.SimpleNamespace(stamp=lambda: "stamp", path=pathlib.Path("/nowhere"))
     return fake_unit.create(pathlib.Path("/nowhere"), peers, root=root, **changes)
 
 
@@ -91,7 +91,8 @@ def test_cos_waits_for_cluster_and_keeper(leader, monkeypatch, tmp_path, bootstr
     published = []
     cos = types.SimpleNamespace(related=True, publish=lambda *_, served: published.append(served))
     monkeypatch.setattr(leader, "cos", cos)
-    monkeypatch.setattr(leader.peers, "generation", lambda: object() if bootstrapped else None)
+    record = Generation(1, "one", Source.NEW, ()) if bootstrapped else None
+    monkeypatch.setattr(leader.peers, "generation", lambda: record)
     monkeypatch.setattr(operator_clients, "server_ca", lambda _: b"CA")
     monkeypatch.setattr(run.maintenance, "instruct_keeper", lambda _: None)
     run.configure_tools(leader, node(leader.peers))

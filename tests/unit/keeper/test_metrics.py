@@ -110,6 +110,7 @@ def test_unconfigured_keeper_reports_etcd_down():
     assert {name: value for name, value in found.items() if "fault" not in name} == {
         "etcd_charm_member_up": 0,
         "etcd_charm_member_closed": 0,
+        "etcd_charm_paused": 0,
         "etcd_backup_interval_seconds": 0,
     }
 

@@ -18,6 +18,7 @@ from cluster.model.view import (
     Fault,
     Fenced,
     PeerPort,
+    Policy,
     RestartLock,
     Service,
     View,
@@ -85,6 +86,8 @@ TYPICAL: dict[State, tuple[View, list[str]]] = {
         ["juju exec --unit etcd/0 -- systemctl kill -s KILL etcd"],
     ),
     State.FENCED: (view(disk=Disk("one", fenced=Fenced(2, "https://198.18.0.9:2380"))), []),
+    State.REPLACED: (view(disk=Disk("one", fenced=Fenced(1, "standby far in model b"))), []),
+    State.STANDBY: (view(generation=None, disk=Disk(), policy=Policy(standby=True)), []),
     State.STUCK: (
         changed(view(disk=Disk(), etcd=etcd(0, 1, 2)), 0, joins=3),
         ["juju remove-unit etcd/0", "juju add-unit etcd"],

@@ -44,7 +44,7 @@ class Application:
         self.tried: list[str] = []
         self.woken: list[str] = []
         monkeypatch.setattr(config_check, "find_problem", self.why_not)
-        monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
+        monkeypatch.setattr(service, "version", lambda _=None: (3, 5, 16))
         monkeypatch.setattr(install, "await_install", lambda: None)
         monkeypatch.setattr(
             juju_exec, "schedule_hook", lambda _, unit, *__: self.woken.append(unit)
@@ -210,7 +210,7 @@ def test_new_unit_uses_previous_options(application):
 
 
 def test_option_unknown_to_etcd_is_rejected(application, monkeypatch):
-    monkeypatch.setattr(service, "version", lambda: (3, 4, 23))
+    monkeypatch.setattr(service, "version", lambda _=None: (3, 4, 23))
     application.raw["tls-min-version"] = "TLS1.3"
     with application.hook("etcd/1") as made:
         config_rollout.apply_options(made, options_only=False)

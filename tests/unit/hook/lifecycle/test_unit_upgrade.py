@@ -33,6 +33,7 @@ def stopped(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> list[str
     """Set up a machine that was switched from `OLD` to `NEW`, and record the stops of etcd."""
     monkeypatch.setattr(service, "INSTALLED", tmp_path / "lib" / "etcd")
     monkeypatch.setattr(staging, "COMMANDS", tmp_path / "bin")
+    monkeypatch.setattr(service, "version", lambda _=None: (3, 6, 16))
     found: list[str] = []
     monkeypatch.setattr(service, "stop", lambda: found.append("stop"))
     (tmp_path / "bin").mkdir()
@@ -146,7 +147,7 @@ def test_killed_log_rewrite_forces_reconfigure(
     node = fake_unit.create(tmp_path)
     monkeypatch.setattr(configurator, "FINGERPRINT_FILE", tmp_path / "configured")
     configurator.FINGERPRINT_FILE.write_text(node.settings.fingerprint)
-    monkeypatch.setattr(service, "version", lambda: (3, 6, 16))
+    monkeypatch.setattr(service, "version", lambda _=None: (3, 6, 16))
     monkeypatch.setattr(upgrade.etcd_config, "ensure_config", lambda _: True)
 
     def killed(**_: float) -> None:
@@ -327,7 +328,7 @@ def test_log_rewrite_waits_for_large_database(
     monkeypatch.setattr(EtcdConfigurator, "config_for", lambda *_: config)
     monkeypatch.setattr(EtcdConfigurator, "configure", lambda _: False)
     monkeypatch.setattr(etcd_config, "ensure_config", lambda _: True)
-    monkeypatch.setattr(service, "version", lambda: (3, 6, 16))
+    monkeypatch.setattr(service, "version", lambda _=None: (3, 6, 16))
     monkeypatch.setattr(service, "restart", restart)
     timer = types.SimpleNamespace(monotonic=lambda: clock[0], sleep=sleep)
     monkeypatch.setattr(upgrade, "time", timer)
