@@ -89,11 +89,11 @@ def _measure_online(shared: SharedCluster, runs: _Runs) -> None:
         runs.add_cost(figures.VERIFICATION, cost)
 
         with Client(cluster.endpoints(), shared.tls, timeout=120) as client:
-            count = client.count()
+            count = client.count(prefix="/registry/")
             kubernetes_data.delete_namespace(client, run)
             name = kubernetes_data.namespace(run)
             _, cost = shared.run_action("undelete", namespace=name, confirm=True)
-            assert client.count() == count
+            assert client.count(prefix="/registry/") == count
         runs.add_cost(figures.UNDELETE, cost)
         runs.add_cost(figures.ADD_UNIT, add_unit.add_and_remove_once(shared))
 
