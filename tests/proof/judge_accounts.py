@@ -188,7 +188,7 @@ class _Names:
             if said is None or said.lost is not None:
                 if o.header.revision > cluster.cut:
                     return _Effect.NONE
-                if o.header.revision == cluster.cut:
+                if o.header.revision >= ((said and said.base) or cluster.cut):
                     effect = _Effect.OPEN
             cluster = cluster.parent
             if cluster.id == o.header.cluster_id:

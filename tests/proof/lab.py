@@ -310,10 +310,18 @@ class Lab:
         else:
             revision = int(results.get("revision", 0))
         number = int(results.get("generation", 0) or 0)
-        self.announce(action, unit, revision, text, at, number)
+        base = int(results["backup-id"].split("-")[2][1:]) if action == "promote" else 0
+        self.announce(action, unit, revision, text, at, number, base)
 
     def announce(
-        self, action: str, unit: str, revision: int, text: str, at: float = 0, number: int = 0
+        self,
+        action: str,
+        unit: str,
+        revision: int,
+        text: str,
+        at: float = 0,
+        number: int = 0,
+        base: int = 0,
     ) -> None:
         """Record that a new generation will start at this revision, and lose later writes."""
         said = records.Announcement(
@@ -324,6 +332,7 @@ class Lab:
             revision=revision,
             lost=revision,
             text=text,
+            base=base,
         )
         self.traffic.record(said)
 

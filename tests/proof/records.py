@@ -228,6 +228,8 @@ class Announcement:
         revision: the revision of the snapshot or survivor that it starts from, or 0 if not stated.
         lost: the revision above which acknowledged writes will be lost, or None if none will be.
         text: the full output.
+        base: if an archive was replayed, the revision of the backup under it, and otherwise 0.
+            The archive has only keys, so later changes to users, roles and leases may be lost.
     """
 
     at: float
@@ -238,6 +240,7 @@ class Announcement:
     revision: int = 0
     lost: int | None = None
     text: str = ""
+    base: int = 0
 
 
 @dataclasses.dataclass(frozen=True)

@@ -304,6 +304,14 @@ def test_restore_keeps_users_up_to_its_revision() -> None:
     assert verdicts(*given, removed, dataclasses.replace(listed, names=())) == set()
 
 
+@pytest.mark.parametrize(("base", "expected"), [(2, set()), (3, {Verdict.ACCOUNT})])
+def test_replay_keeps_users_only_up_to_its_backup(base: int, expected: set[Verdict]) -> None:
+    added = op(Kind.USER_ADD, 0.5, 2, key="old")
+    replayed = dataclasses.replace(announce(10.0), base=base)
+    given = (*BEFORE, added, replayed, read(20.0, 1000, SECOND, cluster=B))
+    assert verdicts(*given, op(Kind.USER_LIST, 21.0, 1000, B, key="", names=())) == expected
+
+
 def test_lease_may_be_missing_if_stale_or_expired() -> None:
     grant = op(Kind.LEASE_GRANT, 0.5, 2, key="7", ttl=10.0)
     old = op(Kind.LEASE_LIST, 2.0, 2, key="")
