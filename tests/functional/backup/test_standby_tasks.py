@@ -122,6 +122,7 @@ def test_gap_is_reported_until_a_backup_covers_it(site, standby, spoil):
     assert standby.tasks.status.revision == third
 
 
+@pytest.mark.slow
 def test_damaged_backup_leaves_the_older_one_in_place(site, standby):
     good = site.back_up()
     assert standby.follow() == ""
@@ -138,6 +139,7 @@ def test_damaged_backup_leaves_the_older_one_in_place(site, standby):
     assert standby.tasks.status.backup == newest.id
 
 
+@pytest.mark.slow
 def test_damaged_mirror_is_downloaded_again(site, standby, monkeypatch):
     monkeypatch.setattr(tasks.statuses, "PROOF_INTERVAL", 0.0)
     made = site.back_up()
@@ -149,6 +151,7 @@ def test_damaged_mirror_is_downloaded_again(site, standby, monkeypatch):
     assert standby.tasks.status.backup == made.id
 
 
+@pytest.mark.slow
 def test_unreachable_remote_keeps_the_mirror(site, standby):
     made = site.back_up()
     standby.follow()
@@ -167,6 +170,7 @@ def test_unreachable_remote_keeps_the_mirror(site, standby):
     assert standby.follow() == ""
 
 
+@pytest.mark.slow
 def test_restored_primary_replaces_the_mirror(site, standby, authority):
     old = archive_writes(site, 1)[-1]
     standby.follow()
