@@ -90,6 +90,12 @@ The units then download the backup.
 **A takeover** adds a few hooks to the work by hand, which is a verified snapshot and one learner's
 join. That cost is fixed, so it matters only for a small database.
 
+**With many keys**, a restore of the small data set spends about 25 seconds in hooks. For the large
+set, each pass of SHA-256 also adds about 9 seconds on these cores. One verification of the large
+set waited 50 seconds for the live cluster's hash. A new unit spends nearly all of its time waiting
+for etcd to catch up. Its two sizes are not alike: the small cluster can still send its whole raft
+log, but the large one has been restored, and must send a snapshot.
+
 **`undelete` from the archive** first rebuilds the earlier data and starts a temporary etcd on it.
 It needs neither step while the cluster still has that revision.
 """
