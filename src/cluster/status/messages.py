@@ -121,7 +121,7 @@ def _check_lifecycle(view: View) -> Status | None:
     if view.generation is not None or view.proposal is not None:
         return None
     if queries.awaits_promotion(view):
-        return State.STANDBY, "Standby: waiting to be promoted"  # The hook knows more.
+        return State.STANDBY, "Standby: waiting to be promoted"  # The hook adds the details.
     if bootstrap.data_without_record(view):
         return _describe_attached_disks(view)
     if view.bootstrap_blocker:

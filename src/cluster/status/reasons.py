@@ -299,7 +299,7 @@ REASONS: Mapping[str, Reason] = {
     "standby-blocked": Reason(
         "blocked",
         ("Standby: …",),
-        "The standby lacks some of its primary's data, or cannot tell whether it does.",
+        "The standby lacks some of its primary's data, or cannot check whether it does.",
         "It keeps what it has, and keeps trying.",
         "Fix the cause that the message names. If the primary is lost, run "
         "`juju run APP/leader promote` to see what a promotion would restore.",

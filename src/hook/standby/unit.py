@@ -24,7 +24,7 @@ READY, WAITING, BLOCKED = "standby", "standby-waiting", "standby-blocked"
 
 
 def configure(model: ops.Model, node: Node, backups: Backups) -> Problem | None:
-    """Tell a standby's keeper which primary to follow. On a primary, publish what has changed.
+    """Configure a standby's keeper. On a primary, update the fingerprint of the export.
 
     Raises:
         OSError: a file cannot be written.

@@ -154,7 +154,7 @@ class StandbyTasks:
         with self._lock:
             self.status = status = dataclasses.replace(self.status, **changes)
             keeper_files.write(self._status_file, status.to_json())
-            # The first word tells the kinds of problem apart, and contains no changing number.
+            # Compare only the first word, because the rest can contain a changing number.
             kind = status.problem(time.time()).partition(" ")[0]
             state = (kind, bool(status.backup), bool(status.proven_at), status.export_outdated)
             if state != self._reported:

@@ -1,4 +1,4 @@
-"""A standby follows a real etcd's folder, and tells the truth when something is wrong there."""
+"""A standby follows a real etcd's folder, and reports each fault in that folder."""
 
 from __future__ import annotations
 
