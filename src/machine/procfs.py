@@ -20,6 +20,11 @@ def own_age() -> float:
     return time.clock_gettime(time.CLOCK_BOOTTIME) - ticks / os.sysconf("SC_CLK_TCK")
 
 
+def boot_id() -> str:
+    """Return a value that changes each time this machine or container starts."""
+    return (_PROC / "sys/kernel/random/boot_id").read_text().strip()
+
+
 def listening_sockets(pid: int) -> set[tuple[str, int]]:
     """Return the address and port of each TCP socket on which a process listens."""
     process = _PROC / str(pid)

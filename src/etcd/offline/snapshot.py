@@ -5,6 +5,7 @@ A snapshot is etcd's bbolt database followed by its SHA-256 (32 bytes).
 
 from __future__ import annotations
 
+import concurrent.futures
 import contextlib
 import dataclasses
 import hashlib
@@ -105,23 +106,26 @@ def verify(
             raise errors.SnapshotError(
                 f"{path} is truncated: the SHA-256 at its end is incomplete"
             )
-        sha256 = sha256 or _hash(path, size, hashed)
-        try:
-            facts = _read_facts(path, file)
-            _check_version(path, facts, binary_version or service.version(), empty)
-            check_pages(path)
-        except (errors.BadHashError, errors.ForeignFileError) as error:
-            if hashed:
-                raise
-            # A file without a hash may have been copied while etcd was writing to it.
-            raise errors.BadHashError(_INCOMPLETE_DATABASE.format(path=path)) from error
+        # Both checks read the whole file, and each needs one core.
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            digest = pool.submit(lambda: sha256 or _hash(path, size, hashed))
+            try:
+                facts = _read_facts(path, file)
+                _check_version(path, facts, binary_version or service.version(), empty)
+                check_pages(path)
+            except errors.EtcdError as error:
+                digest.result()  # A wrong hash is the cause of any other error, so raise it first.
+                if hashed or not isinstance(error, errors.BadHashError | errors.ForeignFileError):
+                    raise
+                # A file without a hash may have been copied while etcd was writing to it.
+                raise errors.BadHashError(_INCOMPLETE_DATABASE.format(path=path)) from error
     if not hashed and not allow_missing_hash:
         raise errors.BadHashError(
             f"{path} has no trailing hash, which every etcd snapshot ends with. The file is "
             "either truncated or a copy of a member's database file. To restore it anyway, add "
             "`allow-missing-hash=true`"
         )
-    return SnapshotInfo(path, size, sha256, facts.revision, hashed, facts.extra_state)
+    return SnapshotInfo(path, size, digest.result(), facts.revision, hashed, facts.extra_state)
 
 
 def check_pages(path: pathlib.Path) -> int:

@@ -48,7 +48,7 @@ from etcd.datadir import root as data_root
 from etcd.datadir.stamp import Stamp
 from etcd.offline import in_place, salvage, snapshot
 from hook.lifecycle import upgrade
-from machine import files, processes
+from machine import files, processes, procfs
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
@@ -328,7 +328,8 @@ def keep_verified_copy(node: Node, file: VerifiedFile) -> None:
 
 
 def _verified_path(node: Node, sha256: str) -> pathlib.Path:
-    return node.download_dir / f"verified-{sha256}.db"
+    """Return the path of the kept copy. It is not flushed, so a reboot makes it invalid."""
+    return node.download_dir / f"verified-{sha256}-{procfs.boot_id()}.db"
 
 
 def _unpacked_path(node: Node, detail: LocalFile) -> pathlib.Path:
@@ -593,9 +594,8 @@ def _fetch(
 ) -> pathlib.Path:
     """Fetch the snapshot that `detail` describes into `directory`, and return its path."""
     if isinstance(detail, LocalFile) and (kept := _verified_path(node, detail.sha256)).exists():
-        if files.sha256(kept) == detail.sha256:  # It was not synced, and the machine may crash.
-            return kept
-        kept.unlink()
+        # The caller changes the file. Rename it, so that a retry does not take it as verified.
+        return kept.replace(directory / "in-use.db")
     if (
         isinstance(detail, LocalFile)
         and detail.unit == node.unit

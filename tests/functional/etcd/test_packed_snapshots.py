@@ -32,7 +32,7 @@ from hook.backups import restore as backups_restore
 from hook.backups.restore import QuotaError
 from hook.context.settings import Settings
 from hook.lifecycle import admin_command
-from machine import processes
+from machine import processes, procfs
 from support import fake_unit, snapshot_archives
 
 KEYS = 40
@@ -75,14 +75,20 @@ def restored(cluster, node, path: pathlib.Path, extra_state: str = "", **options
     return cluster.client(member)
 
 
-@pytest.mark.parametrize("damaged", ["original", "kept copy"])
-def test_leader_prepares_from_whichever_copy_is_intact(node, tmp_path, damaged):
+@pytest.mark.parametrize("event", ["original changed", "machine crashed", "hook killed"])
+def test_leader_prepares_from_whichever_copy_is_intact(node, tmp_path, monkeypatch, event):
     path, member = tmp_path / "snapshot.db", InitialMember("etcd/0", "https://127.0.0.1:2380")
     with backups_restore.verified_file(node, str(path)) as file:
         detail = backups_restore.file_detail(node, str(path), file.info)
         backups_restore.keep_verified_copy(node, file)
-    (kept,) = node.download_dir.iterdir()
-    (path if damaged == "original" else kept).write_bytes(bytes(file.info.size))
+    (damaged,) = node.download_dir.iterdir()
+    if event == "original changed":
+        damaged = path
+    elif event == "machine crashed":
+        monkeypatch.setattr(procfs, "boot_id", lambda: "the-next-boot")
+    else:
+        damaged = backups_restore._fetch(node, detail, node.download_dir, None)
+    damaged.write_bytes(bytes(file.info.size))
     detail = dataclasses.replace(detail, first_revision=detail.revision)
     proposal = Generation(2, "two", generation.Source.BACKUP, (member,), detail)
     backups_restore.prepare(node, proposal, member)
