@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import concurrent.futures
 import contextlib
 import dataclasses
 import os
@@ -109,37 +110,46 @@ def verify_snapshot(
     """
     limits = limits or Limits.of(path.stat().st_size)
     started = time.monotonic()
-    with _temporary_etcd(path, directory, limits, started) as (client, monitor):
-        # Read the revision from the file. The temporary etcd's revision may already be higher,
-        # because it rises when restored leases expire.
-        revision = snapshot.revision(path)
-        if manifest is not None and revision != manifest.revision:
-            raise VerificationError(
-                f"{path.name} restores to revision {revision}, but its manifest says that it "
-                f"has revision {manifest.revision}"
-            )
-        left = max(1.0, limits.seconds - (time.monotonic() - started))
-        with progress.phase("Comparing hashes"):
-            served = served_revision(client, revision)
-            found = client.hash_kv(client.endpoints[0], served, timeout=left)
-            keys = client.count(served)
-            expected = cluster(revision) if cluster else None
-        matched = None
-        if expected is not None and expected.compact_revision == found.compact_revision:
-            if expected.hash != found.hash:
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        # Hash the cluster while the backup is being restored. That saves time, and the cluster is
+        # less likely to have compacted the revision.
+        live = pool.submit(lambda: cluster(snapshot.revision(path)) if cluster else None)
+        with _temporary_etcd(path, directory, limits, started) as (client, monitor):
+            # Read the revision from the file. The temporary etcd's revision may already be higher,
+            # because it rises when restored leases expire.
+            revision = snapshot.revision(path)
+            if manifest is not None and revision != manifest.revision:
                 raise VerificationError(
-                    f"{path.name} does not match the cluster's data: its hash at revision "
-                    f"{revision} is {found.hash:08x}, but the cluster's hash is "
-                    f"{expected.hash:08x}"
+                    f"{path.name} restores to revision {revision}, but its manifest says that it "
+                    f"has revision {manifest.revision}"
                 )
-            matched = True
-        # Poll the memory use once more, because a short verification may have been polled only
-        # once, at its start.
-        memory = monitor.check(force=True)
+            left = max(1.0, limits.seconds - (time.monotonic() - started))
+            with progress.phase("Comparing hashes"):
+                served = served_revision(client, revision)
+                found = client.hash_kv(client.endpoints[0], served, timeout=left)
+                keys = client.count(served)
+                matched = _compare(path, revision, found, live.result())
+            # Poll the memory use once more, because a short verification may have been polled only
+            # once, at its start.
+            memory = monitor.check(force=True)
     seconds = time.monotonic() - started
     return Verification(
         revision, keys, found.hash, found.compact_revision, matched, seconds, memory
     )
+
+
+def _compare(
+    path: pathlib.Path, revision: int, found: responses.HashKV, live: responses.HashKV | None
+) -> bool | None:
+    """Return True if the backup's hash is the cluster's, or None if they cannot be compared."""
+    if live is None or live.compact_revision != found.compact_revision:
+        return None
+    if live.hash != found.hash:
+        raise VerificationError(
+            f"{path.name} does not match the cluster's data: its hash at revision {revision} is "
+            f"{found.hash:08x}, but the cluster's hash is {live.hash:08x}"
+        )
+    return True
 
 
 @contextlib.contextmanager

@@ -412,16 +412,15 @@ def provers(folder: pathlib.Path) -> set[int]:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root has others work")
-def test_verify_runs_unprivileged_and_cleans_up(backed, local, tmp_path):
+def test_verify_runs_unprivileged_and_cleans_up(backed, local, tmp_path, monkeypatch):
     manifest, _ = backed
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", local)
     seen: set[int] = set()
-    verify.verify_snapshot(
-        fetched.path,
-        tmp_path / "proof",
-        manifest,
-        cluster=lambda _: seen.update(provers(tmp_path)),
+    # This function is called while the temporary etcd is running.
+    monkeypatch.setattr(
+        verify, "served_revision", lambda _, revision: seen.update(provers(tmp_path)) or revision
     )
+    verify.verify_snapshot(fetched.path, tmp_path / "proof", manifest)
     assert seen == {pwd.getpwnam("nobody").pw_uid}
     assert not (tmp_path / "proof").exists() and provers(tmp_path) == set()
 
