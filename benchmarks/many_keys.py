@@ -65,6 +65,10 @@ def measure() -> Iterator[Figure]:
             measured.append(runs := _Runs())
             _measure_online(shared, runs)
             _measure_restores(shared, runs)
+            # After a restore, etcd sends a new member a snapshot, as any cluster in use does. A
+            # new cluster would send its whole raft log instead, so the sizes would not be alike.
+            for _ in range(_RUNS):
+                runs.add_cost(figures.ADD_UNIT, add_unit.add_and_remove_once(shared))
             yield from _figures(runs, keys)
     (small, large), against = measured, f"at {KEYS[0]:,} keys"
     for name in _OPERATIONS:
@@ -95,7 +99,6 @@ def _measure_online(shared: SharedCluster, runs: _Runs) -> None:
             _, cost = shared.run_action("undelete", namespace=name, confirm=True)
             assert client.count(prefix="/registry/") == count
         runs.add_cost(figures.UNDELETE, cost)
-        runs.add_cost(figures.ADD_UNIT, add_unit.add_and_remove_once(shared))
 
 
 def _measure_restores(shared: SharedCluster, runs: _Runs) -> None:
