@@ -124,13 +124,15 @@ def loss_after_restore(lab: labs.Lab) -> None:
         return max(status.get("stored", 0) for status in keeper_files("archive"))
 
     lab.expect("the restored cluster is not archived", lambda: archived() > written + 50, 180)
-    for status in keeper_files("status"):
+    statuses = keeper_files("status")
+    for status in statuses:
         if "-g1-" in status["newest"] and status["newest_revision"] >= written - 10**6:
             lab.complain(f"backup {status['newest']} records the generation before the restore")
     with lab.acting("lose every machine"):
         stored = archived()
         lab.cluster.lose_every_machine()
-        lab.announce("total loss", "", stored, f"archived up to revision {stored}")
+        base = max(status["newest_revision"] for status in statuses)
+        lab.announce("archive", "", stored, f"archived up to revision {stored}", base=base)
     if lab.settle(3, 420) and "kvs" not in _etcdctl(lab, "get /after-restore -w json"):
         lab.complain("the recovery lost a write that was archived after the restore")
     lab.pass_time(10)

@@ -25,6 +25,8 @@ CHANGES = frozenset(records.Kind) - {
     records.Kind.ROLE_LIST,
 }
 """The kinds of operation that change data."""
+_AT_LEAST = ("recover", "archive")
+"""Actions that may keep more than they announced, because their source can still grow."""
 
 
 def final(facts: Facts) -> int:
@@ -251,8 +253,8 @@ class Basis:
         kept = [kv.mod_revision for kv in self.shown.values() if kv is not None]
         newest = max((r for r in kept if r <= max(c.highest for c in earlier)), default=0)
         cuts = [cut] if cut else []
-        if not cut or (said is not None and said.action.startswith("recover") and newest > cut):
-            cuts.append(newest)  # A survivor may hold more than it announced.
+        if not cut or (said is not None and said.action.startswith(_AT_LEAST) and newest > cut):
+            cuts.append(newest)
         likely = self.facts.parent_of(self.cluster.place, cuts[0])
         order = [likely, *(c for c in reversed(earlier) if c is not likely)]
         tries = [(parent, each) for each in cuts for parent in order]

@@ -177,11 +177,12 @@ def test_unacknowledged_deletion_may_precede_restore() -> None:
     assert verdicts(*given, UNSEEN, taken, both) == {Verdict.BASIS}
 
 
-def test_recovery_may_keep_more_than_announced() -> None:
+@pytest.mark.parametrize("action", ["recover", "archive"])
+def test_recovery_may_keep_more_than_announced(action: str) -> None:
     more = read(20.0, 1000, THIRD, cluster=B)
-    assert verdicts(*BEFORE, announce(10.0, action="recover"), more) == set()
+    assert verdicts(*BEFORE, announce(10.0, action=action), more) == set()
     less = read(20.0, 1000, kv("1", 2), cluster=B)
-    assert Verdict.BASIS in verdicts(*BEFORE, announce(10.0, action="recover"), less)
+    assert Verdict.BASIS in verdicts(*BEFORE, announce(10.0, action=action), less)
 
 
 def test_restored_write_must_match_old_reads() -> None:
