@@ -39,7 +39,7 @@ log = logging.getLogger("etcd-keeper")
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 _SCRAPER_TIMEOUT = 10.0  # seconds that a scraper has to send its request
 _POLL = 5.0  # seconds between the server's checks for a shutdown, and after an error
-# New connections are rejected while the keeper process has this many threads. About fifteen
+# New connections are rejected while the keeper process has this many threads. Up to 25
 # threads do work other than serving metrics.
 _MAX_THREADS = 36
 

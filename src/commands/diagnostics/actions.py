@@ -14,6 +14,26 @@ from etcd.admin import formatting
 from machine import processes
 
 _STATUS_TIMEOUT = 60.0  # seconds
+# The fields that `juju/peers.json` lists under another name, which scripts may already read.
+_REPORT_KEYS = {
+    "by_operator": "ordered",
+    "checked_upgrade": "fit",
+    "extra_state": "carries",
+    "first_revision": "high",
+    "initial_members": "founders",
+    "known_token": "heard",
+    "no_quorum": "unanswered",
+    "presented_cas": "shows",
+    "previous": "before",
+    "previous_release": "before",
+    "rejected_options": "refused",
+    "release_offer": "lends",
+    "released_lock": "turn_done",
+    "requested_release": "borrows",
+    "retained": "kept",
+    "trusted_cas": "believes",
+    "upgrade_failure": "unfit",
+}
 
 
 @registry.action("report")
@@ -71,5 +91,12 @@ def _peers(charm: CharmInterface) -> str:
         "restart-lock": peers.restart_lock(),
         **{unit.name: unit for unit in peers.units()},
     }
-    plain = {name: each and dataclasses.asdict(each) for name, each in records.items()}
+    plain = {
+        name: each and dataclasses.asdict(each, dict_factory=_with_report_keys)
+        for name, each in records.items()
+    }
     return json.dumps(redaction.clean_record(plain), indent=2, default=str)
+
+
+def _with_report_keys(fields: list[tuple[str, Any]]) -> dict[str, Any]:
+    return {_REPORT_KEYS.get(name, name): value for name, value in fields}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import pathlib
 import tarfile
+import types
 
 import pytest
 
@@ -12,7 +13,8 @@ from backup import keeper_files
 from backup.catalog.signing import Keys
 from backup.remote.settings import Settings
 from cluster.maintenance.model import Contents, Prefix, Report
-from commands.diagnostics import redaction, report, report_sections
+from cluster.model import generation, upgrade_record, view
+from commands.diagnostics import actions, redaction, report, report_sections
 from keeper.maintenance import store
 
 PREFIX = "2026-01-02T03:04:05+00:00 etcd[9]: "
@@ -146,3 +148,28 @@ def test_charm_log_starts_at_the_since_parameter(monkeypatch, tmp_path):
     )
     text = report_sections.for_unit("etcd/0", 3600)["logs/charm.log"]()
     assert "old" not in text and text.endswith("new\n  its traceback")
+
+
+RELEASED_PEER_KEYS = {
+    "generation": "confirmed detail founders keep number skip_backup source token",
+    "upgrade": "before generation number paused phase reason to",
+    "etcd/0": "alive before believes borrows broken client_url cut_off facts failure fault fit "
+    "heard hung_restarts joins kept last_started lends member member_id name options peer_url "
+    "prepared refused registered_peer_url release replay_failed shows staged stale started token "
+    "turn_done unanswered unfit voters voters_of zone",
+}
+
+
+def test_peer_section_keeps_released_keys():
+    detail = generation.LocalFile(unit="etcd/0", path="/snapshot.db")
+    peers = types.SimpleNamespace(
+        generation=lambda: generation.Generation(2, "two", generation.Source.BACKUP, (), detail),
+        proposal=lambda: None,
+        upgrade=lambda: upgrade_record.Upgrade(1, "3.5.35-a", "3.6.16-b"),
+        restart_lock=view.RestartLock,
+        units=lambda: [view.Unit("etcd/0")],
+    )
+    section = json.loads(actions._peers(types.SimpleNamespace(peers=peers)))
+    for name, keys in RELEASED_PEER_KEYS.items():
+        assert set(keys.split()) <= section[name].keys()
+    assert {"carries", "high"} <= section["generation"]["detail"].keys()
