@@ -29,6 +29,8 @@ HOME = ROOT / "build" / "home"
 AUTOGROUP = pathlib.Path("/proc/self/autogroup")
 TEST_NICENESS = -10
 """Gives the tests nine times the CPU weight of a normal session; see `raised_priority`."""
+CLUSTERS = min(4, max(1, (os.cpu_count() or 1) // 2))
+"""How many clusters the long suites run at once. With under two cores each, the hooks starve."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -75,16 +77,16 @@ SUITES = {
     ),
     "core": Suite(_charm_tests("core", "core_refresh"), timeout=2400, uses_juju=True),
     "integration": Suite(
-        ["tests/integration", _CONFORMANCE], timeout=2400, workers=3, uses_juju=True
+        ["tests/integration", _CONFORMANCE], timeout=2400, workers=CLUSTERS, uses_juju=True
     ),
     "juju-four": Suite(
         [_CONFORMANCE, *_charm_tests("cluster", "membership")],
         timeout=2400,
-        workers=3,
+        workers=CLUSTERS,
         uses_juju=True,
         env={"JUJU_AGENT_VERSION": "4.0"},
     ),
-    "faults": Suite(_fault_tests(), timeout=3600, workers=4, uses_juju=True),
+    "faults": Suite(_fault_tests(), timeout=3600, workers=CLUSTERS, uses_juju=True),
 }
 
 

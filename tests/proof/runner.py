@@ -26,8 +26,8 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 HOME = ROOT / "build" / "home"
 """The home of the controller, which the other suites also use. It is removed afterwards."""
 OUT = ROOT / "build" / "proof"
-LANES = 2
-"""The default number of concurrent runs. Each run spends most of its time waiting."""
+LANES = min(4, max(1, (os.cpu_count() or 1) // 2))
+"""The default number of concurrent runs. With under two cores each, the hooks starve."""
 GROUP = 5
 """The maximum number of pairs that share one cluster."""
 
