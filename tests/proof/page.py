@@ -115,6 +115,8 @@ def write(docs: pathlib.Path, rows: Sequence[Row]) -> None:
         "- A *failed request* got an error or no response.\n"
         "- The *longest gap* is the longest time without an acknowledged write. It is\n"
         "  measured on the clients that can use every member.\n\n"
+        "All machines and clients share one host, and several runs may share it too. The times\n"
+        "depend on that load. For speed, see [Performance](reference/performance.md).\n\n"
         f"{len(rows)} runs took {minutes:.0f} minutes in total, and {clear} of them were clear."
         "\n\n"
         "![Longest gap of each action, seconds](proof.svg)\n\n"
