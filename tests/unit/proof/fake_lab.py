@@ -208,8 +208,8 @@ class Lab:
         snapshot = {"path": "/a/snapshot.db"}
         return {"snapshot": snapshot, "backup": {"id": "b1", "revision": "7"}}
 
-    def announce(self, action: str, unit: str, revision: int, text: str) -> None:
-        assert revision
+    def announce(self, action: str, unit: str, revision: int, text: str, base: int = 0) -> None:
+        assert revision > base
 
     def recover(self, unit: str) -> bool:
         return unit in self.juju.units
