@@ -65,8 +65,8 @@ def measure() -> Iterator[Figure]:
             measured.append(runs := _Runs())
             _measure_online(shared, runs)
             _measure_restores(shared, runs)
-            # After a restore, etcd sends a new member a snapshot, as any cluster in use does. A
-            # new cluster would send its whole raft log instead, so the sizes would not be alike.
+            # Add units after the restores, so that etcd sends them a snapshot at both sizes. A
+            # cluster that was never restored may send its raft log instead.
             for _ in range(_RUNS):
                 runs.add_cost(figures.ADD_UNIT, add_unit.add_and_remove_once(shared))
             yield from _figures(runs, keys)

@@ -93,8 +93,8 @@ join. That cost is fixed, so it matters only for a small database.
 **With many keys**, a restore of the small data set spends about 25 seconds in hooks. For the large
 set, each pass of SHA-256 also adds about 9 seconds on these cores. One verification of the large
 set waited 50 seconds for the live cluster's hash. A new unit spends nearly all of its time waiting
-for etcd to catch up. Its two sizes are not alike: the small cluster can still send its whole raft
-log, but the large one has been restored, and must send a snapshot.
+for etcd to catch up. The two recorded times for a new unit may not be comparable: only the large
+cluster had been restored, so only it had to send a snapshot instead of its raft log.
 
 **`undelete` from the archive** first rebuilds the earlier data and starts a temporary etcd on it.
 It needs neither step while the cluster still has that revision.

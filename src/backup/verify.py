@@ -141,7 +141,11 @@ def verify_snapshot(
 def _compare(
     path: pathlib.Path, revision: int, found: responses.HashKV, live: responses.HashKV | None
 ) -> bool | None:
-    """Return True if the backup's hash is the cluster's, or None if they cannot be compared."""
+    """Return True if the backup's hash is the cluster's, or None if they cannot be compared.
+
+    Raises:
+        VerificationError: the hashes differ.
+    """
     if live is None or live.compact_revision != found.compact_revision:
         return None
     if live.hash != found.hash:

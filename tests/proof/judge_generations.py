@@ -25,8 +25,8 @@ CHANGES = frozenset(records.Kind) - {
     records.Kind.ROLE_LIST,
 }
 """The kinds of operation that change data."""
-_AT_LEAST = ("recover", "archive")
-"""Actions that may keep more than they announced, because their source can still grow."""
+_MAY_KEEP_MORE = ("recover", "archive")
+"""Announcements whose revision is a minimum: a survivor or an archive may hold later writes."""
 
 
 def final(facts: Facts) -> int:
@@ -253,7 +253,9 @@ class Basis:
         kept = [kv.mod_revision for kv in self.shown.values() if kv is not None]
         newest = max((r for r in kept if r <= max(c.highest for c in earlier)), default=0)
         cuts = [cut] if cut else []
-        if not cut or (said is not None and said.action.startswith(_AT_LEAST) and newest > cut):
+        if not cut or (
+            said is not None and said.action.startswith(_MAY_KEEP_MORE) and newest > cut
+        ):
             cuts.append(newest)
         likely = self.facts.parent_of(self.cluster.place, cuts[0])
         order = [likely, *(c for c in reversed(earlier) if c is not likely)]

@@ -14,7 +14,7 @@ from etcd.admin import formatting
 from machine import processes
 
 _STATUS_TIMEOUT = 60.0  # seconds
-# The fields that `juju/peers.json` lists under another name, which scripts may already read.
+# Maps a field to its key in `juju/peers.json`. These keys are released, so they must not change.
 _REPORT_KEYS = {
     "by_operator": "ordered",
     "checked_upgrade": "fit",

@@ -106,7 +106,7 @@ def verify(
             raise errors.SnapshotError(
                 f"{path} is truncated: the SHA-256 at its end is incomplete"
             )
-        # Both checks read the whole file, and each needs one core.
+        # The SHA-256 and the page check each read the whole file, so run them at the same time.
         with concurrent.futures.ThreadPoolExecutor(1) as pool:
             digest = pool.submit(lambda: sha256 or _hash(path, size, hashed))
             try:
@@ -114,7 +114,7 @@ def verify(
                 _check_version(path, facts, binary_version or service.version(), empty)
                 check_pages(path)
             except errors.EtcdError as error:
-                digest.result()  # A wrong hash is the cause of any other error, so raise it first.
+                digest.result()  # Raises if the hash is wrong, which explains the damage better.
                 if hashed or not isinstance(error, errors.BadHashError | errors.ForeignFileError):
                     raise
                 # A file without a hash may have been copied while etcd was writing to it.

@@ -328,7 +328,11 @@ def keep_verified_copy(node: Node, file: VerifiedFile) -> None:
 
 
 def _verified_path(node: Node, sha256: str) -> pathlib.Path:
-    """Return the path of the kept copy. It is not flushed, so a reboot makes it invalid."""
+    """Return the path of the copy that `keep_verified_copy` keeps.
+
+    The copy is not flushed to disk, so a crash may damage it. Its name contains the boot ID, so
+    that it is not used after a reboot.
+    """
     return node.download_dir / f"verified-{sha256}-{procfs.boot_id()}.db"
 
 
