@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import errno
+import fcntl
 import hashlib
 import math
 import os
@@ -139,6 +141,9 @@ def _pipe_through(
             [str(path), *options], stdin=stdin.fileno(), stdout=processes.PIPE, unprivileged=True
         )
     assert process.stdout is not None  # noqa: S101
+    # If the pipe holds a whole chunk, the tool can keep working while this process hashes.
+    with contextlib.suppress(OSError):
+        fcntl.fcntl(process.stdout, fcntl.F_SETPIPE_SZ, _CHUNK)
     hashed, size = hashlib.sha256(), 0
     try:
         with target.open("wb") as file:
