@@ -90,11 +90,14 @@ The units then download the backup.
 **A takeover** adds a few hooks to the work by hand, which is a verified snapshot and one learner's
 join. That cost is fixed, so it matters only for a small database.
 
-**With many keys**, a restore of the small data set spends about 25 seconds in hooks. For the large
-set, each pass of SHA-256 also adds about 9 seconds on these cores. One verification of the large
-set waited 50 seconds for the live cluster's hash. A new unit spends nearly all of its time waiting
-for etcd to catch up. The two recorded times for a new unit may not be comparable: only the large
-cluster had been restored, so only it had to send a snapshot instead of its raft log.
+**With many keys**, the hooks decide the time of the small restore. In the large one, each pass of
+SHA-256 adds about 9 seconds on these cores, and the shared disk makes the runs vary: from 107 to
+159 seconds with the charm, and from 89 to 133 by hand.
+
+**A new unit** is measured until it is a voter. Nearly all of that time is etcd's transfer of the
+database. The member serves clients once it has also loaded the database, which took 6 to 12
+seconds more. If the transfer takes over 20 seconds, the hook stops waiting and the member is
+promoted after it has loaded. Expect more than the extrapolated time in that case.
 
 **`undelete` from the archive** first rebuilds the earlier data and starts a temporary etcd on it.
 It needs neither step while the cluster still has that revision.
