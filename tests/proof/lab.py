@@ -70,6 +70,7 @@ class Lab:
 
     Attributes:
         complaints: a message for each expectation of the script that was not met.
+        missed_step: whether a fault was injected although no hook had reached its step.
         places: the location of every unit, including removed ones.
         refused: whether the last action failed or timed out.
     """
@@ -88,6 +89,7 @@ class Lab:
         self.charm = charm
         self.cluster = cluster_under_test.Cluster(juju)
         self.complaints: list[str] = []
+        self.missed_step = False
         self.refused = False
         self.places: dict[str, Place] = {}
         self._say = say

@@ -392,6 +392,7 @@ def deploy(lab: labs.Lab, pairs: list[Pair]) -> None:
 def play(lab: labs.Lab, pair: Pair) -> None:
     """Run the action, inject the fault at its moment, undo it, and wait until all is healthy."""
     action, fault = ACTIONS[pair.action], FAULTS[pair.fault]
+    lab.missed_step = False
     if action.fresh:
         _play_bootstrap(lab, pair)
         return
@@ -432,8 +433,7 @@ def _play_bootstrap(lab: labs.Lab, pair: Pair) -> None:
         whose = next(who for who, name in action.steps if name == step)
         it.hit = it.leader if whose == "leader" else lab.others(it.leader)[0]
         lab.hold(it.hit, pair.moment)
-        if not lab.await_held(it.hit, pair.moment, 150):
-            lab.say(f"no hook of {it.hit} paused {pair.moment}: injecting the fault now")
+        _await_step(lab, it.hit, pair.moment)
     fault.do(it)
     if fault.name != HELD:
         lab.release_later(it.hit)
@@ -451,30 +451,34 @@ def _in_the_middle(it: Round, action: Action, fault: Fault, step: str) -> None:
     boundary = f"after {step}"
     if whose == "new":
         action.do(it)
-        unit = _hold_new_unit(it)
+        unit = _hold_new_unit(it, boundary)
     else:
         unit = it.leader if whose == "leader" else lab.others(it.leader)[0]
         lab.hold(unit, boundary)
         action.do(it)
     if fault.name != COMES_BACK or whose != "new":
         it.hit = unit
-    if lab.await_held(unit, boundary, 150):
-        fault.do(it)
-        if fault.name != HELD:
-            lab.release_later(unit)
-    else:
+    _await_step(lab, unit, boundary)
+    fault.do(it)
+    if fault.name != HELD and not lab.missed_step:
+        lab.release_later(unit)
+
+
+def _await_step(lab: labs.Lab, unit: str, boundary: str) -> None:
+    """Wait until a hook of the unit has paused at the boundary, and record it if none does."""
+    lab.missed_step = not lab.await_held(unit, boundary, 150)
+    if lab.missed_step:
         lab.say(f"no hook of {unit} paused {boundary}: injecting the fault now")
-        fault.do(it)
 
 
-def _hold_new_unit(it: Round) -> str:
-    """Return the unit that the action adds, after ordering its hook to pause."""
+def _hold_new_unit(it: Round, boundary: str) -> str:
+    """Return the unit that the action adds, after ordering its hook to pause at `boundary`."""
     lab = it.lab
     lab.within(60, lambda: set(lab.units()) - it.known, 0.3)
     (unit,) = set(lab.units()) - it.known
     lab.within(120, lambda: lab.charm_is_on(unit), 0.3)
     lab.place(unit)
-    lab.hold(unit, "after AddLearner")
+    lab.hold(unit, boundary)
     return unit
 
 

@@ -44,12 +44,14 @@ class Row:
         findings: each finding as `verdict: description`. The run passes if there are none.
         figures: the effect on the clients that use all endpoints.
         seconds: the duration of the run.
+        missed_step: whether the fault was injected although its step had not been reached.
     """
 
     label: Label
     findings: tuple[str, ...]
     figures: Figures
     seconds: float
+    missed_step: bool = False
 
     @property
     def verdict(self) -> str:
@@ -65,7 +67,7 @@ class Row:
         return (
             self.label.action,
             self.label.fault or "scripted",
-            self.label.moment,
+            f"{self.label.moment} (not reached)" if self.missed_step else self.label.moment,
             self.verdict,
             "" if healthy is None else "never" if healthy == math.inf else f"{healthy:.0f} s",
             f"{figures.failed} of {figures.requests}",
@@ -109,6 +111,7 @@ def write(docs: pathlib.Path, rows: Sequence[Row]) -> None:
         "\n"
         "- The *moment* says when the fault was injected: before the operation, or after the\n"
         "  named step of the charm. A `scripted` run follows a fixed scenario instead.\n"
+        "  `(not reached)` means that the fault was injected after waiting for the step in vain.\n"
         "- The *verdict* `clear` means that the checker found no violation.\n"
         "- *Healthy after* is the time from the first fault or command until all units stayed\n"
         "  `active`.\n"

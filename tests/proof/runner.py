@@ -148,7 +148,8 @@ def _judged(
     judgement = judge(history)
     found = [f"{f.verdict.value}: {f.sentence}" for f in judgement.findings]
     found += [f"unsettled: {words}" for words in one.complaints]
-    row = page.Row(label, tuple(found), judgement.figures, time.monotonic() - begun)
+    seconds = time.monotonic() - begun
+    row = page.Row(label, tuple(found), judgement.figures, seconds, one.missed_step)
     for words in found:
         say(f"FINDING {words}"[:600])
     say(f"{row.verdict}; {row.words} (history: {file.relative_to(ROOT)})")

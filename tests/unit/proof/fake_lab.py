@@ -125,6 +125,7 @@ class Lab:
         self.messages: list[str] = []
         self.settled: list[int] = []
         self.began = False
+        self.missed_step = False
         self.refused = False
         self.number = 1
         self.traffic = types.SimpleNamespace(records=[])

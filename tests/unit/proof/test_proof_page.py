@@ -21,6 +21,12 @@ BAD = page.Row(
 )
 
 
+def test_table_shows_a_step_that_was_not_reached():
+    assert "not reached" not in page.table([FINE])
+    missed = dataclasses.replace(FINE, missed_step=True)
+    assert "after Adopt (not reached)" in page.table([missed])
+
+
 def test_table_shows_each_verdict_once():
     lines = page.table([FINE, BAD]).splitlines()
     assert lines[1].split("  ")[0] == "restore"

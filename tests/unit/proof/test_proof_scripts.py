@@ -29,9 +29,18 @@ def test_action_and_fault_pair_ends_healthy_with_fault_undone(lab, pair):
     assert lab.settled
     assert lab.began
     assert lab.undo == []
+    assert not lab.missed_step
     matrix.ready_again(lab, pair)
     if lab.healthy(matrix.UNITS, 1):
         assert len(lab.units()) == matrix.UNITS
+
+
+def test_step_that_is_not_reached_is_recorded(lab):
+    pair = next(pair for pair in PAIRS if pair.moment != matrix.BEFORE)
+    lab.await_held = lambda *_: False
+    matrix.deploy(lab, [pair])
+    matrix.play(lab, pair)
+    assert lab.missed_step
 
 
 @pytest.mark.parametrize("name", cases.CASES)
