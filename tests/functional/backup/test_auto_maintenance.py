@@ -186,11 +186,19 @@ def test_nospace_recovery_works_with_a_dead_member(start, monkeypatch, dies_full
     site.kill_last_member()
     last = fill(site.online)
     site.until_writable()
-    site.online.put("large", VALUE * 4)
-
-    # The member returns with a full database, and raises NOSPACE when it applies that write.
     site.members[-1] = temporary.start(member.config)
     site.keepers.append(keeper)
+    large = VALUE * 4
+
+    def has_been_full():
+        with contextlib.suppress(errors.UnreachableError):
+            return keeper.maintainer.report.recoveries or site.sizes()[-1] > QUOTA - len(large)
+
+    # etcd checks the quota against its last commit, so the member may apply all the writes that
+    # it missed without raising NOSPACE. It then raises the alarm at the next write.
+    site.until(has_been_full)
+    with contextlib.suppress(errors.NoSpaceError):
+        site.online.put("large", large)
     site.until(lambda: keeper.maintainer.report.recoveries)
     site.until_writable()
     assert site.online.has_revision(last - 4)
