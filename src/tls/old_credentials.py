@@ -118,6 +118,8 @@ def _pair(name: str, cert: bytes, key: bytes | None, ca: bytes) -> Pair:
 
 def _belongs_to(owner: str, cert: bytes, key: bytes) -> bool:
     leaf = certificate.load_all(cert, f"{owner}-cert")[0]
+    with certificate.parse_errors(f"{owner}-cert"):
+        leaf.public_key()  # `cryptography` parses the key only on access
     try:
         return certificate.key_matches(leaf, key)
     except CertificateError as error:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import ssl
 import time
 
 import pytest
@@ -34,6 +35,14 @@ def reformatted(key: bytes, password: bytes = b"", *, pkcs8: bool = False) -> st
         )
         .decode()
     )
+
+
+def with_damaged_public_key(pem: bytes) -> str:
+    cert = x509.load_pem_x509_certificate(pem)
+    der = serialization.Encoding.DER
+    key = cert.public_key().public_bytes(der, serialization.PublicFormat.SubjectPublicKeyInfo)
+    damaged = key[:-1] + bytes([key[-1] ^ 1])
+    return ssl.DER_cert_to_PEM_cert(cert.public_bytes(der).replace(key, damaged))
 
 
 SIGNER, ROOT = fields("ca", OLD), {"ca-cert": OLD.cert.decode()}
@@ -105,6 +114,8 @@ UNUSABLE = {
     "ca-key is not a PEM private key": ROOT | {"ca-key": OLD.cert.decode()},
     "ca-key: .*unencrypted": ROOT | {"ca-key": reformatted(OLD.key, b"x")},
     "peer-key: .*unencrypted": PAIRS | {"peer-key": reformatted(PEER.key, b"x", pkcs8=True)},
+    "peer-cert cannot be read": PAIRS | {"peer-cert": with_damaged_public_key(PEER.cert)},
+    "cannot be read": SIGNER | {"ca-cert": with_damaged_public_key(OLD.cert)},
     "ca-key does not belong": ROOT | {"ca-key": OTHER.key.decode()},
     "client-key does not belong": PAIRS | {"client-key": PEER.key.decode()},
     "^client-cert: ": PAIRS | fields("client", OTHER.sign("root")),
