@@ -25,6 +25,7 @@ def follower(
 
 def skip_entries(cluster: etcd_cluster.Cluster, node: etcd_cluster.Node, count: int = 60) -> None:
     """Make a member skip the next `count` raft entries, then write more keys than that."""
+    cluster.client(node).put("key-0", b"value")  # etcd 3.4 stores its index only with a write
     node.stop()
     bolt_edit.raise_consistent_index(node.data_dir / "member" / "snap" / "db", count)
     node.start(compare=False)
