@@ -99,6 +99,9 @@ database. The member serves clients once it has also loaded the database, which 
 seconds more. If the transfer takes over 20 seconds, the hook stops waiting and the member is
 promoted after it has loaded. Expect more than the extrapolated time in that case.
 
+**`undelete` of Kubernetes objects** uses one transaction for each object, because a Kubernetes
+watch can miss objects that share a revision. Other keys are written in batches.
+
 **`undelete` from the archive** first rebuilds the earlier data and starts a temporary etcd on it.
 It needs neither step while the cluster still has that revision.
 """

@@ -63,6 +63,9 @@ class SampleNamespace:
             if not name.startswith(("events/", "leases/")) and "deletionTimestamp" not in metadata
         }
 
+    def pod_names(self) -> list[str]:
+        return [name.removeprefix("pods/") for name in self.original if name.startswith("pods/")]
+
     def begin_deletion(self) -> int:
         """Request the deletion of the namespace. Return the revision of that write."""
         return int(self._plane.request("DELETE", self._path)["metadata"]["resourceVersion"])

@@ -52,11 +52,13 @@ def test_undelete_restores_whole_namespace(site):
         done = run(site, confirm=True)
         assert (done["revision"], done["restored"]) == (str(began - 1), len(shop.original))
         assert done["skipped-counts"].keys() == {"transient"} and "warning" not in done
+        # A watch that is resumed within a revision would miss the other objects of that revision.
+        pods = [site.online.get(f"/registry/pods/shop/{name}") for name in shop.pod_names()]
+        assert len({pod.create_revision for pod in pods}) == len(pods) > 1
         shop.assert_intact(SETTLE)
         assert not plane.exists("/api/v1/namespaces/shop-2")
 
-        # Repeat the undelete, this time from the archive. Many objects now share a creation
-        # revision.
+        # Repeat the undelete, this time from the archive.
         began = shop.begin_deletion()
         shop.await_deletion()
         site.online.compact(site.online.revision())

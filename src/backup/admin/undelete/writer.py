@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import errors
 import progress
+from backup.admin.undelete import kubernetes
 from backup.admin.undelete.plan import Plan, Reason
 from etcd.client import bulk
 from etcd.client.bulk import NewKey
@@ -44,11 +45,12 @@ class Writer:
             errors.EtcdError: the cluster failed. The keys that were written stay.
         """
         batch: _Batch = {}
-        size, current_wave = 0, None
+        size, current_wave, alone = 0, None, False
         with progress.phase("Restoring keys", self._plan.count(), "keys") as phase:
             for done, (number, wave, entry) in enumerate(self._plan.iter_writes()):
                 full = len(batch) >= self._max_keys or size + _size(entry) > self._max_bytes
-                if batch and (full or wave != current_wave):
+                was_alone, alone = alone, _needs_own_revision(entry)
+                if batch and (full or alone or was_alone or wave != current_wave):
                     self._write(batch)
                     batch, size = {}, 0
                     phase.update(done)
@@ -113,6 +115,15 @@ class Writer:
         items = list(batch.items())
         self._write(dict(items[: len(items) // 2]))
         return dict(items[len(items) // 2 :])
+
+
+def _needs_own_revision(entry: NewKey) -> bool:
+    """Return whether a key must be written in a transaction of its own.
+
+    A Kubernetes client resumes a broken watch after the revision of the last event that it got. If
+    several objects shared that revision, the client would miss the rest of them.
+    """
+    return kubernetes.is_encrypted(entry.value) or bool(kubernetes.read_metadata(entry.value))
 
 
 def _size(entry: NewKey) -> int:
