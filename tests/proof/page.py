@@ -111,7 +111,7 @@ def write(docs: pathlib.Path, rows: Sequence[Row]) -> None:
         "\n"
         "- The *moment* says when the fault was injected: before the operation, or after the\n"
         "  named step of the charm. A `scripted` run follows a fixed scenario instead.\n"
-        "  `(not reached)` means that the fault was injected after waiting for the step in vain.\n"
+        "  `(not reached)` means that the fault was injected although the step had not run.\n"
         "- The *verdict* `clear` means that the checker found no violation.\n"
         "- *Healthy after* is the time from the first fault or command until all units stayed\n"
         "  `active`.\n"

@@ -80,8 +80,7 @@ class SampleNamespace:
             now = self.uids()
             lost = [name for name, uid in self.original.items() if now.get(name) != uid]
             assert not lost, f"lost after {pause} s: {lost}\n{self._plane.logs()}"
-        # A controller that is behind may create surplus Pods, and deletes them when it catches up.
-        self._plane.wait_for("only the original objects", lambda: self.uids() == self.original)
+        assert now == self.original, f"surplus objects: {now.keys() - self.original.keys()}"
         secret = self._plane.request("GET", f"{self._path}/secrets/app-0")
         assert base64.b64decode(secret["data"]["password"]) == b"app-0"
         address = self._plane.request("GET", f"{self._path}/services/app-0")["spec"]["clusterIP"]

@@ -9,7 +9,7 @@
 3. `planner` compares that revision with the present, and records in a `plan` which keys to restore
    and which to skip. `ordering` decides in which order they are written. `side_effects` finds
    what the operator must repair afterwards.
-4. `writer` creates the keys in batches. It never overwrites a key, so an interrupted run can be
+4. `writer` creates the keys in order. It never overwrites a key, so an interrupted run can be
    repeated.
 
 `kubernetes` knows how the API server names its keys and encodes its objects.

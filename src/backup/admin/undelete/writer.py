@@ -49,6 +49,7 @@ class Writer:
         with progress.phase("Restoring keys", self._plan.count(), "keys") as phase:
             for done, (number, wave, entry) in enumerate(self._plan.iter_writes()):
                 full = len(batch) >= self._max_keys or size + _size(entry) > self._max_bytes
+                # End the batch both before and after a key that needs its own revision.
                 was_alone, alone = alone, _needs_own_revision(entry)
                 if batch and (full or alone or was_alone or wave != current_wave):
                     self._write(batch)
