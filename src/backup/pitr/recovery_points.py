@@ -379,8 +379,8 @@ class RecoveryPoints:
         first, last = self.windows[0], self.windows[-1]
         count = len(self.gaps)
         gaps = {0: "no gap", 1: "1 gap"}.get(count, f"{count} gaps")
-        # Round up to a time that is restorable.
-        began = manifest.format_time(math.ceil(first.began))
+        # Round up to a time that is restorable, but not past the end of the range.
+        began = manifest.format_time(min(math.ceil(first.began), last.ended))
         return (
             f"recoverable from {began} (revision {first.first}) to "
             f"{manifest.format_time(last.ended)} (revision {last.last}), {gaps}"

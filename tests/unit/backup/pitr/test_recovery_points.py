@@ -58,6 +58,11 @@ def recorded_with(*segments: archive.Segment, keys: Keys) -> tuple[archive.Segme
     return archive.Archive(store, "here", keys=keys).list_segments()  # type: ignore[arg-type]
 
 
+def test_summary_of_single_backup_does_not_start_after_it_ends():
+    when = "1970-01-01T00:01:40Z (revision 50)"
+    assert held(base(50, at=100.5)).summary == f"recoverable from {when} to {when}, no gap"
+
+
 def test_forged_segments_are_ignored():
     """Otherwise anyone who can add objects could override the archived history."""
     keys = Keys().rotated(1.0)
