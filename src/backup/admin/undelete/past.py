@@ -122,7 +122,8 @@ class Past:
         """Wait until the archive has a segment that `is_enough` accepts.
 
         An operator may start an undelete before the deletion has been uploaded to the archive.
-        Stop waiting if the archive appears to have stalled.
+        Stop waiting if the archive appears to have stalled. Do not wait if it has no segment,
+        because it may be turned off.
         """
         deadline = time.monotonic() + _ARCHIVE_DELAY
         with progress.phase("Waiting for the archive"), contextlib.suppress(errors.Error):
