@@ -274,7 +274,8 @@ def test_undelete_restores_values_of_ten_megabytes(configured):
 def test_undelete_uses_archive_if_etcd_compacts_during_the_read(archived, monkeypatch):
     site, cluster = archived
     site.start_archiver(site.back_up(), interval=3.0)
-    site.wait_archived(cluster.client.put("/other", "v"))  # an empty archive is not awaited
+    # Store a first segment, because undelete does not wait for an archive that has none.
+    site.wait_archived(cluster.client.put("/other", "v"))
     cluster.delete_all()
     cluster.fill(300)
     expected, before, read = cluster.values(), cluster.delete_all(), bulk._read_page

@@ -49,9 +49,10 @@ def test_status_for_damaged_wal_suggests_recover_action(cluster, offset: int, ga
     failure = exit_reason.parse_failure(node.start().wait_end())
     assert failure is not None and failure.blames_data, failure
     assert integrity.confirm_failure(failure, node.data_dir, None)
+    # The garbage can make the WAL unreadable. The charm then reads only the database file.
     try:
         facts = inspection.read_facts(node.data_dir)
-    except errors.DataError:  # the garbage starts inside an entry, not in a record's header
+    except errors.DataError:
         facts = inspection.read_database_facts(node.data_dir)
     disk = Disk("one", facts=facts, broken=failure.message, wal_damaged=failure.wal_damaged)
     alone = view(disk=disk, etcd=silent(Service.FAILED), units=(unit(0),))
