@@ -43,6 +43,7 @@ INPUTS = (
     "pyproject.toml",
     "requirements/charm.txt",
     "requirements/etcd",
+    "scripts/go_toolchain.py",
     "scripts/releases.py",
     "src",
 )

@@ -69,6 +69,6 @@ def test_files_have_the_name_and_the_tag(tmp_path: pathlib.Path):
     assert resources == {"etcd.tar.gz": b"", "snapshot.db": b""}
 
 
-def test_malformed_version_pins_nothing():
+def test_malformed_version_pins_nothing(tmp_path: pathlib.Path):
     with pytest.raises(releases.BuildError):
-        releases.pin("../3.6")
+        releases.pin("../3.6", tmp_path)
