@@ -92,7 +92,7 @@ docs: setup ## Build the manual in build/docs; warnings and broken links are err
 lock: setup ## Pin the Python packages (LOCK=--upgrade takes the newest versions)
 	@PATH="$$PATH:$(CURDIR)/build/tools/bin" $(PYTHON) scripts/lock.py $(LOCK)
 
-etcd-version: setup ## Pin another etcd release for the charm and the tests (VERSION=3.6.17)
+etcd-version: setup ## Pin another etcd release for the charm and the tests (VERSION=3.6.19)
 	@$(AS_OWNER) $(PYTHON) scripts/releases.py pin "$(VERSION)"
 
 dist: machines ## Write the files for Charmhub to dist/ (NAME=the charm's name there)

@@ -1,6 +1,6 @@
 """Build the charm's `etcd` resource from an upstream etcd release and its SHA256SUMS file.
 
-`etcd_resource.py etcd-v3.6.16-linux-amd64.tar.gz SHA256SUMS` writes etcd.tar.gz. That file
+`etcd_resource.py etcd-v3.6.18-linux-amd64.tar.gz SHA256SUMS` writes etcd.tar.gz. That file
 contains only the programs, and checksums with which each unit verifies them. The same release
 always gives the same bytes.
 """

@@ -84,7 +84,7 @@ def test_package_update_passes_the_same_checks(cluster: Cluster):
 @pytest.mark.usefixtures("unchanged")
 @pytest.mark.parametrize(
     ("minor", "road"),
-    [("3.6", "3.5.34 or later, then 3.6"), ("3.7", "then 3.6.15 or later, then 3.7")],
+    [("3.6", "3.5.37 or later, then 3.6"), ("3.7", "then 3.6.18 or later, then 3.7")],
 )
 def test_skipping_a_minor_version_is_rejected(
     cluster: Cluster, tmp_path: pathlib.Path, minor: str, road: str
@@ -141,10 +141,10 @@ def test_full_disk_fails_the_dry_run(cluster: Cluster, tmp_path: pathlib.Path):
 
 def test_stale_learner_flag_blocks_upgrade_to_3_6(cluster: Cluster, tmp_path: pathlib.Path):
     """An old build that is patched to report a newer version still lacks the learner fix."""
-    late = releases.renamed(tmp_path / "late.tar.gz", releases.PACKAGED, "3.5.34")
-    releases.stage(cluster, late, "3.5.34")
+    late = releases.renamed(tmp_path / "late.tar.gz", releases.PACKAGED, "3.5.37")
+    releases.stage(cluster, late, "3.5.37")
     upgrade(cluster)
     stage(cluster, tmp_path, "3.6")
     cluster.run("upgrade", confirm=True)
     cluster.says(cluster.leader(), "first attach the newest patch release")
-    assert releases.versions(cluster) == {"3.5.34"}
+    assert releases.versions(cluster) == {"3.5.37"}

@@ -71,7 +71,7 @@ OVERLAP = overlap.Overlap(60.0)
 """How long clients have to start trusting a new CA."""
 WAIT = 5.0
 """Seconds between two observations of a leaving unit."""
-RELEASE = "3.6.16-a"
+RELEASE = "3.6.18-a"
 """The release that all machines start with."""
 SOON = 5.0
 """Seconds after which a release with the fault `soon` crashes."""

@@ -31,7 +31,7 @@ from model.simulator import Data, Hook, Machine, Record, Refused, Violation
 
 TOKEN = "t0"
 OLD_CA, OWN_CA = "old", "own"
-BUNDLED = ("3.5.35-b", "3.6.16-b")
+BUNDLED = ("3.5.37-b", "3.6.18-b")
 _SURVEYED = Generation(0, TOKEN, Source.TAKEOVER, (), confirmed=True)
 _ROOMY = 1 << 40  # bytes
 _MAX_STEPS = 2000
@@ -408,7 +408,7 @@ class History(check.History):
             self.world.policy = dataclasses.replace(self.world.policy, take_over=False)
 
     def op_other_release(self) -> None:
-        self.offer(BUNDLED[-1] if self.world.minor == "3.4" else "3.6.17-r")
+        self.offer(BUNDLED[-1] if self.world.minor == "3.4" else "3.6.19-r")
 
     def offer(self, release: str) -> None:
         self.world.log(f"OP attach {release}")

@@ -14,7 +14,7 @@ import yaml
 from cluster.model import versions
 from minijuju.machines import system
 
-PUBLISHED = ["3.5.9", "3.5.35", "3.6.9", "3.6.16", "3.7.3"]
+PUBLISHED = ["3.5.9", "3.5.37", "3.6.9", "3.6.18", "3.7.5"]
 
 
 def test_pinned_default_has_no_known_fault():
@@ -24,14 +24,14 @@ def test_pinned_default_has_no_known_fault():
 @pytest.mark.parametrize(
     ("bundled", "later", "problem"),
     [
-        (["3.5.35", "3.6.16"], ["3.8.0"], "out of support"),
-        (["3.5.35", "3.6.16"], ["3.6.17"], "VERSION=3.6.17"),
-        (["3.5.9", "3.6.16"], [], "VERSION=3.5.35"),
+        (["3.5.37", "3.6.18"], ["3.8.0"], "out of support"),
+        (["3.5.37", "3.6.18"], ["3.6.19"], "VERSION=3.6.19"),
+        (["3.5.9", "3.6.18"], [], "VERSION=3.5.37"),
         (["3.6.9"], [], "lacks fixes"),
     ],
 )
 def test_unsupported_or_outdated_release_fails(bundled, later, problem):
-    dist.check_support(["3.5.35", "3.6.16"], PUBLISHED)
+    dist.check_support(["3.5.37", "3.6.18"], PUBLISHED)
     with pytest.raises(system.Error, match=problem):
         dist.check_support(bundled, [*later, *PUBLISHED])
 

@@ -24,7 +24,7 @@ class Minor:
 
     Attributes:
         safe: the lowest patch release with no known bug that loses data or bypasses
-            authentication.
+            authentication. An earlier release gets a warning, but is never rejected by a unit.
         fault: what can go wrong below `safe`.
         upgrade_from: the lowest patch release that can be upgraded to the next minor version.
             Upgrading from an earlier patch release can destroy the cluster. For the newest minor
@@ -38,7 +38,12 @@ class Minor:
     end_of_life: str = ""
 
 
-_POWER_LOSS_BUG = "a member that caught up from the leader may fail to start after a power loss"
+# A request with an explicitly empty `range_end` was authorised for one key, but applied to every
+# key from there on. And defragmentation did not sync the directory after it replaced the database.
+_RANGE_AND_DEFRAG_BUGS = (
+    "a client may read and delete keys outside its prefix, and a power loss after "
+    "defragmentation may damage a member's data"
+)
 
 MINORS: Mapping[MinorVersion, Minor] = {
     # Before 3.4.38, defragmenting while a member catches up can corrupt that member's copy. 3.5
@@ -47,10 +52,10 @@ MINORS: Mapping[MinorVersion, Minor] = {
                   end_of_life="2026-05-15"),
     # Before 3.5.20 a promoted learner stays a learner in the database, and 3.6 then fails to start
     # (etcd#19557). Before 3.5.26 removed members can reappear. `check v2store` needs 3.5.32.
-    (3, 5): Minor((3, 5, 34), _POWER_LOSS_BUG, (3, 5, 32)),
+    (3, 5): Minor((3, 5, 37), _RANGE_AND_DEFRAG_BUGS, (3, 5, 32)),
     # Before 3.6.11 no member can be added while any other one is down.
-    (3, 6): Minor((3, 6, 15), _POWER_LOSS_BUG, (3, 6, 11)),
-    (3, 7): Minor((3, 7, 3), "members forward raft messages in reverse order", (3, 7, 3)),
+    (3, 6): Minor((3, 6, 18), _RANGE_AND_DEFRAG_BUGS, (3, 6, 11)),
+    (3, 7): Minor((3, 7, 5), _RANGE_AND_DEFRAG_BUGS, (3, 7, 5)),
 }  # fmt: skip
 """The minor versions that this charm knows. It gives no warnings about newer ones."""
 

@@ -55,7 +55,7 @@ class Scenario:
     certificate: tuple[float, float] = (0, 365)
     called: str = "peer"
     joining: bool = False
-    version: str = "3.6.16"
+    version: str = "3.6.18"
     free: int = 1 << 34
     fault: Fault = Fault.NONE
     task_problem: str = ""
@@ -337,7 +337,7 @@ class Grows:
         joined = min((minute - BEFORE) // self.every, self.joins) if added else 0
         learners = int(added and joined < 4)
         config = keeper_config.build(units=3 + 4 * added)
-        text = LEADS.format(1) + VERSION.format("3.6.16")
+        text = LEADS.format(1) + VERSION.format("3.6.18")
         seen = metrics.EtcdMetrics(text, 3 + joined + learners, learners, {"NOSPACE": 0})
         return dict.fromkeys(range(3), metrics.render(config, keeper_files.Status(), seen, NOW))
 
@@ -394,7 +394,7 @@ class Archives:
             changes_copied_at=now - 600 - (now - 600 - NOW) % self.every,
         )
         seen = metrics.EtcdMetrics(
-            LEADS.format(1) + VERSION.format("3.6.16"), 1, 0, {"NOSPACE": 0}
+            LEADS.format(1) + VERSION.format("3.6.18"), 1, 0, {"NOSPACE": 0}
         )
         archived = archiver_status.Status(at=now)
         return {0: metrics.render(config, status, seen, now, archived=archived)}

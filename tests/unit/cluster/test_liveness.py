@@ -276,7 +276,7 @@ def options(world: simulator.World) -> None:
 
 def release(world: simulator.World) -> None:
     for machine in world.machines.values():
-        machine.releases = dataclasses.replace(machine.releases, offered="3.6.17-b")
+        machine.releases = dataclasses.replace(machine.releases, offered="3.6.19-b")
 
 
 def authority(world: simulator.World) -> None:
@@ -343,7 +343,7 @@ def test_upgrade_and_rejoin_do_not_deadlock(
     world, events = started(5)
     world.strict = False
     for machine in world.machines.values():
-        machine.releases = dataclasses.replace(machine.releases, offered="3.6.17-b")
+        machine.releases = dataclasses.replace(machine.releases, offered="3.6.19-b")
     while not world.restart_lock.unit:
         for name in ("etcd/1", "etcd/2", "etcd/3", "etcd/4", "etcd/0"):
             world.full_hook(name)
@@ -352,7 +352,7 @@ def test_upgrade_and_rejoin_do_not_deadlock(
     fault(world, "etcd/4")
     assert events.run(900) <= 300
     assert settled(world) == healthy(5)
-    assert {machine.ran for machine in world.machines.values()} == {"3.6.17-b"}
+    assert {machine.ran for machine in world.machines.values()} == {"3.6.19-b"}
 
 
 @pytest.mark.parametrize("fault", [breaks, is_replaced])

@@ -168,24 +168,24 @@ def test_degraded_status_names_the_problem(members: tuple[Any, ...], expected: s
 
 
 def test_status_notes_mixed_versions() -> None:
-    old, new = {"version": "3.5.35"}, {"version": "3.6.16"}
-    listed = etcd(0, member(0, **old), member(1, **old), member(2, **new), installed="3.6.16")
+    old, new = {"version": "3.5.37"}, {"version": "3.6.18"}
+    listed = etcd(0, member(0, **old), member(1, **old), member(2, **new), installed="3.6.18")
     plan = planner.plan(view(etcd=listed))
     assert plan.state is planner.State.HEALTHY
-    assert re.search(r"etcd-0 and etcd-1 .*3\.5\.35.*etcd/0 .*3\.6\.16", plan.message)
+    assert re.search(r"etcd-0 and etcd-1 .*3\.5\.37.*etcd/0 .*3\.6\.18", plan.message)
 
 
 def test_status_notes_outdated_version() -> None:
-    listed = [member(0, version="3.5.16"), member(1, version="3.5.35"), member(2)]
+    listed = [member(0, version="3.5.16"), member(1, version="3.5.37"), member(2)]
     plan = planner.plan(view(etcd=etcd(0, *listed)))
     assert plan.state is planner.State.HEALTHY
     assert plan.status == "active"
-    assert re.fullmatch(r"Healthy with 3 known peers; .*3\.5\.16.*3\.5\.34.*", plan.message)
+    assert re.fullmatch(r"Healthy with 3 known peers; .*3\.5\.16.*3\.5\.37.*", plan.message)
 
 
-@pytest.mark.parametrize("installed", ["3.6.16", ""])
+@pytest.mark.parametrize("installed", ["3.6.18", ""])
 def test_status_omits_matching_versions(installed: str) -> None:
-    listed = [member(n, version="3.6.16") for n in range(2)]
+    listed = [member(n, version="3.6.18") for n in range(2)]
     plan = planner.plan(view(etcd=etcd(0, *listed, member(2), installed=installed)))
     assert plan.message == "Healthy with 3 known peers"
 

@@ -76,8 +76,8 @@ def test_policy_limits_automatic_upgrades(policy: str, to: str, begins: bool) ->
 @pytest.mark.parametrize(
     ("runs", "to", "expected"),
     [
-        ("3.5.16-a", "3.6.16-b", "attach etcd 3.5.34 or later, then 3.6.15 or later"),
-        ("3.5.35-a", "3.7.3-b", "attach etcd 3.6.15 or later, then 3.7.3 or later"),
+        ("3.5.16-a", "3.6.16-b", "attach etcd 3.5.37 or later, then 3.6.18 or later"),
+        ("3.5.35-a", "3.7.5-b", "attach etcd 3.6.18 or later, then 3.7.5 or later"),
         ("3.5.35-a", "3.4.45-b", "cannot read the data of 3.5.35"),
         ("3.7.3-a", "3.5.35-b", "etcd 3.6 first"),
         ("3.6.16-a", "3.5.35-b", ""),

@@ -14,7 +14,7 @@ from cluster.upgrade import preflight, rollout
 from unit.cluster import test_plan as small
 from unit.cluster.upgrade.test_release_transfer import JOINS, newcomer
 
-V34, EARLY, V35, V36, V37 = "3.4.30-p", "3.5.16-p", "3.5.35-b", "3.6.16-b", "3.7.3-r"
+V34, EARLY, V35, V36, V37 = "3.4.30-p", "3.5.16-p", "3.5.37-b", "3.6.18-b", "3.7.5-r"
 BUNDLED = (V35, V36)
 
 
@@ -67,7 +67,7 @@ def test_move_waits_until_every_unit_is_refreshed():
         ("3.5.34-b", V36, "patch", V35),
         (V35, V36, "patch", ""),
         (V35, V36, "minor", V36),
-        ("3.6.17-b", V36, "minor", ""),
+        ("3.6.19-b", V36, "minor", ""),
         (V37, V36, "minor", ""),
     ],
 )
@@ -79,7 +79,7 @@ def test_refresh_starts_only_what_policy_allows(runs: str, offered: str, policy:
 def test_status_names_the_command_only_on_the_package():
     assert "`juju run etcd/leader upgrade confirm=true`" in planner.plan(cluster(EARLY)).message
     assert "upgrade" not in planner.plan(cluster(EARLY, EARLY)).message
-    assert planner.plan(cluster("3.6.17-b", V36)).message == "Healthy with 3 known peers"
+    assert planner.plan(cluster("3.6.19-b", V36)).message == "Healthy with 3 known peers"
 
 
 def after_first_upgrade(offered: str, data: str, **changes: object) -> tuple[steps.Step, ...]:
@@ -114,7 +114,7 @@ def test_route_ends_after_failure_or_new_goal(offered: str, reason: str):
     [
         (V36, JOINS),
         ("3.6.15-b", ["RequestRelease"]),
-        ("3.6.17-b", ["RequestRelease"]),
+        ("3.6.19-b", ["RequestRelease"]),
         (V35, ["Switch"]),
     ],
 )
