@@ -41,6 +41,7 @@ AUTOMATIC: Mapping[Rule, str] = {
     leave.remove_orphaned_member: "remove the member of a removed unit",
     rolling_restart.grant_lock: _ROLL,
     rolling_restart.restart: _RESTART,
+    rolling_restart.replace_marked_member: _REPLACE,
     stalls.restart_hung: _RESTART,
     stalls.yield_leadership: "move raft leadership",
     alarms.compare_members: "compare the members' data",

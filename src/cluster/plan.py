@@ -137,6 +137,7 @@ OWN_MEMBER_RULES: tuple[Rule, ...] = (
     join.remove_previous_member,
     join.join,
     rollout.dry_run,
+    rolling_restart.replace_marked_member,
     rolling_restart.restart,
     local_member.retry_start,
     stalls.yield_leadership,

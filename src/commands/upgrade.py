@@ -29,7 +29,7 @@ def _change_release(host: ActionHost, confirm: bool = False) -> dict[str, Any]:
     host.require_leader()
     node = dataclasses.replace(host.node, ready=True)  # Otherwise etcd would not be contacted.
     view = Observer(node, host.charm.build_backups(node)).build_view(leader=True)
-    local: list[preflight.Check] = []
+    local = upgrade.check_v2_store(node, preflight.route(view))
     if node.settings.extra:
         dropped = upgrade.find_dropped_settings(node, preflight.route(view))
         local.append(preflight.Check("the new release knows all extra-settings", dropped))
@@ -63,7 +63,7 @@ def pre_upgrade_check(view: View, local: Sequence[preflight.Check] = ()) -> Comm
     `local` has the results of checks that need this machine as well as the view.
     """
     found, record = (*preflight.run_checks(view), *local), rollout.new_record(view)
-    rows = [(gate.name, gate.problem or "yes") for gate in found]
+    rows = [(gate.name, gate.problem or gate.repair or "yes") for gate in found]
     data = [{"gate": gate.name, "problem": gate.problem} for gate in found]
     results = {
         "from": upgrade_record.version_of(record.previous),

@@ -96,6 +96,7 @@ def describe_unit(
         "release": here.active,
         "staged": here.staged,
         "bundled": here.bundled,
+        "marked_removed": here.marked_removed,
         "previous_release": here.previous,
         "presented_cas": known.presented_cas,
         "requested_release": me.requested_release if disk.token is None else "",

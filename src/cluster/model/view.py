@@ -179,6 +179,7 @@ class Unit:
         bundled: the releases that its charm includes; see `Releases`.
         takeover: the phase of a takeover that it has seen, and why it cannot join, if there is a
             reason. See `cluster.takeover.rules`.
+        marked_removed: see `Releases`.
     """
 
     name: str
@@ -221,6 +222,7 @@ class Unit:
     zone: str = ""
     bundled: tuple[str, ...] = ()
     takeover: Failure | None = None
+    marked_removed: tuple[int, ...] = ()
 
     def failure_of(self, token: str) -> Failure | None:
         """Return why the unit could not prepare or start the generation `token`, or None."""
@@ -434,6 +436,8 @@ class Releases:
         bundled: the releases that the charm includes, oldest first. Empty if the operator has
             selected the distribution's package.
         packaged: `offered` is the distribution's package.
+        marked_removed: IDs of the members that this unit's database also lists as removed. Read
+            only on etcd 3.5; see `cluster.upgrade.removal_marks`.
     """
 
     active: str = ""
@@ -444,6 +448,7 @@ class Releases:
     served: bool = False
     bundled: tuple[str, ...] = ()
     packaged: bool = False
+    marked_removed: tuple[int, ...] = ()
 
     @property
     def staged(self) -> str:

@@ -8,7 +8,7 @@ from cluster.model import steps
 from cluster.model.steps import Steps
 from cluster.model.view import Member, Service, Unit, View
 from cluster.rules import local_member, stalls
-from cluster.upgrade import rollout
+from cluster.upgrade import preflight, rollout
 
 
 def grant_lock(view: View) -> Steps | None:
@@ -69,6 +69,7 @@ def wants_lock(view: View, unit: Unit) -> bool:
     return (
         queries.needs_config_restart(view, unit)
         or rollout.needs_restart(view, unit)
+        or rollout.needs_new_member(view, unit)
         or stalls.needs_restart(view, unit)
     )
 
@@ -110,6 +111,28 @@ def restart(view: View) -> Steps | None:
         return (steps.ScheduleReconcile(seconds, within=seconds),)
     update = (steps.UpdateMember(member.id, own.peer_url),) if moved and own.peer_url else ()
     return (*update, steps.Restart(release))
+
+
+def replace_marked_member(view: View) -> Steps | None:
+    """Remove this unit's member if an upgrade requires that; see `cluster.upgrade.removal_marks`.
+
+    The unit then rejoins as a learner. The restart lock makes marked members go one at a time.
+    """
+    member = queries.own_member(view)
+    if member is None or not queries.holds_lock(view) or not preflight.all_healthy(view):
+        return None
+    if not rollout.needs_new_member(view, queries.own_unit(view)):
+        return None
+    if transfer := local_member.transfer_leadership(view, member):
+        return transfer
+    if seconds := _drain_time_left(view, member):
+        return (steps.ScheduleReconcile(seconds, within=seconds),)
+    return (
+        steps.RemoveMember(member.id),
+        steps.Stop(),
+        steps.SetAside("the upgrade from etcd 3.4 had marked its member as removed"),
+        steps.ReleaseLock(),
+    )
 
 
 def _drain_time_left(view: View, member: Member) -> float:

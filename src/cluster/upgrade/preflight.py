@@ -18,6 +18,7 @@ from cluster.analysis import queries, wording
 from cluster.ca import rotation
 from cluster.model import upgrade_record, versions
 from cluster.model.view import Member, Unit, View
+from cluster.upgrade import removal_marks
 
 FIRST_DOWNGRADABLE = (3, 6)
 """The first minor version that can convert its data for the previous one."""
@@ -30,10 +31,12 @@ class Check:
     Attributes:
         name: the condition.
         problem: why the condition is not met, "" if it is.
+        repair: what the upgrade itself will do to meet the condition, "" if nothing is needed.
     """
 
     name: str
     problem: str = ""
+    repair: str = ""
 
 
 def staged_release(view: View) -> str:
@@ -71,7 +74,23 @@ def run_checks(view: View) -> tuple[Check, ...]:
         Check("a safe route leads to the new version", _path_problem(view)),
         Check("all members are healthy voters, and no alarm is armed", _health_problem(view)),
         Check("no other change to the cluster is in progress", conflicting_change(view)),
+        *_check_marks(view),
     )
+
+
+def _check_marks(view: View) -> tuple[Check, ...]:
+    """Return a result if the route needs members to be replaced; see `removal_marks`."""
+    marked = removal_marks.marked_members(view, (route(view) or ("",))[-1])
+    if not marked:
+        return ()
+    name, names = "no member is marked as removed", wording.join_names([m.name for m in marked])
+    if len(queries.voters(view)) > 1:
+        return (Check(name, repair=f"the upgrade first has {names} leave and join again"),)
+    problem = (
+        f"{names} is marked as removed, and the upgrade cannot replace the only member. "
+        f"Run `juju add-unit {view.application}` first"
+    )
+    return (Check(name, problem),)
 
 
 def upgrade_units(view: View) -> list[Unit]:
@@ -84,9 +103,24 @@ def _staging_problem(view: View) -> str:
         return ""
     staged = {unit.name: upgrade_record.version_of(unit.staged) for unit in upgrade_units(view)}
     if not any(staged.values()):
-        return "no new etcd release is attached. Attach one with `juju attach-resource`"
+        return f"no new etcd release is attached. {_describe_next_release(view)}"
     releases = ", ".join(f"{name} {release or 'none'}" for name, release in staged.items())
     return f"units have received different releases ({releases}). Wait until all have the same one"
+
+
+def _describe_next_release(view: View) -> str:
+    """Return how to get a later release. An attached resource hides the bundled releases."""
+    here, application = view.releases, view.application
+    attach = "Attach one with `juju attach-resource`"
+    select = f"run `juju config {application} etcd-source=bundled`"
+    if here.bundled and (here.packaged or not versions.is_later(here.bundled[-1], here.offered)):
+        return attach
+    if here.packaged:
+        return f"{attach}. For the charm's own etcd, {select}"
+    return (
+        f"For the charm's own etcd, {select}, and replace the attached release with an empty "
+        f"file: `touch none.tar.gz && juju attach-resource {application} etcd=./none.tar.gz`"
+    )
 
 
 def _path_problem(view: View) -> str:

@@ -22,7 +22,7 @@ from cluster.model import steps, upgrade_record, versions
 from cluster.model.steps import Steps
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import Service, Unit, View
-from cluster.upgrade import preflight
+from cluster.upgrade import preflight, removal_marks
 
 Phase = upgrade_record.Phase
 SETTLE_TIME = 10.0
@@ -100,6 +100,22 @@ def needs_restart(view: View, unit: Unit) -> bool:
     member = queries.member_of(view, unit)
     voter = member is not None and not member.learner
     return voter and queries.has_committed_data(view, unit) and bool(target_release(view, unit))
+
+
+def needs_new_member(view: View, unit: Unit) -> bool:
+    """Return whether the unit should now replace its member; see `removal_marks`.
+
+    This is false until every unit has a member, including the unit that was replaced last.
+    """
+    record = current_record(view)
+    if record is None or record.phase is not Phase.CHECKING or record.paused:
+        return False
+    return (
+        queries.member_of(view, unit) in removal_marks.marked_members(view, record.to)
+        and len(queries.voters(view)) >= max(len(view.units), 2)
+        and unit.joins < view.policy.join_limit
+        and not preflight.conflicting_change(view)
+    )
 
 
 def due_release(view: View) -> str:
@@ -350,6 +366,7 @@ def _next_after_preparation(view: View, record: Upgrade, units: list[Unit]) -> t
         view, newcomers=checks
     )
     late = [u.name for u in units if u.checked_upgrade != record.number and u.release != record.to]
+    late = [member.name for member in removal_marks.marked_members(view, record.to)] or late
     if checks and healthy and not late:
         return (Phase.DOWNGRADING_STORAGE if record.is_downgrade else Phase.ROLLING), ""
     if not checks and healthy and _is_storage_downgraded(view, record):
@@ -402,7 +419,7 @@ def dry_run(view: View) -> Steps | None:
     own = queries.own_unit(view)
     if not _needs_dry_run(record, own) or _failed_on(record, own) or view.etcd.local_id is None:
         return None
-    return (steps.DryRun(record),)
+    return None if removal_marks.marked_members(view, record.to) else (steps.DryRun(record),)
 
 
 def switch_back(view: View) -> Steps | None:
@@ -458,6 +475,8 @@ def describe_progress(view: View) -> str:
     to += f" (then {upgrade_record.version_of(record.goal)})" if record.goal else ""
     paused = ", paused until you run resume-upgrade" if record.paused else ""
     if record.phase is Phase.CHECKING:
+        if marked := [m.name for m in removal_marks.marked_members(view, record.to)]:
+            return f"Replacing {wording.join_names(marked)}, which etcd {to} would reject{paused}"
         done = sum(u.checked_upgrade == record.number for u in units)
         return f"Testing etcd {to} on copies of the data: {done} of {len(units)} units done"
     if record.phase is Phase.DOWNGRADING_STORAGE:

@@ -14,10 +14,12 @@ from backup.restore import peer_transfer
 from cluster.analysis import queries
 from cluster.model import steps, upgrade_record, versions
 from cluster.model.view import Failure, Member, Releases
+from cluster.upgrade import removal_marks
+from cluster.upgrade.preflight import Check
 from etcd.client.api import Client
 from etcd.datadir import inspection
 from etcd.offline import snapshot
-from etcd.release import dry_run, staging
+from etcd.release import dry_run, staging, stored_members, v2_store
 from etcd.server import config as etcd_config
 from etcd.server import known_settings, service
 from hook.context import config_validation, configurator
@@ -52,7 +54,9 @@ def observe_releases(node: Node) -> Releases:
     lent = systemd.service_has_cgroup(peer_transfer.RELEASE_UNIT)
     bundled = () if node.settings.etcd_source == relation.PACKAGE else staging.bundled()
     staged, packaged = staging.staged(), staging.follows_package()
-    return Releases(active, staged, staging.previous(), data, size, lent, bundled, packaged)
+    database = node.root.etcd_dir / "member" / "snap" / "db"
+    marks = stored_members.marked_removed(database) if versions.minor_of(active) == (3, 5) else ()
+    return Releases(active, staged, staging.previous(), data, size, lent, bundled, packaged, marks)
 
 
 def begin(node: Node, record: Upgrade) -> None:
@@ -85,6 +89,44 @@ def find_dropped_settings(node: Node, route: Sequence[str]) -> str:
                 "Change the option extra-settings first"
             )
     return ""
+
+
+def check_v2_store(node: Node, route: Sequence[str]) -> list[Check]:
+    """Check this unit's data for leftovers of the v2 API, if the route leaves that API behind.
+
+    Raises:
+        errors.DataError: the raft log cannot be read.
+    """
+    if not route or not _drops_v2(route[-1]):
+        return []
+    found = v2_store.read(node.root.etcd_dir)
+    repair = f"it has {found.requests}. To drop them, each member restarts one more time"
+    return [
+        Check("the v2 store has no keys", _describe_v2_keys(node, found.keys)),
+        Check("the raft log has no v2 requests", repair=repair if found.requests else ""),
+    ]
+
+
+def _drops_v2(release: str) -> bool:
+    """Return whether the installed etcd can read v2 data and `release` cannot."""
+    return service.version()[:2] < v2_store.REMOVED_IN <= versions.minor_of(release)
+
+
+def _describe_v2_keys(node: Node, keys: Sequence[str]) -> str:
+    if not keys:
+        return ""
+    return (
+        f"etcd 3.6 does not start with keys of the v2 API ({', '.join(keys[:3])}). To drop them, "
+        f"stop the clients, run `juju run {node.application}/leader snapshot`, and restore that "
+        "snapshot"
+    )
+
+
+def _needs_raft_snapshot(node: Node, release: str) -> bool:
+    """Return whether `release` would crash on the entries since this member's raft snapshot."""
+    if _drops_v2(release):
+        return v2_store.read(node.root.etcd_dir).requests > 0
+    return dry_run.needs_raft_snapshot(service.version(), versions.minor_of(release))
 
 
 def no_unit_has_data(node: Node) -> bool:
@@ -120,6 +162,10 @@ def _run_checks(node: Node, record: Upgrade) -> str:
         staging.ensure_unpacked(record.to)
     except errors.InstallError as error:
         return str(error)
+    if _drops_v2(record.to) and (keys := v2_store.read(node.root.etcd_dir).keys):
+        return _describe_v2_keys(node, keys)
+    # Decide this before the copy, which may start from an older raft snapshot than the member.
+    needs_raft_snapshot = _needs_raft_snapshot(node, record.to)
     remove_dry_run_files(node)
     saved, program = node.root.path / SNAPSHOT_NAME, staging.folder(record.to) / "etcd"
     try:
@@ -155,12 +201,10 @@ def _run_checks(node: Node, record: Upgrade) -> str:
             "correct the list, first attach the newest patch release of etcd "
             f"{versions.dotted(running[:2])}"
         )
+    if running[:2] < removal_marks.OBEYED_SINCE <= to[:2] and stored_members.marked_removed(saved):
+        return "the database marks a member as removed. Run the upgrade again to repair that"
     down = to[:2] < running[:2]
-    present = (
-        EtcdConfigurator(node).config_for()
-        if down or dry_run.needs_raft_snapshot(running, to)
-        else None
-    )
+    present = EtcdConfigurator(node).config_for() if down or needs_raft_snapshot else None
     folder = node.root.path / DRY_RUN_FOLDER
     found = dry_run.find_problem(program, config, saved, folder, present, begins)
     if not found:
@@ -201,6 +245,14 @@ def remove_dry_run_files(node: Node) -> None:
         files.remove(node.root.path / name)
 
 
+def prepare_data(node: Node, release: str) -> None:
+    """Have the running etcd bring its data into a state that `release` can start from."""
+    if service.version()[:2] == (3, 4) < versions.minor_of(release):
+        with Client([node.local_url], node.current_admin_tls()) as member:
+            stored_members.save_raft_position(member)
+    force_raft_snapshot(node, release)
+
+
 def force_raft_snapshot(node: Node, release: str) -> None:
     """Make the running etcd write a raft snapshot, if the next release cannot read its log.
 
@@ -208,8 +260,7 @@ def force_raft_snapshot(node: Node, release: str) -> None:
         errors.ToolError: no snapshot was written in time. This is retried under the next restart
             lock.
     """
-    running = service.version()
-    if not dry_run.needs_raft_snapshot(running, versions.minor_of(release)):
+    if not _needs_raft_snapshot(node, release):
         return
     # If this hook is killed, the next one must rewrite the configuration.
     files.remove(configurator.FINGERPRINT_FILE)
@@ -222,7 +273,10 @@ def force_raft_snapshot(node: Node, release: str) -> None:
     EtcdConfigurator(node).configure()  # etcd has read the temporary configuration.
     until = time.monotonic() + LOG_SNAPSHOT_WAIT
     with node.client() as online:
-        while dry_run.newest_snapshot(node.root.etcd_dir) == before:
+        # etcd also takes snapshots while it replays its log, and those may cover too little.
+        while dry_run.newest_snapshot(node.root.etcd_dir) == before or (
+            _drops_v2(release) and v2_store.read(node.root.etcd_dir).requests
+        ):
             if time.monotonic() > until:
                 raise errors.ToolError("etcd did not write a raft snapshot in time")
             online.revoke(online.grant(60))  # adds log entries without changing any key

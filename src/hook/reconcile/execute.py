@@ -249,7 +249,7 @@ class Executor:
         if self._node.move_to is not None:
             self._move_data(self._node.move_to)
         if step.release:
-            upgrade.force_raft_snapshot(self._node, step.release)
+            upgrade.prepare_data(self._node, step.release)
             upgrade.switch_release(step.release)
         self._configure()
         (service.start if step.release else service.restart)(wait=START_WAIT)

@@ -122,3 +122,10 @@ def test_new_unit_joins_with_the_members_release(runs: str, expected: list[str])
     view = newcomer(cluster(runs, V36, "none"), V36)
     view = dataclasses.replace(view, releases=Releases(V36, V36, bundled=BUNDLED))
     assert small.do(view) == expected
+
+
+@pytest.mark.parametrize(("attached", "hides"), [("3.4.45-r", True), (V36, False), (V37, False)])
+def test_old_resource_is_cured_by_an_empty_file(attached: str, hides: bool):
+    problem = preflight.run_checks(cluster(attached, attached))[0].problem
+    assert problem
+    assert ("juju attach-resource etcd etcd=./none.tar.gz" in problem) is hides
