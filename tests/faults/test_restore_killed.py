@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 import bucket
 import jubilant
 import pytest
+import sampling
 import steps
 from cluster_under_test import Cluster, eventually
 
@@ -30,12 +31,25 @@ PHASES = {
 The victim is the unit whose machine loses power during that pause.
 """
 
-CASES = [
-    *((3, phase, who) for phase in PHASES for who in ("leader", "follower")),
+STAGES = (
+    ("propose", "prepare", "commit"),
+    ("adopt", "start", "started"),
+    ("confirm", "confirmed", "finish"),
+)
+OTHER_SIZES = [
     *((1, phase, "leader") for phase in ("prepare", "adopt", "confirmed")),
     *((5, phase, who) for phase, who in (("commit", "leader"), ("started", "follower"))),
 ]
-"""The cluster size, phase and victim: all phases for three units, and some for one and five."""
+CASES = [
+    *(
+        (3, phase, who)
+        for stage in STAGES
+        for who in ("leader", "follower")
+        for phase in sampling.choose(f"restore {stage} {who}", stage)
+    ),
+    *sampling.choose("restore size", OTHER_SIZES),
+]
+"""The cluster size, phase and victim. Every sample has both victims in each stage of a restore."""
 
 pytestmark = [pytest.mark.minijuju, pytest.mark.timeout(1200)]
 

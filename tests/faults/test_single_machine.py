@@ -8,6 +8,7 @@ import time
 from typing import TYPE_CHECKING
 
 import pytest
+import sampling
 from cluster_under_test import Cluster, chaos, eventually
 from load import Load, running
 
@@ -42,7 +43,7 @@ def writes_within(load: Load, seconds: float) -> None:
     eventually(lambda: load.times[-1:] and load.times[-1] > began, timeout=seconds, every=0.2)
 
 
-@pytest.mark.parametrize("role", ["follower", "leader"])
+@pytest.mark.parametrize("role", sampling.choose("pause", ["follower", "leader"]))
 def test_member_survives_long_pause(cluster: Cluster, tmp_path: pathlib.Path, role: str):
     units, juju_leader = cluster.units(), cluster.leader()
     if role == "leader":
@@ -66,7 +67,7 @@ def test_member_survives_long_pause(cluster: Cluster, tmp_path: pathlib.Path, ro
         cluster.wait_healthy(3, timeout=420)
 
 
-@pytest.mark.parametrize("role", ["follower", "leader"])
+@pytest.mark.parametrize("role", sampling.choose("full disk", ["follower", "leader"]))
 def test_member_recovers_from_full_disk(cluster: Cluster, tmp_path: pathlib.Path, role: str):
     leads = cluster.raft_leader()
     victim = leads if role == "leader" else next(u for u in cluster.units() if u != leads)

@@ -5,13 +5,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import pytest
+import sampling
 from cluster_under_test import Cluster, eventually
 
 if TYPE_CHECKING:
     import pathlib
 
 
-@pytest.mark.parametrize("count", [7, 9])
+@pytest.mark.parametrize("count", sampling.choose("size", [7, 9]))
 def test_many_units_bootstrap_one_cluster(juju_model, etcd_charm, count):
     with juju_model() as juju:
         juju.deploy(etcd_charm, "etcd", num_units=count)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import pytest
+import sampling
 import steps
 from cluster_under_test import Cluster, chaos, eventually
 
@@ -37,7 +38,9 @@ def cluster(cluster: Cluster) -> Cluster:
     return cluster
 
 
-@pytest.mark.parametrize(("hurt", "undo"), [("cut", "heal"), ("kill", "start")])
+@pytest.mark.parametrize(
+    ("hurt", "undo"), sampling.choose("learner", [("cut", "heal"), ("kill", "start")])
+)
 def test_stuck_learner_is_removed_and_added_again(
     cluster: Cluster, tmp_path: pathlib.Path, hurt: str, undo: str
 ):

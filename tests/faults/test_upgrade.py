@@ -13,6 +13,7 @@ from collections.abc import Iterator
 
 import pytest
 import release as releases
+import sampling
 import steps
 from cluster_under_test import Cluster, eventually
 
@@ -146,7 +147,9 @@ def power_cut(cluster: Cluster, units: set[str], moment: str) -> str:
     return victim
 
 
-@pytest.mark.parametrize("moment", ["before Restart", BETWEEN, "after Restart"])
+@pytest.mark.parametrize(
+    "moment", sampling.choose("power cut", ["before Restart", BETWEEN, "after Restart"])
+)
 def test_upgrade_survives_power_cut_at_each_restart(
     cluster: Cluster, tmp_path: pathlib.Path, moment: str
 ):
@@ -166,7 +169,7 @@ def upgrade_first_unit(cluster: Cluster) -> None:
     eventually(lambda: len({linked(cluster, unit) for unit in units}) == 2, 300)
 
 
-@pytest.mark.parametrize("whose", ["leader", "raft_leader"])
+@pytest.mark.parametrize("whose", sampling.choose("lost leader", ["leader", "raft_leader"]))
 def test_upgrade_survives_leader_loss(cluster: Cluster, tmp_path: pathlib.Path, whose: str):
     with manual_upgrade(cluster, tmp_path):
         upgrade_first_unit(cluster)
