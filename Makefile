@@ -16,7 +16,7 @@ NAME :=
 VERSION :=
 
 .DEFAULT_GOAL := help
-.PHONY: help demo demo-down test test-all lint static format unit coverage histories functional releases core integration juju-four faults proof bench docs pack dist lock etcd-version clean setup machines
+.PHONY: help demo demo-down test test-all lint static format unit coverage histories functional releases core core-package dist-check integration juju-four faults proof bench docs pack dist lock etcd-version clean setup machines
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -31,9 +31,9 @@ test: ## Run the checks that every change must pass (about 15 minutes)
 	@$(AS_ROOT) scripts/setup machines
 	@$(AS_ROOT) scripts/test
 
-test-all: ## Run every test suite (many hours)
+test-all: ## Run every test suite, or continue a run that was stopped (hours)
 	@$(AS_ROOT) scripts/setup machines
-	@$(AS_ROOT) scripts/test all
+	@$(AS_ROOT) $(PYTHON) scripts/all_suites.py
 
 lint: setup ## Run the linters and the type checker, and build the manual
 	@$(AS_OWNER) scripts/lint
@@ -64,6 +64,12 @@ releases: machines ## Run the etcd and archive tests on each minor release from 
 core: pack ## Run the tests on real machines that are part of make test
 	@$(AS_ROOT) $(PYTHON) scripts/suite.py run core $(PYTEST)
 
+core-package: pack ## Run the everyday operations on real machines with etcd-source=package
+	@$(AS_ROOT) $(PYTHON) scripts/suite.py run core-package $(PYTEST)
+
+dist-check: pack ## Test make dist, or the steps of it that need neither Ubuntu nor a tag
+	@$(AS_ROOT) $(PYTHON) scripts/suite.py run dist-check $(PYTEST)
+
 integration: pack ## Run all tests of the packed charm and of minijuju on real machines
 	@$(AS_ROOT) $(PYTHON) scripts/suite.py run integration $(PYTEST)
 
@@ -75,7 +81,7 @@ faults: pack ## Run the long tests that kill hooks, machines and disks
 	@$(AS_ROOT) $(PYTHON) scripts/suite.py run faults $(PYTEST)
 
 proof: pack ## Check what clients see while actions run under faults (PROOF=list names the cases)
-	@$(AS_ROOT) env PYTHONPATH=src:tests $(PYTHON) -m proof $(PROOF)
+	@$(AS_ROOT) env PYTHONPATH=src:tests:scripts $(PYTHON) -m proof $(PROOF)
 
 ifneq ($(filter list page,$(BENCH)),)
 bench: setup

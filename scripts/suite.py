@@ -19,6 +19,9 @@ import time
 import xml.etree.ElementTree as ElementTree
 from typing import TYPE_CHECKING
 
+import sampling
+from journal import VARIABLE, Journal
+
 if TYPE_CHECKING:
     from collections.abc import Generator, Mapping
 
@@ -44,6 +47,10 @@ class Suite:
         uses_juju: the tests deploy models, so the controller is removed afterwards.
         env: additional environment variables.
         coverage: measure and print the branch coverage of src/.
+        sampled: the tests choose their faults with `sampling`.
+        duplicates: files that `make test-all` leaves out, because another suite runs them in the
+            same way.
+        covered_by: `make test-all` leaves out the tests that have the same ID in this suite.
     """
 
     paths: list[str]
@@ -52,6 +59,9 @@ class Suite:
     uses_juju: bool = False
     env: Mapping[str, str] = dataclasses.field(default_factory=dict)
     coverage: bool = False
+    sampled: bool = False
+    duplicates: tuple[str, ...] = ()
+    covered_by: str = ""
 
 
 def _charm_tests(*names: str) -> list[str]:
@@ -67,15 +77,27 @@ def _fault_tests() -> list[str]:
 
 _UNIT = ["tests/unit", "minijuju/tests/unit"]
 _CONFORMANCE = "minijuju/tests/conformance"
+_ARCHIVE = "tests/functional/backup/test_archive.py"
 SUITES = {
     "unit": Suite(_UNIT),
     "coverage": Suite(_UNIT, coverage=True),
-    "functional": Suite(["tests/functional", "minijuju/tests/functional"], workers=3),
+    "functional": Suite(
+        ["tests/functional", "minijuju/tests/functional"], workers=3, duplicates=(_ARCHIVE,)
+    ),
     "releases": Suite(
-        ["tests/functional/backup/test_archive.py", "tests/functional/etcd"],
+        [_ARCHIVE, "tests/functional/etcd"],
         env={"ETCD_RELEASES": "1"},
+        covered_by="functional",
     ),
     "core": Suite(_charm_tests("core", "core_refresh"), timeout=2400, uses_juju=True),
+    "core-package": Suite(
+        _charm_tests("core"),
+        timeout=2400,
+        workers=1,
+        uses_juju=True,
+        env={"ETCD_SOURCE": "package"},
+    ),
+    "dist-check": Suite(["tests/publishing"], workers=1),
     "integration": Suite(
         ["tests/integration", _CONFORMANCE], timeout=2400, workers=CLUSTERS, uses_juju=True
     ),
@@ -85,8 +107,9 @@ SUITES = {
         workers=CLUSTERS,
         uses_juju=True,
         env={"JUJU_AGENT_VERSION": "4.0"},
+        duplicates=(f"{_CONFORMANCE}/test_installation.py", f"{_CONFORMANCE}/test_versions.py"),
     ),
-    "faults": Suite(_fault_tests(), timeout=3600, workers=CLUSTERS, uses_juju=True),
+    "faults": Suite(_fault_tests(), timeout=3600, workers=CLUSTERS, uses_juju=True, sampled=True),
 }
 
 
@@ -108,24 +131,63 @@ def run(name: str, arguments: list[str]) -> int:
     command = [sys.executable, *tracer, "-m", "pytest", *select_paths(name, arguments)]
     command += [f"--junit-xml={report}", f"--timeout={suite.timeout}", "-q", "--durations=5"]
     command += [f"--numprocesses={suite.workers}", "--dist=loadfile", "--no-loadscope-reorder"]
+    # xdist can hang after it replaces a crashed worker, so a crash ends the suite.
+    command += ["--max-worker-restart=0"]
+    command += _resume_arguments(suite)
     env = _environment(suite)
     print(f"== {name} tests", flush=True)
+    if suite.sampled:
+        seed = sampling.read_seed()
+        env["SEED"] = str(seed)
+        print(f"== {sampling.describe(seed)}", flush=True)
     started = time.monotonic()
     try:
         with raised_priority() if suite.uses_juju else contextlib.nullcontext():
-            code = subprocess.call([*command, *arguments], cwd=ROOT, env=env)
+            code = _call([*command, *arguments], env)
     finally:
-        if suite.uses_juju and env["MINIJUJU_HOME"] == str(HOME) and HOME.exists():
-            down = [str(pathlib.Path(sys.executable).with_name("minijuju")), "down"]
-            subprocess.run(down, env=env, check=False, timeout=600, capture_output=True)
+        if suite.uses_juju and env["MINIJUJU_HOME"] == str(HOME):
+            remove_machines()
     print(f"== {name} tests: {time.monotonic() - started:.0f} s", flush=True)
     if suite.coverage and not code:
         _print_coverage(env)
     return code
 
 
+def _call(command: list[str], env: Mapping[str, str]) -> int:
+    """Run pytest. After Ctrl-C, let it tear down its fixtures; `subprocess.call` would kill it."""
+    process = subprocess.Popen(command, cwd=ROOT, env=env)
+    try:
+        return process.wait()
+    except KeyboardInterrupt:
+        return process.wait()
+
+
+def remove_machines() -> bool:
+    """Remove the tests' controller and its machines, if any. Return whether they are gone."""
+    if not HOME.exists():
+        return True
+    down = [str(pathlib.Path(sys.executable).with_name("minijuju")), "down"]
+    env = {**os.environ, "MINIJUJU_HOME": str(HOME)}
+    done = subprocess.run(down, env=env, check=False, timeout=600, capture_output=True, text=True)
+    if done.returncode:
+        print(f"ERROR Cannot remove the machines in {HOME}:\n{done.stderr}", file=sys.stderr)
+    return not done.returncode
+
+
+def _resume_arguments(suite: Suite) -> list[str]:
+    """Return the additional pytest arguments for a suite that `make test-all` runs."""
+    journal = Journal.from_environment()
+    if journal is None:
+        return []
+    arguments = ["-p", "pytest_resume", f"--journal={journal.path}"]
+    if suite.covered_by:
+        arguments.append(f"--covered-by={journal.path.with_stem(suite.covered_by)}")
+    return arguments + [f"--ignore={file}" for file in suite.duplicates]
+
+
 def _environment(suite: Suite) -> dict[str, str]:
     env = {"MINIJUJU_HOME": str(HOME), **os.environ, **suite.env}
+    env.pop(VARIABLE, None)  # The code under test must not write to the journal.
     venv = pathlib.Path(sys.executable).parent
     env["PATH"] = f"{ROOT / 'build/bin'}:{venv}:{ROOT / 'build/etcd-bundled'}:{env['PATH']}"
     env["COVERAGE_FILE"] = str(REPORTS / "coverage")

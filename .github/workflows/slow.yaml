@@ -16,13 +16,13 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [unit, functional, releases, integration, juju-four, faults, histories, proof]
+        target: [unit, functional, releases, core-package, integration, juju-four, faults, histories, proof]
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # the refresh tests pack the released commits
           persist-credentials: false
-      - run: sudo make ${{ matrix.target }}
+      - run: sudo make ${{ matrix.target }} EXHAUSTIVE=1
       - name: Keep the reports
         if: failure()
         uses: actions/upload-artifact@v4

@@ -1,9 +1,11 @@
 """The proof suite: run an action and a fault under client traffic, and judge the history.
 
-`make proof` runs the scripted cases and a fixed set of pairs. A pair combines an action with a
-fault at one point of that action. To run something else, set `PROOF` to these, in any order:
+`make proof` runs a sample of the scripted cases and of the pairs, which `SEED` determines. A pair
+combines an action with a fault at one point of that action. With `EXHAUSTIVE=1`, it runs all cases
+and a fixed set of pairs, and writes docs/proof.md. To run something else, set `PROOF` to these, in
+any order:
 
-    seed N        draw pairs with this seed instead of running the fixed set
+    seed N        run only pairs, drawn with this seed
     pairs N       draw this many pairs
     action NAME   draw only pairs with this action (repeatable)
     fault NAME    draw only pairs with this fault (repeatable)
@@ -23,7 +25,12 @@ import pathlib
 import subprocess
 import sys
 
-from proof import cases, matrix, page, runner
+import sampling
+
+from proof import cases, matrix, page, progress, runner
+
+SAMPLED_CASES = 6
+SAMPLED_PAIRS = runner.GROUP
 
 
 @dataclasses.dataclass
@@ -80,7 +87,15 @@ def parse_selection(words: list[str]) -> Selection:
     if numbers or actions or faults:
         seed, count = numbers.get("seed", matrix.FIXED_SEED), numbers.get("pairs", matrix.DRAWN)
         return Selection([], matrix.draw(seed, count, actions, faults), False, charm, lanes)
-    return Selection(list(cases.CASES), matrix.fixed(), True, charm, lanes)
+    return _select_default(charm, lanes)
+
+
+def _select_default(charm: pathlib.Path, lanes: int) -> Selection:
+    seed, whole = sampling.read_seed(), sampling.is_exhaustive()
+    print(sampling.describe(seed), flush=True)
+    names = sampling.choose("proof", list(cases.CASES), SAMPLED_CASES)
+    pairs = matrix.fixed() if whole else matrix.draw(seed, SAMPLED_PAIRS)
+    return Selection(names, pairs, whole, charm, lanes)
 
 
 def _list() -> None:
@@ -90,13 +105,6 @@ def _list() -> None:
         print(f"pair {pair}")
 
 
-def _place(wanted: Selection, row: page.Row) -> int:
-    """Return the sort position of a row: cases first, then pairs in the order they were drawn."""
-    shown = [page.Label(name, "", "") for name in wanted.cases]
-    shown += [page.Label(pair.action, pair.fault, pair.moment) for pair in wanted.pairs]
-    return shown.index(row.label)
-
-
 def main() -> int:
     """Run the suite, and return 1 if there is any finding."""
     runner.environment()
@@ -104,13 +112,16 @@ def main() -> int:
     print(f"the charm under test is {wanted.charm}", flush=True)
     for pair in wanted.pairs:
         print(f"drawn: {pair}", flush=True)
-    rows: list[page.Row] = []
+    labels = [page.Label(name, "", "") for name in wanted.cases]
+    labels += [runner.label_of(pair) for pair in wanted.pairs]
+    rows = progress.resume(labels)
+    passed = {row.label for row in rows}
+    names = [name for name in wanted.cases if page.Label(name, "", "") not in passed]
+    pairs = [pair for pair in wanted.pairs if runner.label_of(pair) not in passed]
     try:
-        rows.extend(
-            runner.run(runner.jobs(wanted.cases, wanted.pairs), wanted.charm, wanted.lanes)
-        )
+        rows.extend(runner.run(runner.jobs(names, pairs), wanted.charm, wanted.lanes))
     finally:
-        rows.sort(key=lambda row: _place(wanted, row))
+        rows.sort(key=lambda row: labels.index(row.label))
         if rows:
             print("\n" + page.table(rows), flush=True)
             runner.OUT.mkdir(parents=True, exist_ok=True)

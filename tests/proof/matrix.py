@@ -20,7 +20,7 @@ DRAWN = 12
 """The default number of pairs to draw."""
 FIXED_SEED = 1
 FIXED = 15
-"""The number of pairs in the fixed set. With the cases, it takes under an hour on two cores."""
+"""The number of pairs in the fixed set."""
 BEFORE = "before"
 SETTLES = 420.0
 """Seconds to wait for the cluster to be healthy after the last fault."""
@@ -373,7 +373,7 @@ def draw(
 
 
 def fixed() -> list[Pair]:
-    """Return the pairs that `make proof` runs by default."""
+    """Return the pairs that `make proof EXHAUSTIVE=1` runs."""
     return draw(FIXED_SEED, FIXED)
 
 

@@ -104,7 +104,8 @@ def write(docs: pathlib.Path, rows: Sequence[Row]) -> None:
     minutes = sum(row.seconds for row in rows) / 60
     (docs / "proof.md").write_text(
         "# Fault test results\n\n"
-        "`make proof` generates this page. In each run, a fault is injected into an operation\n"
+        "`make proof EXHAUSTIVE=1` generates this page.\n"
+        "In each run, a fault is injected into an operation\n"
         "of the charm, while clients write, read and watch on every member. A checker then\n"
         "tests whether every response that the clients received is consistent with etcd's\n"
         "order of revisions.\n"

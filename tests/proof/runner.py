@@ -16,11 +16,13 @@ from typing import TYPE_CHECKING
 
 import jubilant
 
-from proof import cases, lab, matrix, page
+from proof import cases, matrix, page, progress
 from proof.judge import judge
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
+
+    from proof import lab
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 HOME = ROOT / "build" / "home"
@@ -75,8 +77,8 @@ def work(job: Job, charm: pathlib.Path) -> list[page.Row]:
         print(f"{job}: {text}", flush=True)
 
     if job.case:
-        return [_case(cases.CASES[job.case], charm, say)]
-    return list(_pairs(job.pairs, charm, say))
+        return [progress.record(_case(cases.CASES[job.case], charm, say))]
+    return [progress.record(row) for row in _pairs(job.pairs, charm, say)]
 
 
 def environment() -> None:
@@ -87,10 +89,16 @@ def environment() -> None:
     warnings.simplefilter("ignore")
 
 
+def _make_lab(juju: jubilant.Juju, charm: pathlib.Path, say: Callable[[str], None]) -> lab.Lab:
+    from proof import lab  # This import changes sys.path, which must not happen in unit tests.
+
+    return lab.Lab(juju, charm, say)
+
+
 def _case(case: cases.Case, charm: pathlib.Path, say: Callable[[str], None]) -> page.Row:
     say(case.promise)
     with _model() as juju:
-        one = lab.Lab(juju, charm, say)
+        one = _make_lab(juju, charm, say)
         return _judged(one, page.Label(case.name, "", ""), lambda: case.run(one), say)
 
 
@@ -101,25 +109,26 @@ def _pairs(
     left = list(pairs)
     while left:
         with _model() as juju:
-            one = lab.Lab(juju, charm, say)
+            one = _make_lab(juju, charm, say)
             try:
                 matrix.deploy(one, left)
             except (jubilant.CLIError, jubilant.WaitError, TimeoutError, AssertionError) as error:
                 pair = left.pop(0)
                 told = f"unsettled: the deployment failed: {error}"[:500]
-                yield page.Row(_label(pair), (told,), page.NOTHING, 0.0)
+                yield page.Row(label_of(pair), (told,), page.NOTHING, 0.0)
                 continue
             while left:
                 pair = left.pop(0)
                 say(f"== {pair}")
                 act = _playing(one, pair)
-                row = _judged(one, _label(pair), act, say)
+                row = _judged(one, label_of(pair), act, say)
                 yield row
                 if row.findings or not left or not matrix.ready_again(one, pair):
                     break
 
 
-def _label(pair: matrix.Pair) -> page.Label:
+def label_of(pair: matrix.Pair) -> page.Label:
+    """Return the label of a pair's row."""
     return page.Label(pair.action, pair.fault, pair.moment)
 
 
@@ -136,6 +145,7 @@ def _judged(
         act()
     except Exception as error:  # Report this as a finding, and still judge the history.
         traceback.print_exc()
+        progress.save_failure(label, traceback.format_exc())
         one.complain(f"the run failed: {type(error).__name__}: {error}"[:500])
     if not one.began:
         found = tuple(f"unsettled: {words}" for words in one.complaints)

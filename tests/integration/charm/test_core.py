@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import os
 import pathlib
 import shlex
 
@@ -16,7 +17,11 @@ import pytest
 import releases
 from cluster_under_test import Cluster, eventually, run_on_host
 
+from cluster.model import versions
+
 UNITS = 3
+FROM_PACKAGE = os.environ.get("ETCD_SOURCE") == "package"
+"""Whether to run the distribution's etcd, as `make core-package` does."""
 
 
 @pytest.fixture(scope="module")
@@ -24,7 +29,8 @@ def cluster(juju, etcd_charm, easyrsa_charm) -> Cluster:
     """Three units with certificates from EasyRSA, whose machine also serves an S3 bucket."""
     machine, address = bucket.serve(juju)
     juju.deploy(easyrsa_charm, "easyrsa", to=machine)
-    juju.deploy(etcd_charm, "etcd", num_units=UNITS)
+    config = {"etcd-source": "package"} if FROM_PACKAGE else None
+    juju.deploy(etcd_charm, "etcd", num_units=UNITS, config=config)
     juju.integrate("etcd:certificates", "easyrsa:client")
     bucket.use(juju, address)
     return Cluster(juju).wait_healthy(UNITS)
@@ -35,9 +41,13 @@ def test_health_reports_a_healthy_cluster(cluster: Cluster):
     assert (results["healthy"], results["reason"]) == ("true", "healthy")
     assert json.loads(cluster.shell("etcd/0", "etcd-admin health -o json"))["reason"] == "healthy"
     application = cluster.juju.status().apps["etcd"]
-    assert application.version == releases.pinned(releases.BUNDLED[-1])
+    version, warning = releases.pinned(releases.BUNDLED[-1]), ""
+    if FROM_PACKAGE:
+        version = cluster.shell("etcd/0", "/usr/bin/etcd --version").split()[2]
+        warning = versions.outdated_warning(version)
+    assert application.version == version
     messages = {unit.workload_status.message for unit in application.units.values()}
-    assert messages == {f"Healthy with {UNITS} known peers"}
+    assert messages == {f"Healthy with {UNITS} known peers; {warning}".removesuffix("; ")}
     assert all("2379/tcp" in unit.open_ports for unit in application.units.values())
 
 

@@ -1,0 +1,250 @@
+"""Run `make test-all`: run each suite that has not passed on this source, and print a table.
+
+All state is in build/test-all: `run.json` says what is being tested, and each suite has a journal,
+a log and a file of tracebacks. The state does not depend on the path of the checkout.
+"""
+
+from __future__ import annotations
+
+import argparse
+import collections
+import contextlib
+import dataclasses
+import datetime
+import fcntl
+import json
+import os
+import pathlib
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Mapping, Sequence
+
+import checkout
+import journal
+import sampling
+import suite
+
+TARGETS = (
+    *("lint", "unit", "histories", "functional", "releases", "dist-check"),
+    *("core-package", "integration", "juju-four", "faults", "proof"),
+)
+"""The make targets to run. `core` is part of `integration`."""
+SINGLE_CHECKS = ("lint", "histories")
+"""The targets that write no journal themselves. Each counts as one test."""
+SETTINGS = (
+    *("PYTEST", "PYTEST_ADDOPTS", "CHECK", "PROOF", "SEED", "EXHAUSTIVE", "EXPLORE", "MOMENTS"),
+    *("FUZZ_SECONDS", "FUZZ_SEED", "JUJU_BINARY", "JUJU_AGENT_VERSION"),
+    *("ETCD_CHARM", "ETCD_RELEASES", "ETCD_SOURCE"),
+)
+"""The variables that change what is tested. Results are valid only for the same values."""
+OUTCOMES = ("passed", "failed", "skipped", "pending")
+PROGRESS_INTERVAL = 30
+"""Seconds between two checks of a running suite's progress."""
+_SUPERVISE = """
+{
+    trap '' INT
+    read -r
+    kill -INT 0
+    for _ in {1..300}; do kill -0 $$ 2>/dev/null && sleep 0.1; done
+    kill -KILL 0
+} <&0 &
+exec "$@" </dev/null
+"""
+"""Runs a command, and stops its process group when standard input is closed.
+
+That also happens if this script is killed. The command gets 30 seconds to tear down its fixtures.
+"""
+
+
+@dataclasses.dataclass
+class Run:
+    """The contents of `run.json`.
+
+    Attributes:
+        seed: selects the faults.
+        sources: maps each tested source, as its hash and the settings, to its commit. There are
+            several after `KEEP=1`, or if the files changed while the tests ran.
+    """
+
+    seed: int
+    sources: dict[str, str]
+
+
+class Runner:
+    """Runs make targets in a checkout, and keeps their results."""
+
+    def __init__(self, root: pathlib.Path, lock: int) -> None:
+        self._root, self._lock = root, lock
+        self._folder = root / "build" / "test-all"
+        self._run = self._load()
+        self._record_source()
+
+    def run(self, target: str) -> None:
+        """Run a target unless it has passed."""
+        record, log = self.open_journal(target), self._folder / f"{target}.log"
+        if record.read().passed:
+            print(f"== {target}: already passed", flush=True)
+            return
+        print(f"== {target} (log: {log.relative_to(self._root)})", flush=True)
+        record.record_time(0, None)
+        if target in SINGLE_CHECKS:
+            record.plan([target])
+        env = {**os.environ, journal.VARIABLE: str(record.path), "SEED": str(self._run.seed)}
+        with log.open("w") as output:
+            process = subprocess.Popen(
+                ["bash", "-c", _SUPERVISE, "bash", "make", "--no-print-directory", target],
+                cwd=self._root,
+                env=env,
+                stdin=subprocess.PIPE,
+                stdout=output,
+                stderr=output,
+                start_new_session=True,
+                pass_fds=[self._lock],  # The next run must wait until these processes are gone.
+            )
+        try:
+            _follow(target, process, record)
+        finally:
+            process.communicate()  # Closes its standard input, and waits.
+            self._record_source()
+        if process.returncode and not record.read().select("failed"):
+            record.save_failure(target, log.read_text(errors="replace")[-20_000:])
+            record.record(target, "failed")
+        elif target in SINGLE_CHECKS:
+            record.record(target, "passed")
+
+    def open_journal(self, target: str) -> journal.Journal:
+        """Return the journal of a target."""
+        return journal.Journal(self._folder / f"{target}.jsonl")
+
+    def describe(self) -> str:
+        """Return the tested commits and the choice of faults."""
+        lines = [f"commit {commit} (source {key})" for key, commit in self._run.sources.items()]
+        if len(lines) > 1:
+            lines.insert(0, "WARNING These results are from more than one source:")
+        return "\n".join([*lines, sampling.describe(self._run.seed)])
+
+    def report(self, targets: Sequence[str]) -> None:
+        """Save and print the table of results."""
+        results = {target: self.open_journal(target).read() for target in targets}
+        text = "\n".join([*_format_notes(results), "", self.describe(), *_format_table(results)])
+        (self._folder / "table.txt").write_text(f"{text}\n")
+        print(f"\n{text}", flush=True)
+
+    def _identify(self) -> str:
+        settings = [f"{name}={os.environ[name]}" for name in SETTINGS if os.environ.get(name)]
+        return ", ".join([checkout.hash_source(self._root), *settings])
+
+    def _load(self) -> Run:
+        """Return the run to continue, or move its results aside and return a new run."""
+        seed = sampling.read_seed(self._root)
+        with contextlib.suppress(FileNotFoundError, ValueError, TypeError):
+            run = Run(**json.loads((self._folder / "run.json").read_text()))
+            if list(run.sources) == [self._identify()] or os.environ.get("KEEP") == "1":
+                return Run(seed, run.sources) if os.environ.get("SEED") else run
+        if self._folder.exists():
+            previous = self._folder.with_suffix(".previous")
+            shutil.rmtree(previous, ignore_errors=True)
+            self._folder.rename(previous)
+            print(f"The source or the variables differ. Moved the earlier results to {previous}.")
+        self._folder.mkdir()
+        return Run(seed, {})
+
+    def _record_source(self) -> None:
+        self._run.sources[self._identify()] = checkout.describe_commit(self._root)
+        part = self._folder / "run.part"
+        part.write_text(json.dumps(dataclasses.asdict(self._run)))
+        part.replace(self._folder / "run.json")
+
+
+def _follow(target: str, process: subprocess.Popen[bytes], record: journal.Journal) -> None:
+    """Print a suite's progress and record its time, until it exits."""
+    shown: dict[str, str] = {}
+    while process.returncode is None:
+        started = time.monotonic()
+        try:
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                process.wait(PROGRESS_INTERVAL)
+        finally:
+            record.record_time(time.monotonic() - started, process.returncode)
+        results = record.read()
+        if target in SINGLE_CHECKS or results.outcomes == shown:
+            continue
+        for test in results.select("failed"):
+            if shown.get(test) != "failed":
+                print(f"FAILED {test} (see {record.failures.name})")
+        counts = ", ".join(f"{len(results.select(outcome))} {outcome}" for outcome in OUTCOMES)
+        print(f"{target} {_format_time(results.seconds)}: {counts}", flush=True)
+        shown = results.outcomes
+
+
+def _format_notes(results: Mapping[str, journal.Results]) -> list[str]:
+    lines: list[str] = []
+    for target, found in results.items():
+        reasons = collections.Counter(found.details[test] for test in found.select("skipped"))
+        lines += [f"{target}: {count} skipped: {reason}" for reason, count in reasons.items()]
+        retried = sorted(found.ever_failed.intersection(found.select("passed")))
+        lines += [f"{target}: passed after an earlier failure: {test}" for test in retried]
+        lines += [f"{target}: FAILED {test}" for test in found.select("failed")]
+    return lines
+
+
+def _format_table(results: Mapping[str, journal.Results]) -> list[str]:
+    row = "{:<14}{:>8}{:>8}{:>9}{:>9}{:>10}  {}".format
+    groups = {target: [found] for target, found in results.items()}
+    lines = [row("suite", *OUTCOMES, "time", "result")]
+    for name, group in {**groups, "total": list(results.values())}.items():
+        counts = {each: sum(len(found.select(each)) for found in group) for each in OUTCOMES}
+        problem = "failed" if counts["failed"] else "incomplete"
+        verdict = "passed" if all(found.passed for found in group) else problem
+        seconds = sum(found.seconds for found in group)
+        lines.append(row(name, *counts.values(), _format_time(seconds), verdict))
+    return lines
+
+
+def _format_time(seconds: float) -> str:
+    return str(datetime.timedelta(seconds=round(seconds)))
+
+
+def _interrupt(*_: object) -> None:
+    """Raise `KeyboardInterrupt` only once, because make and sudo may repeat a signal."""
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, lambda *_: None)
+    raise KeyboardInterrupt
+
+
+def main(root: pathlib.Path, targets: Sequence[str], remove_machines: Callable[[], bool]) -> int:
+    """Run the targets that `SUITES` names, or all. Return 0 if they have all passed."""
+    chosen = os.environ.get("SUITES", "").split() or targets
+    if unknown := set(chosen) - set(targets):
+        raise SystemExit(f"ERROR Unknown suite {min(unknown)}. Choose from: {' '.join(targets)}")
+    (root / "build").mkdir(exist_ok=True)
+    with (root / "build" / "test-all.lock").open("w") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            print("Waiting for another make test-all in this folder to exit.", flush=True)
+            fcntl.flock(lock, fcntl.LOCK_EX)
+        if not remove_machines():
+            return 1
+        runner = Runner(root, lock.fileno())
+        print(runner.describe(), flush=True)
+        try:
+            for number in (signal.SIGINT, signal.SIGTERM):
+                signal.signal(number, _interrupt)
+            for target in chosen:
+                runner.run(target)
+        except KeyboardInterrupt:
+            remove_machines()
+            print("Stopped. Run the same command to continue.")
+            return 130
+        finally:
+            runner.report(targets)
+        return 0 if all(runner.open_journal(target).read().passed for target in chosen) else 1
+
+
+if __name__ == "__main__":
+    argparse.ArgumentParser(description=__doc__).parse_args()
+    sys.exit(main(suite.ROOT, TARGETS, suite.remove_machines))
