@@ -38,10 +38,10 @@ class Minor:
     end_of_life: str = ""
 
 
-# A request with an explicitly empty `range_end` was authorised for one key, but applied to every
+# A read with an explicitly empty `range_end` was authorised for one key, but returned every
 # key from there on. And defragmentation did not sync the directory after it replaced the database.
 _RANGE_AND_DEFRAG_BUGS = (
-    "a client may read and delete keys outside its prefix, and a power loss after "
+    "a client may read keys outside its prefix, and a power loss after "
     "defragmentation may damage a member's data"
 )
 
