@@ -27,6 +27,10 @@ class UnreachableError(UnfinishedError):
     """No endpoint responded in time."""
 
 
+class OtherClusterError(UnreachableError):
+    """An endpoint belongs to another cluster, so the request was not sent to it."""
+
+
 class NoQuorumError(UnfinishedError):
     """An endpoint responded, but the cluster has no leader or cannot commit."""
 

@@ -91,7 +91,7 @@ class Config:
     Attributes:
         unit: this unit's name, such as `etcd/0`.
         member: its member's name, such as `etcd-0`.
-        endpoints: the client URLs of all members.
+        endpoints: the client URLs of the units' members.
         local: the client URL of this unit's member.
         ca: path of the CA bundle that verifies servers.
         cert: path of the administrator's client certificate.

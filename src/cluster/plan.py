@@ -148,6 +148,7 @@ OWN_MEMBER_RULES: tuple[Rule, ...] = (
 # While a takeover's old members exist, these replace all the rules above.
 TAKEOVER_LEADER_RULES: tuple[Rule, ...] = (
     takeover.advance,
+    takeover.update_endpoints,
     takeover.grant_lock,
     leave.remove_orphaned_member,
     takeover.remove_stuck_learner,
@@ -278,7 +279,8 @@ def _rules(view: View) -> tuple[Rule, ...]:
 
 def _takeover_rules(view: View) -> tuple[Rule, ...]:
     if view.dying or queries.takeover_phase(view) is Phase.CANCELLING:
-        return (takeover.advance, takeover.withdraw) if view.leader else (takeover.withdraw,)
+        records = (takeover.advance, takeover.update_endpoints) if view.leader else ()
+        return (*records, takeover.withdraw)
     return (*TAKEOVER_LEADER_RULES, *TAKEOVER_UNIT_RULES) if view.leader else TAKEOVER_UNIT_RULES
 
 

@@ -60,7 +60,6 @@ def _take_over(host: ActionHost, confirm: bool, target: str) -> dict[str, Any]:
         return results | {"message": _describe_risk(old, view.planned), "run": command}
     if failed or old is None:
         raise RefusedError(f"The takeover was not started. {'. '.join(failed)}")
-    endpoints = tuple(member.client_urls[0] for member in old.members)
     # A snapshot makes its member keep old pages, so spare the raft leader.
     order = [m.client_urls[0] for m in sorted(old.members, key=lambda m: m.id == old.leader)]
     with node.peers.tracking_leadership():
@@ -68,8 +67,8 @@ def _take_over(host: ActionHost, confirm: bool, target: str) -> dict[str, Any]:
     node.peers.set_old_cas(old_ca.client_ca, old_ca.peer_ca)
     # With these to fall back on, an invalid option cannot keep a member from leaving.
     config_rollout.record_agreed(node)
-    record = Takeover(Phase.JOINING, old.cluster_id, versions.dotted(old.minors[0]), endpoints)
-    _commit(node, requests.started(view, record))
+    record = Takeover(Phase.JOINING, old.cluster_id, versions.dotted(old.minors[0]), ())
+    _commit(node, requests.started(view, rules.with_old_members(record, old.members)))
     return results | {
         "snapshot": {"path": str(saved.path), "revision": str(saved.revision)},
         "copy": {"cmd": cluster_commands.fetch_command(node.unit, saved.path)},

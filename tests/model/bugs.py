@@ -10,7 +10,7 @@ from unittest import mock
 
 from cluster import loop
 from cluster import plan as planner
-from cluster.analysis import queries, quorum_loss, recovery_source, revision_bump
+from cluster.analysis import identity, queries, quorum_loss, recovery_source, revision_bump
 from cluster.ca import rotation
 from cluster.model import generation as generation_model
 from cluster.model import steps
@@ -703,6 +703,10 @@ def _any_minor_version() -> Iterator[None]:
         yield
 
 
+def _keep_endpoints(record, old, update=takeover_rules.with_old_members):
+    return record if record.endpoints else update(record, old)
+
+
 TAKEOVER_BUGS: dict[str, tuple[Callable[[], Any], str, str]] = {
     "bootstraps instead of waiting": (
         lambda: _patch(queries.awaits_takeover, _no),
@@ -714,6 +718,16 @@ TAKEOVER_BUGS: dict[str, tuple[Callable[[], Any], str, str]] = {
         lambda: _patch(queries.may_restart, _may_restart_as_usual),
         "start progress stale progress",
         "cost the quorum",
+    ),
+    "trusts any cluster that has the right ID": (
+        lambda: _patch(identity.describe_mismatch, lambda *_: ""),
+        "start progress twin old_down",
+        "SetAside because of the twin",
+    ),
+    "keeps the endpoints of removed members": (
+        lambda: _patch(takeover_rules.with_old_members, _keep_endpoints),
+        "start progress old_leaves",
+        "did not converge",
     ),
     "removes the old raft leader": (
         lambda: _patch(takeover_rules._hand_over, _remove_leader),

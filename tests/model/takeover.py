@@ -14,10 +14,11 @@ import functools
 import itertools
 import random
 import types
+import zlib
 from typing import Any
 
 from cluster import plan as planner
-from cluster.analysis import queries
+from cluster.analysis import identity, queries
 from cluster.model import steps, versions
 from cluster.model.generation import Generation, Source
 from cluster.model.takeover_record import Phase, Takeover
@@ -28,6 +29,7 @@ from cluster.takeover.preconditions import Joiner, OldCluster
 from hook.certificates import old_ca
 from model import check, simulator
 from model.simulator import Data, Hook, Machine, Record, Refused, Violation
+from model.twin import Twin
 
 TOKEN = "t0"
 OLD_CA, OWN_CA = "old", "own"
@@ -35,6 +37,9 @@ BUNDLED = ("3.5.37-b", "3.6.18-b")
 _SURVEYED = Generation(0, TOKEN, Source.TAKEOVER, (), confirmed=True)
 _ROOMY = 1 << 40  # bytes
 _MAX_STEPS = 2000
+_NEED_THE_REAL_CLUSTER = (
+    steps.SetAside | steps.AddLearner | steps.Join | steps.RemoveMember | steps.Commit
+)
 _NEXT_PHASES = {
     Phase.JOINING: (Phase.SWITCHING,),
     Phase.REMOVING: (Phase.SWITCHING,),
@@ -67,6 +72,8 @@ class World(simulator.World):
         minor: the old members' minor version.
         old: the machines of the old members that are still in the member list.
         members: the committed member list.
+        twin: another cluster with the same ID, if one runs.
+        misled: the units whose last observation was of the twin.
     """
 
     def __init__(self, chance: random.Random, units: int, old: int, minor: str, **values: Any):
@@ -77,6 +84,9 @@ class World(simulator.World):
         )
         self.old = [self._old_machine(record) for record in self.members]
         self.gone += self.old
+        self.first = self.old[0]
+        self.twin: Twin | None = None
+        self.misled: set[str] = set()
         self.versions[TOKEN] = versions.minor_of(minor)
 
     def add_unit(self) -> Machine:
@@ -161,6 +171,26 @@ class World(simulator.World):
 
     # The charm
 
+    def client(self, machine: Machine, generation: Generation | None) -> Etcd:
+        """Try the twin as `CheckedClient` does, unless the local member has quorum."""
+        etcd, twin = super().client(machine, generation), self.twin
+        self.misled.discard(machine.name)
+        if twin is None or generation is None or not generation.has_old_members:
+            return etcd
+        if twin.host.url not in generation.takeover.endpoints or not twin.is_reachable(machine):
+            return etcd
+        if any(m.id == etcd.local_id and not m.learner for m in etcd.members or ()):
+            return etcd
+        data = machine.current
+        own = identity.DataIds(data.member, twin.cluster_id) if data else None
+        others = [bag for bag in self.bags.values() if bag.name != machine.name]
+        known = identity.known_identity(generation, others, own)
+        known = known.with_index(data.index if data else 0)
+        if identity.describe_mismatch(known, twin.cluster_id, twin.index, known.members):
+            return etcd
+        self.misled.add(machine.name)
+        return twin.respond(etcd)
+
     def keep_certificates(self, machine: Machine, hook: Hook) -> None:
         machine.authorities = hook.authorities
         machine.trusts, machine.presented_cas = _peer_cas(hook.generation)
@@ -225,8 +255,8 @@ class World(simulator.World):
         old, problem = self.examine(machine, hook, view.releases)
         if old is None or problem:
             return None
-        endpoints = tuple(member.client_urls[0] for member in old.members)
-        record = Takeover(Phase.JOINING, old.cluster_id, versions.dotted(old.minors[0]), endpoints)
+        record = Takeover(Phase.JOINING, old.cluster_id, versions.dotted(old.minors[0]), ())
+        record = rules.with_old_members(record, old.members)
         return requests.started(dataclasses.replace(view, fresh_token=TOKEN), record)
 
     def _finish(self, machine: Machine, hook: Hook, view: View) -> Generation | None:
@@ -254,6 +284,8 @@ class World(simulator.World):
         """Check that no step at all costs quorum, or starts another cluster, among old members."""
         if self.acts > _MAX_STEPS:
             raise Violation(f"{machine.name} repeats {step!r} without end")
+        if machine.name in self.misled and isinstance(step, _NEED_THE_REAL_CLUSTER):
+            raise Violation(f"{machine.name}: {type(step).__name__} because of the twin")
         if not self.old or isinstance(step, steps.ScheduleReconcile):
             super().step(machine, hook, step)
             return
@@ -314,7 +346,7 @@ class World(simulator.World):
         before, after = phase_of(old), phase_of(new)
         if before is None:
             super().check_onward(hook)
-        elif after not in _NEXT_PHASES.get(before, ()):
+        elif after not in (before, *_NEXT_PHASES.get(before, ())):
             raise Violation(f"the takeover goes from {before} to {after}")
         elif after is Phase.SWITCHING and self.old:
             raise Violation("the takeover finishes while old members exist")
@@ -436,6 +468,17 @@ class History(check.History):
             self.fault(f"break {machine.name}")
             machine.broken = "corrupt"
 
+    def op_twin(self) -> None:
+        """Start the first old member with an empty disk, with or without removing it first."""
+        world, host = self.world, self.world.first
+        if world.twin or world.generation is None or host.current is None:
+            return
+        self.fault(f"{host.name} loses its disk, and starts a twin")
+        host.up, host.running, host.broken = False, False, "corrupt"
+        if host in world.old and self.random.random() < 0.5:
+            world.retire(host)
+        world.twin = Twin(host, host.current.member, zlib.crc32(TOKEN.encode()))
+
     def op_lose(self) -> None:
         """Lose a unit's machine for good, and force-remove the unit a little later."""
         machine = self.pick()
@@ -478,6 +521,10 @@ class History(check.History):
         for name, plan in list(world.ended.items()):
             if "juju attach-resource" in plan.message:
                 self.offer("3.4.37-r")
+            if "Let it finish, or remove it" in plan.message:
+                unnamed = {record.url for record in world.members if not record.name}
+                for machine in [m for m in world.gone if m.url in unnamed]:
+                    world.retire(machine)
             if f"`juju remove-unit {name}`" in plan.message:
                 world.log(f"OPERATOR replace {name}")
                 world.remove_unit(name)
@@ -504,13 +551,15 @@ class History(check.History):
         restarted = paired or not any(m.stale and m.running for m in world.machines.values())
         complete = world.added_urls() == {m.url for m in world.machines.values()}
         serving = states == {State.TAKEOVER_SERVING} and world.phase is Phase.JOINING
-        return serving and restarted and complete
+        known = set(world.generation.takeover.endpoints) if serving else set()
+        return serving and restarted and complete and known == {m.url for m in world.old}
 
 
 FAULTS = (
     *("kill", "revive", "cut", "split", "isolate", "silence", "pause", "stand", "heal", "heal"),
     *("leader", "wipe", "break", "lose", "old_down", "old_down", "old_leaves", "slow", "wait"),
     *("add", "add", "remove", "stale", "stale", "reboot_all", "force_remove", "come_back"),
+    "twin",
 )
 ENDINGS = ("finish", "finish", "cancel", "remove_application", "all_old_leave")
 VERBS = (

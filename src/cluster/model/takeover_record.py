@@ -31,13 +31,16 @@ class Takeover:
 
     Attributes:
         phase: how far it has come.
-        cluster_id: the ID of the cluster. A response from any other cluster is ignored.
+        cluster_id: the ID of the cluster.
         version: the old members' minor version, such as `3.5`. No unit joins with another,
             because a later one can crash them.
-        endpoints: the client URLs of the old members.
+        endpoints: the client URLs of the old members that the leader last saw in the member list.
+        index: a raft index that the cluster had committed then, or 0 if an earlier charm revision
+            wrote the record. See `cluster.analysis.identity`.
     """
 
     phase: Phase
     cluster_id: int
     version: str
     endpoints: tuple[str, ...]
+    index: int = 0

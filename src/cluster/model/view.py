@@ -348,7 +348,7 @@ class Etcd:
     Attributes:
         service: the state of the local service.
         members: the linearizable member list, None if no quorum of the committed generation
-            responds. Responses from another generation's cluster are ignored.
+            responds. Responses from any other cluster are ignored.
         cluster_id: None if no quorum responds.
         leader: member ID of the raft leader, None if there is none.
         local_id: member ID of the local etcd, None if it does not respond.
@@ -361,6 +361,7 @@ class Etcd:
         disputed: the members' revisions differ, and no majority agrees.
         held: the local etcd is on hold: it rejects every client, including the charm. Only
             `service` and `stale` are observed then.
+        other_cluster: an endpoint at which another cluster responded while this one did not.
     """
 
     service: Service = Service.ABSENT
@@ -376,6 +377,7 @@ class Etcd:
     fault: Fault = Fault.NONE
     disputed: bool = False
     held: bool = False
+    other_cluster: str = ""
 
 
 @dataclasses.dataclass(frozen=True)

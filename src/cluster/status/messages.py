@@ -81,7 +81,15 @@ def describe_last_failure(state: State, withdrawn: str, committed: Generation | 
 
 
 def describe(view: View) -> Status:
-    """Return the state and its message, from the first check that applies."""
+    """Return the state and its message."""
+    state, message = _run_checks(view)
+    if where := view.etcd.other_cluster.removeprefix("https://"):
+        message = _sentences(message, f"Another cluster runs at {where}: stop that etcd")
+    return state, message
+
+
+def _run_checks(view: View) -> Status:
+    """Return the result of the first check that applies."""
     if view.ready and (queries.awaits_takeover(view) or queries.has_old_members(view)):
         return _describe_takeover(view)
     for check in (

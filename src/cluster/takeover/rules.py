@@ -15,12 +15,14 @@ from typing import TYPE_CHECKING
 
 from cluster.analysis import queries
 from cluster.model import steps, versions
-from cluster.model.takeover_record import Phase
+from cluster.model.takeover_record import Phase, Takeover
 from cluster.model.view import Service
 from cluster.rules import join, local_member, rolling_restart
 from cluster.upgrade import release_transfer
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from cluster.model.generation import Generation
     from cluster.model.steps import Steps
     from cluster.model.view import Member, Releases, Unit, View
@@ -92,6 +94,25 @@ def advance(view: View) -> Steps | None:
     if phase is Phase.CANCELLING and len(old) == len(members) and not awaited_units(view):
         return (steps.Commit(with_phase(record, Phase.CANCELLED)),)
     return None
+
+
+def with_old_members(takeover: Takeover, old: Sequence[Member]) -> Takeover:
+    """Return the takeover with the endpoints of these members, and an index that they reached."""
+    endpoints = tuple(member.client_urls[0] for member in old if member.client_urls)
+    index = min((member.raft_index for member in old if member.healthy), default=0)
+    return dataclasses.replace(takeover, endpoints=endpoints, index=max(takeover.index, index))
+
+
+def update_endpoints(view: View) -> Steps | None:
+    """Leader: record a change of the old members, so that no unit contacts a removed one."""
+    record, old = view.generation, queries.old_members(view)
+    if record is None or record.takeover is None or not old or view.dying:
+        return None
+    before, after = record.takeover, with_old_members(record.takeover, old)
+    first_index = after.index > before.index == 0
+    if set(after.endpoints) == set(before.endpoints) and not first_index:
+        return None
+    return (steps.Commit(dataclasses.replace(record, takeover=after)),)
 
 
 # Joining

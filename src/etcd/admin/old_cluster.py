@@ -77,11 +77,18 @@ def survey(
 
 
 def _check_one_cluster(client: Client) -> None:
-    clusters: dict[int, str] = {}
+    """Raise SurveyError unless all endpoints have the same cluster ID and the same members."""
+    clusters: dict[tuple[int, frozenset[int]], str] = {}
     for probe in client.statuses():
         if probe.status is None:
             raise SurveyError(f"{probe.error}. Check this URL, the credentials and the network")
-        clusters.setdefault(probe.status.cluster_id, probe.endpoint)
+        if probe.status.learner:  # It serves no member list, so it cannot mislead the survey.
+            continue
+        try:
+            listed = client.members_at(probe.endpoint, TIMEOUT)
+        except errors.EtcdError as error:
+            raise SurveyError(f"The old cluster does not serve requests: {error}") from error
+        clusters.setdefault((listed.cluster_id, listed.member_ids), probe.endpoint)
     if len(clusters) > 1:
         first, second, *_ = clusters.values()
         raise SurveyError(

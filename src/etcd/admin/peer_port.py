@@ -1,4 +1,4 @@
-"""Ask a member on its peer port whether it has started. This works while clients are blocked."""
+"""Query a member on its peer port. This works while clients are blocked."""
 
 from __future__ import annotations
 
@@ -16,9 +16,11 @@ from tls.generation_uri import GenerationId
 if TYPE_CHECKING:
     import ssl
 
+    from etcd.client.responses import EndpointStatus
     from tls.pem_files import TLSFiles
 
 TIMEOUT = 1.0  # seconds
+_REMOVAL_TIMEOUT = 3.0  # seconds
 _MAX_RESPONSE = 1 << 20  # bytes
 
 
@@ -62,13 +64,41 @@ def has_started(peer_url: str, generation: GenerationId, tls: TLSFiles) -> bool:
         return False
 
 
+def has_removed(
+    peer_url: str, member_id: int, status: EndpointStatus, tls: TLSFiles
+) -> bool | None:
+    """Return True if a cluster has removed a member, and False if it does not know that member.
+
+    Return None if the member at `peer_url` says neither. `status` is from any member of that
+    cluster, and `tls` is this unit's peer certificate.
+
+    Only the request for a raft stream reveals a removal (etcd, rafthttp/http.go). This request
+    names no recipient, so etcd never opens the stream.
+    """
+    headers = {
+        "X-Etcd-Cluster-ID": f"{status.cluster_id:x}",
+        "X-Server-Version": status.version,
+        "X-Min-Cluster-Version": "3.0.0",
+    }
+    try:
+        with contextlib.closing(_connect(peer_url, tls, _REMOVAL_TIMEOUT)) as connection:
+            connection.request("GET", f"/raft/stream/message/{member_id:x}", headers=headers)
+            code = connection.getresponse().status
+    except (OSError, ValueError, http.client.HTTPException):
+        return None
+    return {410: True, 404: False}.get(code)
+
+
+def _connect(peer_url: str, tls: TLSFiles, timeout: float) -> http.client.HTTPSConnection:
+    url, context = urllib.parse.urlsplit(peer_url), https.context(tls.ca, tls.cert, tls.key)
+    return http.client.HTTPSConnection(
+        url.hostname or "", url.port, timeout=timeout, context=context
+    )
+
+
 def _read_members(peer_url: str, tls: TLSFiles) -> tuple[GenerationId, list[dict[str, Any]]]:
     """Return the cluster generation that a member's certificate names, and its member list."""
-    url = urllib.parse.urlsplit(peer_url)
-    context = https.context(tls.ca, tls.cert, tls.key)
-    with contextlib.closing(
-        http.client.HTTPSConnection(url.hostname or "", url.port, timeout=TIMEOUT, context=context)
-    ) as connection:
+    with contextlib.closing(_connect(peer_url, tls, TIMEOUT)) as connection:
         connection.request("GET", "/members")
         certificate: Any = cast("ssl.SSLSocket", connection.sock).getpeercert()
         members = json.loads(connection.getresponse().read(_MAX_RESPONSE))

@@ -54,15 +54,23 @@ class Client:
     # next call. This is a class variable because most clients are short-lived.
     _auth_was_enabled: ClassVar[bool] = False
 
-    def __init__(self, endpoints: Sequence[str], tls: TLSFiles, timeout: float = 5.0) -> None:
+    def __init__(
+        self,
+        endpoints: Sequence[str],
+        tls: TLSFiles,
+        timeout: float = 5.0,
+        check: Callable[[str, float], None] | None = None,
+    ) -> None:
         """Create a client. It connects on the first request.
 
         Args:
             endpoints: client URLs such as `https://198.18.0.10:2379`, tried in this order.
             tls: the trusted CAs, and the client certificate with its key.
             timeout: seconds for a request, over all endpoints together.
+            check: called with an endpoint and a timeout before a request first fails over to that
+                endpoint. It raises `errors.EtcdError` if the endpoint must not be used.
         """
-        self.transport = Transport(endpoints, tls, timeout)
+        self.transport = Transport(endpoints, tls, timeout, check)
         self.endpoints = self.transport.endpoints
         self.timeout = timeout
 
@@ -330,20 +338,24 @@ class Client:
         Args:
             linearizable: require a quorum. Otherwise return one member's local view.
         """
+        return self.transport.failover(
+            lambda url, timeout: self.members_at(url, timeout, linearizable=linearizable)
+        )
 
-        def attempt(url: str, timeout: float) -> responses.Membership:
-            request = messages().MemberListRequest()
-            if linearizable:
-                request.MergeFromString(_MEMBER_LIST_LINEARIZABLE)
-                # etcd 3.4 ignores the `linearizable` field and returns its local state. So first
-                # wait until the member has caught up with the leader.
-                began = time.monotonic()
-                self._catch_up(url, timeout)
-                timeout = time_left(began, timeout)
-            response = self.transport.send(url, "Cluster/MemberList", request, timeout)
-            return responses.parse_membership(response)
-
-        return self.transport.failover(attempt)
+    def members_at(
+        self, endpoint: str, timeout: float, *, linearizable: bool = True
+    ) -> responses.Membership:
+        """Return the member list of one endpoint. See `members`."""
+        request = messages().MemberListRequest()
+        if linearizable:
+            request.MergeFromString(_MEMBER_LIST_LINEARIZABLE)
+            # etcd 3.4 ignores the `linearizable` field and returns its local state. So first wait
+            # until the member has caught up with the leader.
+            began = time.monotonic()
+            self._catch_up(endpoint, timeout)
+            timeout = time_left(began, timeout)
+        response = self.transport.send(endpoint, "Cluster/MemberList", request, timeout)
+        return responses.parse_membership(response)
 
     def observe(self, local: responses.EndpointStatus | None = None) -> responses.Membership:
         """Return the linearizable member list with each member's health, and the alarms.
@@ -363,6 +375,8 @@ class Client:
         probes = self.statuses(tuple(urls.values()), self.timeout / 2)
         by_endpoint = {probe.endpoint: probe.status for probe in probes}
         statuses |= {id_: by_endpoint[normalize_url(url)] for id_, url in urls.items()}
+        if len({status.leader for status in statuses.values() if status} - {0}) > 1:
+            statuses = {id_: self._if_in_cluster(s, membership) for id_, s in statuses.items()}
         alarms: tuple[Alarm, ...] | None = None
         with contextlib.suppress(errors.EtcdError):
             alarms = self.alarms()
@@ -392,6 +406,21 @@ class Client:
             leader=max(with_leader, key=lambda s: s.raft_term).leader if with_leader else 0,
             alarms=alarms,
         )
+
+    def _if_in_cluster(
+        self, status: responses.EndpointStatus | None, membership: responses.Membership
+    ) -> responses.EndpointStatus | None:
+        """Return the status, or None if its endpoint lists other members.
+
+        A member that has bootstrapped again on an empty disk keeps its ID and reports a leader.
+        It must not count towards the quorum of the cluster that it left.
+        """
+        if status is None or status.learner:  # A learner serves no member list.
+            return status
+        with contextlib.suppress(errors.EtcdError):
+            listed = self.members_at(status.endpoint, self.timeout / 2, linearizable=False)
+            return status if listed.member_ids == membership.member_ids else None
+        return None
 
     def add_learner(self, peer_urls: Sequence[str], deadline: float = 12.0) -> Member:
         """Add a learner and return it. If an unstarted member has these URLs, return that member.

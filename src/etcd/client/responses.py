@@ -103,6 +103,11 @@ class Membership:
         """Whether members differ and no majority shows which of them is wrong."""
         return self.comparison is not None and self.comparison.disputed
 
+    @property
+    def member_ids(self) -> frozenset[int]:
+        """The IDs of the members."""
+        return frozenset(member.id for member in self.members)
+
     def by_id(self, member_id: int) -> Member | None:
         """Return the member with this ID, or None."""
         return next((m for m in self.members if m.id == member_id), None)

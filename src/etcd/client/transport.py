@@ -27,15 +27,25 @@ class Transport:
         tls: the trusted CAs, and the client certificate with its key.
         timeout: the default seconds for a request, over all endpoints together.
         preferred: the endpoint to try first, normally the last that responded.
+        rejected: the endpoints that `check` has found to belong to another cluster.
     """
 
-    def __init__(self, endpoints: Sequence[str], tls: TLSFiles, timeout: float) -> None:
+    def __init__(
+        self,
+        endpoints: Sequence[str],
+        tls: TLSFiles,
+        timeout: float,
+        check: Callable[[str, float], None] | None = None,
+    ) -> None:
         if not endpoints:
             raise errors.UnreachableError("no etcd endpoint is known")
         self.endpoints = tuple(dict.fromkeys(normalize_url(url) for url in endpoints))
         self.tls = tls
         self.timeout = timeout
         self.preferred = self.endpoints[0]
+        self.rejected: dict[str, errors.OtherClusterError] = {}
+        self._check = check
+        self._checked: set[str] = set()
         self._idle: dict[str, grpc_channel.Channel] = {}
         # The import can take seconds on a busy machine. It must not use up a request's timeout.
         grpc_channel.etcd3()
@@ -60,6 +70,7 @@ class Transport:
             yield channel
         except errors.UnreachableError:
             reusable = False
+            self._checked.discard(endpoint)  # Another process may respond there next.
             raise
         finally:
             if not reusable or self._idle.setdefault(endpoint, channel) is not channel:
@@ -160,6 +171,7 @@ class Transport:
                     break
                 share = max(left / (len(order) - position), min(left, 1.0))
                 try:
+                    until += self._check_cluster(endpoint, share)
                     result = attempt(endpoint, share)
                 except (errors.UnfinishedError, errors.LearnerError) as error:
                     sent = sent or (isinstance(error, errors.UnfinishedError) and error.sent)
@@ -175,6 +187,24 @@ class Transport:
             if until - time.monotonic() < limit / 2:
                 raise failure
             time.sleep(0.2)
+
+    def _check_cluster(self, endpoint: str, timeout: float) -> float:
+        """Run `check` unless its result is known. Return the seconds that it took to pass."""
+        if endpoint in self.rejected:
+            raise self.rejected[endpoint]
+        if self._check is None or endpoint in self._checked:
+            return 0.0
+        began = time.monotonic()
+        try:
+            self._check(endpoint, timeout)
+        except errors.OtherClusterError as error:
+            self.rejected[endpoint] = error
+            raise
+        except errors.UnfinishedError as error:
+            error.sent = False
+            raise
+        self._checked.add(endpoint)
+        return time.monotonic() - began
 
 
 def normalize_url(endpoint: str) -> str:

@@ -9,6 +9,7 @@ import pathlib
 import stat
 
 import errors
+from cluster.analysis.identity import DataIds
 from cluster.model.view import DiskFacts
 from etcd.storage import bbolt, bbolt_live, wal
 from etcd.storage.bbolt import FormatError
@@ -50,6 +51,28 @@ def cluster_version(data_dir: pathlib.Path) -> str:
     with contextlib.suppress(OSError, ValueError), bbolt.File(_database(data_dir)) as file:
         return (file.get(file.bucket(b"cluster"), b"clusterVersion") or b"").decode()
     return ""
+
+
+def read_ids(data_dir: pathlib.Path) -> DataIds | None:
+    """Return the member ID and cluster ID of the data, or None if they are missing or damaged."""
+    with contextlib.suppress(OSError, ValueError):
+        found = wal.member_ids(data_dir)
+        return DataIds(*found) if found else None
+    return None
+
+
+def applied_index(data_dir: pathlib.Path) -> int:
+    """Return the last raft index that the database includes, or 0 if it cannot be read."""
+    with contextlib.suppress(OSError, ValueError):
+        return bbolt_live.read(_database(data_dir), bbolt.applied_index)
+    return 0
+
+
+def logged_index(data_dir: pathlib.Path) -> int:
+    """Return the last raft index in the WAL, or 0 if it cannot be read. It may be uncommitted."""
+    with contextlib.suppress(OSError, ValueError):
+        return wal.last_entry(data_dir)[1]
+    return 0
 
 
 def database_size(data_dir: pathlib.Path) -> int:

@@ -78,10 +78,11 @@ def records(log: pathlib.Path) -> Iterator[Record]:
 
 
 def member_ids(data_dir: pathlib.Path) -> tuple[int, int] | None:
-    """Return the member ID and cluster ID recorded in the WAL, or None if there are none."""
+    """Return the member ID and cluster ID in the WAL, or None if no file has them intact."""
     for log in log_files(data_dir):
-        for record in records(log):
-            if record.kind == METADATA:
+        # Each file starts with the running checksum, followed by the IDs.
+        for first, record in itertools.pairwise(itertools.islice(records(log), 2)):
+            if record.kind == METADATA and crc32c(first.crc, record.data) == record.crc:
                 return protowire.get_int(record.data, 1), protowire.get_int(record.data, 2)
     return None
 

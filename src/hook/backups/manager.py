@@ -264,7 +264,7 @@ class Backups:
             archive_retention=node.settings.archive_retention,
             copy=self.secondary_remote(),
             cluster=worker.Cluster(
-                tuple(node.endpoints()), node.local_url, node.current_admin_tls()
+                node.unit_endpoints() or node.endpoints(), node.local_url, node.current_admin_tls()
             ),
         )
 
@@ -441,7 +441,7 @@ class Backups:
         return keeper_files.Config(
             unit=node.unit,
             member=node.member,
-            endpoints=tuple(sorted(node.endpoints())),
+            endpoints=tuple(sorted(node.unit_endpoints())),
             local=node.local_url,
             ca=str(tls.ca),
             cert=str(tls.cert),

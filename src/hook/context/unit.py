@@ -14,8 +14,10 @@ from typing import TYPE_CHECKING, NamedTuple
 import ops
 
 import errors
+from cluster.analysis import identity
 from cluster.model import generation
-from etcd.client.api import Client
+from etcd.admin.checked_client import CheckedClient, LocalMember
+from etcd.datadir import inspection
 from etcd.server import config as etcd_config
 from etcd.server import listeners
 from hook.context.local_state import LocalState
@@ -28,6 +30,7 @@ if TYPE_CHECKING:
 
     from cluster.model.takeover_record import Takeover
     from cluster.model.view import Disk, Etcd, Member
+    from etcd.client.api import Client
     from etcd.datadir.root import DataRoot
     from hook.context.hook_state import HookState
     from hook.context.settings import Raw, Settings
@@ -227,24 +230,42 @@ class Node:
         path = self.certificates.path(name)
         return pem_files.TLSFiles(path / "ca.pem", path / "cert.pem", path / "key.pem")
 
-    def endpoints(self) -> tuple[str, ...]:
-        """Return the client URLs of the committed generation's members, this unit's first.
+    def unit_endpoints(self) -> tuple[str, ...]:
+        """Return the client URLs of the units in the committed generation, this unit's first.
 
         Units with another generation's data are left out. During a restore, they are a different
-        cluster. The old members of a takeover come last.
+        cluster.
         """
         committed = self.peers.generation()
         if committed is None:
             return ()
-        stamp = self.root.stamp()
-        mine = stamp is not None and stamp.token == committed.token
-        local = [self.local_url] if mine else []
+        local = [self.local_url] if self._has_committed_data() else []
         others = [
             unit.client_url
             for unit in self.peers.units()
             if unit.name != self.unit and unit.token == committed.token and unit.client_url
         ]
-        return (*local, *others, *(self.takeover.endpoints if self.takeover else ()))
+        return (*local, *others)
+
+    def endpoints(self) -> tuple[str, ...]:
+        """Return `unit_endpoints`, followed by the old members of a takeover.
+
+        An old member's machine may run another cluster by now, so use a `CheckedClient`.
+        """
+        return (*self.unit_endpoints(), *(self.takeover.endpoints if self.takeover else ()))
+
+    def _has_committed_data(self) -> bool:
+        committed, stamp = self.peers.generation(), self.root.stamp()
+        return committed is not None and stamp is not None and stamp.token == committed.token
+
+    def cluster_identity(self) -> identity.Identity:
+        """Return the facts by which this unit recognizes its cluster."""
+        committed = self.peers.generation()
+        if committed is None:
+            return identity.Identity()
+        own = inspection.read_ids(self.root.etcd_dir) if self._has_committed_data() else None
+        others = (unit for unit in self.peers.units() if unit.name != self.unit)
+        return identity.known_identity(committed, others, own)
 
     def certificate_facts(self) -> list[tuple[str, certificate.Facts]]:
         """Return the name and parsed contents of each certificate that this unit has."""
@@ -266,7 +287,7 @@ class Node:
 
     @contextlib.contextmanager
     def client(self, *, others: bool = False) -> Generator[Client]:
-        """Yield a client for the whole cluster.
+        """Yield a client for the whole cluster. It ignores endpoints of any other cluster.
 
         Args:
             others: leave out this unit's member, for example because it is not serving yet.
@@ -277,7 +298,11 @@ class Node:
         endpoints = [url for url in self.endpoints() if not others or url != self.local_url]
         if not endpoints:
             raise errors.UnreachableError("no unit is running an etcd member yet. See juju status")
-        with Client(endpoints, self.current_admin_tls()) as open_client:
+        has_data = self._has_committed_data()
+        local = LocalMember(self.local_url, self.root.etcd_dir) if has_data else None
+        with CheckedClient(
+            endpoints, self.current_admin_tls(), self.cluster_identity(), self._tls("peer"), local
+        ) as open_client:
             yield open_client
 
     def schedule_reconcile(self, seconds: float, within: float = math.inf) -> None:

@@ -10,9 +10,11 @@ import urllib.parse
 from typing import TYPE_CHECKING
 
 import errors
+from cluster.analysis.identity import Identity
 from cluster.model import generation
 from cluster.model.takeover_record import Phase
 from cluster.model.view import Unit
+from etcd.admin.checked_client import CheckedClient
 from etcd.admin.endpoint_formats import Endpoints
 from etcd.client.api import Client
 from etcd.server import config as etcd_config
@@ -99,6 +101,7 @@ class AdminConfig:
         progress: the progress of a restore or a recovery.
         published: the endpoints that clients are given.
         takeover: the application takes a cluster over, or waits to do so.
+        identity: how to recognize the cluster, while `endpoints` includes old members.
     """
 
     endpoints: tuple[str, ...]
@@ -108,6 +111,7 @@ class AdminConfig:
     progress: Progress = Progress()
     published: Endpoints = dataclasses.field(default_factory=Endpoints)
     takeover: bool = False
+    identity: Identity | None = None
 
     @classmethod
     def from_node(cls, node: Node) -> AdminConfig:
@@ -128,6 +132,7 @@ class AdminConfig:
             Progress.from_node(node),
             client_endpoints.known_endpoints(node),
             pending or (started is not None and started.phase is not Phase.SWITCHING),
+            node.cluster_identity() if node.takeover else None,
         )
 
     def to_json(self) -> str:
@@ -151,7 +156,10 @@ class AdminConfig:
 
     def client(self) -> Client:
         """Return a client that uses the administrator's certificate."""
-        return Client(self.endpoints, admin_tls())
+        if self.identity is None:
+            return Client(self.endpoints, admin_tls())
+        peer_tls = etcd_config.tls_files("peer")
+        return CheckedClient(self.endpoints, admin_tls(), self.identity, peer_tls)
 
 
 _CODEC = codec.Codec(AdminConfig, {"units": codec.Form(sparse=True)})

@@ -79,7 +79,7 @@ def record_idle_state(node: Node, message: str) -> None:
     place = _Connection(
         str(node.root.path),
         node.local_url,
-        node.endpoints(),
+        node.unit_endpoints(),
         (str(tls.ca), str(tls.cert), str(tls.key)),
     )
     now = time.time()

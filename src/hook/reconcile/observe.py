@@ -58,9 +58,6 @@ class Observer:
         """
         node = self._node
         etcd = observe_etcd(node, ready=node.ready, moving=node.move_to is not None)
-        if node.takeover and etcd.cluster_id not in (None, node.takeover.cluster_id):
-            # An old member's machine now runs another cluster.
-            etcd = Etcd(etcd.service, stale=etcd.stale)
         # Read Juju's units after etcd's members. In the opposite order, a member that has just
         # joined could be mistaken for a member whose unit was removed.
         node.peers.refresh_units()
@@ -183,7 +180,12 @@ def observe_etcd(node: EtcdAccess, *, ready: bool = True, moving: bool = False) 
             alarms = client.alarms() if membership.alarms is None else membership.alarms
         except errors.EtcdError as error:
             log.info("The cluster is not responding: %s", error)
-            return dataclasses.replace(seen, clock_skewed=_clock_skewed(node, error), fault=stall)
+            return dataclasses.replace(
+                seen,
+                clock_skewed=_clock_skewed(node, error),
+                fault=stall,
+                other_cluster=min(client.transport.rejected, default=""),
+            )
     corrupt = {alarm.member_id for alarm in alarms if alarm.kind == "CORRUPT"}
     return dataclasses.replace(
         seen,

@@ -10,7 +10,7 @@ import pytest
 
 from cluster import plan as planner
 from cluster.model.generation import Source
-from cluster.model.steps import MoveLeader, RemoveMember, ScheduleReconcile
+from cluster.model.steps import Commit, MoveLeader, RemoveMember, ScheduleReconcile
 from cluster.model.takeover_record import Phase, Takeover
 from cluster.model.view import Alarm, Disk, Failure, Member, Policy, Service, View
 from cluster.plan import State
@@ -30,11 +30,13 @@ def old(number: int, **values: Any) -> Member:
 
 def during(phase: Phase, *members: int | Member, me: int = 0, **values: Any) -> View:
     """Return two units that have seen the phase. By default they serve alongside `old0`."""
-    takeover = dataclasses.replace(TAKEOVER, phase=phase)
+    seen = etcd(me, *members or (old(0), 0, 1))
+    listed = [m for m in seen.members if m.name.startswith("old")]
+    takeover = rules.with_old_members(dataclasses.replace(TAKEOVER, phase=phase), listed)
     generation = record(source=Source.TAKEOVER, takeover=takeover)
     report = Failure(rules.report_key(generation), "")
     units = tuple(unit(n, takeover=report) for n in range(2))
-    base = view(me, generation=generation, units=units, etcd=etcd(me, *members or (old(0), 0, 1)))
+    base = view(me, generation=generation, units=units, etcd=seen)
     return dataclasses.replace(base, **{"policy": Policy(take_over=True), **values})
 
 
@@ -184,6 +186,23 @@ STEPS = {
         (MoveLeader(100), RemoveMember(101)),
     ),
 }
+
+
+@pytest.mark.parametrize("phase", [JOINING, REMOVING, CANCELLING])
+def test_leader_drops_the_endpoint_of_a_removed_member(phase: Phase):
+    (step,) = planner.decide(during(phase, old(0), old(1), 0, 1, etcd=etcd(0, old(1), 0, 1)))
+    assert step.generation.takeover.endpoints == old(1).client_urls
+
+
+def test_leader_adds_the_index_to_a_record_of_an_earlier_revision():
+    current = during(JOINING).generation
+    earlier = dataclasses.replace(current, takeover=dataclasses.replace(current.takeover, index=0))
+    assert planner.decide(during(JOINING, generation=earlier)) == (Commit(current),)
+
+
+def test_status_names_another_cluster():
+    other = dataclasses.replace(silent(), other_cluster="https://old:2379")
+    assert "runs at old:2379" in planner.plan(during(JOINING, etcd=other)).message
 
 
 @pytest.mark.parametrize("name", STEPS)

@@ -44,7 +44,7 @@ class Unit:
             local_url="https://127.0.0.1:2379",
             move_to=None,
             seen=Observation(ETCD, root.inspect_disk()),
-            endpoints=lambda: ("https://127.0.0.1:2379", "https://198.18.0.1:2379"),
+            unit_endpoints=lambda: ("https://127.0.0.1:2379", "https://198.18.0.1:2379"),
             certificate_facts=lambda: [("server", each) for each in self.certificates],
             current_admin_tls=lambda: pem_files.TLSFiles(
                 *(folder / name for name in ("ca", "cert", "key"))
@@ -52,7 +52,7 @@ class Unit:
         )
 
     def look(self, place: observe.EtcdAccess) -> Etcd:
-        assert tuple(place.endpoints()) == self.node.endpoints()
+        assert tuple(place.endpoints()) == self.node.unit_endpoints()
         if isinstance(self.etcd, Exception):
             raise self.etcd
         return self.etcd

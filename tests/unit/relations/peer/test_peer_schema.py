@@ -62,7 +62,9 @@ def test_takeover_keeps_its_format(phase: str) -> None:
     )
     record = schema.decode_generation(stored)
     assert record.takeover == Takeover(Phase[phase.upper()], 2**64 - 1, "3.5", endpoints)
-    assert schema.encode_generation(record) == stored
+    written = json.loads(schema.encode_generation(record))
+    assert written["takeover"].pop("index") == 0
+    assert written == json.loads(stored)
     assert "takeover" not in schema.encode_generation(RECORD)
 
 
