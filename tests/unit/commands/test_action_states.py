@@ -37,7 +37,7 @@ from hook.context.unit import Node
 from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import AdminConfig
 from keeper.fencing import KnownPeers
-from machine import juju_exec
+from machine import juju_exec, latency
 from relations.peer import goal_state, schema
 from support import fake_host
 
@@ -241,6 +241,7 @@ def enter(monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path):
         )
         monkeypatch.setattr(run, "observe", lambda _, node: (node, observed(found), None))
         monkeypatch.setattr(old_cluster, "SAMPLE_SECONDS", 0.0)
+        monkeypatch.setattr(latency, "measure_syncs", lambda *_: ([1.0, 2.0], ""))
         if found.record is None:
             return  # Without a generation, the real `Node.client` raises an error.
         monkeypatch.setattr(Node, "client", lambda *_, **__: contextlib.nullcontext(Etcd(found)))
