@@ -8,5 +8,7 @@ options:
       certificate). Leave it empty for valid certificates.
   validity-days:
     type: int
-    default: 3650
-    description: Lifetime in days of the certificates issued from now on.
+    default: 825
+    description: >-
+      Lifetime in days of the certificates issued from now on. The real charm has no such option,
+      and signs for 825 days with easy-rsa 3.0.9.

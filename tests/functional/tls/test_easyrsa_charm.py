@@ -138,6 +138,38 @@ def test_changed_sans_reissue_the_certificate(easyrsa):
     assert (easyrsa._at / "root" / "pki" / "index.txt").read_text().count("R\t") == 1
 
 
+def lifetime_days(pem: str) -> int:
+    start, end = certificate.validity(certificate.strip_preamble(pem))
+    return round((end - start) / certificate.DAY)
+
+
+@pytest.mark.slow
+def test_only_new_common_name_gets_shorter_lifetime(easyrsa):
+    request_server_certificate(easyrsa)
+    before = easyrsa.hook()
+    days = [lifetime_days(before[key]) for key in ("etcd_0.server.cert", "client.cert", "ca")]
+    assert days == [825, 825, 3650]
+    easyrsa.configure(**{"validity-days": 1})
+    assert easyrsa.hook("config-changed") == before
+    easyrsa.request("etcd/0", common_name="other", sans=json.dumps(SANS))
+    assert lifetime_days(easyrsa.hook()["etcd_0.server.cert"]) == 1
+
+
+@pytest.mark.slow
+def test_new_csr_and_new_relation_keep_the_certificate(easyrsa):
+    request_server_certificate(easyrsa)
+    before = easyrsa.hook()
+    units = easyrsa.state["relations"]["client:4"]
+    units["etcd/0"] |= {
+        "certificate_name": "renewed",
+        "certificate_signing_requests": json.dumps([{"certificate_signing_request": "new"}]),
+    }
+    assert easyrsa.hook() == before
+    easyrsa.state["relations"] = {"client:5": units}
+    easyrsa.hook()
+    assert easyrsa.state["ours"]["client:5"] == before
+
+
 def test_interrupted_signing_is_retried(easyrsa):
     easyrsa.hook("install")
     pki = easyrsa._at / "root" / "pki"

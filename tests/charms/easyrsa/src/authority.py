@@ -11,6 +11,8 @@ import subprocess
 
 EASYRSA = pathlib.Path("/usr/share/easy-rsa/easyrsa")
 TIMEOUT = 300.0
+DAYS = 825
+"""The lifetime of the real charm's certificates. Its CA is valid for ten years."""
 _NAME = re.compile(r"[A-Za-z0-9_.-]{1,64}")
 
 
@@ -22,7 +24,7 @@ class Authority:
         days: the lifetime of new certificates.
     """
 
-    def __init__(self, root: pathlib.Path, days: int = 3650):
+    def __init__(self, root: pathlib.Path, days: int = DAYS):
         self._pki = root / "pki"
         self._asked = root / "asked"
         self._days = days
@@ -42,7 +44,8 @@ class Authority:
     def server(self, name: str, sans: list[str]) -> tuple[str, str]:
         """Return a server certificate, preceded by openssl's text dump, and its key.
 
-        The certificate is issued once, and is revoked and reissued when its SANs change.
+        The certificate is issued once, and is revoked and reissued when its SANs change. As
+        in the real charm, nothing else renews it: not a new relation, a new CSR, or its expiry.
         """
         return self._issue("serverClient", name, sorted(set(sans)))
 

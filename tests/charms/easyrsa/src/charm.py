@@ -35,7 +35,7 @@ def main() -> None:
     if fault not in FAULTS:
         juju.status("blocked", f"fault must be one of {', '.join(filter(None, FAULTS))}, or empty")
         return
-    days = int(config.get("validity-days", 3650))
+    days = int(config.get("validity-days", authority.DAYS))
     ours = Answers(authority.Authority(ROOT, days), authority.Authority(ROOT / "other"), fault)
     for relation in juju.relations(ENDPOINT):
         ours.publish(relation)
