@@ -254,7 +254,6 @@ def test_subordinate_with_units_rejected(
         "consume admin/other.one",
         "add-cloud mist",
         "add-credential mist",
-        "suspend-relation 1",
         "retry-provisioning 0",
         "set-constraints one mem=1G",
         "add-machine lxd:0",

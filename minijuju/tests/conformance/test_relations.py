@@ -411,6 +411,14 @@ def test_trap_11_broken_relation_is_not_listed(
         assert event.output_of("relation-list") == []
 
 
+def test_trap_11_last_departed_hook_still_lists_the_relation(recreated: dict[str, Any]) -> None:
+    last = {event.unit: event for event in recreated["removed"] if event.name.endswith("departed")}
+    assert {unit.partition("/")[0] for unit in last} == {NEAR, FAR}
+    for event in last.values():
+        assert event.output_of("relation-list") == []
+        assert event.output_of("relation-ids") == [event.env["JUJU_RELATION_ID"]]
+
+
 def test_trap_37_recreated_relation_starts_empty(
     recreated: dict[str, Any],
 ) -> None:

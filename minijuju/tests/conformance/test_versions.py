@@ -89,6 +89,12 @@ def test_hook_variables_depend_on_juju_version(
             assert not variables & there
 
 
+def test_leader_tools_depend_on_juju_version(prober: probers.Prober) -> None:
+    calls = prober.run_steps(prober.leader(APP), ["leader-get"], ["leader-set", "absent="])
+    expected = 0 if prober.behaviour.leader_settings else 127
+    assert [call["code"] for call in calls] == [expected, expected]
+
+
 def test_leader_settings_hook_and_private_address_depend_on_juju_version(
     prober: probers.Prober,
 ) -> None:

@@ -444,3 +444,20 @@ def test_rollback_keeps_earlier_transactions(
         raise errors.JujuError("no")
     assert world.state.units["probe/0"].workload.message == "whole"
     assert world.state.units.names() == ["probe/0"]
+
+
+def test_relation_suspended_before_created_hook_waits_for_resume(world: worlds.World) -> None:
+    world.deploy("one")
+    world.deploy("two")
+    world.run()
+    relation = world.integrate("one:db", "two:backend")
+    unit_agent = world.agent("one/0")
+    operation, remote, _ = unit_agent._next_operation()
+    assert operation
+    with world.store.transaction():
+        world.state.relations[relation.id].suspended = True
+    unit_agent._perform(operation, remote)
+    assert "db-relation-created" not in world.hooks("one/0")
+    with world.store.transaction():
+        world.state.relations[relation.id].suspended = False
+    assert {"one/0:db-relation-created", "two/0:backend-relation-joined"} <= set(world.run())

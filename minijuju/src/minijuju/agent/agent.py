@@ -254,6 +254,7 @@ class Agent(threading.Thread):
                 if task.receiver == unit.name and task.status in ("running", "aborting"):
                     actions.finish(task, "failed", "action terminated")
             self._forget_peers()
+            unit.state.leader_settings_version = None  # Juju keeps this only in memory.
             if unit.state.step == "pending":
                 self.hooks.record_failure(unit.state.hook)
             elif unit.state.deployed:
@@ -308,7 +309,7 @@ class Agent(threading.Thread):
                     relations.enter_scope(self.state, relation, unit, address)
 
     def leave_scope(self, relation_id: int | None) -> None:
-        """Remove the unit from a relation permanently, so that other units see it depart."""
+        """Remove the unit from a relation, so that other units see it depart."""
         relation = self.state.relations.get(relation_id)
         if relation:
             with self.store.transaction():

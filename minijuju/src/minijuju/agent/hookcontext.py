@@ -98,6 +98,7 @@ class Context:
         self.failure: str | None = None
         self._lost_leadership = False
         self._config: dict[str, Any] | None = None
+        self._leader_settings: dict[str, str] | None = None
         databags.prune(self.members)
         if hook and hook.relation is not None and hook.kind != "relation-departed":
             databags.forget(hook.relation, hook.remote_unit)
@@ -128,6 +129,22 @@ class Context:
             self._lost_leadership = True
         return not self._lost_leadership
 
+    def leader_settings(self) -> dict[str, str]:
+        """Return the leader settings. They are cached until this script writes to them."""
+        if self._leader_settings is None:
+            self._leader_settings = dict(self.application.leader_settings.data)
+        return self._leader_settings
+
+    def write_leader_settings(self, changes: dict[str, str]) -> None:
+        """Change the leader settings immediately. The change stays even if the script fails."""
+        if not self.is_leader():
+            raise errors.JujuError(
+                "cannot write leadership settings: cannot write settings: not the leader"
+            )
+        with self.state.store.transaction():
+            relations.write_databag(self.application.leader_settings, changes)
+        self._leader_settings = None
+
     def config(self, *, everything: bool = False) -> dict[str, Any]:
         """Return the effective configuration as it was when this context first read it."""
         if self._config is None:
@@ -137,19 +154,25 @@ class Context:
     def relation(self, relation_id: int) -> records.Relation:
         """Return one of the unit's relations, or raise `errors.JujuError`."""
         relation = self.state.relations.get(relation_id)
-        if relation is None or self.unit_name not in relation.units:
+        databag = relation.units.get(self.unit_name) if relation else None
+        if relation is None or databag is None or (relation.suspended and not databag.in_scope):
             raise errors.JujuError("relation not found")
         return relation
 
     def relation_ids(self, endpoint: str) -> list[str]:
-        """Return the IDs of an endpoint's relations, such as `db:3`, except broken relations."""
+        """Return the IDs of an endpoint's relations, such as `db:3`, except broken relations.
+
+        A dying or suspended relation is broken once its last `relation-departed` has finished. So
+        that hook still sees the relation, although `relation-list` is already empty.
+        """
         found: list[int] = []
         for relation in self.state.relations_of(self.unit.application):
             databag = relation.units.get(self.unit_name)
             if relation.end(self.unit.application).name != endpoint or not databag:
                 continue
-            ending = relation.life != records.ALIVE or not databag.in_scope
-            if not relation.peer and ending and not self.members(relation.id):
+            ending = not (relation.active and databag.in_scope)
+            delivered = self.unit.state.relations.get(relation.id)
+            if not relation.peer and ending and not (delivered and delivered.members):
                 continue
             found.append(relation.id)
         return [f"{endpoint}:{number}" for number in sorted(found)]

@@ -30,7 +30,7 @@ class HookRunner:
             self._commit(hook, remote, None)
 
     def run(self, hook: records.Hook, remote: resolver.Remote) -> None:
-        """Run a hook, unless the leadership or storage that it announces is already gone."""
+        """Run a hook, unless the leadership, relation or storage that it announces is gone."""
         with self._agent.machine_lock():
             if hook.kind == "relation-created":
                 self._agent.enter_scopes()
@@ -69,12 +69,17 @@ class HookRunner:
     def _is_obsolete(self, hook: records.Hook) -> bool:
         """Return whether a hook is out of date, and so must not be run or retried.
 
-        That applies to `leader-elected` on a unit that is no longer the leader, and to a storage
-        hook whose storage has been removed.
+        That applies to `leader-elected` on a unit that is no longer the leader, to
+        `relation-created` if the relation was removed or suspended before the unit entered it, and
+        to a storage hook whose storage has been removed.
         """
         owner = self._agent
         if hook.name == "leader-elected":
             return not leases.is_leader(owner.state, owner.unit)
+        if hook.kind == "relation-created":
+            relation = owner.state.relations.get(hook.relation)
+            databag = relation.units.get(owner.unit_name) if relation else None
+            return not (databag and databag.in_scope)
         return bool(hook.storage) and hook.storage not in owner.state.storage
 
     def _execute(self, hook: records.Hook, remote: resolver.Remote) -> None:

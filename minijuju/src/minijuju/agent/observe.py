@@ -41,7 +41,9 @@ def observe(
         dying=unit.life != records.ALIVE,
         application_dying=application.life != records.ALIVE,
         leader=leases.is_leader(state, unit),
-        leader_settings=state.behaviour.leader_settings,
+        leader_settings_version=(
+            application.leader_settings.version if state.behaviour.leader_settings else None
+        ),
         resolved=unit.resolved,
         upgrade=upgrade and unit.state.deployed,
         force_upgrade=application.force_units,
@@ -81,7 +83,7 @@ def _relation(
         implicit=own.implicit,
         endpoint_known=relations.unit_meta(state, unit).endpoint(own.name) is not None
         and not foreign,
-        alive=relation.life == records.ALIVE,
+        alive=relation.active,
         members=relations.members(state, relation, unit),
         app_version=relation.apps[other.application].version,
         in_scope=bool(databag and databag.in_scope),

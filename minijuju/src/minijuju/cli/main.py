@@ -108,6 +108,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     ),
     "resolved": ("applications.resolved", f"{_MODEL} no-retry all"),
     "resources": ("applications.resources", f"{_MODEL} {_SHOW} details"),
+    "resume-relation": ("applications.suspend_relation", _MODEL),
     "retry-provisioning": ("models.unsupported", f"{_MODEL} all"),
     "revoke-secret": ("secrets.grant_secret", _MODEL),
     "run": (
@@ -140,7 +141,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     ),
     "subnets": ("models.subnets", f"{_MODEL} {_SHOW} space= zone="),
     "storage": ("applications.storage", f"{_MODEL} {_SHOW} filesystem volume"),
-    "suspend-relation": ("models.unsupported", f"{_MODEL} message="),
+    "suspend-relation": ("applications.suspend_relation", f"{_MODEL} message="),
     "switch": ("models.switch", f"controller,c= {_MODEL}"),
     "trust": ("applications.trust", f"{_MODEL} remove scope="),
     "unexpose": ("applications.expose", f"{_MODEL} endpoints="),

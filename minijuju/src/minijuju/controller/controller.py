@@ -272,6 +272,14 @@ class Controller(
             relation = relations.find(state, first, second)
             relations.destroy(state, relation, force=force)
 
+    def set_relations_suspended(self, model: str, ids: list[int], suspended: bool) -> None:
+        """Suspend or resume the relations with these IDs."""
+        state = self.state(model)
+        with self.store.transaction():
+            for number in ids:
+                relation = relations.find(state, str(number), "")
+                relations.set_suspended(relation, suspended=suspended)
+
     def config(
         self,
         model: str,

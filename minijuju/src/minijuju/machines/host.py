@@ -413,7 +413,9 @@ class Host:
         Return True if this is the first call for the unit since the machine booted. The agent uses
         this to detect a reboot.
         """
-        juju_files.create_unit(self.machine.root, unit.name, self.state.uuid)
+        juju_files.create_unit(
+            self.machine.root, unit.name, self.state.uuid, self.state.behaviour.omitted_tools
+        )
         flag = f"{REBOOT_FLAGS}/{hookcontext.tag(unit.name)}"
         answer = self.machine.run(
             ["sh", "-c", f'test -e "$0" && exit 9; mkdir -p {REBOOT_FLAGS} && touch "$0"', flag],

@@ -65,13 +65,14 @@ def install(root: pathlib.Path, machine: str, version: str) -> None:
         wanted.symlink_to(f"/etc/systemd/system/{name}")
 
 
-def create_unit(root: pathlib.Path, unit: str, model: str) -> None:
+def create_unit(root: pathlib.Path, unit: str, model: str, omitted: frozenset[str]) -> None:
     """Create a unit's directories, and a symbolic link for each hook tool.
 
     Args:
         root: the machine's root directory.
         unit: the unit's name.
         model: the model's UUID.
+        omitted: the hook tools that the model's Juju version does not have.
     """
     name = hookcontext.tag(unit)
     base = _host_path(root, hookcontext.AGENTS_DIR) / name
@@ -81,7 +82,7 @@ def create_unit(root: pathlib.Path, unit: str, model: str) -> None:
         (base / "agent.conf").write_text(f"tag: {name}\nmodel: model-{model}\n")
     tools = _host_path(root, hookcontext.TOOLS_DIR) / name
     tools.mkdir(parents=True, exist_ok=True)
-    for tool in toolserver.names():
+    for tool in set(toolserver.names()) - omitted:
         link = tools / tool
         if not link.is_symlink():
             link.symlink_to(CLIENT_INSIDE)

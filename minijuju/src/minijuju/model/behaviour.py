@@ -170,11 +170,20 @@ class Behaviour:
         test="test_unknown_names_rejected",
     )
     leader_settings: bool = _differs(
-        "A non-leader runs `leader-settings-changed` once",
+        "A non-leader runs `leader-settings-changed` when its agent starts, and when the leader "
+        "settings change",
         *(True, False),
         labels=ONLY_IN_3_6,
         source=SOURCE,
         test="test_leader_settings_hook_and_private_address_depend_on_juju_version",
+    )
+    omitted_tools: frozenset[str] = _differs(
+        "The hook tools `leader-get` and `leader-set`",
+        frozenset[str](),
+        frozenset({"leader-get", "leader-set"}),
+        labels=("yes", "command not found"),
+        source="release notes of Juju 4.0.0",
+        test="test_leader_tools_depend_on_juju_version",
     )
     private_address: bool = _differs(
         "A unit's databag has `private-address` as well as `ingress-address`",
@@ -263,7 +272,12 @@ LIMITATIONS = (
         "test_unsupported_command_rejected",
     ),
     Limitation(
-        "`suspend-relation`, `retry-provisioning`, `set-constraints`",
+        "`suspend-relation` accepts only a relation to an offer, and `status` shows its message",
+        "it accepts any relation except a peer or subordinate one; `status` does not change",
+        "test_suspension_breaks_relation_on_both_sides",
+    ),
+    Limitation(
+        "`retry-provisioning`, `set-constraints`",
         "an error",
         "test_unsupported_command_rejected",
     ),
@@ -310,7 +324,7 @@ LIMITATIONS = (
         "none: intermittent",
     ),
     Limitation(
-        "Series upgrades, payloads, metrics, `leader-set`",
+        "Series upgrades, payloads, metrics",
         "hook tools that do nothing",
         "none: gone in Juju 4",
     ),

@@ -80,6 +80,15 @@ class Lease:
 
 
 @dataclasses.dataclass
+class Databag:
+    """Relation data or leader settings. `version` increases when `data` changes."""
+
+    data: dict[str, str] = dataclasses.field(default_factory=dict)
+    version: int = 0
+    in_scope: bool = False
+
+
+@dataclasses.dataclass
 class Application:
     """An application."""
 
@@ -104,6 +113,7 @@ class Application:
     status: Status | None = None
     """The status that the leader set with `status-set --application`, if any."""
     destroy_storage: bool = False
+    leader_settings: Databag = dataclasses.field(default_factory=Databag)
 
 
 @dataclasses.dataclass
@@ -157,7 +167,8 @@ class AgentState:
     stopped: bool = False
     removed: bool = False
     leader: bool = False
-    leader_settings_seen: bool = False
+    leader_settings_version: int | None = None
+    """The version that `leader-settings-changed` last announced. An agent restart resets it."""
     status_set: bool = False
     reboot_wanted: bool = False
     config_hash: str = ""
@@ -243,15 +254,6 @@ class Endpoint:
 
 
 @dataclasses.dataclass
-class Databag:
-    """The relation data of a unit or an application. `version` increases when `data` changes."""
-
-    data: dict[str, str] = dataclasses.field(default_factory=dict)
-    version: int = 0
-    in_scope: bool = False
-
-
-@dataclasses.dataclass
 class Relation:
     """A relation. A peer relation has only one endpoint."""
 
@@ -263,6 +265,12 @@ class Relation:
     created: float = dataclasses.field(default_factory=time.time)
     units: dict[str, Databag] = dataclasses.field(default_factory=dict)
     apps: dict[str, Databag] = dataclasses.field(default_factory=dict)
+    suspended: bool = False
+
+    @property
+    def active(self) -> bool:
+        """Whether the relation is neither dying nor suspended."""
+        return self.life == ALIVE and not self.suspended
 
     @property
     def key(self) -> str:

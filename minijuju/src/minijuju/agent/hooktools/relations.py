@@ -74,7 +74,8 @@ def goal_state(call: toolkit.Call) -> dict[str, Any]:
             continue
         other = relation.other(application).application
         here = shown.setdefault(relation.end(application).name, {})
-        life = "joined" if relation.life == records.ALIVE else "dying"
+        status = "suspended" if relation.suspended else "joined"
+        life = status if relation.life == records.ALIVE else "dying"
         here[other] = {"status": life, "since": _since(relation.created)}
         here.update(_goal_units(state.units_of(other)))
     return {"units": _goal_units(state.units_of(application)), "relations": shown}

@@ -26,8 +26,18 @@ def is_leader(call: toolkit.Call) -> bool:
 
 @toolkit.tool("leader-get", form="smart")
 def leader_get(call: toolkit.Call) -> Any:
-    """Print the deprecated leader settings, which are always empty in minijuju."""
-    return None if call.word(0) not in ("", "-") else {}
+    """Print the application's leader settings, or one key of them."""
+    key = call.word(0)
+    if "=" in key:
+        raise toolkit.UsageError(f'invalid key "{key}"')
+    settings = call.context.leader_settings()
+    return settings if key in ("", "-") else settings.get(key)
+
+
+@toolkit.tool("leader-set")
+def leader_set(call: toolkit.Call) -> None:
+    """Change the application's leader settings immediately. An empty value deletes a key."""
+    call.context.write_leader_settings(toolkit.parse_settings(call, call.words))
 
 
 @toolkit.tool("status-get", switches="include-data application", form="smart")
@@ -106,7 +116,6 @@ def credential_get(call: toolkit.Call) -> Any:
     return {"type": "lxd", "name": "localhost", "credential": {"auth-type": "certificate"}}
 
 
-@toolkit.tool("leader-set", values="file")
 @toolkit.tool("add-metric")
 @toolkit.tool("payload-register")
 @toolkit.tool("payload-unregister")

@@ -231,6 +231,17 @@ def remove_relation(ctx: context.Context) -> int:
     return 0
 
 
+def suspend_relation(ctx: context.Context) -> int:
+    """Suspend or resume relations: `suspend-relation ID...` or `resume-relation ID...`."""
+    ctx.require_at_least(1, "relation ids")
+    for word in ctx.arguments:
+        if not word.isdecimal():
+            raise argv.UsageError(f'relation ID "{word}" not valid')
+    ids = [int(word) for word in ctx.arguments]
+    ctx.call("set-relations-suspended", ids=ids, suspended=ctx.command == "suspend-relation")
+    return 0
+
+
 def config(ctx: context.Context) -> int:
     """Get or set options: `config APPLICATION [KEY | KEY=VALUE...]`."""
     ctx.require_at_least(1, "application name")

@@ -264,6 +264,20 @@ def destroy(state: store.ModelState, relation: records.Relation, *, force: bool 
     remove_if_done(state, relation)
 
 
+def set_suspended(relation: records.Relation, *, suspended: bool) -> None:
+    """Suspend or resume a relation.
+
+    All units leave a suspended relation, but it keeps its ID, its application databags and its
+    secret grants. Juju suspends only relations to an offer. minijuju has no offers, so it accepts
+    any relation that could cross models.
+    """
+    if suspended and (relation.peer or relation.scope == "container"):
+        raise errors.JujuError(
+            f'cannot set suspend status for "{relation.key}" which is not associated with an offer'
+        )
+    relation.suspended = suspended
+
+
 def _has_other_container_relation(
     state: store.ModelState, relation: records.Relation, unit: records.Unit, host: str
 ) -> bool:

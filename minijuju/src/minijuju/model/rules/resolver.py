@@ -30,6 +30,7 @@ class RemoteRelation:
     endpoint_known: bool = True
     """Whether the charm revision that the unit runs has this endpoint."""
     alive: bool = True
+    """False if the relation is dying or suspended. Units leave it in both cases."""
     members: Mapping[str, int] = dataclasses.field(default_factory=dict)
     """The databag version of each remote unit in scope. For peers, these are the other units."""
     app_version: int = 0
@@ -45,8 +46,8 @@ class Remote:
     dying: bool = False
     application_dying: bool = False
     leader: bool = False
-    leader_settings: bool = True
-    """Whether this Juju version has the `leader-settings-changed` hook."""
+    leader_settings_version: int | None = None
+    """The version of the leader settings, or None if this Juju version has none."""
     resolved: str = ""
     upgrade: bool = False
     force_upgrade: bool = False
@@ -166,7 +167,7 @@ def _leadership_operations(local: records.AgentState, remote: Remote) -> Iterato
         return
     if remote.leader and not local.leader:
         yield _hook("leader-elected")
-    if remote.leader_settings and not remote.leader and not local.leader_settings_seen:
+    if not remote.leader and remote.leader_settings_version != local.leader_settings_version:
         yield _hook("leader-settings-changed")
 
 
@@ -287,8 +288,7 @@ _FLAGS = {
     "start": {"started": True, "stopped": False},
     "stop": {"stopped": True},
     "remove": {"removed": True},
-    "leader-elected": {"leader": True, "leader_settings_seen": True},
-    "leader-settings-changed": {"leader_settings_seen": True},
+    "leader-elected": {"leader": True},
 }
 """The flags of `records.AgentState` that each hook sets when it succeeds."""
 
@@ -309,6 +309,8 @@ def commit(local: records.AgentState, hook: records.Hook, remote: Remote) -> Non
         local.storage.append(hook.storage)
     elif name == "storage-detaching" and hook.storage in local.storage:
         local.storage.remove(hook.storage)
+    elif name == "leader-settings-changed":
+        local.leader_settings_version = remote.leader_settings_version
     elif name == "upgrade-charm":
         local.hook, local.step = records.Hook("config-changed"), "queued"
     elif name == "config-changed":
