@@ -31,6 +31,7 @@ parts:
       find "$site" -depth -type d \( -name tests -o -name testing -o -name include \) -exec rm -rf {} +
       find "$site" -depth \( -name '*.exe' -o -name '*.pyi' -o -name '*.c' -o -name '*.h' -o -name '*.pxd' -o -name '*.pyx' \) -delete
       find "$CRAFT_PART_INSTALL" -path "$CRAFT_PART_INSTALL/venv" -prune -o -name __pycache__ -prune -exec rm -rf {} +
+      python3 scripts/sbom.py "$CRAFT_PART_INSTALL" "$CRAFT_ARCH_BUILD_FOR"
       python3 -m compileall -q --invalidation-mode checked-hash "$CRAFT_PART_INSTALL/src"
       # Juju unpacks files with new dates, by which Python would compile all of them again. Those here
       # are trusted as they are: nothing edits a charm's venv on a unit.

@@ -45,6 +45,7 @@ INPUTS = (
     "requirements/etcd",
     "scripts/go_toolchain.py",
     "scripts/releases.py",
+    "scripts/sbom.py",
     "src",
 )
 KEPT = 4
@@ -103,8 +104,11 @@ def digest(charm: pathlib.Path, recipe: image_recipe.Recipe) -> str:
     return total.hexdigest()[:16]
 
 
-def pack(charm: pathlib.Path) -> pathlib.Path:
+def pack(charm: pathlib.Path, *, demo: bool = False) -> pathlib.Path:
     """Pack the charm in a directory, or take it from the cache. Return the file's path.
+
+    With `demo`, the charm carries only the etcd release that new clusters run. It cannot upgrade
+    an older cluster, so it stays in the cache, where it is not mistaken for the full charm.
 
     Raises:
         system.Error: it could not be packed; the message names the log.
@@ -112,10 +116,12 @@ def pack(charm: pathlib.Path) -> pathlib.Path:
     recipe = image_recipe.read(ROOT)
     name = _charm_name(charm)
     result = charm / f"{name}_{platform(recipe).replace('@', '-')}-{recipe.architecture}.charm"
-    cached = BUILD / "charms" / f"{name}-{digest(charm, recipe)}.charm"
+    cached = BUILD / "charms" / f"{name}-{'demo-' if demo else ''}{digest(charm, recipe)}.charm"
     if not cached.exists():
-        _build(charm, name, recipe, cached)
+        _build(charm, name, recipe, cached, demo=demo)
     os.utime(cached)
+    if demo:
+        return cached
     if not (result.exists() and result.samefile(cached)):
         part = result.with_suffix(".part")
         part.unlink(missing_ok=True)
@@ -169,7 +175,12 @@ def copy_charm(
 
 
 def _build(
-    charm: pathlib.Path, name: str, recipe: image_recipe.Recipe, target: pathlib.Path
+    charm: pathlib.Path,
+    name: str,
+    recipe: image_recipe.Recipe,
+    target: pathlib.Path,
+    *,
+    demo: bool,
 ) -> None:
     root = image.ensure(recipe, progress=_say)
     _say(f"Packing {name} with charmcraft, a minute the first time")
@@ -182,6 +193,9 @@ def _build(
     for folder in (target.parent, BUILD / "cache", BUILD / f"tools-{recipe.digest}", built):
         folder.mkdir(parents=True, exist_ok=True)
     _copy(charm, project)
+    if demo:
+        file, step = project / "charmcraft.yaml", "scripts/releases.py copy"
+        file.write_text(file.read_text().replace(step, f"{step} --only-default"))
     log = BUILD / f"{name}.log"
     binds = {
         "/root/project": project,
@@ -240,12 +254,12 @@ def _say(text: str) -> None:
     print(text, file=sys.stderr, flush=True)
 
 
-def pack_locked(charm: pathlib.Path) -> pathlib.Path:
+def pack_locked(charm: pathlib.Path, *, demo: bool = False) -> pathlib.Path:
     """Run `pack`, after any other process that is packing has finished."""
     BUILD.mkdir(parents=True, exist_ok=True)
     with (BUILD / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        return pack(charm)
+        return pack(charm, demo=demo)
 
 
 def main() -> int:
@@ -258,7 +272,9 @@ def main() -> int:
         default=[ROOT],
         help="a charm's directory, or a .charm file with --without-new-endpoints",
     )
-    parser.add_argument(
+    variants = parser.add_mutually_exclusive_group()
+    variants.add_argument("--demo", action="store_true", help="bundle only the default etcd")
+    variants.add_argument(
         "--without-new-endpoints",
         action="store_true",
         help=f"write a copy without {' and '.join(NEW_ENDPOINTS)}, for a refresh on Juju 4.0",
@@ -271,7 +287,7 @@ def main() -> int:
                 packed = pack_locked(charm.resolve()) if charm.is_dir() else charm
                 print(copy_without_new_endpoints(packed))
             else:
-                print(pack_locked(charm.resolve()))
+                print(pack_locked(charm.resolve(), demo=options.demo))
     except system.Error as error:
         _say(f"ERROR {error}")
         return 1

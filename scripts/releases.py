@@ -2,6 +2,7 @@
 
     releases.py                  build every release, and link it as build/etcd-releases/VERSION
     releases.py bundled          build the charm's releases; link the newest as build/etcd-bundled
+    releases.py default          the same, but only the release that new clusters run
     releases.py copy DIR ARCH    put the charm's releases into DIR; charmcraft.yaml runs this
     releases.py pin VERSION      pin another release
 
@@ -29,6 +30,7 @@ import sys
 import tarfile
 import tempfile
 import time
+from collections.abc import Sequence
 
 import go_toolchain
 from go_toolchain import BuildError, Toolchain
@@ -49,6 +51,11 @@ _FLAGS = ("-mod=readonly", "-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=
 _PROGRESS_INTERVAL = 20  # seconds
 _PACKED = "packed"  # the folder, within a build, of the files that go into the charm
 _NOTICE = re.compile(r"licen[cs]e|copying|notice|patents", re.IGNORECASE)
+
+
+def pinned_minors() -> list[str]:
+    """Return every pinned minor version, including those that only the tests use."""
+    return sorted(path.name for path in PINS.iterdir() if path.is_dir())
 
 
 def pinned(minor: str) -> str:
@@ -101,6 +108,11 @@ def published() -> list[str]:
     if not (found := [word[1:] for word in words if re.fullmatch(r"v\d+\.\d+\.\d+", word)]):
         raise BuildError("The module proxy lists no etcd release. Check GOPROXY.")
     return found
+
+
+def user_cache() -> pathlib.Path:
+    """Return the cache of builds for the commands that do not need root."""
+    return pathlib.Path.home() / COPY_CACHE
 
 
 def host_cache() -> pathlib.Path:
@@ -193,9 +205,8 @@ def _link(name: str, folder: pathlib.Path) -> None:
         link.symlink_to(folder)
 
 
-def _link_builds(*, only_bundled: bool) -> None:
+def _link_builds(minors: Sequence[str]) -> None:
     architecture = go_toolchain.host_architecture()
-    minors = BUNDLED if only_bundled else sorted(p.name for p in PINS.iterdir() if p.is_dir())
     for minor in minors:
         folder = ensure(minor, architecture, host_cache())
         for link in (ROOT / "build/etcd-releases").glob(f"{minor}.*"):
@@ -213,21 +224,24 @@ def main() -> int:
     parser = argparse.ArgumentParser(description="Build etcd from pinned Go modules.")
     commands = parser.add_subparsers(dest="command")
     commands.add_parser("bundled", help="build only the releases that the charm carries")
+    commands.add_parser("default", help="build only the release that new clusters run")
     commands.add_parser("pin", help="pin another release").add_argument("version")
     copy = commands.add_parser("copy", help="put the charm's releases into a folder")
     copy.add_argument("folder", type=pathlib.Path)
     copy.add_argument("architecture", choices=("amd64", "arm64"))
+    copy.add_argument("--only-default", action="store_true", help="for the demo's charm")
     options = parser.parse_args()
     os.umask(0o022)  # The tests run the programs as other users.
     try:
         if options.command == "pin":
-            pin(options.version, pathlib.Path.home() / COPY_CACHE)
+            pin(options.version, user_cache())
         elif options.command == "copy":
-            for minor in BUNDLED:
-                built = ensure(minor, options.architecture, pathlib.Path.home() / COPY_CACHE)
+            for minor in BUNDLED[-1:] if options.only_default else BUNDLED:
+                built = ensure(minor, options.architecture, user_cache())
                 shutil.copytree(built / _PACKED, options.folder, dirs_exist_ok=True)
         else:
-            _link_builds(only_bundled=options.command == "bundled")
+            minors = {"bundled": BUNDLED, "default": BUNDLED[-1:], None: pinned_minors()}
+            _link_builds(minors[options.command])
     except BuildError as error:
         print(f"ERROR {error}", file=sys.stderr)
         return 1

@@ -192,10 +192,8 @@ def up(demo: Demo) -> None:
     if HOME.exists():
         with demo.doing("Removing the previous demo"):
             take_down(demo)
-    with demo.doing("Building the machine image (first run only; a minute or two)"):
-        demo.stream(sys.executable, "-m", "minijuju.machines.image", "ensure")
     with demo.doing("Packing the charm with charmcraft (skipped if nothing changed)"):
-        charm = demo.stream(sys.executable, "scripts/pack.py").strip()
+        charm = demo.stream(sys.executable, "scripts/pack.py", "--demo").strip()
         folder = DEMO / "charms"
         folder.mkdir(exist_ok=True)
         easyrsa = demo.shell(

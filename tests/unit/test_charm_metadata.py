@@ -153,6 +153,7 @@ def test_packed_bytecode_is_hash_based(tmp_path):
     script = read("charmcraft.yaml")["parts"]["charm"]["override-build"]
     (tmp_path / "scripts").mkdir()
     (tmp_path / "scripts" / "releases.py").touch()  # This test builds no etcd.
+    (tmp_path / "scripts" / "sbom.py").touch()
     script = script.replace("scripts/", f"{tmp_path}/scripts/")
     subprocess.run(
         ["/bin/bash", "-euo", "pipefail", "-c", f"craftctl() {{ :; }}\n{script}"],
