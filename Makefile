@@ -13,6 +13,7 @@ BENCH :=
 BENCH_NEEDS_RELEASES = $(filter upgrade o,$(or $(filter-out --%,$(BENCH)),upgrade))
 PROOF :=
 NAME :=
+ALLOW_OUTDATED :=
 VERSION :=
 
 .DEFAULT_GOAL := help
@@ -102,7 +103,7 @@ etcd-version: setup ## Pin another etcd release for the charm and the tests (VER
 	@$(AS_OWNER) $(PYTHON) scripts/releases.py pin "$(VERSION)"
 
 dist: machines ## Write the files for Charmhub to dist/ (NAME=the charm's name there)
-	@$(AS_ROOT) $(PYTHON) scripts/dist.py "$(NAME)"
+	@$(AS_ROOT) $(PYTHON) scripts/dist.py "$(NAME)" $(if $(filter yes,$(ALLOW_OUTDATED)),--allow-outdated)
 
 pack: machines ## Build the charm for minijuju's machines
 	@$(AS_ROOT) $(PYTHON) scripts/pack.py

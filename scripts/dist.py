@@ -15,6 +15,7 @@ import sys
 import zipfile
 from typing import TYPE_CHECKING
 
+import audit
 import pack
 import releases
 import yaml
@@ -57,7 +58,9 @@ def read_tag(checkout: pathlib.Path) -> str:
     return tag
 
 
-def check_support(bundled: list[str], published: Iterable[str]) -> None:
+def check_support(
+    bundled: list[str], published: Iterable[str], *, allow_outdated: bool = False
+) -> None:
     """Raise `system.Error` if the default release is unsupported, or any release lacks fixes.
 
     etcd supports its two newest minor versions. The other bundled releases may be unsupported,
@@ -66,6 +69,7 @@ def check_support(bundled: list[str], published: Iterable[str]) -> None:
     Args:
         bundled: the versions in the charm, with the default last.
         published: all versions that etcd has released.
+        allow_outdated: only warn about a later patch. The other checks still apply.
     """
     default, known = bundled[-1], sorted(published, key=lambda each: versions.parse(each) or ())
     newer = {versions.minor_of(each) for each in known if versions.is_later(each, default)}
@@ -73,11 +77,10 @@ def check_support(bundled: list[str], published: Iterable[str]) -> None:
         raise system.Error(f"etcd {default} is out of support: {known[-1]} has been released.")
     if warning := versions.outdated_warning(default):
         raise system.Error(f"{warning}.")
-    for version in bundled:
-        if later := [each for each in known if versions.is_later_patch(each, version)]:
-            raise system.Error(
-                f"etcd {version} is outdated. Run `make etcd-version VERSION={later[-1]}`."
-            )
+    if outdated := " ".join(audit.find_later_patches(bundled, known)):
+        if not allow_outdated:
+            raise system.Error(f"{outdated} To publish anyway, add ALLOW_OUTDATED=yes.")
+        print(f"WARNING {outdated}", file=sys.stderr)
 
 
 def write_files(packed: pathlib.Path, name: str, tag: str, folder: pathlib.Path) -> pathlib.Path:
@@ -99,12 +102,17 @@ def main() -> int:
     """Check the checkout and the bundled releases, and write the files. Return 1 on failure."""
     parser = argparse.ArgumentParser(description="Write the files for Charmhub to dist/.")
     parser.add_argument("name", help="the charm's name on Charmhub")
-    name = parser.parse_args().name
+    parser.add_argument(
+        "--allow-outdated", action="store_true", help="accept an etcd that has a later patch"
+    )
+    options = parser.parse_args()
+    name = options.name
     os.umask(0o022)
     try:
         check_name(name)
         tag = read_tag(ROOT)
-        check_support([releases.pinned(minor) for minor in releases.BUNDLED], releases.published())
+        bundled = [releases.pinned(minor) for minor in releases.BUNDLED]
+        check_support(bundled, releases.published(), allow_outdated=options.allow_outdated)
         if image_recipe.read(ROOT).distribution != "ubuntu":
             raise system.Error(
                 "Run this on Ubuntu. A charm's Python packages fit only the system that packs it."

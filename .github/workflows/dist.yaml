@@ -3,6 +3,11 @@ name: Files for Charmhub
 on:
   push:
     tags: ["*"]
+  workflow_dispatch:
+    inputs:
+      allow-outdated:
+        description: Accept an etcd that has a later patch
+        type: boolean
 
 permissions:
   contents: read
@@ -20,8 +25,9 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - run: sudo make dist "NAME=$CHARM_NAME"
+      - run: sudo make dist "NAME=$CHARM_NAME" "ALLOW_OUTDATED=$ALLOW_OUTDATED"
         env:
+          ALLOW_OUTDATED: ${{ inputs.allow-outdated && 'yes' || 'no' }}
           CHARM_NAME: ${{ vars.CHARM_NAME }}
       - uses: actions/upload-artifact@v4
         with:

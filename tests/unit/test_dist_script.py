@@ -36,6 +36,19 @@ def test_unsupported_or_outdated_release_fails(bundled, later, problem):
         dist.check_support(bundled, [*later, *PUBLISHED])
 
 
+@pytest.mark.parametrize("minor", releases.pinned_minors())
+def test_pinned_release_reaches_the_safe_floor(minor: str):
+    assert versions.parse(releases.pinned(minor)) >= versions.MINORS[versions.minor_of(minor)].safe
+
+
+def test_override_accepts_only_a_later_patch(capsys):
+    dist.check_support(["3.6.18"], ["3.6.100", "3.6.19"], allow_outdated=True)
+    assert "VERSION=3.6.100" in capsys.readouterr().err
+    for bundled, later in (("3.6.16", []), ("3.6.18", ["3.8.0"])):
+        with pytest.raises(system.Error):
+            dist.check_support([bundled], [*later, *PUBLISHED], allow_outdated=True)
+
+
 @pytest.mark.parametrize("name", ["", "etcd", "../etcd", "Etcd", "etcd-1"])
 def test_unusable_name_is_rejected(name: str):
     dist.check_name("etcd-v3")
