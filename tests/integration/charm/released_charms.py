@@ -7,11 +7,17 @@ import io
 import os
 import pathlib
 import subprocess
+import sys
 import tarfile
+import tempfile
 import zipfile
 from typing import TYPE_CHECKING
 
+import go_toolchain
 import pytest
+import release
+import releases
+import sbom
 from cluster_under_test import eventually
 
 if TYPE_CHECKING:
@@ -20,7 +26,7 @@ if TYPE_CHECKING:
 
 ROOT = pathlib.Path(__file__).parents[3]
 CACHE = ROOT / "build" / "released-charms"
-RELEASED = ("1175b61", "efea249", "d4dee071")
+RELEASED = ("1175b61", "efea249", "d4dee071", "d2d8de25")
 """The released commits, oldest first. `juju refresh` from each must need no manual step."""
 _FROM_COMMIT = ("src", "lib", "actions.yaml", "config.yaml", "metadata.yaml")
 _UNIT_IS_CURRENT = (
@@ -34,7 +40,8 @@ def pack(commit: str, current: pathlib.Path) -> pathlib.Path:
     """Return a charm with the sources and metadata of `commit`, cached under build/.
 
     The Python packages and `dispatch` are taken from the current charm, which saves a run of
-    charmcraft. Skip the calling test if this clone does not have the commit.
+    charmcraft. Skip the calling test if this clone does not have the commit. If the commit bundles
+    etcd, its releases are built once per machine, which is too slow for `make test`.
 
     Args:
         commit: a commit of this repository, usually one of `RELEASED`.
@@ -45,7 +52,7 @@ def pack(commit: str, current: pathlib.Path) -> pathlib.Path:
     if found.returncode:
         pytest.skip(f"the history of this clone does not include {commit}")
     with zipfile.ZipFile(current) as base:
-        left_out = (*_FROM_COMMIT, "releases")  # No released commit carries etcd.
+        left_out = (*_FROM_COMMIT, "releases", sbom.FILE)
         shared = [e for e in base.infolist() if e.filename.split("/")[0] not in left_out]
         # manifest.yaml holds the time of packing, so it would defeat the cache.
         contents = sorted((e.filename, e.CRC) for e in shared if e.filename != "manifest.yaml")
@@ -61,6 +68,7 @@ def pack(commit: str, current: pathlib.Path) -> pathlib.Path:
             for entry in shared:
                 charm.writestr(entry, base.read(entry), compresslevel=1)
             _add_sources(charm, sources)
+            _add_etcd(charm, git, commit)
     partial.replace(target)
     for outdated in set(CACHE.glob(f"etcd-{commit}-*.charm")) - {target}:
         outdated.unlink(missing_ok=True)
@@ -76,6 +84,35 @@ def _add_sources(charm: zipfile.ZipFile, sources: bytes) -> None:
             content = archive.extractfile(member)
             assert content
             charm.writestr(entry, content.read())
+
+
+def _add_etcd(charm: zipfile.ZipFile, git: list[str], commit: str) -> None:
+    """Add the etcd releases that a commit bundles, as that commit's own script builds them."""
+    if b"releases.py copy" not in subprocess.check_output(
+        [*git, "show", f"{commit}:charmcraft.yaml"]
+    ):
+        return
+    with tempfile.TemporaryDirectory() as name:
+        home = pathlib.Path(name)
+        sources = subprocess.check_output([*git, "archive", commit, "scripts", "requirements"])
+        subprocess.run(["tar", "--extract"], input=sources, cwd=home, check=True)
+        cache = home / releases.COPY_CACHE
+        cache.parent.mkdir()
+        cache.symlink_to(releases.host_cache())
+        # With a Go on its path, the script does not install one.
+        go = releases.toolchain(releases.PINS / releases.BUNDLED[-1], releases.host_cache())
+        command = ["scripts/releases.py", "copy", "releases", go_toolchain.host_architecture()]
+        env = go.environment() | {"HOME": name}
+        subprocess.run([sys.executable, *command], cwd=home, env=env, check=True)
+        for path in sorted(home.glob("releases/*")):
+            charm.write(path, path.relative_to(home), zipfile.ZIP_STORED)
+
+
+def await_bundled_etcd(cluster: Cluster, timeout: float = 600) -> None:
+    """Wait until the upgrade to the current charm's default etcd has finished."""
+    wanted = {releases.pinned(releases.BUNDLED[-1])}
+    eventually(lambda: release.versions(cluster) == wanted, timeout, every=5)
+    cluster.wait_healthy(len(cluster.units()), timeout)
 
 
 def refresh(cluster: Cluster, charm: pathlib.Path, timeout: float = 300) -> None:

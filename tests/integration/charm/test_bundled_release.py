@@ -134,6 +134,21 @@ def kubernetes_requests(cluster: Cluster, folder: pathlib.Path) -> Iterator[None
         assert {item["metadata"]["name"] for item in listed} >= set(created)
 
 
+def test_refresh_installs_the_patch_without_a_failed_request(juju_model, etcd_charm, tmp_path):
+    control_plane.install()
+    with juju_model() as juju:
+        juju.deploy(released_charms.pack("d2d8de25", etcd_charm), "etcd", num_units=3)
+        cluster = Cluster(juju).wait_healthy(3)
+        assert release.versions(cluster) == {"3.6.16"}
+
+        with kubernetes_requests(cluster, tmp_path):
+            released_charms.start_refresh(cluster, etcd_charm)
+            released_charms.await_bundled_etcd(cluster)
+        assert messages(cluster) == {"Healthy with 3 known peers"}
+        assert len(cluster.hashes()) == 1
+        released_charms.check_refreshed(cluster)
+
+
 def add_machines_with_3_4(juju, count: int) -> list[str]:
     """Add machines on which etcd 3.4 lies where Ubuntu 24.04's package puts it."""
     if not (release.BUILT / "3.4").exists():

@@ -14,7 +14,7 @@ import released_charms
 from cluster_under_test import Cluster, eventually
 
 CHARMS = pathlib.Path(__file__).parents[2] / "charms"
-FIRST, SECOND, THIRD = released_charms.RELEASED
+FIRST, SECOND, THIRD, FOURTH = released_charms.RELEASED
 OPTIONS = {
     # Every earlier release accepted these spellings, so they must keep working.
     FIRST: {"backup-interval": "20 S"},
@@ -31,6 +31,7 @@ OPTIONS = {
         "archive-retention": "2h",
     },
 }
+OPTIONS[FOURTH] = OPTIONS[THIRD]
 
 
 @pytest.fixture(scope="module")
@@ -85,6 +86,9 @@ def test_refresh_keeps_everything_running(
 
         with cluster.writing(tmp_path, rate=10) as load:
             released_charms.refresh(cluster, etcd_charm)
+            if commit == FOURTH:  # Its etcd is bundled, so the refresh brings a later patch.
+                released_charms.await_bundled_etcd(cluster)
+                members = pids(cluster, "etcd")
             eventually(lambda: keepers_restarted(cluster, keepers))
             keepers = pids(cluster, "etcd-keeper")
             backups = scheduled_backups(cluster, machine)

@@ -79,6 +79,7 @@ def test_restore_completes_when_charm_is_refreshed_during_it(juju_model, etcd_ch
         assert not any(accepts(cluster, unit, "client") for unit in cluster.units())
         for unit in paused:
             cluster.shell(unit, f"rm {PAUSE}")
+        released_charms.await_bundled_etcd(cluster)  # The upgrade follows the restore.
         await_restored(cluster)
         assert all(accepts(cluster, unit, "client") for unit in cluster.units())
         released_charms.check_refreshed(cluster)
