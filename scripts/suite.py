@@ -188,6 +188,7 @@ def _resume_arguments(suite: Suite) -> list[str]:
 def _environment(suite: Suite) -> dict[str, str]:
     env = {"MINIJUJU_HOME": str(HOME), **os.environ, **suite.env}
     env.pop(VARIABLE, None)  # The code under test must not write to the journal.
+    env.pop("PYTHONDONTWRITEBYTECODE", None)  # Tests start thousands of Python processes.
     venv = pathlib.Path(sys.executable).parent
     env["PATH"] = f"{ROOT / 'build/bin'}:{venv}:{ROOT / 'build/etcd-bundled'}:{env['PATH']}"
     env["COVERAGE_FILE"] = str(REPORTS / "coverage")
