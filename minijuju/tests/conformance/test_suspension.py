@@ -48,6 +48,20 @@ def _kinds(events: list[probers.Event]) -> list[str]:
     return [event.name.rpartition("-")[2] for event in events]
 
 
+def test_remote_application_appears_to_be_in_another_model(
+    prober: probers.Prober, relation: str
+) -> None:
+    def model(unit: str, number: str) -> str:
+        return prober.tool_json(unit, "relation-model-get", "-r", number, "--format=json")["uuid"]
+
+    own = prober.events()[0].env["JUJU_MODEL_UUID"]
+    assert model("near/0", relation) == own
+    prober.juju.model_config({"minijuju-remote-applications": "far"})
+    assert own not in {model(unit, relation) for unit in ENDPOINTS}
+    (peers,) = prober.tool_json("far/0", "relation-ids", "mates", "--format=json")
+    assert model("far/0", peers) == own
+
+
 def test_invalid_relation_rejected(prober: probers.Prober, relation: str) -> None:
     (peers,) = prober.tool_json("near/0", "relation-ids", "mates", "--format=json")
     for words, message in (

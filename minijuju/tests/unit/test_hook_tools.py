@@ -247,3 +247,11 @@ def test_unchanged_databag_keeps_its_version() -> None:
     assert bag.version == 3
     assert relations.write_databag(bag, {"a": ""})
     assert (bag.data, bag.version) == ({}, 4)
+
+
+def test_secret_uri_fragment_is_ignored(world: worlds.World, in_hook: Any) -> None:
+    output: list[str] = []
+    in_hook(lambda tools: output.append(tools("secret-add", "key=value").strip()))
+    read = ("secret-get", f"{output[0]}#any", "--label", "mine", "--format=json")
+    in_hook(lambda tools: output.append(tools(*read)), follower(world))
+    assert json.loads(output[1]) == {"key": "value"}

@@ -272,6 +272,13 @@ LIMITATIONS = (
         "test_unsupported_command_rejected",
     ),
     Limitation(
+        "A cross-model relation has another model's UUID, hides the consumer's name, and limits "
+        "the sharing of secrets",
+        "with the model option `minijuju-remote-applications=APP,...`, `relation-model-get` gives "
+        "another UUID between these applications and the others; nothing else changes",
+        "test_remote_application_appears_to_be_in_another_model",
+    ),
+    Limitation(
         "`suspend-relation` accepts only a relation to an offer, and `status` shows its message",
         "it accepts any relation except a peer or subordinate one; `status` does not change",
         "test_suspension_breaks_relation_on_both_sides",

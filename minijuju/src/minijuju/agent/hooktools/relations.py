@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+import uuid
 from typing import Any
 
 from minijuju.agent import toolkit
@@ -58,9 +59,17 @@ def relation_set(call: toolkit.Call) -> None:
 
 @toolkit.tool("relation-model-get", values="r relation", form="smart")
 def relation_model_get(call: toolkit.Call) -> dict[str, str]:
-    """Print the remote application's model, which in minijuju is always this model."""
-    call.relation()
-    return {"uuid": call.context.state.uuid}
+    """Print the remote application's model.
+
+    That is this model, unless the model option `minijuju-remote-applications` lists exactly one of
+    the relation's two applications. Both sides then see another UUID.
+    """
+    state = call.context.state
+    remote = str(state.model.config.get("minijuju-remote-applications", "")).split(",")
+    sides = {end.application in remote for end in call.context.relation(call.relation()).endpoints}
+    if len(sides) == 1:
+        return {"uuid": state.uuid}
+    return {"uuid": str(uuid.uuid5(uuid.NAMESPACE_OID, state.uuid))}
 
 
 @toolkit.tool("goal-state", form="yaml")

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from minijuju.model import store
 
 KEY = re.compile(r"[a-z](?:-?[a-z0-9]){2,}")
-URI = re.compile(r"(?:secret:(?://[^/]+/)?)?[0-9a-v]{20}")
+URI = re.compile(r"(?:secret:(?://[^/]+/)?)?[0-9a-v]{20}(?:#.*)?")
 REPEAT_SECONDS = 300.0
 """The delay before `secret-rotate` or `secret-expired` repeats if the charm did not act on it."""
 DAY = 86400.0
@@ -80,8 +80,8 @@ def is_uri(text: str) -> bool:
 
 
 def parse_id(uri: str) -> str:
-    """Return the ID in a secret's URI."""
-    secret_id = uri.rsplit("/", 1)[-1].removeprefix("secret:")
+    """Return the ID in a secret's URI. As in Juju, a `#fragment` is ignored."""
+    secret_id = uri.partition("#")[0].rsplit("/", 1)[-1].removeprefix("secret:")
     if not is_uri(uri):
         raise errors.JujuError(f'secret URI "{uri}" not valid')
     return secret_id
