@@ -10,7 +10,7 @@ import dataclasses
 from typing import TYPE_CHECKING
 
 from cluster import pause
-from cluster.analysis import queries
+from cluster.analysis import learner_links, queries
 from cluster.ca import rotation
 from cluster.model import generation
 from cluster.model.steps import ScheduleReconcile, Steps
@@ -305,6 +305,7 @@ def timer_keys(view: View) -> tuple[str, ...]:
     learner = queries.learner(view)
     if learner is not None:
         keys.append(join.stuck_timer_key(learner))
+        keys += learner_links.timer_keys(view)
         if join.in_sync(view, learner):
             keys.append(join.sync_timer_key(learner))
     elif join.may_join(view):

@@ -10,7 +10,7 @@ import struct
 import time
 
 _PROC = pathlib.Path("/proc")
-_TCP_LISTEN = "0A"
+_TCP_ESTABLISHED, _TCP_LISTEN = "01", "0A"
 _DELETED = " (deleted)"
 
 
@@ -33,22 +33,35 @@ def listening_sockets(pid: int) -> set[tuple[str, int]]:
         for link in (process / "fd").iterdir():
             with contextlib.suppress(OSError):  # closed in the meantime
                 descriptors.add(os.readlink(link))
-    found: set[tuple[str, int]] = set()
+    return {
+        _decode_socket(row[1])
+        for row in _read_tcp_rows(process, _TCP_LISTEN)
+        if f"socket:[{row[9]}]" in descriptors
+    }
+
+
+def connections() -> set[tuple[tuple[str, int], tuple[str, int]]]:
+    """Return the local and the remote end of each established TCP connection of this machine."""
+    rows = _read_tcp_rows(_PROC / "self", _TCP_ESTABLISHED)
+    return {(_decode_socket(row[1]), _decode_socket(row[2])) for row in rows}
+
+
+def _read_tcp_rows(process: pathlib.Path, state: str) -> list[list[str]]:
+    """Return the columns of each TCP socket in this state, in a process's network namespace."""
+    lines: list[str] = []
     for table in ("tcp", "tcp6"):
         with contextlib.suppress(OSError):  # there is no tcp6 when IPv6 is disabled
-            for row in (process / "net" / table).read_text().splitlines()[1:]:
-                columns = row.split()
-                local, state, inode = columns[1], columns[3], columns[9]
-                if state == _TCP_LISTEN and f"socket:[{inode}]" in descriptors:
-                    address, _, port = local.partition(":")
-                    found.add((_decode_address(address), int(port, 16)))
-    return found
+            lines += (process / "net" / table).read_text().splitlines()[1:]
+    return [row for line in lines if (row := line.split())[3] == state]
 
 
-def _decode_address(text: str) -> str:
-    """Decode an address that the kernel printed as 32-bit words in host byte order."""
-    words = [int(text[at : at + 8], 16) for at in range(0, len(text), 8)]
-    return str(ipaddress.ip_address(struct.pack(f"={len(words)}I", *words)))
+def _decode_socket(text: str) -> tuple[str, int]:
+    """Decode an address and a port. The kernel prints the address as words in host byte order."""
+    digits, _, port = text.partition(":")
+    words = [int(digits[at : at + 8], 16) for at in range(0, len(digits), 8)]
+    address = ipaddress.ip_address(struct.pack(f"={len(words)}I", *words))
+    mapped = address.ipv4_mapped if isinstance(address, ipaddress.IPv6Address) else None
+    return str(mapped or address), int(port, 16)
 
 
 def replaced_code(pid: int) -> set[pathlib.Path]:

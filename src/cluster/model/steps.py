@@ -147,6 +147,7 @@ class Join(Step):
 class CatchUp(Step):
     """Promote this unit's learner as soon as etcd allows, and wait briefly until it serves.
 
+    If the learner is not visibly connected to and from every voter, it is left to `Promote`.
     `size` is the bytes that the learner must receive, for the progress report; 0 if unknown.
     """
 

@@ -294,6 +294,20 @@ class Member:
     peer_port: PeerPort = PeerPort.UNREACHABLE
 
 
+class Link(NamedTuple):
+    """The path from one member to another member's peer port.
+
+    Attributes:
+        source: the ID of the member that connects.
+        target: the ID of the member that listens.
+        observed: the source's metrics were read, so a working link would have been seen.
+    """
+
+    source: int
+    target: int
+    observed: bool = True
+
+
 class Service(enum.Enum):
     """The state of this unit's etcd service in systemd."""
 
@@ -358,6 +372,7 @@ class Etcd:
         failure: why the local etcd exited although its data is usable, "" if it did not.
         installed: the etcd version installed on this unit, "" if unknown.
         fault: what the keeper reports about the local member.
+        unverified_links: the links between learners and voters that are not known to work.
         disputed: the members' revisions differ, and no majority agrees.
         held: the local etcd is on hold: it rejects every client, including the charm. Only
             `service` and `stale` are observed then.
@@ -375,6 +390,7 @@ class Etcd:
     failure: str = ""
     installed: str = ""
     fault: Fault = Fault.NONE
+    unverified_links: tuple[Link, ...] = ()
     disputed: bool = False
     held: bool = False
     other_cluster: str = ""

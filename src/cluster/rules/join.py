@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cluster.analysis import queries
+from cluster.analysis import learner_links, queries
 from cluster.model import steps, upgrade_record
 from cluster.model.generation import Generation, member_name
 from cluster.model.steps import Steps
@@ -160,7 +160,7 @@ def join_limit_reached(view: View) -> bool:
 
 
 def promote(view: View) -> Steps | None:
-    """Promote the learner to a voter once it is in sync.
+    """Promote the learner to a voter once it is in sync, and connected to and from every voter.
 
     The learner's own unit does this. If that unit has not done it within `Policy.queue_wait`, the
     Juju leader does.
@@ -168,7 +168,7 @@ def promote(view: View) -> Steps | None:
     member = queries.learner(view)
     if member is None or not in_sync(view, member) or queries.waits_for_lock_holder(view):
         return None
-    if queries.is_preparing_restore(view):
+    if queries.is_preparing_restore(view) or not learner_links.allow_promotion(view):
         return None
     unit = queries.unit_of(view, member)
     if unit is None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import enum
 
-from cluster.analysis import queries, quorum_loss, wording, zones
+from cluster.analysis import learner_links, queries, quorum_loss, wording, zones
 from cluster.ca import rotation
 from cluster.model import versions
 from cluster.model import view as view_model
@@ -47,7 +47,7 @@ class State(enum.Enum):
     DOWN = "down"  # etcd exits at start-up although its data is usable
     HUNG = "hung"  # etcd serves no reads, and the charm will not restart it
     FENCED = "fenced"  # a newer generation is running, and this unit has not received its record
-    STUCK = "stuck"  # the unit was added too often without becoming a voter
+    STUCK = "stuck"  # the unit cannot become a voter without the operator's help
     CONFLICT = "conflict"  # attached disks hold data of several clusters
     DATA_LOST = "data-lost"  # no unit has the cluster's data any more
     STANDBY = "standby"
@@ -499,7 +499,8 @@ def _check_joining(view: View) -> Status | None:
     if member is not None and not member.learner and view.disk.token is not None:
         return None
     if member is not None and view.disk.token is not None:
-        return State.JOINING, CATCHING_UP
+        failure = learner_links.describe_failure(view)
+        return (State.STUCK, failure) if failure else (State.JOINING, CATCHING_UP)
     if join.join_limit_reached(view):
         return _describe_stuck(view)
     if message := join.describe_release_wait(view):

@@ -306,11 +306,16 @@ REASONS: Mapping[str, Reason] = {
     ),
     "stuck": Reason(
         "blocked",
-        ("Failed to join … times within an hour. …",),
-        "The unit was added as a learner three times within an hour and is still not a healthy "
-        "voter.",
-        "It tries again one hour after the first of those attempts.",
-        "Replace the unit: run `juju remove-unit UNIT` and `juju add-unit etcd`.",
+        (
+            "Still a learner: … cannot connect to the peer port …",
+            "Failed to join … times within an hour. …",
+        ),
+        "The unit and a voter cannot connect to each other in both directions. Or the unit was "
+        "added as a learner three times within an hour and is still not a healthy voter.",
+        "It promotes the learner once the connections work. After three attempts, it tries again "
+        "one hour after the first.",
+        "Open the peer port between all members. If that is not the cause, replace the unit: run "
+        "`juju remove-unit UNIT` and `juju add-unit etcd`.",
     ),
     "conflict": Reason(
         "blocked",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import logging
 import pathlib
@@ -13,7 +14,7 @@ import errors
 import progress
 from cluster.model import steps
 from cluster.model.view import Failure, RestartLock, Service
-from etcd.admin import hash_check
+from etcd.admin import hash_check, peer_links
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.release import downgrade
@@ -152,15 +153,16 @@ class Executor:
             self._node.client(others=True) as client,
             progress.relay(lambda: join_progress.measure(self._node.root.etcd_dir, step.size)),
         ):
-            member = client.members().by_url(step.peer_url)
+            membership = client.members()
+            member = membership.by_url(step.peer_url)
             if member is None:
                 raise errors.NoSuchMemberError(f"no member has the peer URL {step.peer_url}")
             while time.monotonic() < until and service.state() is Service.RUNNING:
-                try:
-                    client.promote(member.id)
-                    break
-                except errors.NotInSyncError:
-                    time.sleep(PROMOTE_INTERVAL)
+                if peer_links.has_all_connections(step.peer_url, membership.members):
+                    with contextlib.suppress(errors.NotInSyncError):
+                        client.promote(member.id)
+                        break
+                time.sleep(PROMOTE_INTERVAL)
         service.await_active(until - time.monotonic())
 
     def _first_start(

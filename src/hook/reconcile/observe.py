@@ -12,7 +12,7 @@ import errors
 from cluster.model import generation, versions
 from cluster.model.view import Disk, Etcd, Fault, Member, Service, View
 from cluster.rules import alarms, bootstrap
-from etcd.admin import peer_port
+from etcd.admin import peer_links, peer_port
 from etcd.faults import fault_reports
 from etcd.offline import integrity
 from etcd.server import exit_reason, hold, service
@@ -186,6 +186,7 @@ def observe_etcd(node: EtcdAccess, *, ready: bool = True, moving: bool = False) 
                 fault=stall,
                 other_cluster=min(client.transport.rejected, default=""),
             )
+        links = peer_links.find_unverified(client, membership.members)
     corrupt = {alarm.member_id for alarm in alarms if alarm.kind == "CORRUPT"}
     return dataclasses.replace(
         seen,
@@ -195,6 +196,7 @@ def observe_etcd(node: EtcdAccess, *, ready: bool = True, moving: bool = False) 
         alarms=tuple(alarms),
         installed=_installed_version(local, seen.stale),
         fault=_local_fault(membership, seen.local_id, stall),
+        unverified_links=links,
         disputed=membership.disputed,
     )
 

@@ -21,7 +21,7 @@ from hook.backups import restore
 from hook.certificates.manager import CertificateStatus
 from hook.context import local_state
 from hook.context.configurator import EtcdConfigurator
-from machine import files
+from machine import files, procfs
 from support import fake_unit
 
 URL = "https://198.18.0.1:2380"
@@ -86,6 +86,23 @@ def test_catch_up_promotes_when_in_sync(monkeypatch: pytest.MonkeyPatch):
     etcd = FakeEtcd(refusals=3)
     fake_unit.executor(unit(etcd)).do(steps.CatchUp(URL))
     assert etcd.promoted == [7]
+
+
+@pytest.mark.parametrize("missing", ["", "inbound", "outbound"])
+def test_catch_up_needs_connections_both_ways(monkeypatch: pytest.MonkeyPatch, missing: str):
+    sockets = {
+        "inbound": (("198.18.0.1", 2380), ("198.18.0.2", 40000)),
+        "outbound": (("198.18.0.1", 40000), ("198.18.0.2", 2380)),
+    }
+    sockets.pop(missing, None)
+    states, etcd = iter((Service.RUNNING, Service.STOPPED)), FakeEtcd()
+    members = (*etcd.members().members, Member(8, "etcd-1", ("https://198.18.0.2:2380",)))
+    monkeypatch.setattr(etcd, "members", lambda: responses.Membership(members, 1))
+    monkeypatch.setattr(procfs, "connections", sockets.values)
+    monkeypatch.setattr(service, "state", lambda: next(states))
+    monkeypatch.setattr(service, "await_active", lambda _: None)
+    fake_unit.executor(unit(etcd)).do(steps.CatchUp(URL))
+    assert etcd.promoted == ([] if missing else [7])
 
 
 @pytest.mark.parametrize("moved", [True, False])
