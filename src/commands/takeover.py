@@ -53,6 +53,9 @@ def _take_over(host: ActionHost, confirm: bool, target: str) -> dict[str, Any]:
     results: dict[str, Any] = _describe_old_cluster(old) if old else {}
     results["checks"] = {c.name: f"{'ok' if c.ok else 'FAILED'}: {c.message}" for c in checks}
     results["ready"] = json.dumps(not failed)
+    old_voters = len(old.members) if old else 0
+    if warning := requests.tolerance_warning(node.application, old_voters, view.planned):
+        results["warning"] = warning
     if not confirm:
         if failed or old is None:
             return results | {"message": "Fix the failed checks. Nothing was changed"}
@@ -118,8 +121,12 @@ def _finish(host: ActionHost, confirm: bool, force: bool, drop_old_ca: bool) -> 
         return {"message": "The takeover is already finished"}
     _refuse_if(requests.finish_obstacle(view))
     results = _check_clients(node, old, refuse=confirm and not force)
+    old_voters = sum(not member.learner for member in old)
+    warnings = [requests.tolerance_warning(node.application, old_voters, len(view.units))]
     if node.external_ca and all(_CLASSIC_NAME.fullmatch(member.name) for member in old):
-        results["warning"] = _CLASSIC_WARNING
+        warnings.append(_CLASSIC_WARNING)
+    if any(warnings):
+        results["warning"] = ". ".join(filter(None, warnings))
     if not confirm:
         return results | {
             "message": "Nothing was changed yet. Once the old members are removed, the takeover "

@@ -88,6 +88,18 @@ def finish_obstacle(view: View) -> str:
     return ""
 
 
+def tolerance_warning(application: str, old_voters: int, units: int) -> str:
+    """Return a warning if the units tolerate fewer failures than the old members did, or ""."""
+    before, after = (max(count - queries.quorum(count), 0) for count in (old_voters, units))
+    if after >= before:
+        return ""
+    return (
+        f"Fault tolerance drops: the {old_voters} old members can lose {before}, but this "
+        f"application alone can lose {after or 'no member'}. To keep it, run "
+        f"`juju add-unit {application} -n {2 * before + 1 - units}`"
+    )
+
+
 def cancel_obstacle(view: View) -> str:
     """Return why the takeover cannot be cancelled, or "". A cancellation needs no quorum."""
     phase = queries.takeover_phase(view)

@@ -1,0 +1,32 @@
+"""`finish-take-over` warns if the units tolerate fewer failures than the old members."""
+
+from __future__ import annotations
+
+import dataclasses
+import types
+
+import pytest
+
+from commands import takeover
+from unit.cluster.takeover.test_takeover_rules import JOINING, during, old
+from unit.cluster.test_plan import unit
+
+
+@pytest.mark.parametrize("confirm", [False, True])
+@pytest.mark.parametrize(
+    ("members", "units", "missing"),
+    [(3, 1, 2), (3, 2, 1), (5, 3, 2), (4, 1, 2), (3, 3, 0), (4, 3, 0), (2, 1, 0), (1, 1, 0)],
+)
+def test_loss_of_fault_tolerance_is_stated(monkeypatch, confirm, members, units, missing):
+    view = during(JOINING, *map(old, range(members)), *range(units))
+    view = dataclasses.replace(view, units=tuple(map(unit, range(units))))
+    node, committed = types.SimpleNamespace(application="etcd", external_ca=False), []
+    monkeypatch.setattr(takeover, "_observe", lambda _: (node, view, None))
+    monkeypatch.setattr(takeover, "_check_clients", lambda *_, **__: {})
+    monkeypatch.setattr(takeover, "_commit", lambda _, record: committed.append(record))
+    results = takeover._finish(None, confirm=confirm, force=False, drop_old_ca=False)
+    assert bool(committed) == confirm
+    if missing:
+        assert f"`juju add-unit etcd -n {missing}`" in results["warning"]
+    else:
+        assert "warning" not in results
