@@ -256,7 +256,7 @@ options:
       certificates. Without it, give client-cert and client-key, peer-cert and peer-key, and
       optionally server-cert and server-key. If the peers have a CA of their own, give peer-ca-cert
       and optionally peer-ca-key. Leave this option unset if the certificates endpoint is integrated
-      with that cluster's CA.
+      with that cluster's CA. A peer-cert that names the unit's address is used even with a CA key.
   standby-of:
     type: secret
     description: |

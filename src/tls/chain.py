@@ -70,6 +70,11 @@ def build(cert: bytes, authorities: bytes) -> Chain:
     return Chain(presented, b"".join(texts[each] for each in issuers))
 
 
+def complete(cert: bytes, authorities: bytes) -> bytes:
+    """Return `cert`, followed by the intermediates from `authorities` that it lacks."""
+    return cert + certificate.without(build(cert, authorities).presented, cert)
+
+
 def check(chain: Chain, now: float) -> None:
     """Check that clients would accept every CA in the chain at `now`, in Unix seconds.
 

@@ -7,7 +7,7 @@ import re
 import time
 from typing import TYPE_CHECKING
 
-from tls import certificate
+from tls import certificate, inventory
 from tls.ca import CA, Pair
 from tls.certificate import CertificateError
 
@@ -29,12 +29,15 @@ class OldCredentials:
         peer_ca: the PEM bundle that verifies the old peers.
         signers: the CA that can sign a unit's `peer`, `server` or `client` certificate.
         pairs: a finished `peer`, `server` or `client` certificate, which all units share.
+        peer_problem: why a peer certificate that came with its CA's key is unusable, or "". This
+            is not an error, so that the key still renews certificates after that one has expired.
     """
 
     client_ca: bytes
     peer_ca: bytes
     signers: Mapping[str, CA] = dataclasses.field(default_factory=dict[str, CA])
     pairs: Mapping[str, Pair] = dataclasses.field(default_factory=dict[str, Pair])
+    peer_problem: str = ""
 
 
 def parse(content: Mapping[str, str]) -> OldCredentials:
@@ -62,6 +65,8 @@ def parse(content: Mapping[str, str]) -> OldCredentials:
         raise CertificateError(f"{lone[0]}-cert is missing")
     peer_owner = _PEER_CA if _PEER_CA in certs else _CA
     client_ca, peer_ca = (certificate.checked_ca_bundle(certs[x]) for x in (_CA, peer_owner))
+    for owner in (_CA, peer_owner):
+        _check_expiry(owner, max(map(_expiry, certificate.split(certs[owner]))))
     signers = {
         name: _signer(owner, certs[owner], keys[owner])
         for name, owner in ((PEER, peer_owner), (SERVER, _CA), (CLIENT, _CA))
@@ -72,7 +77,21 @@ def parse(content: Mapping[str, str]) -> OldCredentials:
         for name in (PEER, SERVER, CLIENT)
         if name in certs and name not in signers
     }
+    if PEER in certs and PEER in signers:
+        try:
+            pairs[PEER] = _pair(PEER, certs[PEER], keys.get(PEER), peer_ca)
+        except CertificateError as error:
+            return OldCredentials(client_ca, peer_ca, signers, pairs, str(error))
     return OldCredentials(client_ca, peer_ca, signers, pairs)
+
+
+def _expiry(cert: bytes) -> float:
+    return certificate.validity(cert)[1]
+
+
+def _check_expiry(owner: str, expiry: float) -> None:
+    if expiry <= time.time():
+        raise CertificateError(f"{owner}-cert expired at {inventory.date(expiry)} UTC. Renew it")
 
 
 def _classify(field: str) -> tuple[str, bool]:
@@ -87,8 +106,10 @@ def _classify(field: str) -> tuple[str, bool]:
 
 
 def _signer(owner: str, bundle: bytes, key: bytes) -> CA:
-    for pem in certificate.split(bundle):
+    # A CA that was renewed with the same key may be in the bundle twice.
+    for pem in sorted(certificate.split(bundle), key=_expiry, reverse=True):
         if _belongs_to(owner, pem, key):
+            _check_expiry(owner, _expiry(pem))
             signer = CA(pem, key)
             with certificate.parse_errors(f"{owner}-key"):
                 signer.signing_key()

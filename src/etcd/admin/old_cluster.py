@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 TIMEOUT = 5.0  # seconds for one request
 SAMPLE_SECONDS = 5.0  # how long the requests of clients are counted
 _MAX_RESPONSE = 1 << 20  # bytes
+_EXPIRED_CODE = 10  # OpenSSL's X509_V_ERR_CERT_HAS_EXPIRED
 _WRITES = ("Put", "Txn", "DeleteRange", "LeaseGrant", "LeaseKeepAlive")
 
 
@@ -167,14 +168,17 @@ def _probe_peer(member: Member, cluster_id: int, tls: TLSFiles) -> _PeerProbe:
             response = connection.getresponse()
             response.read(_MAX_RESPONSE)
     except ssl.SSLCertVerificationError as error:
+        if error.verify_code == _EXPIRED_CODE:
+            return _PeerProbe("its certificate or its CA has expired. Renew it")
         return _PeerProbe(
             f"its certificate is not trusted ({error.verify_message}). Supply its CA as "
             "peer-ca-cert"
         )
     except (OSError, ValueError, http.client.HTTPException):
         return _PeerProbe(
-            "it rejects this unit's peer certificate. Supply the key of its peer CA, or a "
-            "peer-cert that names the addresses of all units",
+            "it rejects this unit's peer certificate. Supply a peer-cert that names the addresses "
+            "of all units, and any name that --peer-cert-allowed-cn or -hostname requires. "
+            "Without those flags, the key of its peer CA is enough",
             managed,
         )
     same = response.getheader("X-Etcd-Cluster-ID") == f"{cluster_id:x}"

@@ -57,6 +57,7 @@ _CONNECTION_FAILURES = (
     ("No route to host", "no route to host"),
     ("Network is unreachable", "network is unreachable"),
     ("Hostname Verification", "its certificate is for a different name"),
+    ("certificate has expired", "its certificate or its CA has expired"),
     ("CERTIFICATE_VERIFY_FAILED", "its certificate is not trusted"),
     ("BAD_CERTIFICATE", "it does not trust this unit's client certificate"),
     ("CERTIFICATE_REQUIRED", "it requires a client certificate"),

@@ -73,21 +73,23 @@ class CaMigration:
         """The external CAs that clients are given in addition to the cluster's own CAs, as PEM."""
         return "".join(each.pem for each in self._known.values()).encode()
 
-    def review(self, ours: bytes, received: bytes) -> None:
+    def review(self, ours: bytes, received: bytes, *, serving: bool = True) -> None:
         """Remember the cluster's own CAs and, on the leader, update the record of external CAs.
 
         Args:
             ours: the cluster's own client CAs, as PEM.
             received: the external CAs that have signed a certificate for any unit, as PEM.
+            serving: False while the units wait for a takeover. No client has seen their server
+                certificates then, so the CAs of those certificates need no overlap.
         """
         self._ours = _by_fingerprint(ours)
         if not self._peers.is_leader():
             return
-        presented = (each.encode() for each in self._peers.chains().values())
-        needed = certificate.without(certificate.union(b"", received, *presented), ours)
-        self._known = migration.update_tracked(
-            self._known, _by_fingerprint(needed), self._policy_input()
-        )
+        presented = (each.encode() for each in self._peers.chains().values() if serving)
+        external = certificate.without(certificate.union(b"", received, *presented), ours)
+        needed = _by_fingerprint(external)
+        known = {key: ca for key, ca in self._known.items() if serving or key in needed}
+        self._known = migration.update_tracked(known, needed, self._policy_input())
         stored = {key: _StoredCA(*dataclasses.astuple(ca)) for key, ca in self._known.items()}
         self._peers.set_external_cas(_RECORD.to_json(_Record(stored)) if stored else "")
 

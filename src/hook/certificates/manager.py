@@ -304,7 +304,7 @@ class Keyring:
         self._sign(etcd_config.CLOSED_TLS, signer, ADMIN, (), signer.ca)
 
         received = certificate.union(b"", self._relation.client_ca(), response.ca)
-        self._migration.review(authorities.client.ca, received)
+        self._migration.review(authorities.client.ca, received, serving=not old.tentative)
         trust = self._server_ca_bundle(authorities.client, response.ca)
         clients = authorities.client.client_signer
         self._sign("client", clients, ADMIN, (), trust)
@@ -474,15 +474,17 @@ class Keyring:
         If `uris` is None, the certificate keeps its current URIs. During a takeover, a certificate
         from the old cluster's CA is preferred to one from `signer`.
         """
-        old_signer = self.old_ca.signer(name)
+        old_signer = self.old_ca.signer(name, self._peers.addresses().peer)
         pair = None if old_signer else self.old_ca.pair(name, self._disk)
         if name == "server" and (old_signer or pair):
             ca = certificate.bundle(ca, self.old_ca.client_ca)
         if pair is not None:
-            self._disk.publish(name, pair.cert, pair.key, ca)
+            self._disk.publish(name, tls_chain.complete(pair.cert, ca), pair.key, ca)
             return
         signer = old_signer or signer
         facts, current = self._disk.load(name), self._disk.read(name)
+        if name == "peer" and old_signer and facts and facts.signer == signer.fingerprint:
+            common_name = facts.common_name  # The old members may allow only a supplied name.
         if uris is None:
             uris = facts.uris if facts else ()
         wanted = (signer.fingerprint, common_name, certificate.normalize_sans(sans), uris)
@@ -490,6 +492,10 @@ class Keyring:
         if facts and current and fits and not renewal.needs_renewal(facts, time.time()):
             cert, key, _ = current
         else:
-            usage = Usage.CLIENT if common_name in (ADMIN, "") else Usage.BOTH
+            usage = Usage.BOTH if sans else Usage.CLIENT
             cert, key = dataclasses.astuple(signer.sign(common_name, sans, usage, uris=uris))
-        self._disk.publish(name, signer.with_links(cert) if name == "peer" else cert, key, ca)
+        if old_signer:
+            cert = tls_chain.complete(cert, ca)  # The old cluster may trust only the root.
+        elif name == "peer":
+            cert = signer.with_links(cert)
+        self._disk.publish(name, cert, key, ca)

@@ -43,6 +43,7 @@ class OldCa:
         presented: the names of the certificates that should come from the old CAs.
         credentials: the source of those certificates, or None if there is none now.
         problem: why there are no credentials, or "".
+        tentative: the takeover has not started, so the CAs still follow the secret.
     """
 
     client_ca: bytes = b""
@@ -50,11 +51,12 @@ class OldCa:
     presented: tuple[str, ...] = ()
     credentials: OldCredentials | None = None
     problem: str = ""
+    tentative: bool = False
 
     @property
     def fingerprint(self) -> str:
         """A hash that changes when the unit's certificates must; "" without a takeover."""
-        parts = (self.client_ca, self.peer_ca, self.presented, self.credentials)
+        parts = (self.client_ca, self.peer_ca, self.presented, self.credentials, self.tentative)
         return hashlib.sha256(repr(parts).encode()).hexdigest() if self.presented else ""
 
     def with_response(self, response: certificates.Response) -> OldCa:
@@ -73,12 +75,21 @@ class OldCa:
             if name not in given.signers and _is_signed_by(pair.cert, ca)
         }
         merged = dataclasses.replace(given, pairs={**fitting, **given.pairs})
-        return OldCa(client_ca, peer_ca, self.presented, merged, self.problem)
+        return dataclasses.replace(self, client_ca=client_ca, peer_ca=peer_ca, credentials=merged)
 
-    def signer(self, name: str) -> CA | None:
-        """Return the old CA that should sign the certificate `name`, if its key is known."""
+    def signer(self, name: str, peer_address: str) -> CA | None:
+        """Return the old CA that should sign the certificate `name`, if its key is known.
+
+        Return None if a supplied peer certificate names this unit's address. That certificate is
+        preferred, because the old members may restrict the names of their peers.
+        """
         if self.credentials is None or name not in self.presented:
             return None
+        if name == PEER and (supplied := self.credentials.pairs.get(PEER)):
+            leaf = certificate.load_all(supplied.cert, "peer-cert")[0]
+            named = certificate.normalize_sans(certificate.alternative_names(leaf)[0])
+            if set(certificate.normalize_sans([peer_address])) <= set(named):
+                return None
         return self.credentials.signers.get(name)
 
     def pair(self, name: str, disk: store.Store) -> Pair | None:
@@ -106,7 +117,7 @@ def read(model: ops.Model, node: Node) -> OldCa:
     if node.settings.take_over and (record is None or phase is Phase.CANCELLED):
         given, problem = _read_secret(model, node)
         cas = (given.client_ca, given.peer_ca) if given else (b"", b"")
-        return OldCa(*cas, (PEER, SERVER, CLIENT), given, problem)
+        return OldCa(*cas, (PEER, SERVER, CLIENT), given, problem, tentative=True)
     client_ca, peer_ca = node.peers.old_cas()
     if not client_ca:
         return OldCa()
@@ -136,6 +147,8 @@ def _read_secret(model: ops.Model, node: Node) -> tuple[OldCredentials | None, s
         given = old_credentials.parse(content)
     except certificate.CertificateError as error:
         return None, f"The secret in {OPTION} is unusable: {error}"
+    if given.peer_problem:
+        return given, f"The secret in {OPTION} is unusable: {given.peer_problem}"
     if CLIENT in {*given.signers, *given.pairs} or node.external_ca:
         return given, ""
     return given, f"The secret in {OPTION} needs ca-key, or client-cert and client-key"

@@ -35,11 +35,14 @@ credentials = pytest.mark.parametrize("given", [SIGNER, PAIRS], ids=["signer", "
 class Unit:
     """One unit that keeps its disk between hooks."""
 
-    def __init__(self, juju, at: pathlib.Path):
+    def __init__(self, juju, at: pathlib.Path, address: str = ADDRESS):
+        self._address = address
         self._juju = juju
         self.disk = store.Store(at / "tls", owner=None)
         self.published: dict[str, int] = {}
+        self.notes: list[str] = []
         self._databag: dict[str, str] = {}
+        self._app_databag: dict[str, str] = {}
 
     def ensure(
         self,
@@ -50,7 +53,7 @@ class Unit:
         dropped: bool = False,
     ) -> str:
         """Run one hook in which the secret holds `given`, and return the secret's problem."""
-        bag = {}
+        bag = {k: v for k, v in self._app_databag.items() if k not in ("generation", "old-cas")}
         if started:
             takeover = phase and Takeover(phase, 7, "3.5", ("https://old:2379",))
             record = Generation(1, "one", Source.TAKEOVER, (), confirmed=True, takeover=takeover)
@@ -66,7 +69,7 @@ class Unit:
             leader=True,
             relations=[cluster],
             secrets=[own, secret] if given else [own],
-            networks=[network("cluster", ADDRESS), network("db", ADDRESS)],
+            networks=[network("cluster", self._address), network("db", self._address)],
         )
         with self._juju.hook(state) as charm:
             peers = Peers(charm)
@@ -80,10 +83,13 @@ class Unit:
             found, relation = old_ca.read(charm.model, node), certificates.Certificates(charm)
             keyring = Keyring(self.disk, peers, relation, "etcd/0", "etcd", UUID, old_ca=found)
             if not keyring.is_fresh():
-                assert keyring.ensure().ready
+                status = keyring.ensure()
+                assert status.ready
+                self.notes += filter(None, [status.message])
             keyring.announce_generation()
             self.published = revocation.parse_unit_serials(peers.certificates()["etcd/0"])
         self._databag = self._juju.bag(cluster)
+        self._app_databag = self._juju.bag(cluster, "local_app_data")
         return found.problem
 
     def presents_old(self) -> set[str]:
@@ -156,3 +162,35 @@ def test_only_own_serials_can_be_revoked(unit: Unit, given: dict[str, str]):
 def test_unusable_secret_is_reported(unit: Unit, given, problem: str):
     assert problem in unit.ensure(given, started=False)
     assert not unit.presents_old()
+
+
+def test_corrected_secret_is_not_a_ca_rotation(unit: Unit):
+    wrong = {"ca-pem": (OTHER.cert + OTHER.key).decode()}
+    for given in (wrong, SIGNER, PAIRS):
+        unit.ensure(given, started=False)
+    unit.ensure(SIGNER, Phase.JOINING)
+    assert unit.notes == []
+    assert OTHER.cert not in unit.disk.read("client")[2]
+
+
+def with_peer(issuer: CA, address: str) -> dict[str, str]:
+    pair = issuer.sign("allowed", [address])
+    return SIGNER | {"peer-pem": (pair.cert + pair.key).decode()}
+
+
+def test_peer_certificate_of_another_machine_gives_way_to_the_ca_key(unit: Unit):
+    assert not unit.ensure(with_peer(OLD, "192.0.2.99"), Phase.JOINING)
+    assert ADDRESS in unit.disk.load("peer").sans
+
+
+def test_unusable_peer_certificate_is_reported_despite_the_ca_key(unit: Unit):
+    assert "peer-cert" in unit.ensure(with_peer(OTHER, ADDRESS), started=False)
+
+
+@pytest.mark.parametrize("later", [SIGNER, with_peer(OTHER, ADDRESS)], ids=["gone", "unusable"])
+def test_supplied_peer_name_outlives_its_certificate(unit: Unit, later: dict[str, str]):
+    for given in (with_peer(OLD, ADDRESS), later):
+        unit.ensure(given, Phase.JOINING)
+        assert unit.disk.load("peer").common_name == "allowed"
+    unit.ensure(later, Phase.SWITCHING)
+    assert unit.disk.load("peer").common_name == "etcd-0"

@@ -72,7 +72,7 @@ def test_pem_spelling_makes_no_difference(plain: dict[str, str], spelling: str):
         (ROOT | fields("peer", PEER, "crt") | fields("healthcheck-client", CLIENT, "crt"), PAIRS),
         (ROOT | fields("peer", PEER) | fields("apiserver-etcd-client", CLIENT, "crt"), PAIRS),
         (ROOT | fields("peer", PEER) | {"client": (CLIENT.cert + CLIENT.key).decode()}, PAIRS),
-        (PAIRS | SIGNER, SIGNER),
+        (fields("client", CLIENT) | SIGNER, SIGNER),
     ],
 )
 def test_field_may_be_named_after_its_file(given: dict[str, str], plain: dict[str, str]):
@@ -135,3 +135,19 @@ def test_expired_certificate_is_rejected(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(time, "time", lambda: later)
     with pytest.raises(CertificateError, match="expired"):
         old_credentials.parse(PAIRS)
+
+
+@pytest.mark.parametrize("owner", ["ca", "peer-ca"])
+@pytest.mark.parametrize("with_key", [False, True])
+def test_expired_ca_is_named(owner: str, with_key: bool):
+    expired = CA.create("expired", days=0)
+    given = {f"{owner}-cert": expired.cert.decode()}
+    if with_key:
+        given = fields(owner, Pair(OTHER.cert + expired.cert, expired.key))
+    with pytest.raises(CertificateError, match=f"^{owner}-cert expired"):
+        old_credentials.parse(ROOT | given)
+
+
+def test_unused_expired_ca_in_the_bundle_is_accepted():
+    bundle = CA.create("expired", days=0).cert + OLD.cert
+    assert old_credentials.parse(fields("ca", Pair(bundle, OLD.key))).signers["peer"] == OLD
