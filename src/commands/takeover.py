@@ -114,7 +114,8 @@ def _finish(host: ActionHost, confirm: bool, force: bool, drop_old_ca: bool) -> 
     if drop_old_ca:
         return _drop_old_ca(node, confirm=confirm)
     old, phase = queries.old_members(view), queries.takeover_phase(view)
-    if phase is Phase.JOINING and view.etcd.members is not None and not old:
+    gone = view.etcd.members is not None and not old
+    if gone and phase in (Phase.JOINING, Phase.REMOVING, Phase.SWITCHING):
         node.schedule_reconcile_exactly(0)
         return {"message": "The old members have left, so the takeover finishes by itself"}
     if phase is None and node.peers.old_cas()[0]:
