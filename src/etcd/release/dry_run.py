@@ -93,7 +93,7 @@ def find_problem(
 def needs_raft_snapshot(runs: tuple[int, ...], to: tuple[int, ...]) -> bool:
     """Return whether an upgrade needs a new raft snapshot first, so that it skips old WAL entries.
 
-    etcd 3.7 crashes on WAL entries that 3.5 wrote (seen with 3.7.3). etcd replays all entries
+    etcd 3.7.3 crashes on WAL entries that 3.5 wrote; 3.7.5 does not. etcd replays all entries
     since the last raft snapshot when it starts, and 3.6 takes a new snapshot only after
     `snapshot-count` entries.
     """

@@ -75,7 +75,7 @@ def test_dry_run_skips_raft_snapshots_newer_than_copied_database(
     [
         ((3, 5), (3, 6), ""),
         ((3, 6), (3, 7), ""),
-        ((3, 5), (3, 7), "unmarshal should never fail"),
+        ((3, 5), (3, 7), ""),
         ((3, 6), (3, 5), "written by a newer etcd"),
     ],
 )
@@ -144,7 +144,7 @@ def test_stale_learner_records_are_found(monkeypatch: pytest.MonkeyPatch, tmp_pa
         assert last.members().members == members
 
 
-def test_upgrade_to_3_7_needs_raft_snapshot(
+def test_3_7_reads_data_from_3_5_with_or_without_raft_snapshot(
     monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path
 ):
     monkeypatch.setattr(service, "INSTALLED", release((3, 5)))
@@ -159,7 +159,7 @@ def test_upgrade_to_3_7_needs_raft_snapshot(
         online.snapshot(taken, node.client_url)
         config = dataclasses.replace(node.config, version=service.version(program))
         alone = dry_run.find_problem(program, config, taken, tmp_path / "rehearsal")
-        assert "unmarshal should never fail" in alone
+        assert not alone  # 3.7.3 crashed here, and needs the raft snapshot of the next run.
         assert not dry_run.find_problem(
             program, config, taken, tmp_path / "rehearsal", node.config
         )
