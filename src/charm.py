@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import contextlib
+import gc
 import os
 import pathlib
 
@@ -283,6 +284,7 @@ if __name__ == "__main__":
     # would fail every hook.
     name = f"{os.environ['JUJU_UNIT_NAME'].replace('/', '-')}.db"
     files.keep_in_memory(pathlib.Path(".unit-state.db"), name)
+    gc.freeze()  # Keep the garbage collector from scanning the imported modules, also at exit.
     ops.main(EtcdCharm)
     if os.environ.get("JUJU_DISPATCH_PATH") == "hooks/remove":
         files.remove_from_memory(name)
