@@ -9,6 +9,8 @@ import sampling
 import steps
 from cluster_under_test import Cluster, chaos, eventually
 
+from support import short_waits
+
 if TYPE_CHECKING:
     import pathlib
 
@@ -18,24 +20,9 @@ DEADLINE = 45
 """The learner deadline in these tests, in seconds. The real 15 minutes would take too long."""
 
 
-def shorten_deadline(cluster: Cluster, unit: str) -> None:
-    """Patch the charm on a unit to use the shorter deadline."""
-    view = f"/var/lib/juju/agents/unit-{unit.replace('/', '-')}/charm/src/cluster/model/view.py"
-    cluster.shell(
-        unit,
-        f"grep -q 'learner_deadline: float = ' {view} && "
-        f"sed -i 's/learner_deadline: float = .*/learner_deadline: float = {DEADLINE}/' {view} && "
-        f"rm -rf $(dirname {view})/__pycache__ && "
-        f"grep -q 'learner_deadline: float = {DEADLINE}' {view}",
-    )
-
-
 @pytest.fixture(scope="module")
-def cluster(cluster: Cluster) -> Cluster:
-    """Three units with the shorter learner deadline."""
-    for unit in cluster.units():
-        shorten_deadline(cluster, unit)
-    return cluster
+def etcd_charm(etcd_charm: pathlib.Path) -> pathlib.Path:
+    return short_waits.pack(etcd_charm, learner_deadline=DEADLINE)
 
 
 @pytest.mark.parametrize(

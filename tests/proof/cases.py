@@ -178,10 +178,8 @@ def unconfirmed(lab: labs.Lab) -> None:
 
 def undecided(lab: labs.Lab) -> None:
     """Pause one member after a restore is committed, and cut off another once it has started."""
-    lab.deploy(3)
+    lab.deploy(3, waits={"confirm_deadline": CONFIRM})
     lab.begin()
-    for unit in lab.units():
-        _shorten_confirm_deadline(lab, unit)
     lab.pass_time(3)
     before = lab.record()["number"]
     leader = lab.cluster.leader()
@@ -223,19 +221,9 @@ CONFIRM = 60
 """The seconds allowed for confirming a restore here. The real five minutes would take too long."""
 
 
-def _shorten_confirm_deadline(lab: labs.Lab, unit: str) -> None:
-    view = f"/var/lib/juju/agents/unit-{unit.replace('/', '-')}/charm/src/cluster/model/view.py"
-    word = "confirm_deadline: float = "
-    lab.cluster.shell(
-        unit,
-        f"grep -q '{word}' {view} && sed -i 's/{word}.*/{word}{CONFIRM}/' {view} && "
-        f"rm -rf $(dirname {view})/__pycache__ && grep -q '{word}{CONFIRM}' {view}",
-    )
-
-
 def no_data_left(lab: labs.Lab) -> None:
     """Pause the survivor in the middle of its recovery, while new units run hooks."""
-    lab.deploy(3)
+    lab.deploy(3, waits={"confirm_deadline": CONFIRM})
     lab.begin()
     survivor = lab.cluster.leader()
     gone = lab.others(survivor)
@@ -257,8 +245,6 @@ def no_data_left(lab: labs.Lab) -> None:
     lab.expect("the new units are not installed within 240 s", wait, 240)
     words = "the survivor's status does not suggest recover"
     lab.expect(words, lambda: lab.cluster.says(survivor, "etcd/leader recover", 5), 180)
-    for unit in lab.units():
-        _shorten_confirm_deadline(lab, unit)
     lab.hold(survivor, "before Adopt")
     if not lab.recover(survivor):
         lab.complain("recover was rejected while new units were waiting")

@@ -30,6 +30,7 @@ import test_clock  # noqa: E402
 
 from proof import records  # noqa: E402
 from proof.traffic import clients, run, wire  # noqa: E402
+from support import short_waits  # noqa: E402
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -103,15 +104,17 @@ class Lab:
 
     # -- Starting and ending
 
-    def deploy(self, units: int = 3, **config: Any) -> None:
+    def deploy(self, units: int = 3, waits: dict[str, float] | None = None, **config: Any) -> None:
         """Deploy the application, and wait until it is healthy.
 
         Args:
             units: the number of units.
+            waits: shorter waits for the planner; see `short_waits`.
             config: the application's options. Underscores become dashes.
         """
         named = {key.replace("_", "-"): value for key, value in config.items()}
-        self.juju.deploy(self.charm, "etcd", num_units=units, config=named)
+        charm = short_waits.pack(self.charm, **waits) if waits else self.charm
+        self.juju.deploy(charm, "etcd", num_units=units, config=named)
         self.cluster.wait_healthy(units, timeout=420)
         self._poll_status()
 
