@@ -598,7 +598,7 @@ def test_unrenewed_certificate_is_rechecked_in_time(unit, monkeypatch):
 
 
 def test_expiring_external_ca_falls_back_to_cluster_ca(unit, monkeypatch):
-    """EasyRSA gives certificates the same lifetime as its root, so the root expires first."""
+    """A certificate can outlast the root that signed it."""
     monkeypatch.setitem(globals(), "easyrsa", lambda: short)
     short = CA.create("easyrsa", days=100)
     unit.ensure("nothing")
