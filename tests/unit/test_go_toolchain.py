@@ -91,6 +91,26 @@ def test_next_proxy_is_tried_as_in_go(proxy, monkeypatch, first: str, works: boo
             go_toolchain.download("file")
 
 
+def test_default_proxy_comes_from_the_hosts_go(proxy, tmp_path, monkeypatch):
+    monkeypatch.delenv("GOPROXY")
+    monkeypatch.setenv("PATH", str(tmp_path))
+    with pytest.raises(BuildError, match="GOPROXY"):
+        go_toolchain.download("file")
+    (tmp_path / "go").write_text(f"#!/bin/sh\necho {proxy.as_uri()},direct\n")
+    (tmp_path / "go").chmod(0o755)
+    (proxy / "file").write_bytes(b"content")
+    assert go_toolchain.download("file") == b"content"
+
+
+def test_host_without_go_gets_the_toolchain_from_its_origin(proxy, tmp_path, monkeypatch):
+    monkeypatch.delenv("GOPROXY")
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr(go_toolchain, "_ORIGIN", proxy.as_uri())
+    (proxy / MODULE).mkdir(parents=True)
+    (proxy / MODULE / "file").write_bytes(b"content")
+    assert go_toolchain.download(f"{MODULE}/file") == b"content"
+
+
 def test_published_releases_exclude_previews(proxy):
     listing = proxy / releases.MODULES["etcd"] / "@v/list"
     listing.parent.mkdir(parents=True)
