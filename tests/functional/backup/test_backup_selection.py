@@ -31,7 +31,7 @@ class FakeUnit:
         self.copy: Settings | None = None
         peers = fake_unit.Peers(published=Unit("etcd/0", peer_url="https://198.18.0.1:2380"))
         self.node = fake_unit.create(folder, peers)
-        self.node.endpoints = lambda: self.endpoints  # type: ignore[method-assign]
+        self.node.unit_endpoints = lambda: self.endpoints  # type: ignore[method-assign]
 
     def ensure(
         self,

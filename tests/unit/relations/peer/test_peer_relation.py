@@ -48,6 +48,7 @@ STRATEGIES_BY_TYPE = {
     bool: st.booleans(),
     Fault: st.sampled_from(Fault),
     tuple[str, ...]: st.lists(NAMES, max_size=3).map(tuple),
+    tuple[int, ...]: st.lists(NUMBERS, max_size=3).map(tuple),
     Failure | None: st.none() | st.builds(Failure, TOKENS, PRINTABLE),
     ReleaseOffer | None: st.none()
     | st.builds(
