@@ -8,25 +8,20 @@ from typing import TYPE_CHECKING
 import pytest
 from cluster_under_test import Cluster, chaos, eventually
 
-from support import short_waits
-
 if TYPE_CHECKING:
     import pathlib
 
 pytestmark = pytest.mark.minijuju
 
-QUORUM_WAIT = 20
-"""Seconds until quorum counts as lost. test_total_loss.py waits for the real time."""
-LONG = 75
-"""Seconds that exceed both three times `QUORUM_WAIT` and the longest delay between two hooks."""
+LONG = 150
+"""Twice the time after which the charm treats an unreachable member as lost, in seconds."""
 
 
 @pytest.fixture(scope="module")
 def cluster(juju, etcd_charm) -> Cluster:
     """Five units with automatic recovery from quorum loss."""
     config = {"recover-quorum-loss": True}
-    charm = short_waits.pack(etcd_charm, quorum_wait=QUORUM_WAIT)
-    juju.deploy(charm, "etcd", num_units=5, config=config)
+    juju.deploy(etcd_charm, "etcd", num_units=5, config=config)
     return Cluster(juju).wait_healthy(5, timeout=600)
 
 
