@@ -1,4 +1,4 @@
-# src/commands/parameters.py explains the keywords x-choices and x-allow-empty.
+# src/commands/framework/parameters.py explains the keywords x-choices and x-allow-empty.
 
 health:
   description: |

@@ -16,7 +16,7 @@ from backup.admin.undelete.procedure import Site
 from backup.remote import rclone, settings
 from benchmarks import ROOT
 from benchmarks.support.figures import Benchmark, Figure, log, stopwatch
-from commands import undelete
+from commands.backups import undelete
 from etcd.client import bulk, grpc_channel
 from functional import signing
 from machine import processes

@@ -17,6 +17,8 @@ ROOT = pathlib.Path(__file__).resolve().parents[1]
 LAYERS = {
     "": "charm, launch > commands > hook > keeper > relations > backup > etcd > tls > cluster"
     " > machine > progress > background > values > errors",
+    "commands": "actions, etcd_admin > diagnostics, roles, security"
+    " > backups, members, recovery > framework",
     "hook": "run > maintenance > reconcile, unit_status"
     " > standby > access > backups > certificates, lifecycle > context",
     "keeper": "service > exporter > metrics > archiver, backups, auth_watch, disk_watch, fencing,"

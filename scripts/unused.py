@@ -22,8 +22,8 @@ if TYPE_CHECKING:
 ROOT = pathlib.Path(__file__).resolve().parents[1]
 EXTERNAL_CALLERS = {
     "build_backups": "the hook.run.Charm protocol",
-    "caller": "the commands.host.Host protocol",
-    "expiries": "the commands.host.Host protocol",
+    "caller": "the commands.framework.host.Host protocol",
+    "expiries": "the commands.framework.host.Host protocol",
     "write_config_command": "templates/etcd.service.j2",
     "do_GET": "http.server",
     "do_HEAD": "http.server",

@@ -11,26 +11,16 @@ from typing import Any
 
 import ops
 
-from commands import (
-    action_base,
-    backup_commands,
-    certificate_actions,
-    cluster_commands,
-    endpoints,
-    parameters,
-    recover,
-    registry,
-    restore,
-    standby,
-    takeover,
-    takeover_guard,
-    undelete_action,
-    upgrade,
-)
-from commands.action_base import ActionHost, CharmInterface
+from commands.backups import backup_commands, undelete_action
 from commands.diagnostics import actions as diagnostic_actions
 from commands.diagnostics import machine, usage
-from commands.result import CommandResult
+from commands.framework import action_base, parameters, registry, takeover_guard
+from commands.framework.action_base import ActionHost, CharmInterface
+from commands.framework.result import CommandResult
+from commands.members import cluster_commands, endpoints, upgrade
+from commands.recovery import recover, restore
+from commands.roles import standby, takeover
+from commands.security import certificate_actions
 from hook.context import progress_status
 from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import AdminConfig

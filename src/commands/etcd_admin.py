@@ -17,21 +17,13 @@ from backup.admin.operations import BackupError
 from backup.restore import snapshot_file
 from cluster.analysis import queries
 from cluster.model import generation
-from commands import (
-    admin_host,
-    backup_commands,
-    cluster_commands,
-    endpoints,
-    parameters,
-    progress_bar,
-    registry,
-    restore_wait,
-    takeover_guard,
-    undelete,
-)
-from commands.admin_host import AdminHost
+from commands.backups import backup_commands, undelete
 from commands.diagnostics import report, usage
-from commands.result import CommandResult
+from commands.framework import admin_host, parameters, progress_bar, registry, takeover_guard
+from commands.framework.admin_host import AdminHost
+from commands.framework.result import CommandResult
+from commands.members import cluster_commands, endpoints
+from commands.recovery import restore_wait
 from etcd.admin import formatting
 from etcd.datadir.root import DataRoot
 from etcd.server import service
@@ -46,7 +38,7 @@ from values.invalid import InvalidValueError
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from commands.parameters import Schema
+    from commands.framework.parameters import Schema
 
 _START_WAIT = 20.0  # seconds to wait for etcd to be ready after a restart
 # Seconds that the charm has to handle a request, not counting the time to read a snapshot file.

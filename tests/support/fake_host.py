@@ -1,4 +1,4 @@
-"""A `commands.host.Host` for tests that call a command's function directly."""
+"""A `commands.framework.host.Host` for tests that call a command's function directly."""
 
 from __future__ import annotations
 

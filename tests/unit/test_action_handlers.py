@@ -17,8 +17,11 @@ from backup import create
 from cluster.model import generation
 from cluster.model.generation import Generation, InitialMember, RemoteBackup
 from cluster.model.view import Alarm, Disk, DiskFacts, Member, Service, Unit
-from commands import action_base, cluster_commands, etcd_admin, restore, undelete
-from commands.previews import recover_preview
+from commands import etcd_admin
+from commands.backups import undelete
+from commands.framework import action_base
+from commands.members import cluster_commands
+from commands.recovery import recover_preview, restore
 from etcd.admin import compact_defrag
 from etcd.admin.compact_defrag import DefragResult
 from etcd.datadir.root import DataRoot

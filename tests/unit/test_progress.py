@@ -13,7 +13,7 @@ import ops
 import pytest
 
 import progress
-from commands import progress_bar
+from commands.framework import progress_bar
 from hook.context import progress_file, progress_status
 from hook.reconcile import join_progress
 from progress import Report

@@ -6,10 +6,10 @@ import dataclasses
 import json
 from typing import Any
 
-from commands import registry
-from commands.action_base import ActionHost, CharmInterface
 from commands.diagnostics import redaction, report
-from commands.result import CommandResult
+from commands.framework import registry
+from commands.framework.action_base import ActionHost, CharmInterface
+from commands.framework.result import CommandResult
 from etcd.admin import formatting
 from machine import processes
 

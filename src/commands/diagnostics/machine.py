@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any
 from cluster.analysis import machine_check
 from cluster.analysis.machine_check import Measurements, percentile
 from cluster.model import generation
-from commands import registry
-from commands.action_base import ActionHost, RefusedError
+from commands.framework import registry
+from commands.framework.action_base import ActionHost, RefusedError
 from machine import latency, procfs
 from values import durations
 from values.invalid import InvalidValueError

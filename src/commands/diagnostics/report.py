@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING
 
 import errors
 import progress
-from commands import cluster_commands
 from commands.diagnostics import redaction, report_sections
-from commands.result import CommandResult
+from commands.framework.result import CommandResult
+from commands.members import cluster_commands
 from etcd.admin import formatting
 from hook.backups import restore
 from machine import files

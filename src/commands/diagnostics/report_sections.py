@@ -19,9 +19,9 @@ from typing import TYPE_CHECKING, TypeAlias
 import errors
 from backup import keeper_files
 from cluster.status import repairs
-from commands import cluster_commands
-from commands.admin_host import AdminHost
 from commands.diagnostics import redaction
+from commands.framework.admin_host import AdminHost
+from commands.members import cluster_commands
 from etcd.admin import formatting
 from etcd.server import config as etcd_config
 from etcd.server import service
@@ -35,8 +35,8 @@ from tls import store
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from commands.host import Host
-    from commands.result import CommandResult
+    from commands.framework.host import Host
+    from commands.framework.result import CommandResult
 
 Sections: TypeAlias = "dict[str, Callable[[], str]]"
 """Maps the name of each file in the report to a function that returns its content."""

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any
 
 import errors
 from backup.catalog.listing import format_duration
-from commands import registry
-from commands.host import Host
-from commands.result import CommandResult
+from commands.framework import registry
+from commands.framework.host import Host
+from commands.framework.result import CommandResult
 from etcd.admin.formatting import format_size, format_table
 from etcd.server import config as etcd_config
 from etcd.usage import forecast, scan, trend

@@ -26,7 +26,7 @@ from backup.remote.error_map import RemoteError
 from backup.remote.rclone import Remote
 from backup.restore import fetch
 from backup.verify import VerificationError
-from commands import backup_commands, undelete
+from commands.backups import backup_commands, undelete
 from etcd.client import grpc_channel
 from etcd.offline import snapshot
 from etcd.server import temporary

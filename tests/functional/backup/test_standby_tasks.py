@@ -17,8 +17,8 @@ from backup.remote import rclone
 from backup.remote import settings as remote_settings
 from backup.standby import follower as followers
 from backup.standby.documents import Documents, Notice, Promotion
-from commands import standby as actions
-from commands.action_base import RefusedError
+from commands.framework.action_base import RefusedError
+from commands.roles import standby as actions
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import STAMP_FILE, Stamp
 from etcd.offline import snapshot

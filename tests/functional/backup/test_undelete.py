@@ -14,7 +14,7 @@ import errors
 from backup.admin.operations import BackupError
 from backup.admin.undelete import writer
 from backup.admin.undelete.procedure import Site
-from commands import undelete
+from commands.backups import undelete
 from etcd.client import bulk, grpc_channel
 from etcd.client.bulk import NewKey
 

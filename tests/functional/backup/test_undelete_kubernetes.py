@@ -9,7 +9,7 @@ import pytest
 
 from backup.admin.operations import BackupError
 from backup.admin.undelete.procedure import Site
-from commands import undelete
+from commands.backups import undelete
 from support import control_plane
 from support.sample_namespace import SampleNamespace
 

@@ -22,7 +22,8 @@ from cluster.model.generation import (
     InitialMember,
     Snapshot,
 )
-from commands import backup_commands, restore
+from commands.backups import backup_commands
+from commands.recovery import restore
 from etcd.offline import snapshot
 from etcd.server import config as etcd_config
 from etcd.server import service

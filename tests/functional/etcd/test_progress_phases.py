@@ -8,7 +8,7 @@ import pytest
 
 import progress
 from backup import verify
-from commands import backup_commands
+from commands.backups import backup_commands
 from etcd.datadir.root import DataRoot
 from hook.backups import restore
 from support import fake_host

@@ -15,7 +15,7 @@ import releases
 from backup import create
 from cluster.model import steps, versions
 from cluster.model.upgrade_record import Upgrade
-from commands import upgrade as actions
+from commands.members import upgrade as actions
 from etcd.offline import snapshot
 from etcd.release import staging
 from etcd.server import config as etcd_config

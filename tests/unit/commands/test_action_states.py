@@ -24,7 +24,9 @@ from cluster.model.generation import (
 from cluster.model.takeover_record import Phase, Takeover
 from cluster.model.view import Alarm, Disk, DiskFacts, Member, Unit
 from cluster.status import messages
-from commands import action_base, cluster_commands, etcd_admin
+from commands import etcd_admin
+from commands.framework import action_base
+from commands.members import cluster_commands
 from etcd import protowire
 from etcd.admin import membership, old_cluster
 from etcd.client import api, grpc_channel, responses

@@ -20,8 +20,10 @@ from backup.remote import selection
 from backup.remote.selection import Choice
 from backup.remote.settings import Settings
 from cluster.model.view import Unit
-from commands import admin_host, cluster_commands, etcd_admin, registry
-from commands.result import CommandResult
+from commands import etcd_admin
+from commands.framework import admin_host, registry
+from commands.framework.result import CommandResult
+from commands.members import cluster_commands
 from hook.backups.manager import Backups
 from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import AdminConfig

@@ -7,7 +7,7 @@ import types
 
 import pytest
 
-from commands import takeover
+from commands.roles import takeover
 from unit.cluster.takeover.test_takeover_rules import JOINING, during, old
 from unit.cluster.test_plan import unit
 

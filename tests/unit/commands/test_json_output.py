@@ -14,7 +14,7 @@ from backup.catalog.manifest import Manifest
 from backup.pitr import archive
 from backup.pitr.history import Change
 from backup.pitr.recovery_points import RecoveryPoints
-from commands import backup_commands
+from commands.backups import backup_commands
 from support import fake_host
 
 

@@ -10,8 +10,9 @@ import charm_context
 import pytest
 from ops import testing
 
-from commands import actions, etcd_admin, parameters, registry, takeover_guard
-from commands.result import CommandResult
+from commands import actions, etcd_admin
+from commands.framework import parameters, registry, takeover_guard
+from commands.framework.result import CommandResult
 from hook.lifecycle.admin_command import AdminConfig
 
 HARMLESS_IF_EMPTY = {

@@ -7,7 +7,7 @@ import pytest
 from cluster.model import generation
 from cluster.model.generation import Generation, InitialMember
 from cluster.model.view import DiskFacts, Service, Unit
-from commands.previews import recover_preview
+from commands.recovery import recover_preview
 from etcd.server import service
 from hook.backups import fencing
 from keeper.fencing import KnownPeers

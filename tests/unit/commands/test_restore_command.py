@@ -21,15 +21,12 @@ from cluster.model.generation import (
     Rollback,
 )
 from cluster.model.view import Unit
-from commands import (
-    admin_host,
-    backup_commands,
-    cluster_commands,
-    etcd_admin,
-    restore,
-    restore_wait,
-)
-from commands.action_base import RefusedError
+from commands import etcd_admin
+from commands.backups import backup_commands
+from commands.framework import admin_host
+from commands.framework.action_base import RefusedError
+from commands.members import cluster_commands
+from commands.recovery import restore, restore_wait
 from etcd.offline import snapshot
 from etcd.server import service
 from hook.backups import restore as backups_restore

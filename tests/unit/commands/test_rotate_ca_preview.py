@@ -14,7 +14,7 @@ from cluster.model.generation import Generation
 from cluster.model.rotation_record import Rotation
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import Unit
-from commands.previews import rotate_ca_preview
+from commands.security import rotate_ca_preview
 from support import fake_unit
 from tls import issued
 from tls.ca import ClusterCAs

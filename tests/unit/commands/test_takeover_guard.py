@@ -5,8 +5,9 @@ from __future__ import annotations
 import charm_context
 import pytest
 
-from commands import etcd_admin, takeover_guard
-from commands.takeover_guard import TakeoverError
+from commands import etcd_admin
+from commands.framework import takeover_guard
+from commands.framework.takeover_guard import TakeoverError
 from hook.lifecycle.admin_command import AdminConfig
 from support import fake_host
 

@@ -11,7 +11,7 @@ import yaml
 from ops import testing
 
 from cluster.model.rotation_record import Stage
-from commands import certificate_actions
+from commands.security import certificate_actions
 from hook.certificates import operator_clients
 from minijuju.agent import actions
 from relations.peer.relation import Peers

@@ -9,7 +9,7 @@ import pytest
 
 from cluster.analysis import zones
 from cluster.model.view import Member, Unit
-from commands import cluster_commands
+from commands.members import cluster_commands
 from hook.lifecycle.admin_command import AdminConfig
 from relations.peer import schema
 from support import fake_host

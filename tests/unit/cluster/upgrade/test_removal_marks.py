@@ -9,7 +9,7 @@ import pytest
 from cluster.model import steps
 from cluster.model.upgrade_record import Phase, Upgrade
 from cluster.model.view import Policy, Releases, RestartLock, Unit, View
-from commands import upgrade as actions
+from commands.members import upgrade as actions
 from model import simulator
 from relations.peer import schema
 from unit.cluster import test_plan as small

@@ -17,7 +17,7 @@ from cluster.model.generation import (
     SharedFile,
     SourceDetail,
 )
-from commands import restore
+from commands.recovery import restore
 from hook.backups import restore as backups_restore
 from hook.context.local_state import LocalState
 from support import fake_unit

@@ -11,8 +11,8 @@ from cluster.maintenance.model import Report
 from cluster.model import repair
 from cluster.model.repair import Repair
 from cluster.model.view import Unit
-from commands import cluster_commands
 from commands.diagnostics import report_sections
+from commands.members import cluster_commands
 from hook.context import repair_log
 from keeper.maintenance import store
 from support import fake_host, fake_unit

@@ -19,7 +19,7 @@ from ops import testing
 
 import charm
 from backup import keeper_files
-from commands import action_base
+from commands.framework import action_base
 from etcd.release import install
 from etcd.server import config as etcd_config
 from etcd.server import service

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from cluster.access import accounts
 from cluster.access.model import DB_USER, ROOT
-from commands.result import CommandResult
+from commands.framework.result import CommandResult
 from etcd.admin import formatting
 from etcd.client import auth
 from hook.access import record

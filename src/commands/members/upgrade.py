@@ -9,9 +9,9 @@ from cluster.model import upgrade_record
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import View
 from cluster.upgrade import preflight, rollout
-from commands import registry
-from commands.action_base import ActionHost, RefusedError
-from commands.result import CommandResult
+from commands.framework import registry
+from commands.framework.action_base import ActionHost, RefusedError
+from commands.framework.result import CommandResult
 from etcd.admin import formatting, membership
 from hook.lifecycle import upgrade
 from hook.reconcile import fast_path

@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING, Any
 
 import errors
 from cluster.model import rotation_record
-from commands import action_base, cluster_commands, registry
-from commands.action_base import ActionHost, RefusedError
-from commands.previews import authentication_preview, rotate_ca_preview
-from commands.result import CommandResult
+from commands.framework import action_base, registry
+from commands.framework.action_base import ActionHost, RefusedError
+from commands.framework.result import CommandResult
+from commands.members import cluster_commands
+from commands.security import authentication_preview, rotate_ca_preview
 from etcd.admin import formatting
 from hook.access import operator_users
 from hook.certificates import manager as certificate_manager

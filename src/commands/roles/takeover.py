@@ -11,8 +11,9 @@ from cluster.model import versions
 from cluster.model.takeover_record import Phase, Takeover
 from cluster.takeover import requests, rules
 from cluster.takeover.preconditions import Check
-from commands import cluster_commands, registry
-from commands.action_base import ActionHost, RefusedError
+from commands.framework import registry
+from commands.framework.action_base import ActionHost, RefusedError
+from commands.members import cluster_commands
 from etcd.admin import formatting, old_cluster
 from etcd.client.api import Client
 from hook import run

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 Schema: TypeAlias = "Mapping[str, Any]"
 
-_ACTIONS = pathlib.Path(__file__).resolve().parents[2] / "actions.yaml"
+_ACTIONS = pathlib.Path(__file__).resolve().parents[3] / "actions.yaml"
 
 
 class ParameterError(errors.Error):

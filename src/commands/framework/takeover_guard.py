@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import errors
 
 if TYPE_CHECKING:
-    from commands.host import Host
+    from commands.framework.host import Host
 
 _UNAVAILABLE = {
     "restore": "the old members cannot be stopped, and would keep serving their data",

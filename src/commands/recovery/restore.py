@@ -13,8 +13,8 @@ import ops
 import errors
 from backup.pitr import auth_history
 from cluster.model.generation import PointInTime, RemoteBackup
-from commands import registry
-from commands.action_base import ActionHost, CharmInterface, RefusedError
+from commands.framework import registry
+from commands.framework.action_base import ActionHost, CharmInterface, RefusedError
 from etcd.offline import snapshot
 from etcd.storage import bbolt
 from hook.access import record as access_record

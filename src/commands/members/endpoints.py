@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import dataclasses
 
-from commands import registry
-from commands.host import Host
-from commands.result import CommandResult
+from commands.framework import registry
+from commands.framework.host import Host
+from commands.framework.result import CommandResult
 from etcd.admin import endpoint_formats
 from etcd.admin.membership import OperatorError
 from values import choices

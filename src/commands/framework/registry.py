@@ -10,13 +10,13 @@ from __future__ import annotations
 import dataclasses
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from commands import parameters
+from commands.framework import parameters
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from commands.parameters import Schema
-    from commands.result import CommandResult
+    from commands.framework.parameters import Schema
+    from commands.framework.result import CommandResult
 
     _Action = TypeVar("_Action", bound=Callable[..., CommandResult | dict[str, Any]])
     _Command = TypeVar("_Command", bound=Callable[..., CommandResult])

@@ -11,9 +11,7 @@ from typing import TYPE_CHECKING
 
 from backup import create, keeper_files, worker
 from backup.admin.operations import BackupError, Operations
-from commands import (
-    progress_bar,
-)
+from commands.framework import progress_bar
 from etcd.datadir.root import DataRoot
 from etcd.server import service
 from hook.lifecycle import admin_command

@@ -14,9 +14,9 @@ from backup.admin.operations import BackupError
 from backup.catalog import manifest
 from backup.pitr.history import Change
 from backup.pitr.recovery_points import Window
-from commands import registry
-from commands.host import Host
-from commands.result import CommandResult
+from commands.framework import registry
+from commands.framework.host import Host
+from commands.framework.result import CommandResult
 from etcd.admin import formatting
 from etcd.client.api import Client
 from etcd.client.responses import KeyValue

@@ -6,9 +6,9 @@ import re
 from typing import Any
 
 import errors
-from commands import registry
-from commands.action_base import ActionHost, RefusedError
-from commands.previews import recover_preview
+from commands.framework import registry
+from commands.framework.action_base import ActionHost, RefusedError
+from commands.recovery import recover_preview
 from hook.context.unit import Node
 
 _QUICK_QUORUM_CHECK = 1.0  # seconds

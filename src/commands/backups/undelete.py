@@ -12,8 +12,8 @@ from backup.admin.undelete.planner import Findings, Terminating
 from backup.admin.undelete.procedure import Outcome, Site
 from backup.admin.undelete.selection import Selection
 from backup.catalog import manifest
-from commands.host import Host
-from commands.result import CommandResult
+from commands.framework.host import Host
+from commands.framework.result import CommandResult
 from etcd.admin import formatting
 from machine import untrusted
 

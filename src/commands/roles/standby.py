@@ -18,8 +18,8 @@ from backup.standby.follower import Follower
 from backup.standby.status import Status
 from cluster.access.model import ROLE_PREFIX
 from cluster.analysis import revision_bump
-from commands import registry
-from commands.action_base import ActionHost, RefusedError
+from commands.framework import registry
+from commands.framework.action_base import ActionHost, RefusedError
 from etcd.offline import snapshot
 from etcd.storage import bbolt
 from hook.backups import restore

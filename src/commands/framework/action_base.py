@@ -10,7 +10,7 @@ import shlex
 from typing import TYPE_CHECKING, Any, Protocol, cast
 
 import errors
-from commands import parameters
+from commands.framework import parameters
 from hook.context.unit import Node
 from hook.lifecycle.admin_command import AdminConfig
 from hook.run import Charm

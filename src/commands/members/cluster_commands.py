@@ -16,9 +16,9 @@ from cluster.analysis import zones
 from cluster.model import generation
 from cluster.model.view import Member
 from cluster.status import repairs
-from commands import registry
-from commands.host import Host
-from commands.result import CommandResult
+from commands.framework import registry
+from commands.framework.host import Host
+from commands.framework.result import CommandResult
 from etcd.admin import compact_defrag, drain, formatting, membership
 from etcd.admin import health as admin_health
 from etcd.datadir.root import DataRoot

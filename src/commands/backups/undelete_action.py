@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from commands import action_base, registry, undelete
-from commands.action_base import ActionHost
+from commands.backups import undelete
+from commands.framework import action_base, registry
+from commands.framework.action_base import ActionHost
 
 
 @registry.action("undelete")

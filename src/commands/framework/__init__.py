@@ -1,0 +1,1 @@
+"""Registration, parameters and results, and what a command runs against."""

@@ -1,0 +1,1 @@
+"""Commands that inspect, maintain and upgrade the members."""

@@ -1,1 +1,0 @@
-"""Descriptions of what an action would do, for the operator to read before it runs."""

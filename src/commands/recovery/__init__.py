@@ -1,0 +1,1 @@
+"""Commands that start a new generation from a backup or a disk."""

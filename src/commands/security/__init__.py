@@ -1,0 +1,1 @@
+"""Commands for certificates, CAs and authentication."""
