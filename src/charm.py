@@ -9,6 +9,8 @@ import os
 import pathlib
 
 if __name__ == "__main__":
+    if os.environ.get("JUJU_DISPATCH_PATH", "").endswith(("-joined", "leader-settings-changed")):
+        raise SystemExit  # The charm does not observe these events, so skip its slow imports.
     os.nice(5)  # A hook can wait for the CPU; etcd's heartbeats cannot.
 
 import ops
