@@ -6,6 +6,7 @@ import pathlib
 
 import pytest
 
+from integration.quick_status import quick_status  # noqa: F401
 from minijuju.testing.fixtures import *  # noqa: F403
 from minijuju.testing.fixtures import _agent_version, _skip_elsewhere  # noqa: F401
 
