@@ -906,7 +906,7 @@ export-credentials:
     the records of client certificates, and the keys that sign backups. A reader of that secret
     has full access to this cluster. From now on, this cluster stops if its standby is promoted. It
     needs archive=true. Returns secret-id, folder and copy.cmd (a command that saves the secret to a
-    file). Run this action on the leader, and again whenever the standby asks for it.
+    file). Run this action on the leader, and again after `rotate-ca domain=client`.
   additionalProperties: false
 
 promote:

@@ -40,7 +40,8 @@ CHOSEN = CONFIG.with_name("remote-chosen.json")  # a new remote, until the keepe
 COPY = CONFIG.with_name("remote-copy.json")  # the secondary remote, if there is one
 KEYS = CONFIG.with_name("backup-keys.json")  # the keys that sign manifests
 FENCE = CONFIG.with_name("fence.json")  # `keeper.fencing.KnownPeers`
-STANDBY = CONFIG.with_name("standby.json")  # on a standby: `backup.standby.follower.Primary`
+STANDBY = CONFIG.with_name("standby.json")  # on a standby: `backup.standby.credentials.Primary`
+STANDBY_UPDATE = CONFIG.with_name("standby-update.bin")  # see `backup.standby.updates`
 SCRAPERS = CONFIG.with_name("scrapers.pem")  # who may read the metrics from another machine
 # The instructions are separate from `CONFIG`, because a change to that file restarts the archiver.
 MAINTENANCE_INSTRUCTIONS = CONFIG.with_name("maintenance.json")
@@ -135,6 +136,7 @@ class Config:
         takeover: the cluster has old members, so the keeper must not write to it or maintain it.
         metrics_address: the address on which other machines can read the metrics, or "".
         export_fingerprint: that of a current export for a standby, or "" if none was ever made.
+        export_sequence: the number of the newest update for a standby, or 0.
     """
 
     unit: str
@@ -178,6 +180,7 @@ class Config:
     takeover: bool = False
     metrics_address: str = ""
     export_fingerprint: str = ""
+    export_sequence: int = 0
 
     def to_json(self) -> str:
         """Return the content of the configuration file."""

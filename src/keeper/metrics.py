@@ -194,8 +194,9 @@ def _standby(status: StandbyStatus, now: float) -> Iterator[str]:
     yield _gauge("etcd_standby_proven_timestamp_seconds", text, status.proven_at)
     text = "Whether the standby's status names a problem."
     yield _gauge("etcd_standby_problem", text, bool(status.problem(now)))
-    text = "Whether the standby needs a new export from its primary."
-    yield _gauge("etcd_standby_export_outdated", text, status.export_outdated)
+    text = "Whether the standby needs a new export, or a refresh of its primary's charm."
+    outdated = status.export_outdated or bool(status.key_warning)
+    yield _gauge("etcd_standby_export_outdated", text, outdated)
 
 
 def _maintenance(report: Report, now: float) -> Iterator[str]:

@@ -37,6 +37,7 @@ from keeper.fencing import FenceGuard
 from keeper.maintenance.maintainer import Maintainer, Paths
 from keeper.monitor import ClusterMonitor
 from keeper.standby.primary import PrimaryLink
+from keeper.standby.publisher import UpdatePublisher
 from keeper.standby.tasks import StandbyTasks
 from machine import untrusted
 
@@ -84,6 +85,7 @@ def _start_tasks(
         ("disk-watch", disk_watch.DiskWatch(trigger).poll, disk_watch.INTERVAL, 60.0),
         ("standby-archive", standby.follow_archive, 1.0, 30.0),
         ("standby-fencing", PrimaryLink(trigger).check, 1.0, 5.0),
+        ("standby-update", UpdatePublisher().publish, 2.0, 30.0),
         ("hook-trigger", hooks.deliver, 0.0, 5.0),
         ("task-report", lambda: reporting.report_failures(trigger), 5.0, 5.0),
     ):

@@ -1,8 +1,9 @@
 """Sign documents on the remote with an HMAC, to show that this application wrote them.
 
 Anyone with write access to the store can change its objects, but a valid signature needs one of
-the application's keys. A new key is created each year. It is not used until every unit has had a
-day to receive it, and old keys still verify. A newly deployed application has different keys.
+the application's keys. A new key is created each year. It is used only after a delay, and old
+keys still verify. The first key is never dropped, so that a primary and all its standbys always
+have one key in common. A newly deployed application has different keys.
 """
 
 from __future__ import annotations
@@ -20,10 +21,13 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 SECRET = "backup-keys"  # noqa: S105  the secret's label, and its one field
-_ROTATION_AGE = 365 * 86400.0  # seconds
-_ACTIVATION_DELAY = 86400.0  # seconds between creating a key and signing with it
-# The most signing keys that are kept. Beyond this number, the oldest keys are dropped.
-_MAX_KEYS = 12
+ROTATION_AGE = 365 * 86400.0  # seconds
+ACTIVATION_DELAY = 35 * 86400.0
+"""Seconds between creating a key and signing with it.
+
+A standby whose charm reads no updates asks for a new export during this time.
+"""
+_MAX_KEYS = 12  # how many of the newest keys are kept, in addition to the first
 _KEY_BYTES = 32
 _SHORT_DIGITS = 32  # hexadecimal digits, or 128 bits
 _SIGNATURE_FIELD, _KEY_FIELD = "hmac_sha256", "hmac_key"
@@ -59,10 +63,19 @@ class Keys:
 
     def rotated(self, now: float) -> Keys:
         """Return these keys, adding a new key if there is none or the newest is a year old."""
-        if self.keys and now - self.keys[0].made_at < _ROTATION_AGE:
+        if self.keys and now - self.keys[0].made_at < ROTATION_AGE:
             return self
         made = Key(secrets.token_hex(4), secrets.token_hex(_KEY_BYTES), float(int(now)))
-        return Keys((made, *self.keys)[:_MAX_KEYS])
+        return Keys((made, *self.keys[:-1])[:_MAX_KEYS] + self.first.keys)
+
+    @property
+    def first(self) -> Keys:
+        """Only the application's first key."""
+        return Keys(self.keys[-1:])
+
+    def extended(self, later: Keys) -> Keys:
+        """Return these keys, and those that the same application has created since."""
+        return Keys((*(key for key in later.keys if key not in self.keys), *self.keys))
 
     def sign(self, kind: str, document: Mapping[str, Any], now: float) -> dict[str, Any]:
         """Return a document with its signature added, or unchanged if there are no keys.
@@ -76,7 +89,7 @@ class Keys:
         return {**named, _SIGNATURE_FIELD: _hmac(key, kind, named)}
 
     def _signing_key(self, now: float) -> Key:
-        active = [key for key in self.keys if now - key.made_at >= _ACTIVATION_DELAY]
+        active = [key for key in self.keys if now - key.made_at >= ACTIVATION_DELAY]
         return active[0] if active else self.keys[-1]
 
     def verify(self, kind: str, document: Mapping[str, Any]) -> bool:

@@ -26,11 +26,13 @@ class Notice:
         export: the fingerprint that an export would have now.
         token: the token of its current generation.
         highest_revision: the revision at which its last restore or recovery started.
+        sequence: the number of its newest update, or 0 if its charm writes no updates.
     """
 
     export: str = ""
     token: str = ""
     highest_revision: int = 0
+    sequence: int = 0
 
 
 @dataclasses.dataclass(frozen=True)
@@ -84,5 +86,6 @@ class Documents:
         return None
 
     def _write(self, kind: str, values: dict[str, Any]) -> None:
-        signed = self._keys.sign(kind, {"format": manifest.FORMAT, **values}, time.time())
+        # Every reader has the first key, however old its export is.
+        signed = self._keys.first.sign(kind, {"format": manifest.FORMAT, **values}, time.time())
         self._remote.put_bytes(f"{kind}.json", manifest.dump_document(signed).encode())

@@ -8,10 +8,11 @@ from typing import TYPE_CHECKING
 import errors
 from backup import create, verify
 from backup.catalog.repository import Catalog
-from backup.catalog.signing import Keys
 from backup.pitr.archive import Archive
 from backup.restore import fetch
 from backup.standby import survey as surveys
+from backup.standby import updates
+from backup.standby.credentials import Primary
 from backup.standby.documents import Documents
 from backup.standby.mirror import Mirror
 from backup.standby.survey import Survey
@@ -25,23 +26,6 @@ if TYPE_CHECKING:
     from backup.standby.mirror import Point
 
 
-@dataclasses.dataclass(frozen=True)
-class Primary:
-    """What a standby needs in order to read its primary's folder. It holds secrets.
-
-    Attributes:
-        folder: the primary's folder on the remote.
-        keys: its signing keys.
-        interval: the seconds between its uploads to the archive.
-        export: the fingerprint of the export that these values come from.
-    """
-
-    folder: str
-    keys: Keys
-    interval: float
-    export: str = ""
-
-
 PRIMARY = codec.Codec(Primary)
 
 
@@ -49,25 +33,42 @@ class Follower:
     """Reads one primary's folder into the mirror in `workdir`.
 
     Every method can raise `RemoteError`, `errors.EtcdError` and `OSError`.
+
+    Attributes:
+        update: the newest update that this unit has seen, or None.
+        primary: the values of the export, with that update applied.
     """
 
     def __init__(self, remote: rclone.Remote, primary: Primary, workdir: pathlib.Path) -> None:
-        self.primary = primary
         self.mirror = Mirror(workdir)
-        self.documents = Documents(remote, primary.folder, primary.keys)
+        self.update = updates.read(self.mirror.path / updates.FILE, primary.keys)
+        self.primary = primary.updated(self.update)
         self._remote = remote
         self._workdir = workdir
 
+    @property
+    def documents(self) -> Documents:
+        """The signed documents in the primary's folder."""
+        return Documents(self._remote, self.primary.folder, self.primary.keys)
+
+    def fetch_update(self) -> None:
+        """Download the primary's update, and keep it unless this unit has a newer one."""
+        found = updates.download(self._remote.child(self.primary.folder), self.primary.keys)
+        if found is not None and updates.supersedes(found, self.update):
+            self.update, self.primary = found, self.primary.updated(found)
+            self.mirror.path.mkdir(mode=0o700, parents=True, exist_ok=True)
+            files.write(self.mirror.path / updates.FILE, found.to_bytes(), 0o600)
+
     def survey(self, earlier: Survey | None = None, cache: pathlib.Path | None = None) -> Survey:
         """Read the folder. With `earlier`, read only the archive again."""
-        primary = self.primary
-        found = earlier or Survey(
-            Catalog(self._remote, primary.folder, cache, primary.keys).read(),
-            self.documents.read_notice(),
-        )
+        found, folder = earlier, self.primary.folder
+        if found is None:
+            notice = self.documents.read_notice()  # first, so that the update is at least as new
+            self.fetch_update()
+            found = Survey(Catalog(self._remote, folder, cache, self.primary.keys).read(), notice)
         if not (newest := surveys.newest_backups(found.listing)):
             return found
-        segments = Archive(self._remote, primary.folder).list_segments(newest[0].cluster_id)
+        segments = Archive(self._remote, folder).list_segments(newest[0].cluster_id)
         return dataclasses.replace(found, segments=segments)
 
     def fetch_changes(self, survey: Survey) -> None:

@@ -33,10 +33,11 @@ class Status:
         proven_at: when it last rebuilt its newest state and started etcd on it.
         primary_seen_at: when it last saw a new write by the primary, by this machine's clock.
         remote_error: why the remote cannot be read, or "".
-        shortfall: see `Survey.shortfall`.
+        shortfall: see `Survey.shortfall` and `Primary.lacks_update`.
         backup_error: why the primary's newest backup is not on this unit's disk, or "".
         proof_error: why the last proof failed, or "".
-        export_outdated: an export from the primary would now be different.
+        export_outdated: see `Primary.needs_export`.
+        key_warning: see `Primary.key_warning`.
     """
 
     interval: float = 0.0
@@ -50,6 +51,7 @@ class Status:
     backup_error: str = ""
     proof_error: str = ""
     export_outdated: bool = False
+    key_warning: str = ""
 
     @classmethod
     def read(cls, path: pathlib.Path = keeper_files.STANDBY_STATUS) -> Status:

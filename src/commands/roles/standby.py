@@ -13,6 +13,7 @@ import errors
 from backup.catalog import listing, manifest
 from backup.pitr import auth_history
 from backup.remote.error_map import RemoteError
+from backup.standby import credentials
 from backup.standby.documents import Promotion
 from backup.standby.follower import Follower
 from backup.standby.status import Status
@@ -23,9 +24,9 @@ from commands.framework.action_base import ActionHost, RefusedError
 from etcd.offline import snapshot
 from etcd.storage import bbolt
 from hook.backups import restore
-from hook.backups.manager import EXPORT_KEY
 from hook.reconcile import fast_path
 from hook.standby import export as exports
+from hook.standby import merging, publishing
 
 if TYPE_CHECKING:
     import pathlib
@@ -41,8 +42,12 @@ _USERS_CHANGED = (
     "users or roles changed after the primary's last backup, and those changes will be lost"
 )
 _OUTDATED = (
-    "the export is out of date. Recent revocations will be lost, and if the primary has replaced "
-    "its client CA, clients will need new certificates"
+    "the export is out of date. Recent changes to client certificates may be lost. If the primary "
+    "has replaced its client CA, the previous CA is trusted again, and the new CA is not"
+)
+_PARTIAL = (
+    "the records of clients are too large for the export, so the standby reads them from the "
+    "remote. If it runs an earlier charm revision than this application, refresh it"
 )
 
 
@@ -60,9 +65,10 @@ def _export_credentials(host: ActionHost) -> dict[str, Any]:
             "A standby needs scheduled backups and the archive. Nothing was exported. Check "
             f"backup-interval, and run `juju config {node.application} archive=true`"
         )
-    export = exports.build(node, backups.folder)
+    complete = publishing.record_export(host.charm.model, node, backups.folder)
+    export = complete.bounded()
+    warnings = complete.warnings + [_PARTIAL] * export.partial
     node.peers.set_secret(exports.SECRET, {"export": export.to_text()})
-    node.peers.set_state(EXPORT_KEY, export.fingerprint)
     fast_path.invalidate()
     node.schedule_reconcile_exactly(0)  # Juju sends the leader no event for its own write.
     secret = host.charm.model.get_secret(label=exports.SECRET).get_info().id
@@ -71,6 +77,7 @@ def _export_credentials(host: ActionHost) -> dict[str, Any]:
         "secret-id": short,
         "folder": export.folder,
         "copy": {"cmd": f"(umask 077; juju show-secret {short} --reveal > etcd-export.txt)"},
+        **({"warning": "\n".join(warnings)} if warnings else {}),
     }
 
 
@@ -103,6 +110,8 @@ def _promote(host: ActionHost, confirm: bool, force: bool, rehearsal: bool) -> d
     follower = Follower(backups.remote(), export.primary, backups.workdir)
     with node.peers.tracking_leadership():
         preview = _preview(follower, rehearsal=rehearsal)
+        export = merging.apply(export, follower.update)
+        preview.warnings.extend(export.warnings)
         if not confirm:
             return _preview_results(node, preview, rehearsal=rehearsal)
         if preview.obstacles and not force:
@@ -147,7 +156,8 @@ def _preview(follower: Follower, *, rehearsal: bool) -> _Preview:
         noticed = notice.highest_revision if notice else 0
         highest = max(highest, noticed, survey.listing.highest_revision)
         seen_at = max(seen_at, survey.last_written)
-        outdated = notice is not None and notice.export != follower.primary.export
+        outdated = follower.primary.needs_export(notice)
+        obstacles += [credentials.MISSING_UPDATE] * follower.primary.lacks_update(notice)
     silence = max(time.time() - seen_at, 0.0)
     if silence < ALIVE_PERIOD + follower.primary.interval and not rehearsal:
         ago = listing.format_duration(silence)

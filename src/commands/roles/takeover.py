@@ -18,6 +18,7 @@ from etcd.admin import formatting, old_cluster
 from etcd.client.api import Client
 from hook import run
 from hook.backups import restore
+from hook.certificates.old_ca import forget as forget_old_cas
 from hook.context import config_rollout
 from hook.reconcile import fast_path, takeover
 
@@ -150,7 +151,7 @@ def _drop_old_ca(node: Node, *, confirm: bool) -> dict[str, Any]:
         command = f"juju run {node.application}/leader finish-take-over drop-old-ca=true"
         message = f"Nothing was changed yet. The members will {effect}"
         return {"message": message, "run": f"{command} confirm=true"}
-    node.peers.set_old_cas(b"", b"")
+    forget_old_cas(node)
     _reconcile_soon(node)
     return {"message": f"The members restart one at a time, and then {effect}"}
 

@@ -16,6 +16,7 @@ from commands.members import cluster_commands
 from commands.security import authentication_preview, rotate_ca_preview
 from etcd.admin import formatting
 from hook.access import operator_users
+from hook.backups.manager import EXPORT_KEY
 from hook.certificates import manager as certificate_manager
 from hook.certificates import operator_clients, scraper_clients
 from hook.context import deployment
@@ -146,6 +147,11 @@ def _rotate_ca(host: ActionHost, domain: str, confirm: bool) -> dict[str, Any]:
     planned = rotate_ca_preview.describe_rotation(node, domain)
     if domain == rotation_record.CLIENT and (remote := host.charm.db.cross_model_relation_ids):
         planned["warning"] = rotate_ca_preview.cross_model_warning(remote)
+    if domain == rotation_record.CLIENT and node.peers.state().get(EXPORT_KEY):
+        planned["standby"] = (
+            "A standby cannot learn the new CA's key by itself. Once the rotation has started, "
+            f"run `juju run {node.unit} export-credentials`, and update the standby's secret"
+        )
     if not confirm:
         command = f"juju run {node.unit} rotate-ca domain={domain} confirm=true"
         return {**planned, "message": "nothing was changed", "run": command}
@@ -196,7 +202,9 @@ def _describe_certificate(
 
 
 def _credential_results(node: Node, result: operator_users.Issued) -> dict[str, Any]:
-    fast_path.invalidate()  # The next hook must notice that a standby's export is out of date.
+    fast_path.invalidate()
+    if node.peers.state().get(EXPORT_KEY):
+        node.schedule_reconcile_exactly(0)  # so that a standby learns of the certificate at once
     issued = result.certificate
     results = _describe_certificate(node, issued, result.path)
     if result.warning:

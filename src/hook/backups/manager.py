@@ -51,6 +51,8 @@ AUTH_KEY = "authentication"
 """Key in the application's state. Its value is `on` while authentication is enabled."""
 EXPORT_KEY = "standby-export"
 """Key in the application's state for `Config.export_fingerprint`."""
+SEQUENCE_KEY = "standby-sequence"
+"""Key in the application's state for `Config.export_sequence`."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -473,6 +475,7 @@ class Backups:
             takeover=node.takeover is not None,
             metrics_address=node.addresses.client_bind if scraped else "",
             export_fingerprint=node.peers.state().get(EXPORT_KEY, ""),
+            export_sequence=int(node.peers.state().get(SEQUENCE_KEY, 0)),
         )
 
 

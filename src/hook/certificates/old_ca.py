@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from tls.ca import CA
 
 OPTION = "take-over-credentials"
+_INHERITED = "inherited-old-ca"  # the label of the secret with the old CA of a standby's primary
 
 
 @dataclasses.dataclass(frozen=True)
@@ -121,11 +122,38 @@ def read(model: ops.Model, node: Node) -> OldCa:
     client_ca, peer_ca = node.peers.old_cas()
     if not client_ca:
         return OldCa()
+    if not peer_ca and (inherited := node.peers.secret(_INHERITED)):
+        with contextlib.suppress(certificate.CertificateError):  # The CA may have expired.
+            return OldCa(client_ca, b"", (SERVER,), old_credentials.parse(inherited))
     given, _ = _read_secret(model, node)
     if given and (given.client_ca, given.peer_ca) != (client_ca, peer_ca):
         given = None  # The secret has changed, and no longer suits the recorded CAs.
     presented = (PEER, SERVER, CLIENT) if phase and phase.has_old_members else (SERVER,)
     return OldCa(client_ca, peer_ca if phase else b"", presented, given)
+
+
+def export(model: ops.Model, node: Node) -> dict[str, str]:
+    """Return the old client CA for a standby: `ca-cert`, and `ca-key` if it is known."""
+    found = read(model, node)
+    content = {"ca-cert": found.client_ca.decode()} if found.client_ca else {}
+    signer = found.signer(SERVER, "")
+    return content | ({"ca-key": signer.key.decode()} if signer else {})
+
+
+def inherit(node: Node, exported: dict[str, str]) -> None:
+    """On the leader of a standby, use the result of its primary's `export`."""
+    if not exported:
+        forget(node)
+        return
+    node.peers.set_secret(_INHERITED, exported)
+    node.peers.set_old_cas(exported["ca-cert"].encode(), b"")
+
+
+def forget(node: Node) -> None:
+    """On the leader, stop trusting the old CAs, and erase a key that came from a primary."""
+    if node.peers.secret(_INHERITED):
+        node.peers.set_secret(_INHERITED, {"dropped": "true"})
+    node.peers.set_old_cas(b"", b"")
 
 
 def _read_secret(model: ops.Model, node: Node) -> tuple[OldCredentials | None, str]:

@@ -16,10 +16,10 @@ import ops
 import errors
 from backup import keeper_files
 from backup.catalog.signing import Keys
-from backup.standby.follower import Primary
+from backup.standby.credentials import Primary
 from hook.access import passwords
 from hook.access import record as access_record
-from hook.certificates import operator_clients
+from hook.certificates import old_ca, operator_clients
 from hook.context import deployment
 from relations.peer.schema import PeerError
 from tls import issued, revocation
@@ -35,6 +35,12 @@ SECRET = "standby-export"  # noqa: S105 - the label of the primary's secret
 _PREFIX = "etcd-export-1:"
 _TEXT = re.compile(rf"{_PREFIX}([A-Za-z0-9_=-]+)")
 _MAX_BYTES = 16 << 20
+MAX_LENGTH = 5000
+"""The most characters in an export.
+
+Juju before July 2025 limits a secret's value to 8 KiB. That must hold the Base64 form of the
+export, and of the text that `juju show-secret` prints around it.
+"""
 
 
 class ExportError(errors.Error):
@@ -56,6 +62,9 @@ class Export:
         managed_since: see `AccessRecord`.
         released: see `AccessRecord`.
         common_name: the default name of its client certificates.
+        old_ca: the CA of a cluster that it took over, while it trusts that; see `old_ca.export`.
+        sequence: see `Update`. It is 0 from a charm that writes no updates.
+        partial: the records of clients and the old CA did not fit, and are only in the update.
     """
 
     folder: str
@@ -68,16 +77,58 @@ class Export:
     managed_since: float
     released: dict[str, float]
     common_name: str
+    old_ca: dict[str, str] = dataclasses.field(default_factory=dict[str, str], repr=False)
+    sequence: int = 0
+    partial: bool = False
+
+    @property
+    def ca_keys(self) -> dict[str, str]:
+        """The private keys of the client CA, each under a hash that reveals nothing of it."""
+        keys = (text for field, text in self.client_ca.items() if field.endswith("-key"))
+        return {hashlib.sha256(key.encode()).hexdigest(): key for key in sorted(keys)}
 
     @property
     def primary(self) -> Primary:
         """The part that the keeper of a standby needs."""
-        return Primary(self.folder, self.keys, self.interval, self.fingerprint)
+        return Primary(
+            self.folder,
+            self.keys,
+            self.interval,
+            self.fingerprint,
+            self.sequence,
+            self.partial,
+            tuple(self.ca_keys),
+        )
 
     @property
     def fingerprint(self) -> str:
         """A hash that changes with the content, and reveals nothing of it."""
-        return hashlib.sha256(msgspec.json.encode(self, order="sorted")).hexdigest()[:16]
+        # Earlier charm revisions lack these fields, and must arrive at the same hash.
+        later = ("sequence", "partial", *(() if self.old_ca else ("old_ca",)))
+        content = {k: v for k, v in dataclasses.asdict(self).items() if k not in later}
+        return hashlib.sha256(msgspec.json.encode(content, order="sorted")).hexdigest()[:16]
+
+    @property
+    def warnings(self) -> list[str]:
+        """What the operator must do so that all clients work after a promotion."""
+        if not self.old_ca or "ca-key" in self.old_ca:
+            return []
+        return [
+            "the primary lacks the key of the CA that it took over, so the promoted cluster "
+            "cannot sign with it. Give clients the primary's CA bundle, or integrate the standby "
+            "with that CA"
+        ]
+
+    def bounded(self) -> Export:
+        """Return the export without the parts that can grow, if it is longer than `MAX_LENGTH`.
+
+        They are kept while they fit, for a standby whose charm reads no updates.
+        """
+        if len(self.to_text()) <= MAX_LENGTH:
+            return self
+        return dataclasses.replace(
+            self, issued="", revoked="", passwords={}, released={}, old_ca={}, partial=True
+        )
 
     def to_text(self) -> str:
         """Return the export as one word, which survives being copied through YAML or JSON."""
@@ -99,7 +150,7 @@ class Export:
         raise ValueError("its export is incomplete or damaged")
 
 
-def build(node: Node, folder: str) -> Export:
+def build(model: ops.Model, node: Node, folder: str) -> Export:
     """On the leader of a primary, return what an export holds now."""
     peers, record = node.peers, access_record.read_record(node.peers)
     if (authorities := peers.authorities()) is None:
@@ -115,6 +166,7 @@ def build(node: Node, folder: str) -> Export:
         managed_since=record.managed_since,
         released=dict(record.released),
         common_name=deployment.default_common_name(peers),
+        old_ca=old_ca.export(model, node),
     )
 
 
@@ -145,7 +197,7 @@ def adopt(node: Node, export: Export, users: Iterable[str]) -> None:
 
     Args:
         node: this unit.
-        export: the primary's export.
+        export: the primary's export, with its newest update applied.
         users: the etcd users that the primary's charm created. Those that the export does not
             explain belong to its relations or to newer certificates, and must not be deleted.
     """
@@ -154,6 +206,7 @@ def adopt(node: Node, export: Export, users: Iterable[str]) -> None:
         raise PeerError("Juju does not find the secret with the cluster's CAs")
     peer_ca = {k: v for k, v in own.to_secret().items() if k.startswith("peer-")}
     peers.replace_authorities(ClusterCAs.from_secret(peer_ca | export.client_ca))
+    old_ca.inherit(node, export.old_ca)
     peers.record_client_certificates(export.issued)
     operator_clients.add_revoked_serials(node, revocation.parse_revoked_serials(export.revoked))
     if export.passwords:

@@ -9,8 +9,8 @@ from backup import keeper_files
 from backup.standby import follower
 from backup.standby.mirror import Mirror
 from backup.standby.status import Status
-from hook.backups.manager import EXPORT_KEY, Problem
-from hook.standby import export
+from hook.backups.manager import Problem
+from hook.standby import export, publishing
 from machine import files
 
 if TYPE_CHECKING:
@@ -24,13 +24,12 @@ READY, WAITING, BLOCKED = "standby", "standby-waiting", "standby-blocked"
 
 
 def configure(model: ops.Model, node: Node, backups: Backups) -> Problem | None:
-    """Configure a standby's keeper. On a primary, update the fingerprint of the export.
+    """Configure a standby's keeper. On a primary, write the update for its standbys.
 
     Raises:
         OSError: a file cannot be written.
     """
-    if node.peers.is_leader() and node.peers.state().get(EXPORT_KEY):
-        node.peers.set_state(EXPORT_KEY, export.build(node, backups.folder).fingerprint)
+    publishing.write_update(model, node, backups.folder)
     if not node.is_standby:
         _remove_files(node, backups)
         return None
@@ -66,6 +65,6 @@ def describe(found: Status, now: float = 0.0) -> tuple[str, str]:
     now = now or time.time()
     problem = found.problem(now)
     outdated = "the export is out of date. Run export-credentials on the primary"
-    parts = (problem, found.summary(now), outdated if found.export_outdated else "")
+    parts = (problem, found.summary(now), outdated if found.export_outdated else found.key_warning)
     reason = BLOCKED if problem else READY if found.backup and found.proven_at else WAITING
     return reason, f"Standby: {'; '.join(filter(None, parts))}"

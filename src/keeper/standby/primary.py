@@ -64,7 +64,12 @@ class PrimaryLink:
 
     def _exchange(self, config: keeper_files.Config) -> None:
         """Use each remote that responds. The scheduler reports a remote that does not."""
-        notice = Notice(config.export_fingerprint, config.token, config.highest_revision)
+        notice = Notice(
+            config.export_fingerprint,
+            config.token,
+            config.highest_revision,
+            config.export_sequence,
+        )
         known, self._promotion = self._promotion, None
         for remote in filter(None, (config.root(), config.copy_root())):
             documents = Documents(remote, config.folder, config.signing_keys())

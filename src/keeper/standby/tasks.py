@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 import errors
 from backup import keeper_files
 from backup.remote.error_map import RemoteError
+from backup.standby import credentials
 from backup.standby import follower as followers
 from backup.standby import status as statuses
 from backup.standby.follower import Follower
@@ -90,6 +91,8 @@ class StandbyTasks:
         shortfall = survey.shortfall(point) if point else ""
         if point is None and not survey.listing.signed:
             shortfall = f"the folder {primary.folder} has no backup signed by the primary"
+        if primary.lacks_update(notice):
+            shortfall = shortfall or credentials.MISSING_UPDATE
         # Segments can arrive out of order, so one poll is not enough to report a gap.
         before, self._shortfall = self._shortfall, shortfall
         wrote = earlier is not None and survey.last_written > earlier.last_written
@@ -101,7 +104,8 @@ class StandbyTasks:
             primary_seen_at=time.time() if wrote else self.status.primary_seen_at,
             remote_error="",
             shortfall=before and shortfall,
-            export_outdated=notice is not None and notice.export != primary.export,
+            export_outdated=primary.needs_export(notice),
+            key_warning=primary.key_warning(time.time()),
         )
 
     def follow_backups(self) -> float:

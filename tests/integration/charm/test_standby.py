@@ -32,6 +32,17 @@ def gateway(juju: jubilant.Juju) -> str:
     return next((each.gateway for each in machine.network_interfaces.values()), None) or ""
 
 
+def can_connect(cluster: Cluster, tls: TLSFiles) -> bool:
+    try:
+        with Client(cluster.endpoints(), tls, timeout=20) as client:
+            client.put("/connected", "1")
+    except errors.RefusedError as error:
+        return "lacks permission" in str(error)  # The handshake has succeeded.
+    except errors.EtcdError:
+        return False
+    return True
+
+
 class Sites:
     """A primary with authentication and a limited client, and a second model.
 
@@ -52,6 +63,7 @@ class Sites:
         self.home = home
         self.shop = self.certificate("shop", prefix="/shop/")
         self.admin = self.certificate("admin")
+        self.revoked, self.late = self.certificate("revoked"), self.admin
         with Client(self.primary.endpoints(), self.shop) as client:
             self.first_revision = client.put("/shop/kept", "yes")
 
@@ -128,12 +140,17 @@ def test_lag_stays_below_three_intervals(sites: Sites):
     assert max(lags) < 3 * INTERVAL
 
 
-def test_outdated_export_is_reported(sites: Sites):
-    sites.certificate("late")
-    sites.standby.says("standby/0", "the export is out of date")
+def test_standby_needs_no_export_for_new_certificates(sites: Sites):
     sites.follow("Export the credentials", "Keep the export current")
-    units = sites.standby.units
-    eventually(lambda: all("export" not in u.workload_status.message for u in units().values()))
+    assert can_connect(sites.primary, sites.revoked)
+    sites.late = sites.certificate("late")
+    sites.primary.run("revoke-client-certificate", common_name="revoked")
+    eventually(lambda: not can_connect(sites.primary, sites.revoked))
+    preview = sites.standby.run("promote", rehearsal=True).results
+    assert "export" not in preview.get("warning", "")
+    assert (
+        "export-credentials" in sites.primary.run("rotate-ca", domain="client").results["standby"]
+    )
 
 
 def test_rehearsal_leaves_the_primary_alone(sites: Sites):
@@ -167,6 +184,15 @@ def test_promotion_keeps_clients_and_archived_writes(sites: Sites):
     assert "compacted" in standby.shell("standby/1", watch, ok=False)
     assert "not a standby" in standby.refusal("promote", confirm=True)
     eventually(lambda: "/standby/snapshots" in sites.stored_files(), every=5)
+
+
+def test_promotion_keeps_changes_since_the_export(sites: Sites):
+    standby = sites.standby
+    assert can_connect(standby, sites.late) and not can_connect(standby, sites.revoked)
+    standby.run("revoke-client-certificate", common_name="late")
+    eventually(lambda: not can_connect(standby, sites.late))
+    sites.assert_serves_old_client(standby)
+    assert not any(b"PRIVATE KEY" in path.read_bytes() for path in sites.store.rglob("update.bin"))
 
 
 def test_primary_stops_when_it_returns(sites: Sites):

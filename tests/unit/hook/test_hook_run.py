@@ -74,7 +74,7 @@ def node(peers: Any, **changes: Any) -> fake_unit.Unit:
 
 def test_leadership_is_kept_while_remote_is_slow(wait, leader, monkeypatch):
     """Otherwise every hook of the leader would fail until the remote was back."""
-    backups = types.SimpleNamespace(configure_keeper=wait)
+    backups = types.SimpleNamespace(folder="here", configure_keeper=wait)
     monkeypatch.setattr(leader, "build_backups", lambda _: backups)
     assert leader.peers.set_restart_lock(RestartLock("etcd/0", 1))
     assert run.configure_tools(leader, node(leader.peers, ready=True)) is None

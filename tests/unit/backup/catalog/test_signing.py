@@ -60,9 +60,9 @@ def test_new_key_signs_only_after_a_delay():
     assert old.rotated(NOW + 300 * DAY) is old
     both = old.rotated(then := NOW + 366 * DAY)
     assert len(both.keys) == 2 and both.fingerprint != old.fingerprint
-    young = both.sign("manifest", DOCUMENT, then + 60)
+    young = both.sign("manifest", DOCUMENT, then + 30 * DAY)
     assert old.verify("manifest", young), "a unit without the new key must accept it"
-    late = both.sign("manifest", DOCUMENT, then + 2 * DAY)
+    late = both.sign("manifest", DOCUMENT, then + 36 * DAY)
     assert not old.verify("manifest", late) and both.verify("manifest", late)
     assert both.verify("manifest", old.sign("manifest", DOCUMENT, NOW)), (
         "old signatures stay valid"

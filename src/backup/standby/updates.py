@@ -1,0 +1,138 @@
+"""The update: what has changed on a primary since its export, as one encrypted file.
+
+The primary's leader builds the file, its keeper uploads it, and each standby unit keeps the newest
+that it has seen. The file always holds the whole current state, so a standby may miss any number
+of versions. It is encrypted with the primary's first signing key, which is in every export.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import hmac
+import secrets
+import zlib
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from backup.catalog.signing import Keys
+from backup.remote import error_map
+from backup.remote.error_map import RemoteError
+
+if TYPE_CHECKING:
+    import pathlib
+
+    from backup.remote import rclone
+
+FILE = "update.bin"
+_OBJECT = f"standby/{FILE}"
+_HEADER = b"etcd-update-1\n"
+_NONCE_BYTES = 12
+_MAX_BYTES = 16 << 20
+
+
+@dataclasses.dataclass(frozen=True)
+class Update:
+    """The content of the file. Its field names are storage keys.
+
+    Attributes:
+        sequence: rises with each change, so that an old file cannot replace a newer one.
+        export: the fingerprint that an export would have now.
+        keys: the primary's signing keys.
+        interval: the seconds between its uploads to the archive.
+        revoked: its revoked serial numbers; see `tls.revocation`.
+        ca_keys: a hash of each private key of its client CA. A rotation has two keys.
+        clients: everything else, encrypted again; see `hook.standby.merging`.
+    """
+
+    sequence: int
+    export: str
+    keys: Keys = dataclasses.field(repr=False)
+    interval: float
+    revoked: str
+    ca_keys: tuple[str, ...]
+    clients: bytes = dataclasses.field(repr=False)
+
+    def to_bytes(self) -> bytes:
+        """Return the content of the file."""
+        return encrypt(self.keys.keys[-1].value, msgspec.json.encode(self))
+
+
+def parse(data: bytes, keys: Keys) -> Update | None:
+    """Return the update in `data`, or None if it is damaged or from another application."""
+    content = decrypt(keys.keys[-1].value, data) if keys else None
+    try:
+        return msgspec.json.decode(content, type=Update) if content else None
+    except msgspec.DecodeError:
+        return None
+
+
+def read(path: pathlib.Path, keys: Keys) -> Update | None:
+    """Return the update in a local file, or None if the file is missing or invalid."""
+    try:
+        return parse(path.read_bytes(), keys)
+    except OSError:
+        return None
+
+
+def download(folder: rclone.Remote, keys: Keys) -> Update | None:
+    """Return the update in the primary's folder, or None if it is missing or invalid.
+
+    Raises:
+        RemoteError: the remote cannot be read.
+    """
+    try:
+        return parse(folder.get_bytes(_OBJECT), keys)
+    except RemoteError as error:
+        if error.kind not in (error_map.Kind.NOT_FOUND, error_map.Kind.CORRUPT):
+            raise
+    return None
+
+
+def upload(folder: rclone.Remote, update: Update) -> None:
+    """Put an update into the primary's folder, unless that has the same or a newer one.
+
+    It can have a newer one if this unit has lost Juju's leadership, and has run no hook since.
+
+    Raises:
+        RemoteError: the remote cannot be read or written.
+    """
+    if supersedes(update, download(folder, update.keys)):
+        folder.put_bytes(_OBJECT, update.to_bytes())
+
+
+def supersedes(new: Update, old: Update | None) -> bool:
+    """Return whether `new` should replace `old`.
+
+    Different content can have the same number, because Juju does not store the number that a
+    killed hook has used.
+    """
+    if old is None or new.sequence > old.sequence:
+        return True
+    return new.sequence == old.sequence and new.export != old.export
+
+
+def encrypt(secret: str, content: bytes) -> bytes:
+    """Compress `content`, and encrypt it with AES-256-GCM. `secret` must be a random key."""
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+    nonce = secrets.token_bytes(_NONCE_BYTES)
+    return _HEADER + nonce + AESGCM(_derive(secret)).encrypt(nonce, zlib.compress(content), None)
+
+
+def decrypt(secret: str, data: bytes) -> bytes | None:
+    """Reverse `encrypt`. Return None if `data` was changed, or made with another secret."""
+    from cryptography.exceptions import InvalidTag
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+    body = data.removeprefix(_HEADER)
+    try:
+        packed = AESGCM(_derive(secret)).decrypt(body[:_NONCE_BYTES], body[_NONCE_BYTES:], None)
+        return zlib.decompressobj().decompress(packed, _MAX_BYTES)
+    except (InvalidTag, ValueError, zlib.error):
+        return None
+
+
+def _derive(secret: str) -> bytes:
+    """Return a key that is used only for updates. This is HKDF-Extract (RFC 5869)."""
+    return hmac.digest(_HEADER, secret.encode(), "sha256")

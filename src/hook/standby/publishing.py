@@ -1,0 +1,53 @@
+"""On a primary: gives the keeper the update that it uploads for the standbys."""
+
+from __future__ import annotations
+
+import dataclasses
+import time
+from typing import TYPE_CHECKING
+
+from backup import keeper_files
+from backup.standby import updates
+from hook.backups.manager import EXPORT_KEY, SEQUENCE_KEY
+from hook.standby import export, merging
+from machine import files
+
+if TYPE_CHECKING:
+    import ops
+
+    from hook.context.unit import Node
+    from hook.standby.export import Export
+
+
+def record_export(model: ops.Model, node: Node, folder: str) -> Export:
+    """On the leader, return the complete, current export. Give it a new number if it changed."""
+    current, state = export.build(model, node, folder), node.peers.state()
+    sequence = int(state.get(SEQUENCE_KEY, 0))
+    if not sequence or state.get(EXPORT_KEY) != current.fingerprint:
+        # The time also puts the number above any that Juju has lost, such as in its own restore.
+        sequence = max(sequence + 1, int(time.time()))
+        node.peers.set_state(SEQUENCE_KEY, str(sequence))
+        node.peers.set_state(EXPORT_KEY, current.fingerprint)
+    return dataclasses.replace(current, sequence=sequence)
+
+
+def write_update(model: ops.Model, node: Node, folder: str) -> None:
+    """Write the update on the leader of a primary, and remove it on any other unit.
+
+    Raises:
+        OSError: the file cannot be written.
+    """
+    path = keeper_files.STANDBY_UPDATE
+    if not (node.peers.is_leader() and node.peers.state().get(EXPORT_KEY)):
+        path.unlink(missing_ok=True)
+        return
+    current = record_export(model, node, folder)
+    if not current.keys:
+        return  # Juju cannot find their secret now.
+    written = updates.read(path, current.keys)
+    if not written or (written.sequence, written.export) != (
+        current.sequence,
+        current.fingerprint,
+    ):
+        files.ensure_dir(path.parent)
+        files.write(path, merging.to_update(current).to_bytes(), 0o600)

@@ -1,0 +1,165 @@
+"""What changes on a primary after the export reaches its standby through a real remote."""
+
+from __future__ import annotations
+
+import dataclasses
+import shutil
+import time
+
+import archive_site
+import pytest
+
+import errors
+from backup import keeper_files
+from backup.catalog import signing
+from backup.catalog.repository import Catalog
+from backup.catalog.signing import Keys
+from backup.standby import credentials, updates
+from backup.standby import follower as followers
+from backup.standby.documents import Documents, Notice
+from etcd.client.api import Client
+from etcd.server import config as etcd_config
+from etcd.server import temporary
+from hook.standby import export as exports
+from hook.standby import merging, publishing
+from keeper.standby import tasks
+from keeper.standby.publisher import UpdatePublisher
+from support import keeper_config, standby_app
+from tls.ca import CA, Usage
+from tls.pem_files import TLSFiles
+
+pytestmark = pytest.mark.slow
+DAY = 86400.0
+
+
+class Sites:
+    """A primary with a real member, and the keeper of its standby."""
+
+    def __init__(self, site: archive_site.Site) -> None:
+        self.site, self.far = site, site.folder / "far"
+        self.primary = standby_app.Application(site.folder / "near")
+        self.standby = standby_app.Application(self.far, "standby")
+        (site.folder / "keeper.json").write_text(site.config.to_json())
+        shutil.copy(site.folder / "remote.json", self.far)
+        (self.far / "keeper.json").write_text(keeper_config.build(folder=self.far).to_json())
+        self.publisher = UpdatePublisher(site.folder / "keeper.json")
+
+    def give(self, export: exports.Export) -> None:
+        self.export = export
+        (self.far / "standby.json").write_text(followers.PRIMARY.to_json(export.primary))
+
+    def publish(self) -> None:
+        """Do what a hook and the keeper do on the primary's leader."""
+        site, current = self.site, self.primary.current()
+        (site.folder / "keys.json").write_text(current.keys.to_json())
+        site.catalog = Catalog(site.remote, current.folder, keys=current.keys)
+        publishing.write_update(self.primary.model, self.primary.node, current.folder)
+        self.publisher.publish()
+        notice = Notice(current.fingerprint, sequence=current.sequence)
+        Documents(site.remote, current.folder, current.keys).write_notice(notice)
+
+    def follow(self):
+        """Start the standby's keeper, let it catch up, and return its status."""
+        keeper = tasks.StandbyTasks(lambda: None, self.far / "keeper.json", self.far / "status")
+        keeper.follow_archive()
+        keeper.follow_backups()
+        keeper.follow_archive()
+        return keeper.status
+
+    def merged(self) -> exports.Export:
+        """Return what a promotion would adopt without reading the remote."""
+        follower = followers.Follower(self.site.remote, self.export.primary, self.far / "work")
+        return merging.apply(self.export, follower.update)
+
+
+@pytest.fixture
+def sites(tmp_path, authority, local, monkeypatch):
+    monkeypatch.setattr(keeper_files, "STANDBY_UPDATE", tmp_path / "standby-update.bin")
+    site = archive_site.Site(tmp_path, authority, local)
+    site.online.put("/first", "x")
+    yield Sites(site)
+    site.close()
+
+
+def test_standby_follows_a_new_signing_key(sites):
+    first = Keys().rotated(time.time() - 500 * DAY)
+    both = first.rotated(time.time() - 100 * DAY)
+    sites.primary.secrets[signing.SECRET] = {"keys": both.to_json()}
+    sites.give(dataclasses.replace(sites.primary.export(), keys=first, sequence=0))
+    sites.publish()
+    site = sites.site
+    site.start_archiver(site.back_up())
+    site.wait_archived(last := site.online.put("/second", "x"))
+    site.archiving.close()
+    assert not Catalog(site.remote, archive_site.FOLDER, keys=first).read().signed
+    status = sites.follow()
+    assert (status.revision, status.problem(time.time())) == (last, "")
+    assert status.proven_at and not status.export_outdated and not status.key_warning
+
+
+def test_old_update_is_reported_and_undoes_nothing(sites):
+    sites.primary.issue("shop")
+    sites.give(sites.primary.export())
+    sites.publish()
+    sites.site.back_up()
+    (stored,) = (sites.site.folder / "disk").rglob(updates.FILE)
+    old, serial = stored.read_bytes(), sites.primary.revoke("shop")
+    sites.publish()
+    new = stored.read_bytes()
+    stored.write_bytes(old)
+    assert sites.follow().problem(time.time()) == credentials.MISSING_UPDATE
+
+    stored.write_bytes(new[:-1])
+    UpdatePublisher(sites.site.folder / "keeper.json").publish()
+    keeper_files.STANDBY_UPDATE.write_bytes(old)  # as on a former leader
+    sites.publisher.publish()
+    assert sites.follow().problem(time.time()) == ""
+    stored.write_bytes(old)
+    assert sites.follow().problem(time.time()) == ""
+    assert serial in sites.merged().revoked
+
+
+def test_promoted_member_accepts_the_same_clients_as_the_primary(sites, tmp_path):
+    primary, standby, old = sites.primary, sites.standby, CA.create("old")
+    primary.finish_takeover(old)
+    pairs = {"early": primary.issue("early"), "old": old.sign("old", (), Usage.CLIENT)}
+    sites.give(primary.export())
+    pairs["late"] = primary.issue("late")
+    primary.revoke("early")
+    sites.publish()
+    sites.follow()
+    exports.adopt(standby.node, sites.merged(), ())
+    standby.write_certificates()
+
+    folder = standby.node.certificates.path("server").parent
+    server, gateway = (etcd_config.tls_files(name, folder) for name in ("server", "gateway"))
+    tls = dataclasses.replace(server, ca=gateway.ca)
+    config = temporary.make_config("one", sites.far, tls, revoked=folder / "revoked.crl")
+    member = temporary.start(
+        dataclasses.replace(
+            config,
+            initial_cluster=f"one={config.advertise_peer_urls[0]}",
+            initial=etcd_config.InitialClusterState.NEW,
+            token="promoted",
+        )
+    )
+
+    def can_write(name: str) -> bool:
+        """Write as a client that trusts only the old CA."""
+        paths = [tmp_path / f"{name}.{part}" for part in ("ca", "crt", "key")]
+        for path, pem in zip(paths, (old.cert, pairs[name].cert, pairs[name].key), strict=True):
+            path.write_bytes(pem)
+        try:
+            with Client([member.endpoint], TLSFiles(*paths), 10) as client:
+                return bool(client.put("/key", name))
+        except errors.EtcdError:
+            return False
+
+    try:
+        archive_site.wait_until(lambda: can_write("old"))
+        assert can_write("late") and not can_write("early")
+        standby.revoke("late")
+        standby.write_certificates()
+        assert can_write("old") and not can_write("late")
+    finally:
+        member.stop()
