@@ -80,9 +80,7 @@ _TAKEOVER_REPORTED = 86400.0
 
 def read_reason() -> str:
     """Return the machine-readable reason for this unit's Juju status, or "" if it is unknown."""
-    with contextlib.suppress(OSError):
-        return untrusted.printable(REASON.read_text(), 40)
-    return ""
+    return untrusted.printable(files.read_or_empty(REASON), 40)
 
 
 @dataclasses.dataclass(frozen=True)

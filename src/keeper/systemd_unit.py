@@ -46,8 +46,8 @@ def ensure(
     chosen: Settings | None,
     keys: Keys,
     copy: Settings | None = None,
-) -> bool:
-    """Write the keeper's configuration and make sure that it runs. Return whether it changed.
+) -> None:
+    """Write the keeper's configuration and make sure that it runs.
 
     Args:
         charm_dir: the charm's directory.
@@ -61,7 +61,7 @@ def ensure(
     """
     for path in (keeper_files.CONFIG.parent, keeper_files.STATUS.parent):
         files.ensure_dir(path)
-    changed = _write_settings(keeper_files.REMOTE, settings)
+    _write_settings(keeper_files.REMOTE, settings)
     _write_settings(keeper_files.CHOSEN, None if chosen == settings else chosen)
     _write_settings(keeper_files.COPY, copy)
     if keys:
@@ -78,7 +78,7 @@ def ensure(
         if settings
         else "",
     )
-    changed = files.write(keeper_files.CONFIG, config.to_json(), 0o644) or changed
+    files.write(keeper_files.CONFIG, config.to_json(), 0o644)
     text = unit_text(
         charm_dir,
         config.memory,
@@ -91,7 +91,6 @@ def ensure(
     renewed = systemd.ensure_services({UNIT: text})
     if renewed or not systemd.service_active(UNIT):
         systemd.restart_service(UNIT)
-    return renewed or changed
 
 
 def configured_remote() -> Settings | None:
@@ -104,11 +103,12 @@ def configured_copy_remote() -> Settings | None:
     return _read_settings(keeper_files.COPY)
 
 
-def _write_settings(path: pathlib.Path, settings: Settings | None) -> bool:
-    """Write a remote's settings, or remove the file. Return whether new content was written."""
+def _write_settings(path: pathlib.Path, settings: Settings | None) -> None:
+    """Write a remote's settings, or remove the file."""
     if settings is None:
         path.unlink(missing_ok=True)
-    return settings is not None and files.write(path, settings.to_json(), 0o600)
+    else:
+        files.write(path, settings.to_json(), 0o600)
 
 
 def _read_settings(path: pathlib.Path) -> Settings | None:

@@ -430,14 +430,11 @@ def remove_from_memory(name: str) -> None:
         MEMORY.rmdir()
 
 
-def ensure_dir(path: pathlib.Path, mode: int = 0o755) -> bool:
-    """Create a directory and its parents, and set its mode. Return whether anything changed."""
-    changed = not path.is_dir()
+def ensure_dir(path: pathlib.Path, mode: int = 0o755) -> None:
+    """Create a directory and its parents, and set its mode."""
     path.mkdir(mode=mode, parents=True, exist_ok=True)
     if path.stat().st_mode & 0o7777 != mode:
         path.chmod(mode)
-        changed = True
-    return changed
 
 
 def free_bytes(path: pathlib.Path) -> int:
@@ -447,8 +444,7 @@ def free_bytes(path: pathlib.Path) -> int:
     """
     while not path.exists() and path != path.parent:
         path = path.parent
-    details = os.statvfs(path)
-    return details.f_bavail * details.f_frsize
+    return shutil.disk_usage(path).free
 
 
 def space_problem(path: pathlib.Path, size: int) -> str:

@@ -88,10 +88,10 @@ def service_pids(name: str) -> list[int]:
     return []
 
 
-def systemctl(*arguments: str, timeout: float = 30.0) -> None:
+def systemctl(*arguments: str) -> None:
     """Run `systemctl` with these arguments.
 
     Raises:
         errors.ToolError: it failed.
     """
-    processes.check_output(["systemctl", *arguments], timeout)
+    processes.check_output(["systemctl", *arguments])

@@ -79,21 +79,16 @@ def printable(text: str, limit: int = 2000, lines: bool = False) -> str:
     return "".join(c if c.isprintable() or c in kept else "\N{REPLACEMENT CHARACTER}" for c in cut)
 
 
-class _Printable(logging.Filter):
-    """A log filter that drops no record, but replaces terminal control characters."""
-
-    def filter(self, record: logging.LogRecord) -> bool:
-        record.msg, record.args = printable(record.getMessage(), _MAX_LOG_MESSAGE, lines=True), ()
-        return True
-
-
-_PRINTABLE = _Printable()
+def _sanitize_record(record: logging.LogRecord) -> bool:
+    """Replace terminal control characters. As a log filter, this drops no record."""
+    record.msg, record.args = printable(record.getMessage(), _MAX_LOG_MESSAGE, lines=True), ()
+    return True
 
 
 def sanitize_logs() -> None:
     """Keep untrusted text in log messages from controlling the reader's terminal."""
     for handler in logging.getLogger().handlers:
-        handler.addFilter(_PRINTABLE)  # Adding the same filter again has no effect.
+        handler.addFilter(_sanitize_record)  # Adding the same filter again has no effect.
 
 
 def _check_depth(text: str, depth: int) -> None:

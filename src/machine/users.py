@@ -16,8 +16,8 @@ if TYPE_CHECKING:
 _NO_SHELL = "/usr/sbin/nologin"
 
 
-def ensure_user(name: str, home: pathlib.Path) -> bool:
-    """Create a system user with its own group and no shell, and return whether it was missing.
+def ensure_user(name: str, home: pathlib.Path) -> None:
+    """Create a system user with its own group and no shell.
 
     If the user exists with a login shell, the shell is disabled.
     """
@@ -36,5 +36,3 @@ def ensure_user(name: str, home: pathlib.Path) -> bool:
             primary_group=name,
             home_dir=str(home),
         )
-        return True
-    return False

@@ -16,13 +16,11 @@ from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from etcd.changelog import auth, kv_hash, replay, segment
 from etcd.client import responses
+from machine.files import SPACE_MARGIN
 
 if TYPE_CHECKING:
     import pathlib
     from collections.abc import Mapping
-
-
-_MARGIN = 64 << 20  # bytes to leave free on the disk
 
 
 def rebuild(
@@ -154,7 +152,7 @@ def _ttls(headers: list[segment.Header]) -> dict[int, int]:
 
 def _check_space(folder: pathlib.Path, size: int) -> None:
     """Raise an error if the disk has no space for `size` more bytes."""
-    needed, free = _MARGIN + size, shutil.disk_usage(folder).free
+    needed, free = SPACE_MARGIN + size, shutil.disk_usage(folder).free
     if free < needed:
         raise RemoteError(
             error_map.Kind.FULL,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import pathlib
 from typing import TYPE_CHECKING
 
@@ -135,13 +136,9 @@ def _fetch_shared(source: SharedFile, directory: pathlib.Path, tls: TLS | None) 
             error_map.Kind.CONFIG,
             "cannot fetch the snapshot from another unit: this unit has no peer certificate",
         )
-    cert, key, ca = tls
     target = directory / _FILE
     _check_free_space(directory, source.size - _partial_size(target))
-
-    def download() -> None:
-        peer_transfer.fetch(source.url, target, source.size, cert, key, ca)
-
+    download = functools.partial(peer_transfer.fetch, source.url, target, source.size, *tls)
     found = _download_checked(download, target, source.url, source.sha256, source.size)
     return Fetched(target, found.size, found.sha256)
 
@@ -169,10 +166,7 @@ def _fetch_stored(
     stored = directory / manifest.file if manifest.compression else target
     unpacked = manifest.size if manifest.compression else 0
     _check_free_space(directory, manifest.stored_size + unpacked - _partial_size(stored))
-
-    def download() -> None:
-        backups.get(manifest, stored)
-
+    download = functools.partial(backups.get, manifest, stored)
     name = f"backup {source.id}"
     found = _download_checked(download, stored, name, manifest.stored_sha256, manifest.stored_size)
     if manifest.compression:

@@ -70,15 +70,11 @@ class Share:
             *("--cert", str(self.cert), "--key", str(self.key), "--ca", str(self.ca)),
         ]
 
-    def start(self, seconds: float = 3600.0, readers: str = "etcd") -> None:
+    def start(self, seconds: float = 3600.0) -> None:
         """Start the server as a transient systemd service with a dynamic user.
 
         systemd has opened the file when this returns, so the caller may delete it. A running
-        server with the same service name is replaced.
-
-        Args:
-            seconds: the service stops by itself after this time.
-            readers: the group that may read the certificate and its key.
+        server with the same service name is replaced. The service stops by itself after `seconds`.
 
         Raises:
             RemoteError: the service did not start.
@@ -89,7 +85,7 @@ class Share:
             **sandbox.STRICT,
             "Type": "exec",  # systemd-run then waits until the file is open
             "DynamicUser": "yes",
-            "SupplementaryGroups": readers,
+            "SupplementaryGroups": "etcd",  # the group that may read the certificate and its key
             "StandardInput": f"file:{self.file.absolute()}",
             "RuntimeMaxSec": f"{seconds:.0f}",
             "MemoryMax": "128M",

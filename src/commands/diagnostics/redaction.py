@@ -46,19 +46,13 @@ _HOOK_NAME = re.compile(r'(?<= )"([a-z-]+)"(?= hook\b)')  # in the messages of t
 _HEX_DUMP = re.compile(r"(?<=\(hex\))[0-9a-f]+")  # bbolt's damage reports print keys in hex
 
 
-class Redactor:
-    """Cleans the text of a report, so that none of `secrets` appears anywhere."""
-
-    def __init__(self, secrets: Iterable[str]) -> None:
-        usable = {each for each in secrets if len(each) >= _MIN_SECRET}
-        self._secrets = sorted(usable, key=len, reverse=True)
-
-    def remove_secrets(self, text: str) -> str:
-        """Return text without the known secrets, private keys, and credentials in URLs."""
-        for secret in self._secrets:
-            text = text.replace(secret, REDACTED)
-        text = _URL_PASSWORD.sub(REDACTED, _PRIVATE_KEY.sub(REDACTED, text))
-        return _URL_QUERY.sub(rf"\1{REDACTED}", text)
+def remove_secrets(text: str, secrets: Iterable[str]) -> str:
+    """Return text without `secrets`, private keys, and credentials in URLs."""
+    usable = {each for each in secrets if len(each) >= _MIN_SECRET}
+    for secret in sorted(usable, key=len, reverse=True):
+        text = text.replace(secret, REDACTED)
+    text = _URL_PASSWORD.sub(REDACTED, _PRIVATE_KEY.sub(REDACTED, text))
+    return _URL_QUERY.sub(rf"\1{REDACTED}", text)
 
 
 def clean_message(text: str) -> str:

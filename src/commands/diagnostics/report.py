@@ -116,10 +116,10 @@ def _pack(folder: str, contents: dict[str, str]) -> bytes:
 
     Every file passes through this function, so removing secrets here cannot miss a file.
     """
-    redactor, buffer = redaction.Redactor(redaction.read_secrets()), io.BytesIO()
+    secrets, buffer = list(redaction.read_secrets()), io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w:gz", compresslevel=6) as tarball:
         for name, text in contents.items():
-            data = f"{redactor.remove_secrets(text).strip()}\n".encode(errors="replace")
+            data = f"{redaction.remove_secrets(text, secrets).strip()}\n".encode(errors="replace")
             entry = tarfile.TarInfo(f"{folder}/{name}")
             entry.size, entry.mtime = len(data), int(time.time())
             tarball.addfile(entry, io.BytesIO(data))

@@ -18,6 +18,7 @@ from etcd.client import metrics
 from etcd.client.api import Client
 from etcd.faults import stall
 from etcd.offline import snapshot
+from machine.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Mapping, Sequence
@@ -132,10 +133,8 @@ def cluster_lock(client: Client, wait: float = 0.0) -> Generator[bool]:
     Raises:
         errors.EtcdError: etcd did not respond.
     """
-    until = time.monotonic() + wait
     try:
-        while not (acquired := _try_lock(client)) and time.monotonic() < until:
-            time.sleep(1.0)
+        acquired = wait_until(lambda: _try_lock(client), wait, interval=1.0)
     except (errors.NoSpaceError, errors.CorruptError):
         acquired = False
     expires = time.monotonic() + _LOCK_TTL

@@ -21,7 +21,6 @@ if TYPE_CHECKING:
 
 METADATA_FILE = "kept.json"
 """The file that records when and why the data was moved aside."""
-_SPARE = 64 << 20  # bytes that a copy leaves free, because etcd may use the same disk
 
 
 @dataclasses.dataclass(frozen=True)
@@ -65,14 +64,15 @@ def copy(source: pathlib.Path, directory_fd: int, owner: str | None) -> None:
     name, part = source.name, f"{source.name}.part"
     if (found := ownership.lstat(name, directory_fd)) and ownership.is_own_directory(found):
         return  # an earlier hook made the copy but died before it removed the original
-    files.remove(files.descriptor_path(directory_fd) / part)
-    if files.free_bytes(files.descriptor_path(directory_fd)) < files.used_bytes(source) + _SPARE:
+    directory = files.descriptor_path(directory_fd)
+    files.remove(directory / part)
+    if files.space_problem(directory, files.used_bytes(source)):
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), name)
     try:
         files.copy_tree(source, part, target_fd=directory_fd)
     except (OSError, errors.DataError):
         # Delete the partial copy to free its space, because etcd may use the same disk.
-        files.remove(files.descriptor_path(directory_fd) / part)
+        files.remove(directory / part)
         raise
     with files.open_directory(part, directory_fd) as made:
         files.chown_tree(inspection.ETCD_DIR, owner, made)

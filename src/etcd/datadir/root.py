@@ -163,8 +163,7 @@ class DataRoot:
         Raises:
             OSError: there is no current data, or the fence file cannot be created.
         """
-        folder = os.open(self.current, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
-        try:
+        with files.open_directory(self.current) as folder:
             with os.fdopen(
                 os.open(data_stamp.STAMP_FILE, os.O_RDONLY | os.O_NOFOLLOW, dir_fd=folder)
             ) as file:
@@ -179,8 +178,6 @@ class DataRoot:
             os.close(marker)
             os.fsync(folder)
             return True
-        finally:
-            os.close(folder)
 
     def read_fence(self) -> Fence | None:
         """Return why etcd is barred from starting on the current data, or None if it is not."""

@@ -364,10 +364,9 @@ def check_free_space(folder: pathlib.Path, needed: int) -> None:
         errors.TargetError: the folder cannot be used, or has less than `needed` bytes free.
     """
     try:
-        details = os.statvfs(folder)
+        free = shutil.disk_usage(folder).free
     except OSError as error:
         raise errors.TargetError(f"{folder} cannot be used: {error.strerror}") from error
-    free = details.f_bavail * details.f_frsize
     if free < needed:
         raise errors.TargetError(
             f"{folder} has {free // 2**20} MiB free, but {needed // 2**20 + 1} MiB are needed"

@@ -22,14 +22,13 @@ from machine import waiting
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    Connect = Callable[[], contextlib.AbstractContextManager[Client]]
+
 
 _ENABLE, _CANCEL = 1, 2  # DowngradeRequest.DowngradeAction
 _WRITER_DELAY = 0.5  # seconds before a writer starts, and before it reconnects after an error
 _WRITERS = 8
 """The number of concurrent writers. etcd flushes concurrent writes to disk together."""
-
-if TYPE_CHECKING:
-    Connect = Callable[[], contextlib.AbstractContextManager[Client]]
 
 
 def downgrade_storage(connect: Connect, version: str, wait: float) -> bool:

@@ -128,9 +128,7 @@ def _await_install(enough: Callable[[], bool]) -> None:
 
 
 def _fetched() -> bool:
-    with contextlib.suppress(OSError):
-        return bool(_BEGUN.read_text())
-    return False
+    return bool(files.read_or_empty(_BEGUN))
 
 
 def install_problem() -> str:

@@ -356,15 +356,14 @@ def _working_directory() -> Generator[pathlib.Path]:
         errors.InstallError: writing failed, for example on a full disk.
     """
     parent = service.INSTALLED.parent
-    working: pathlib.Path | None = None
     try:
         parent.mkdir(parents=True, exist_ok=True)
         working = pathlib.Path(tempfile.mkdtemp(dir=parent, prefix=_PARTIAL_PREFIX))
-        yield working
+        try:
+            yield working
+        finally:
+            shutil.rmtree(working, ignore_errors=True)
     except OSError as error:
         raise errors.InstallError(
             f"Cannot install etcd in {parent}: {error.strerror}. Nothing was changed"
         ) from error
-    finally:
-        if working is not None:
-            shutil.rmtree(working, ignore_errors=True)

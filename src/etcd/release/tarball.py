@@ -8,6 +8,7 @@ from __future__ import annotations
 import gzip
 import hashlib
 import io
+import os
 import pathlib
 import re
 import subprocess
@@ -65,7 +66,7 @@ def unpack(tarball: pathlib.Path, folder: pathlib.Path) -> None:
     sums: dict[str, str] | None = None
     try:
         with tarball.open("rb", buffering=0) as file:
-            compressed = _is_gzip(file)
+            compressed = os.pread(file.fileno(), 2, 0) == b"\x1f\x8b"  # gzip's signature
             raw = cast("io.RawIOBase", gzip.GzipFile(fileobj=file)) if compressed else file
             with (
                 _Bounded(raw) as content,
@@ -194,12 +195,6 @@ class _Bounded(io.BufferedReader):
         if target > _LARGEST_ARCHIVE:
             raise ValueError("the archive is too large for an etcd release")
         return super().seek(target, whence)
-
-
-def _is_gzip(file: io.FileIO) -> bool:
-    compressed = file.read(2) == b"\x1f\x8b"
-    file.seek(0)
-    return compressed
 
 
 def _write(program: IO[bytes], size: int, path: pathlib.Path) -> str:

@@ -254,19 +254,14 @@ def max_request() -> int:
 
 
 def _integer_option(name: str) -> int:
-    with contextlib.suppress(OSError):
-        found = re.search(rf"^{name}: ([0-9]+)$", CONFIG.read_text(), re.MULTILINE)
-        return int(found[1]) if found else 0
-    return 0
+    found = re.search(rf"^{name}: ([0-9]+)$", files.read_or_empty(CONFIG), re.MULTILINE)
+    return int(found[1]) if found else 0
 
 
 def auto_compaction() -> tuple[str, str]:
     """Return the configured `auto-compaction-mode` and `auto-compaction-retention`."""
-    found: dict[str, str] = {}
-    with contextlib.suppress(OSError):
-        found = dict(
-            re.findall(r'^auto-compaction-(\w+): "(.+)"$', CONFIG.read_text(), re.MULTILINE)
-        )
+    text = files.read_or_empty(CONFIG)
+    found = dict(re.findall(r'^auto-compaction-(\w+): "(.+)"$', text, re.MULTILINE))
     return found.get("mode", "periodic"), found.get("retention", "0")
 
 

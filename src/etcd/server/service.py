@@ -121,10 +121,9 @@ def environment() -> dict[str, str]:
 
 def configured_data_root() -> pathlib.Path | None:
     """Return the data root named in the systemd unit, or None if the charm has written no unit."""
-    with contextlib.suppress(OSError):
-        for line in UNIT_FILE.read_text().splitlines():
-            if line.startswith("ReadWritePaths="):
-                return pathlib.Path(line.partition("=")[2])
+    for line in files.read_or_empty(UNIT_FILE).splitlines():
+        if line.startswith("ReadWritePaths="):
+            return pathlib.Path(line.partition("=")[2])
     return None
 
 
@@ -300,8 +299,7 @@ def _fingerprint() -> str:
     digest = hashlib.sha256()
     closed = blocks_clients() and not hold.was_used()
     config = etcd_config.CLOSED_CONFIG if closed else etcd_config.CONFIG
-    with contextlib.suppress(OSError):
-        digest.update(etcd_config.strip_startup_options(config.read_text()).encode())
+    digest.update(etcd_config.strip_startup_options(files.read_or_empty(config)).encode())
     for path in _trusted_ca_files():
         with contextlib.suppress(OSError):
             digest.update(path.read_bytes())

@@ -170,20 +170,19 @@ def admin_tls() -> pem_files.TLSFiles:
     return etcd_config.tls_files(etcd_config.CLOSED_TLS if service.blocks_clients() else "client")
 
 
-def ensure(charm_dir: pathlib.Path, place: AdminConfig) -> bool:
-    """Install the command and its configuration. Return whether anything changed."""
+def ensure(charm_dir: pathlib.Path, place: AdminConfig) -> None:
+    """Install the command and its configuration."""
     env, clean, *command = processes.charm_python(charm_dir, "commands.etcd_admin")
     # Pass on SUDO_USER, so that `etcd-admin` can record who pinned a backup.
     sudo_user = '${SUDO_USER:+"SUDO_USER=$SUDO_USER"}'
     text = f'#!/bin/sh\numask 077\nexec {env} {clean} {sudo_user} {shlex.join(command)} "$@"\n'
     files.ensure_dir(CONFIG_FILE.parent)
-    changed = files.write(COMMAND, text, mode=0o755)
+    files.write(COMMAND, text, mode=0o755)
     with contextlib.suppress(FileExistsError):  # It is our link, or another program's file.
         COMMAND.with_name(ALIAS.name).symlink_to(COMMAND.name)
-        changed = True
     if place.endpoints:
-        changed = files.write(ETCDCTL_ENV, etcdctl_env(place.endpoints[0]), mode=0o644) or changed
-    return files.write(CONFIG_FILE, place.to_json(), mode=0o644) or changed
+        files.write(ETCDCTL_ENV, etcdctl_env(place.endpoints[0]), mode=0o644)
+    files.write(CONFIG_FILE, place.to_json(), mode=0o644)
 
 
 def etcdctl_env(endpoint: str) -> str:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import itertools
 import logging
 import os
 import pathlib
@@ -167,7 +168,8 @@ def _existing_etcd_message(me: Owner, found: Owner | None, existing: tuple[str, 
         *(path for path in existing if path.startswith("/")),
         *([str(STATE_DIR)] if found else []),
     ]
-    aside = _unused_path(ASIDE)
+    numbered = (ASIDE.with_name(f"{ASIDE.name}-{number}") for number in itertools.count(2))
+    aside = next(path for path in itertools.chain([ASIDE], numbered) if not os.path.lexists(path))
     steps = [f"systemctl disable --now {service.UNIT}"] if service.UNIT in existing else []
     if paths:
         steps += [f"mkdir -m 700 {aside}", f"mv {' '.join(paths)} {aside}/"]
@@ -206,16 +208,6 @@ def _files(
         folders.sort()
         links = (name for name in folders if os.path.islink(os.path.join(where, name)))
         yield from (pathlib.Path(where, name) for name in sorted([*names, *links]))
-
-
-def _unused_path(path: pathlib.Path) -> pathlib.Path:
-    """Return the path, with a number appended if it already exists."""
-    number = 1
-    found = path
-    while os.path.lexists(found):
-        number += 1
-        found = path.with_name(f"{path.name}-{number}")
-    return found
 
 
 def _clear_state() -> None:

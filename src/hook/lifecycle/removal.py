@@ -111,8 +111,8 @@ def cleanup_commands() -> Iterator[list[str]]:
     yield ["sh", "-c", "; ".join(map(shlex.join, last))]
 
 
-def ensure_services(home: pathlib.Path, unit: str) -> bool:
-    """Install the units that clean up after a forced removal. Return whether they changed.
+def ensure_services(home: pathlib.Path, unit: str) -> None:
+    """Install the units that clean up after a forced removal.
 
     Args:
         home: the unit's directory under Juju's agents directory.
@@ -120,9 +120,8 @@ def ensure_services(home: pathlib.Path, unit: str) -> bool:
     """
     watch = systemd_unit.ORPHANED_PATH_UNIT
     units = {systemd_unit.ORPHANED_UNIT: unit_text(home, unit), watch: path_text(home)}
-    if changed := systemd.ensure_services(units):
+    if systemd.ensure_services(units):
         systemd.restart_service(watch)
-    return changed
 
 
 def path_text(home: pathlib.Path) -> str:

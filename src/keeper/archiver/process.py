@@ -152,14 +152,14 @@ class Archiver:
             if self._stopping.wait(wait):
                 return
 
-    def drain(self, seconds: float = _DRAIN) -> None:
+    def drain(self) -> None:
         """Stop archiving, and wait until all changes up to now are on the remote.
 
         Call this from another thread than `run`. Segments that are not uploaded in time stay in
         the spool, from where the keeper uploads them.
         """
         self._stopping.set()
-        deadline = time.monotonic() + seconds
+        deadline = time.monotonic() + _DRAIN
         while time.monotonic() < deadline:
             if not self._unwritten and (self._spool.idle or self._spool.error):
                 return

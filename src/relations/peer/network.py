@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import ipaddress
 import socket
 import urllib.parse
 from typing import TYPE_CHECKING
@@ -13,6 +12,7 @@ import ops
 
 from cluster.model.view import Unit
 from relations.peer.schema import PeerError
+from values.addresses import is_ip
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -40,20 +40,12 @@ class Addresses:
     client_sans: tuple[str, ...]
 
 
-def _is_address(host: str) -> bool:
-    """Return whether `host` is an IP address. etcd cannot listen on a host name."""
-    try:
-        return bool(ipaddress.ip_address(host))
-    except ValueError:
-        return False
-
-
 def source_address(host: str) -> str | None:
     """Return the local address that connections to `host` would use, without sending anything.
 
     Return None if there is no route, or if `host` is not an IP address.
     """
-    if not _is_address(host):
+    if not is_ip(host):
         return None
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     with contextlib.suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
@@ -107,7 +99,7 @@ def _binding(model: ops.Model, endpoint: str, published: str | None) -> tuple[st
     if not ingress and not bound:
         raise PeerError(f"Juju has no address for this unit on endpoint {endpoint} yet")
     advertised = (ingress or bound)[0]
-    own = [each for each in bound or ingress if _is_address(each)]
+    own = [each for each in bound or ingress if is_ip(each)]  # etcd cannot listen on a name.
     if not own:
         raise PeerError(
             f"Juju reports {advertised} for endpoint {endpoint}, but no local IP address for "

@@ -105,10 +105,9 @@ def decode_generation(text: str) -> Generation:
     """
     raw = untrusted.json_object(text)
     record = _GENERATION.read(raw)
+    fields = _read_detail(raw)
     try:
-        detail = detail_from_json(record.source, _read_detail(raw))
-    except InputError:
-        raise
+        detail = detail_from_json(record.source, fields)
     except ValueError as error:
         raise InputError(f"field {error} is invalid") from error
     return dataclasses.replace(record, detail=detail)
@@ -127,7 +126,7 @@ def _read_detail(raw: Mapping[str, object]) -> dict[str, str]:
         fields["reason"] = untrusted.printable(fields["reason"], 4096)
     for name, value in fields.items():
         if not value.isprintable() or (name == "unit" and not _UNIT_PATTERN.fullmatch(value)):
-            raise ValueError(name)
+            raise InputError(f"field {name} is invalid")
     return fields
 
 

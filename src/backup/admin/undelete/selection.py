@@ -113,17 +113,13 @@ class Selection:
     def is_transient(self, key: bytes) -> bool:
         """Return whether a key is skipped by default because it is short-lived.
 
-        This applies to Kubernetes events and leader-election leases, unless the operator asked for
-        them explicitly.
+        This applies to Kubernetes events and leader-election leases, unless the operator named
+        them in `prefix` or `include`.
         """
         return key.startswith(self._transient_prefixes)
 
     @functools.cached_property
     def _transient_prefixes(self) -> tuple[bytes, ...]:
-        """The prefixes of short-lived keys, such as events and leases, which are skipped.
-
-        A resource is not skipped if the operator named it in `prefix` or `include`.
-        """
         named = {
             part for text in (self.prefix, *self.include) for part in re.split(rb"[/*]", text)
         }

@@ -583,8 +583,9 @@ def test_mounts_and_free_space_are_read(tmp_path, monkeypatch):
     files._MOUNTS.write_text(f"57 28 8:1 /srv {tmp_path} rw,relatime - ext4 /dev/sda1 rw\n")
     assert files.is_mount(tmp_path)
     assert files.free_bytes(tmp_path / "not" / "there") > 0
-    assert files.ensure_dir(tmp_path / "a" / "b", 0o750)
-    assert not files.ensure_dir(tmp_path / "a" / "b", 0o750)
+    for mode in (0o750, 0o750, 0o700):
+        files.ensure_dir(tmp_path / "a" / "b", mode)
+        assert (tmp_path / "a" / "b").stat().st_mode & 0o7777 == mode
 
 
 def test_import_works_on_other_platforms():
