@@ -118,8 +118,6 @@ class Config:
         tls_min_version: for the metrics server, `TLS1.2` or `TLS1.3`.
         keys: path of the application's signing keys, or "" if there are none.
         application: the Juju application's name; "" if an earlier charm revision wrote the file.
-        model: the model's name.
-        model_uuid: the model's UUID.
         restored_from: if this cluster was bootstrapped from a backup, the hexadecimal ID of the
             cluster that the backup was taken from.
         owner_wrote_at: see `Claimant`.

@@ -249,10 +249,8 @@ class Retention:
     def select_expired(self, points: Iterable[Point], now: float) -> frozenset[str]:
         """Return the IDs to delete. The newest backup and the newest verified backup always stay.
 
-        Args:
-            points: all backups in the folder, newest first. The caller orders them without
-                relying on their times, which a wrong clock may have set.
-            now: the current time.
+        `points` are all backups in the folder, newest first. The caller orders them without
+        relying on their times, which a wrong clock may have set.
         """
         newest_first = tuple(points)
         keep: set[str] = set()

@@ -140,11 +140,8 @@ def diff_archives(
 
     A segment that the primary remote has lost stays on the secondary until it expires.
 
-    Args:
-        primary: the segments on the primary remote.
-        copy: the segments on the secondary remote.
-        copied: the backups on the secondary remote.
-        since: keep every recovery point after this time, in seconds since the epoch.
+    `copy` and `copied` are the segments and the backups on the secondary remote. Every recovery
+    point after the Unix time `since` is kept.
     """
     both = dict.fromkeys((*primary, *copy))
     needed, old = RecoveryPoints(copied, tuple(both)).plan_pruning(since)

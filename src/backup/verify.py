@@ -95,13 +95,9 @@ def verify_snapshot(
 ) -> Verification:
     """Restore a snapshot into a temporary etcd on loopback, and check its contents.
 
-    Args:
-        path: the uncompressed snapshot.
-        directory: a work directory, which is created and removed. Its disk needs room for two
-            copies of the snapshot.
-        manifest: the snapshot's manifest, or None.
-        cluster: returns the cluster's hash at a revision. None skips the comparison.
-        limits: by default, derived from the snapshot's size.
+    The snapshot must be uncompressed. `directory` is created and removed, and its disk needs room
+    for two copies of the snapshot. `cluster` returns the cluster's hash at a revision; None skips
+    the comparison. By default, `limits` are derived from the snapshot's size.
 
     Raises:
         VerificationError: the snapshot cannot be restored, or holds the wrong data.
@@ -206,10 +202,7 @@ class _LimitMonitor:
         self._polled_at = 0.0
 
     def check(self, *, force: bool = False) -> int:
-        """Return the peak bytes allocated so far. Memory is polled at most once a second.
-
-        Args:
-            force: poll now, even if the last poll was recent.
+        """Return the peak bytes allocated so far. Without `force`, poll at most once a second.
 
         Raises:
             InconclusiveError: a limit was exceeded.

@@ -58,12 +58,8 @@ class Exporter:
     ) -> None:
         """Create the exporter. It starts to listen in `apply_config`.
 
-        Args:
-            config: the keeper's configuration file.
-            status: the keeper's status file.
-            tls: the certificate and key to serve with. Defaults to etcd's server certificate.
-            sight: returns which members respond to this unit.
-            remote: serve other machines instead of loopback.
+        `tls` defaults to etcd's server certificate. `sight` returns which members respond to this
+        unit. With `remote`, serve other machines instead of loopback.
         """
         self._config = config
         self._status = status

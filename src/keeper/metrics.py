@@ -37,7 +37,6 @@ class EtcdMetrics:
     Attributes:
         text: etcd's own metrics page, unchanged.
         members: the number of voters and learners, or None if that request failed.
-        learners: the number of learners.
         alarms: the number of active alarms of each kind, or None if that request failed.
     """
 

@@ -361,11 +361,8 @@ def copy_tree(
 ) -> None:
     """Copy a directory tree. Only the current user can access the copy.
 
-    Args:
-        source: the directory to copy.
-        target: the directory to create. It must not exist.
-        source_fd: the open directory to which `source` is relative.
-        target_fd: the open directory to which `target` is relative.
+    `target` must not exist. Each path is relative to its open directory, `source_fd` or
+    `target_fd`.
 
     Raises:
         errors.DataError: the tree contains a symlink, a hard link or a special file.

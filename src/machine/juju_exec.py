@@ -123,11 +123,8 @@ def run_hook(
 ) -> str:
     """Run the charm's `update-status` hook and return its output. Never call this from a hook.
 
-    Args:
-        unit: this unit's name, such as `etcd/0`.
-        charm_dir: the directory of the charm's `dispatch` script.
-        environment: extra variables for the hook. They must not contain secrets.
-        timeout: seconds, including the wait for other hooks.
+    `environment` has extra variables for the hook, which must not contain secrets. `timeout` is in
+    seconds, and includes the wait for other hooks.
 
     Raises:
         errors.ToolError: the hook could not run, failed, or timed out. After a timeout, Juju may

@@ -89,9 +89,5 @@ def service_pids(name: str) -> list[int]:
 
 
 def systemctl(*arguments: str) -> None:
-    """Run `systemctl` with these arguments.
-
-    Raises:
-        errors.ToolError: it failed.
-    """
+    """Run `systemctl`, and raise `errors.ToolError` if it fails."""
     processes.check_output(["systemctl", *arguments])

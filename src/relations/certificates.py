@@ -124,10 +124,8 @@ class Certificates:
 
         The CA issues a new certificate when the set of `sans` changes.
 
-        Args:
-            common_name: the certificate's CN, as made by the function `common_name`.
-            sans: IP addresses and host names.
-            request: a signing request for the same names, for the newer protocol.
+        `common_name` comes from the function of that name. `request` is a signing request for the
+        same names, for the newer protocol.
         """
         relation = self._relation
         if relation is None:

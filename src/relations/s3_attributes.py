@@ -33,8 +33,6 @@ class Attributes:
 
     Attributes:
         encryption: the server-side encryption.
-        kms_key: the KMS key for that encryption.
-        storage_class: the storage class of new objects.
         acl: the canned ACL of new objects.
         upload_headers: other headers that rclone can send, as pairs of name and value.
         warnings: a message for each attribute that is not applied.

@@ -26,7 +26,6 @@ class Option:
     """One option in `config.yaml`.
 
     Attributes:
-        name: the option's name.
         default: its default, or None if it is unset by default.
         parse: turns the option's value into the field's value, or raises InvalidValueError.
         normalize: validates a text, given the other options, and returns its canonical spelling.

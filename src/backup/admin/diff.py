@@ -35,10 +35,7 @@ if TYPE_CHECKING:
 class Difference(NamedTuple):
     """A key that was added, changed or deleted.
 
-    Attributes:
-        key: the key.
-        then: its earlier entry, or None if it did not exist.
-        now: its current entry, or None if it does not exist.
+    `then` or `now` is None if the key did not exist at that time.
     """
 
     key: bytes
@@ -151,11 +148,8 @@ def differences(
 def summarise(found: Iterable[Difference], count: int, path: str = "") -> DiffSummary:
     """Count the keys that were added, changed or deleted, and optionally list them in a file.
 
-    Args:
-        found: the differences.
-        count: how many of the first differences to include in the returned summary.
-        path: the path of a new file that lists the differences, or "" to write no file. Each line
-            is a JSON object with the key and the values in base64, as etcdctl prints them.
+    The summary includes the first `count` differences. Unless `path` is "", it names a new file.
+    Each line of it is a JSON object with the key and the values in base64, as etcdctl prints them.
 
     Raises:
         BackupError: the file already exists or cannot be written.

@@ -233,10 +233,7 @@ class Operations:
     def pin(self, wanted: str, label: str, by: str) -> tuple[Manifest, pins.Pin]:
         """Keep a backup until it is unpinned, regardless of `backup-retention`.
 
-        Args:
-            wanted: the backup's ID, or another way to name it that `select` accepts.
-            label: the operator's reason.
-            by: the unit and the user who pin it.
+        `wanted` is as for `select`. `label` and `by` are as in `pins.Pin`.
 
         Raises:
             BackupError: there is no such backup, or the label is invalid.

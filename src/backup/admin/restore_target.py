@@ -67,11 +67,8 @@ def choose(
 ) -> RestoreTarget:
     """Return the restore target for a revision or a time.
 
-    Args:
-        backups: the cluster's backups.
-        revision: the revision, or 0 if a time is given.
-        time_text: the time as the operator typed it, or "" if a revision is given.
-        cluster_name: another cluster's folder, or "" for this cluster's.
+    Either `revision` is 0, or `time_text`, the time as the operator typed it, is "".
+    `cluster_name` is another cluster's folder, or "" for this cluster's.
 
     Raises:
         BackupError: that point cannot be restored. The message says which points can.

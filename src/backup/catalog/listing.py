@@ -55,7 +55,6 @@ class Listing:
             are listed.
         unreadable: IDs of backups that may exist, but whose manifests cannot be read.
         heartbeat: the owner's last heartbeat.
-        listed_at: when the folder was listed.
     """
 
     manifests: tuple[Manifest, ...]

@@ -182,12 +182,9 @@ class Catalog:
     ) -> Manifest:
         """Record in a backup's manifest that it was verified, and return the new manifest.
 
-        Args:
-            manifest: the backup.
-            at: the time of the verification, in seconds since the epoch.
-            keys: the number of live keys found in it.
-            hashed: HashKV at its revision, and the compact revision of that hash.
-            sign: as for `write_manifest`.
+        `at` is a Unix time, and `keys` the number of live keys found. `hashed` is the HashKV at
+        the backup's revision, and the compact revision of that hash. For `sign`, see
+        `write_manifest`.
         """
         verified = dataclasses.replace(
             manifest,

@@ -30,8 +30,6 @@ class Claimant:
 
     Attributes:
         application: its Juju name. If this is "" (unknown), ownership is not checked or recorded.
-        model: the model's name.
-        model_uuid: the model's UUID.
         token: the `--initial-cluster-token` of the application's cluster.
         continues: if the application was bootstrapped from a backup, the hexadecimal ID of the
             cluster that the backup was taken from. Otherwise "".

@@ -71,12 +71,8 @@ class RebuildPlan:
 class Window:
     """A range of revisions of one cluster ID that can all be restored.
 
-    Attributes:
-        cluster_id: etcd's cluster ID, which changes with every restore.
-        first: the first revision.
-        last: the last revision.
-        began: the earliest known Unix time in the range.
-        ended: the latest known Unix time in the range.
+    The cluster ID changes with every restore. `began` and `ended` are the earliest and the latest
+    known Unix time in the range.
     """
 
     cluster_id: int

@@ -131,11 +131,7 @@ class Uploader:
         self._next_start = -math.inf
 
     def put(self, local: pathlib.Path, name: str) -> None:
-        """Upload a file, like `Remote.put`.
-
-        Raises:
-            RemoteError: the upload failed.
-        """
+        """Upload a file, like `Remote.put`."""
         if self._daemon and self._daemon.folder == local.parent:
             if self._daemon.upload(local.name, name):
                 return

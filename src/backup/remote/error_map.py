@@ -43,7 +43,6 @@ class RemoteError(errors.Error):
     """An operation on a remote failed. `str()` gives the message for the operator.
 
     Attributes:
-        kind: the cause.
         folder_absent: rclone reported that the folder does not exist. Only then may a failed
             listing be treated as empty. `Kind.NOT_FOUND` is not enough: it is also derived from
             the text of an error, which may be about any file.

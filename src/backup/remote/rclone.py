@@ -61,7 +61,11 @@ _MAX_BY_NAME = 1000  # up to this many objects are requested by name, without li
 
 
 class Remote(Process):
-    """A folder on a remote."""
+    """A folder on a remote.
+
+    A method raises `RemoteError` if its request fails, unless it says otherwise. The name of an
+    object is relative to this folder.
+    """
 
     def with_rate_limit(self, rate: float) -> Remote:
         """Return a `Remote` for the same folder, limited to `rate` bytes per second.
@@ -146,13 +150,8 @@ class Remote(Process):
         If an attempt succeeds but its response is lost, a store with object lock rejects the
         retry. That rejection counts as success if the stored object has the right size.
 
-        Args:
-            local: the file. It is made world-readable, so its directory must be private.
-            name: the object's name, relative to this folder. Never reuse it for other content.
-            progress: called as the upload proceeds.
-
-        Raises:
-            RemoteError: the upload failed.
+        `local` is made world-readable, so its directory must be private. Never reuse `name` for
+        other content.
         """
         total, sent = local.stat().st_size, 0
 
@@ -186,14 +185,8 @@ class Remote(Process):
         A `.part` file from an earlier call is resumed too. The caller must check the content: the
         object may be damaged, or the `.part` file may belong to another object.
 
-        Args:
-            name: the object's name, relative to this folder.
-            local: the destination. It appears only when complete. It is not synced to disk.
-            size: the expected size in bytes, or None if it is unknown.
-            largest: the maximum size in bytes if `size` is None, or None for no limit.
-
-        Raises:
-            RemoteError: the download failed.
+        `local` appears only when it is complete, and is not synced to disk. `size` is the expected
+        size in bytes. If that is unknown, `largest` is the maximum size, or None for no limit.
         """
         limit = largest if size is None else size
         part = local.with_name(local.name + ".part")
@@ -260,11 +253,7 @@ class Remote(Process):
         download(self._select(name))
 
     def put_bytes(self, name: str, data: bytes) -> None:
-        """Upload a small object.
-
-        Raises:
-            RemoteError: the upload failed.
-        """
+        """Upload a small object."""
         # Do not use `rcat`: it omits the Content-MD5 header that buckets with object lock require.
         with self._upload_name(name) as upload_name:
             self._run([*_UPLOAD, remote_process.fd_path(0), self._path(upload_name)], data=data)
@@ -309,9 +298,6 @@ class Remote(Process):
         """Return all objects below a folder, sorted by name. An absent folder is empty.
 
         To learn whether a single object exists, use `find`.
-
-        Raises:
-            RemoteError: the listing failed.
         """
         return self._list(["--recursive", self._path(prefix)])
 
@@ -426,9 +412,6 @@ class Remote(Process):
             local: the destination. It is made world-writable, so its parent must be private. Files
                 whose objects were deleted from the remote are not removed.
             largest: objects of more bytes than this are skipped, whatever size the listing shows.
-
-        Raises:
-            RemoteError: the remote cannot be read.
         """
         oversized: list[str] = []
         while len(oversized) < _MAX_OVERSIZED:
@@ -457,9 +440,6 @@ class Remote(Process):
 
         The download times out only when no data arrives. If `local` already holds a file of more
         than `largest` bytes, the size limit is raised to that file's size.
-
-        Raises:
-            RemoteError: the download failed.
         """
         command = ["copy", "--transfers", "8", *_NO_MD5, *_named_on_stdin(names)]
         largest = max([largest, *(path.stat().st_size for path in local.iterdir())])

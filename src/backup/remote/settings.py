@@ -144,9 +144,7 @@ class S3:
     """The settings that the `s3` interface provides.
 
     Attributes:
-        bucket: the bucket's name.
         access_key: access key ID. If it is empty, credentials come from the environment.
-        secret_key: secret access key.
         endpoint: a URL, or "" for AWS.
         region: "" for the endpoint's default.
         path: a folder in the bucket, or "" for its root.
@@ -278,11 +276,8 @@ def with_encryption(settings: Settings, encryption: str, kms_key: str = "") -> S
 def from_config(path: str, config: str, bandwidth: str = "", environment: str = "") -> Settings:
     """Return the settings for any rclone remote.
 
-    Args:
-        path: the `backup-remote` option.
-        config: the rclone configuration from the `rclone-config` secret.
-        bandwidth: as in `Settings`.
-        environment: lines of `NAME=value`.
+    `path` is the `backup-remote` option, and `config` comes from the `rclone-config` secret.
+    `environment` has lines of `NAME=value`. For `bandwidth`, see `Settings`.
 
     Raises:
         RemoteError: of kind CONFIG.

@@ -37,7 +37,6 @@ class File:
     Other users or processes may change the file at any time.
 
     Attributes:
-        path: the file's path.
         sha256: the expected SHA-256, or "" if it is unknown.
         size: the expected size in bytes, or 0 if it is unknown.
         hashed_later: the caller hashes the copy itself, so `Fetched.sha256` is left empty.

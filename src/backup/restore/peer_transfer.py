@@ -37,11 +37,9 @@ class Share:
     """A file that this unit serves to other units.
 
     Attributes:
-        file: the file to serve.
         host: the address or name at which peers reach this unit.
         bind: the local address to listen on. It differs from `host` behind NAT, or if `host` is a
             name.
-        port: the TCP port.
         cert: this unit's peer certificate.
         key: its private key.
         ca: the peer CA. Any client with a certificate from it may read the file.

@@ -45,7 +45,6 @@ class Copy:
     """A copy of an etcd database that only root can change. The copy is not verified yet.
 
     Attributes:
-        path: where the copy is.
         unpacked: whether the database had to be extracted, because the input was a compressed
             file, an archive or a folder.
         archived: the input was an archive or a folder.
@@ -63,8 +62,6 @@ class VerifiedFile:
     """A private, verified copy of the data in an operator's file or folder.
 
     Attributes:
-        copy: the copy.
-        info: its details.
         fingerprint: a value that is the same each time that this input is read. `info.sha256` is
             not, if a temporary etcd has applied a write-ahead log.
         note: what the write-ahead log added, for the operator, or "".

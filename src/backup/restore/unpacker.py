@@ -113,9 +113,7 @@ class Reason(enum.Enum):
 class UnpackError(errors.SnapshotError):
     """No database was extracted.
 
-    Attributes:
-        reason: the cause.
-        size: for `Reason.TOO_LARGE`, the bytes that the database declares.
+    For `Reason.TOO_LARGE`, `size` is the bytes that the database declares.
     """
 
     def __init__(self, reason: Reason, message: str, size: int = 0) -> None:
@@ -184,11 +182,9 @@ def extract(
 ) -> Found:
     """Write the only etcd database in `sources` to `directory / DATABASE`.
 
-    Args:
-        label: what the operator calls the input.
-        sources: name and descriptor of each file in a folder, or of one file with the name "".
-        directory: an empty directory. The caller removes it, also after an error.
-        limits: bounds on sizes.
+    `label` is what the operator calls the input. `sources` has the name and descriptor of each
+    file in a folder, or of one file with the name "". `directory` must be empty. The caller
+    removes it, also after an error.
 
     Raises:
         UnpackError: there is not exactly one etcd database, or the input cannot be read.

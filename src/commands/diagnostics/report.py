@@ -44,12 +44,8 @@ class ReportError(errors.Error):
 def run(unit: str, target: str, since: str, more: Sections | None = None) -> CommandResult:
     """Write a report, and return its path and a command that fetches it.
 
-    Args:
-        unit: this unit's name.
-        target: the directory in which to write the report. It is created if necessary. Existing
-            files are never overwritten.
-        since: how far back the logs go, as a duration.
-        more: sections that only the caller can collect.
+    The directory `target` is created if necessary, and no file in it is overwritten. The logs go
+    back for the duration `since`. `more` has the sections that only the caller can collect.
 
     Raises:
         ReportError: a parameter is invalid, or the file cannot be written.

@@ -68,9 +68,7 @@ class _Database:
     """The size and growth of the whole database, from which to forecast when it will be full.
 
     Attributes:
-        found: the result of scanning the database.
         total: the sums over all keys.
-        limits: the quota and the compaction options.
         status: the status of this unit's member, or None if it does not respond.
         growth: the recorded trend, or None if there is none yet.
     """

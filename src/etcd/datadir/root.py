@@ -254,11 +254,7 @@ class DataRoot:
         files.rename(part, other.current)
 
     def check_fits_in(self, other: DataRoot) -> None:
-        """Check that another root has enough free space for the current data.
-
-        Raises:
-            errors.TargetError: it does not.
-        """
+        """Raise `errors.TargetError` if another root has too little space for the current data."""
         with contextlib.suppress(OSError):
             files.remove(other._current_part)  # left by an interrupted move
         free, needed = other.free_bytes(), self.used_bytes()

@@ -38,12 +38,9 @@ def compare_hashes(
     A difference counts only if a second pass shows it too, because a hash can depend on how far a
     running compaction has got.
 
-    Args:
-        client: a client of the cluster.
-        base: the comparison of revisions, with the members' versions and sizes.
-        leader: the raft leader's member ID. It is hashed last.
-        subject: a member ID. Hashing stops as soon as a majority agrees with that member. With
-            None, all members are hashed.
+    `base` is the comparison of revisions, with the members' versions and sizes. `leader` and
+    `subject` are member IDs. The raft leader is hashed last. Hashing stops as soon as a majority
+    agrees with `subject`. With None, all members are hashed.
     """
     first = _hash_members(client, base, leader, subject)
     conflicts = _hash_conflicts(first)

@@ -28,7 +28,6 @@ class Report:
     """A fault of this unit's member.
 
     Attributes:
-        fault: what is wrong.
         member_id: the ID of the member whose data differs. The report does not apply to a
             replacement member, which has a new ID.
         pid: the etcd process that is stalled.

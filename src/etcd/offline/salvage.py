@@ -117,12 +117,9 @@ def apply_tail(
 ) -> SnapshotInfo:
     """Apply the tail of a WAL to a database, and save the result as a snapshot.
 
-    Args:
-        database: a private, verified copy of a member's database. This function consumes it.
-        tail: the requests to apply.
-        target: the file to write, in a private directory on the same file system as `database`.
-        timeout: seconds for the temporary etcd to start, and again for the snapshot. Time for
-            reading and writing the database is added.
+    `database` is a private, verified copy, which this function consumes. `target` must be in a
+    private directory on the same file system. The temporary etcd has `timeout` seconds to start,
+    and again for the snapshot. Time for reading and writing the database is added.
 
     Raises:
         errors.EtcdError: the requests cannot be applied.

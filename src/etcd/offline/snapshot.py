@@ -358,11 +358,7 @@ def _hash(path: pathlib.Path, size: int, hashed: bool) -> str:
 
 
 def check_free_space(folder: pathlib.Path, needed: int) -> None:
-    """Raise an error if a folder's disk has fewer than `needed` bytes free.
-
-    Raises:
-        errors.TargetError: the folder cannot be used, or has less than `needed` bytes free.
-    """
+    """Raise `errors.TargetError` if a folder is unusable or has less than `needed` bytes free."""
     try:
         free = shutil.disk_usage(folder).free
     except OSError as error:

@@ -34,10 +34,7 @@ _WRITERS = 8
 def downgrade_storage(connect: Connect, version: str, wait: float) -> bool:
     """Start or continue the downgrade; return whether every member has finished it.
 
-    Args:
-        connect: opens a connection to the cluster.
-        version: the target version, such as `3.5.0`.
-        wait: seconds to wait for the members.
+    `version` is the target, such as `3.5.0`. Wait up to `wait` seconds for the members.
 
     Raises:
         errors.EtcdError: etcd rejected the downgrade.

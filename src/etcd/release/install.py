@@ -38,9 +38,7 @@ def install(release: pathlib.Path | None, waits: int = apt.LOCK_TIMEOUT) -> bool
 
     After a failure, `install_problem` returns the reason.
 
-    Args:
-        release: an etcd release tarball, or None for the distribution's package.
-        waits: as for `apt.install`.
+    The arguments are as for `install_etcd`.
     """
     with contextlib.suppress(OSError):  # a full disk is reported by the steps below
         libraries.exclude_from_needrestart()  # do this first, because apt runs needrestart

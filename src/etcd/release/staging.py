@@ -167,9 +167,7 @@ def stage(tarball: pathlib.Path) -> str:
 def unpack(tarball: pathlib.Path, digest: str = "") -> str:
     """Unpack a release into its own directory if it runs on this machine; return its name.
 
-    Args:
-        tarball: the release tarball.
-        digest: the tarball's SHA-256, if it is being staged.
+    `digest` is the tarball's SHA-256, if it is being staged.
 
     Raises:
         errors.InstallError: the release is unusable. Nothing was changed.

@@ -75,12 +75,7 @@ class Config(EtcdOptions):
 
     Attributes:
         name: the member name, such as `etcd-0`.
-        data_dir: etcd's `--data-dir`.
         version: the etcd version that will read the file. Some option names depend on it.
-        listen_client_urls: where to serve clients.
-        advertise_client_urls: the URLs advertised to clients.
-        listen_peer_urls: where to serve peers.
-        advertise_peer_urls: the URLs advertised to peers.
         server_tls: the server certificate, and the CAs that clients are verified against.
         gateway_tls: the JSON gateway's client certificate, or None to use the server's.
         peer_tls: the peer certificate and the peer CA.

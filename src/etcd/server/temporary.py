@@ -143,12 +143,9 @@ def make_config(
 ) -> etcd_config.Config:
     """Return a configuration for `start`, with the data in `folder/data`.
 
-    Args:
-        name: the member's name.
-        folder: an existing directory for this member alone.
-        tls: the files for both client and peer TLS. By default they are created in `folder`.
-        urls: the client URL and the peer URL. The default is two free loopback ports.
-        options: other fields of `Config`.
+    `folder` must exist, and be for this member alone. `tls` serves both clients and peers, and is
+    by default created in `folder`. `urls` are the client URL and the peer URL, by default on two
+    free loopback ports. `options` are other fields of `Config`.
     """
     client_url, peer_url = urls or (etcd_config.url("127.0.0.1", port) for port in free_ports(2))
     tls = tls or create_certificate(folder)
@@ -178,18 +175,13 @@ def start(
 ) -> Member:
     """Start etcd on `config.data_dir`, and write its configuration and log next to that directory.
 
-    For untrusted data, pass the file descriptor `folder`. etcd then runs as an unprivileged user
-    who can write to that folder. The log is kept outside the folder, so that this user cannot
-    replace it with a symbolic link.
+    For untrusted data, pass `folder`, a descriptor of the parent of `config.data_dir`. etcd then
+    runs as an unprivileged user, and reaches its files through this descriptor. That user must be
+    able to read the certificate and its key. The log is kept outside the folder, because the user
+    can write there, and could replace it with a symbolic link.
 
-    Args:
-        config: see `make_config`.
-        force_new_cluster: start as a one-member cluster, whatever members the data lists.
-        memory: a soft memory limit in bytes, or None.
-        folder: for untrusted data, a descriptor of the parent of `config.data_dir`. etcd then runs
-            as an unprivileged user and reaches its files through this descriptor. That user must
-            be able to read the certificate and its key.
-        program: the `etcd` binary. The default is the installed one.
+    `force_new_cluster` starts a one-member cluster, whatever members the data lists. `memory` is a
+    soft limit in bytes. The default `program` is the installed `etcd`.
     """
     directory = config.data_dir.parent
     alias = directory.absolute() if folder is None else pathlib.Path(f"/proc/self/fd/{folder}")
@@ -229,10 +221,8 @@ def run_on_copy(
 
     The etcd user wrote that data, so it is untrusted and etcd runs as an unprivileged user.
 
-    Args:
-        config: as for `start`. The data and the certificate must be alone in a root-owned
-            directory whose parent only root can enter.
-        program: as for `start`.
+    The arguments are as for `start`. The data and the certificate must be alone in a root-owned
+    directory whose parent only root can enter.
 
     Raises:
         TemporaryEtcdError: etcd exited while it was in use.

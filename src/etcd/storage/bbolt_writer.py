@@ -248,11 +248,7 @@ def _row_size(key: bytes, value: bytes) -> int:
 
 
 def check_branches(path: pathlib.Path) -> None:
-    """Check that every branch has at least two children, in key order.
-
-    Raises:
-        FormatError: a branch does not.
-    """
+    """Raise `FormatError` unless every branch has at least two children, in key order."""
     with bbolt.File(path) as file:
         root = file.page(file.meta.root)
         for page in [root, *(file.root(e) for p in file.leaves(root) for e in bbolt.read_leaf(p))]:

@@ -34,8 +34,7 @@ class Limits:
         etcd compacts only at intervals, so it keeps more than the retention. In periodic mode the
         extra is one retention period, but at most an hour. In revision mode it is five minutes.
 
-        Args:
-            revision_rate: new revisions per second.
+        `revision_rate` is per second.
         """
         if self.compaction_mode == "revision":
             history = int(self.retention) if self.retention.isdigit() else 0
@@ -66,12 +65,8 @@ def from_sample(
     From then on, only the growth of the current versions counts. Clients that compact by
     themselves, such as Kubernetes, are not taken into account.
 
-    Args:
-        total: the sums over all keys.
-        seconds: the length of the sample.
-        revisions: the number of revisions in the sample.
-        in_use: the bytes of the database's pages that are in use. etcd fills free pages first.
-        limits: the quota and the compaction options.
+    `seconds` and `revisions` are the length of the sample. `total` has the sums over all keys.
+    `in_use` is the bytes of the database's pages that are in use. etcd fills free pages first.
     """
     if not total.written_bytes:
         return Forecast(None)

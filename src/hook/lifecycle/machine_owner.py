@@ -85,9 +85,7 @@ def read() -> Owner | None:
 def claim(me: Owner, began: Callable[[], bool]) -> bool:
     """Record this unit as the owner. Return whether etcd has yet to be installed for it.
 
-    Args:
-        me: this unit.
-        began: returns whether this unit ran here under a charm revision that kept no record.
+    `began` returns whether this unit ran here under a charm revision that kept no record.
 
     Raises:
         ForeignEtcdError: another unit owns the machine, or it has an etcd that no unit owns.
@@ -129,11 +127,7 @@ def _await_cleanup() -> None:
 
 
 def check(me: Owner, began: Callable[[], bool]) -> None:
-    """Check that this unit owns the machine's etcd. The arguments are those of `claim`.
-
-    Raises:
-        ForeignEtcdError: it does not.
-    """
+    """Raise `ForeignEtcdError` unless this unit owns the machine's etcd. See `claim`."""
     found = read()
     if found != me and not (found is None and began()):
         raise ForeignEtcdError(

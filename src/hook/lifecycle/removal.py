@@ -114,9 +114,7 @@ def cleanup_commands() -> Iterator[list[str]]:
 def ensure_services(home: pathlib.Path, unit: str) -> None:
     """Install the units that clean up after a forced removal.
 
-    Args:
-        home: the unit's directory under Juju's agents directory.
-        unit: the unit's name, such as `etcd/0`.
+    `home` is the unit's directory under Juju's agents directory.
     """
     watch = systemd_unit.ORPHANED_PATH_UNIT
     units = {systemd_unit.ORPHANED_UNIT: unit_text(home, unit), watch: path_text(home)}

@@ -43,6 +43,8 @@ class HeaderData(NamedTuple):
 class Poller:
     """Polls the current revision, the TTLs of leases, the auth state and, hourly, a HashKV.
 
+    Except for `run`, a method raises `errors.EtcdError` if etcd does not respond to its request.
+
     The revisions map times to revisions. The hashes let a restore check the data that it rebuilt.
 
     Attributes:
@@ -77,11 +79,7 @@ class Poller:
             time.sleep(max(POLL_INTERVAL - (time.monotonic() - began), POLL_INTERVAL / 10))
 
     def poll(self) -> None:
-        """Poll once.
-
-        Raises:
-            errors.EtcdError: etcd does not respond.
-        """
+        """Poll once."""
         asked = time.time_ns()
         head = self._client.revision()
         with self._lock:
@@ -110,9 +108,6 @@ class Poller:
         """Take a reading of the auth state.
 
         `client` must belong to the calling thread. `head` is a revision that is already written.
-
-        Raises:
-            errors.EtcdError: etcd does not respond.
         """
         asked, revision = time.time_ns(), client.auth_revision()
         # etcd 3.4 reports the auth revision only on its metrics page, which is costly to fetch.
@@ -172,11 +167,7 @@ class Poller:
             self._unfetched[lease] = None
 
     def fetch_lease_ttls(self, client: Client) -> None:
-        """Fetch the TTLs of a batch of newly tracked leases.
-
-        Raises:
-            errors.EtcdError: etcd does not respond.
-        """
+        """Fetch the TTLs of a batch of newly tracked leases."""
         with self._lock:
             wanted = list(itertools.islice(self._unfetched, _LEASE_BATCH))
         for lease in wanted:

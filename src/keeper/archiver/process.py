@@ -78,14 +78,11 @@ class Archiver:
         base: tuple[int, float, int, int, bool],
         publish: Callable[[archiver_status.Status], object],
     ) -> None:
-        """Connect to etcd and open the spool.
+        """Connect to etcd and open the spool in `folder`.
 
-        Args:
-            config: the keeper's configuration.
-            folder: the spool directory.
-            base: the newest backup: its revision, its Unix time, its auth revision (0 if
-                unknown), its oldest revision, and whether it has authentication enabled.
-            publish: called with the status about once a second.
+        `base` describes the newest backup: its revision, its Unix time, its auth revision (0 if
+        unknown), its oldest revision, and whether it has authentication enabled. `publish` is
+        called with the status about once a second.
 
         Raises:
             errors.EtcdError: this unit's member does not respond.

@@ -33,7 +33,6 @@ class Spool:
     The writer must check `is_full` before it adds more segments, so that the disk never fills up.
 
     Attributes:
-        folder: the directory that holds the segments.
         uploaded_revision: the last revision uploaded, or 0 before the first upload.
         error: why the last upload failed, or "" if it succeeded.
     """

@@ -47,7 +47,6 @@ class CopyJob:
     """The input of one round of copying.
 
     Attributes:
-        config: the keeper's configuration.
         primary: the contents of the primary remote.
         retention: the retention policy, which applies to both remotes.
         cluster: etcd's cluster ID.

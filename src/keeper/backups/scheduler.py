@@ -108,14 +108,8 @@ class BackupScheduler:
     ) -> None:
         """Create the scheduler.
 
-        Args:
-            trigger_hook: asks for a hook.
-            config: the keeper's configuration file.
-            status: the keeper's status file.
-            cache: the directory in which manifests are cached.
-            lock: the lock file that keeps snapshots and defragmentation from overlapping.
-            closed: returns whether this unit's etcd blocks clients, which includes the keeper.
-            down: returns whether this unit's etcd cannot be expected to respond.
+        `closed` returns whether this unit's etcd blocks clients, which includes the keeper. `down`
+        returns whether it cannot be expected to respond. `keeper_files` describes the files.
         """
         self._config_file = config
         self._status_file = status

@@ -29,7 +29,6 @@ class Point(NamedTuple):
     """The point in time to undelete from.
 
     Attributes:
-        revision: its revision.
         replaced_at: the point's Unix time if the point lies in the history of a cluster that has
             since been replaced, otherwise None. The revision alone does not identify such a point,
             because the running cluster may have used the same number for other data.

@@ -25,7 +25,6 @@ class Terminating(NamedTuple):
     """An object that already had a deletion timestamp at the chosen revision.
 
     Attributes:
-        key: its key.
         requested_at: the Unix time at which its deletion was requested.
         began: the revision at which its deletion began, or 0 if that history is gone.
     """

@@ -83,14 +83,9 @@ def undelete(
 ) -> Outcome:
     """Restore the selected keys that were deleted since a point in time.
 
-    Args:
-        site: the cluster.
-        selection: the keys to restore.
-        revision: the point in time as a revision, or 0.
-        time_text: the point in time as the operator typed it, or "". For a namespace, the default
-            is the last revision before its deletion began.
-        confirm: write the keys. Otherwise only report what would be written.
-        save_to: a new file that lists every restored and skipped key, or "".
+    The point is `revision`, or `time_text` as the operator typed it. For a namespace, the default
+    is the last revision before its deletion began. Without `confirm`, only report what would be
+    written. `save_to` names a new file that lists every restored and skipped key, or is "".
 
     Raises:
         BackupError: the request cannot be carried out, or the cluster failed part-way through.
