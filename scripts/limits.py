@@ -29,7 +29,7 @@ from keeper.archiver import poller, spool
 from keeper.archiver import process as archiver
 from keeper.backups import verifier
 from machine import files
-from relations import etcd_client_schema
+from relations import etcd_client, etcd_client_schema
 from tls import ca, client_archive
 from values import addresses, etcd_options, sans
 from values.durations import DAY, HOUR
@@ -266,6 +266,10 @@ def certificates() -> Rows:
         ("`validity-days` of a client certificate", f"Up to {client_archive.MAX_DAYS:,}"),
         ("Key prefix of a client certificate", f"{client_archive.MAX_PREFIX_BYTES} bytes"),
         ("Requests on one `etcd-client` relation", str(etcd_client_schema.MAX_REQUESTS)),
+        (
+            "Suspended or removed cross-model `etcd-client` relations that keep their secrets",
+            str(etcd_client.MAX_RESUMABLE),
+        ),
         ("Entries in `certificate-extra-sans`", str(sans.MAX_ENTRIES)),
         ("Entries in `client-address`", str(addresses.MAX_ENTRIES)),
     ]

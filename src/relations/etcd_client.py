@@ -11,6 +11,11 @@ A renewed client certificate or a new CA changes only the content of a Juju secr
   `authentication_updated` when the field `secret-tls` changes. A new secret would not help,
   because the library finds the old one by its label. So the URI gets a fragment, which Juju
   ignores, and which changes with the answer.
+
+A relation to another model can be suspended. To a charm that looks like a removal, but the
+relation may resume with the same ID and application databags. The library then reads the secrets
+that the databags name, and never accepts a second encryption key. So these secrets outlive the
+relation. They give no access to etcd.
 """
 
 from __future__ import annotations
@@ -40,6 +45,12 @@ log = logging.getLogger(__name__)
 ENDPOINT = "etcd-client"
 _SECRET_URI = re.compile(r"secret:(//[0-9a-f-]{36}/)?[0-9a-z]{20}")
 _ENCRYPTION = "encryption-secret"
+MAX_RESUMABLE = 100
+"""How many removed or suspended relations to other models keep their secrets."""
+
+
+class LostKeyError(InputError):
+    """The secret with a relation's encryption key was deleted while the relation was suspended."""
 
 
 class CrossModelError(InputError):
@@ -74,6 +85,16 @@ class EtcdClients:
         """Return the address at which each application in another model reaches this unit."""
         return db.Db(self._charm, ENDPOINT).cross_model_addresses() if self.related else {}
 
+    def resumable_secrets(self, labels: Sequence[str]) -> list[str]:
+        """Return the labels of the secrets to keep for relations that may only be suspended.
+
+        `labels` and the result list the most recently used secrets first.
+        """
+        active = {relation.id for relation in self.relations()}
+        ended = (each for each in dict.fromkeys(map(_relation_id, labels)) if each not in active)
+        kept = [each for each in ended if _key_label(each) in labels][:MAX_RESUMABLE]
+        return [label for label in labels if _relation_id(label) in kept]
+
     def remove_secrets(self, labels: Iterable[str]) -> None:
         """Remove secrets that `ClientRelation.publish` created."""
         for label in labels:
@@ -105,6 +126,7 @@ class ClientRelation:
 
         Raises:
             CrossModelError: the application has no way to send a certificate.
+            LostKeyError: the application cannot send a certificate on this relation any more.
             InputError: the certificate cannot be read. The message says why.
         """
         if not (request.id or request.inline_certificate) and self.cross_model:
@@ -124,18 +146,22 @@ class ClientRelation:
                 ) from error
             return content.get("mtls-cert", "").encode(errors="replace")
         inline = request.inline_certificate.encode(errors="replace")
-        return inline if not inline or b"-----BEGIN" in inline else self._decrypt(inline)
+        if b"-----BEGIN" in inline:
+            return inline
+        key = self._read_key()  # Also with no certificate: the library sends none without the key.
+        return _decrypt(inline, key) if inline else b""
 
-    def _decrypt(self, token: bytes) -> bytes:
-        from cryptography import fernet
-
+    def _read_key(self) -> str:
+        """Return the encryption key that was offered to the application, or "" if none was."""
+        if not self._ours.get(_ENCRYPTION):
+            return ""
         try:
-            secret = self._charm.model.get_secret(label=self._label("", "encryption"))
-            return fernet.Fernet(secret.get_content()["encryption-key"]).decrypt(token)
-        except (ops.ModelError, fernet.InvalidToken) as error:
-            raise InputError(
-                "the field mtls-cert is neither PEM nor encrypted with the relation's key"
-            ) from error
+            secret = self._charm.model.get_secret(label=_key_label(self.id))
+            return secret.get_content()["encryption-key"]
+        except ops.SecretNotFoundError as error:
+            raise LostKeyError("the relation lost its encryption key in a suspension") from error
+        except ops.ModelError as error:
+            raise InputError("Juju cannot provide the relation's encryption key now") from error
 
     def published_urls(self) -> tuple[str, ...]:
         """Return the client URLs last published to this application, or () if there are none."""
@@ -189,7 +215,13 @@ class ClientRelation:
         bag = schema.add_rejections(bag, rejections, self._ours)
         bag[_ENCRYPTION] = self._ours.get(_ENCRYPTION) or self._offer_key(answered=bool(entries))
         self._write(bag)
-        return digests | ({self._label("", "encryption"): ""} if bag[_ENCRYPTION] else {})
+        if not bag[_ENCRYPTION]:
+            return digests
+        # After a suspension, a request has no answer until the members trust its certificate
+        # again. Keep its secrets meanwhile, because the library finds them by their labels.
+        labels = {self._label(r.id, g) for r in self.requests() for g in schema.SECRET_GROUPS}
+        waiting = {label: known[label] for label in labels & known.keys()}
+        return waiting | digests | {_key_label(self.id): ""}
 
     def has_confirmed(self, answers: Sequence[tuple[RawRequest, Answer]]) -> bool:
         """Return whether every unit of an application in another model has handled the answers."""
@@ -232,7 +264,7 @@ class ClientRelation:
         if answered or not self.cross_model:
             return ""
         key = fernet.Fernet.generate_key().decode()
-        return self._share(self._label("", "encryption"), {"encryption-key": key})
+        return self._share(_key_label(self.id), {"encryption-key": key})
 
     @functools.cached_property
     def cross_model(self) -> bool:
@@ -266,6 +298,23 @@ class ClientRelation:
 
     def _label(self, request_id: str, group: str) -> str:
         return ".".join(filter(None, (ENDPOINT, str(self.id), request_id, group, "secret")))
+
+
+def _key_label(relation_id: int) -> str:
+    return f"{ENDPOINT}.{relation_id}.encryption.secret"
+
+
+def _relation_id(label: str) -> int:
+    return int(label.split(".")[1])
+
+
+def _decrypt(token: bytes, key: str) -> bytes:
+    from cryptography import fernet
+
+    if key:
+        with contextlib.suppress(fernet.InvalidToken):
+            return fernet.Fernet(key).decrypt(token)
+    raise InputError("the field mtls-cert is neither PEM nor encrypted with the relation's key")
 
 
 def _digest(content: object) -> str:

@@ -286,8 +286,9 @@ class AccessRecord:
             the password that the charm set for that user.
         released: maps a user name to the Unix time at which a relation stopped using that user.
             Certificates that were issued for the user up to that time no longer give access.
-        secrets: the labels of the Juju secrets that were created for the relations.
-        digests: a hash of the content of each of those secrets, by label. It shows whether a
+        secrets: the labels of the Juju secrets that were created for the relations, the most
+            recently used first.
+        digests: a hash of the content of each secret in use, by label. It shows whether a
             secret needs an update, without a call to Juju to read it.
         inherited: the users that the primary's charm created, if this is a promoted standby. They
             stay as they are until a relation or a certificate of this application claims them.

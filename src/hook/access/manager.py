@@ -272,8 +272,9 @@ class _Reconcile:
         for relation in self._relations:
             answers = self._answers(relation, plan.record)
             digests |= relation.publish(answers, self._rejections(relation, plan), known)
-        self._endpoint.remove_secrets(known.keys() - digests.keys())
-        updated = dataclasses.replace(plan.record, secrets=tuple(sorted(digests)), digests=digests)
+        kept = (*sorted(digests), *self._endpoint.resumable_secrets(self._stored.secrets))
+        self._endpoint.remove_secrets(known.keys() - kept)
+        updated = dataclasses.replace(plan.record, secrets=kept, digests=digests)
         record.write_record(self._node.peers, updated)
 
     def _answers(

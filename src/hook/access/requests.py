@@ -10,7 +10,7 @@ from cluster.access.model import ClientCertificate, Refusal, Rejection, Request
 from etcd.server import config as etcd_config
 from hook.certificates import operator_clients
 from machine.untrusted import InputError
-from relations.etcd_client import CrossModelError
+from relations.etcd_client import CrossModelError, LostKeyError
 from relations.peer.schema import PeerError
 from tls import certificate, pinning
 from tls.certificate import CertificateError
@@ -59,6 +59,9 @@ class RequestReader:
             return Request(relation.id, raw.id, raw.prefix, checked)
         except CrossModelError as error:
             resolution = "Deploy the application in etcd's model, or use one that speaks version 1"
+            rejection = Rejection(Refusal.CERTIFICATE, str(error), resolution)
+        except LostKeyError as error:
+            resolution = f"Run `juju remove-relation {relation.id}`, then integrate it again"
             rejection = Rejection(Refusal.CERTIFICATE, str(error), resolution)
         except (InputError, CertificateError) as error:
             rejection = certificate_rejection(str(error))

@@ -50,6 +50,8 @@ def effective_config(
     # `certificates` relation although the application still has it.
     if cluster.is_leader() and not cluster.dying:
         cluster.set_state(_DEFAULT_COMMON_NAME, default_common_name(cluster))
+        if relation_id is None and TRUST_OPTION not in config:
+            return config  # Keep the record: a suspended relation resumes under the same ID.
         changed = cluster.set_state(_TRUSTED_RELATION, str(relation_id) if inherited else "")
         if changed and inherited:
             log.warning(

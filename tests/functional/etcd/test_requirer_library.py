@@ -27,6 +27,7 @@ from cluster.access.model import Refusal
 from cluster.model.rotation_record import Stage
 from hook.context import client_endpoints
 from minijuju.testing import packing
+from relations import etcd_client
 from tls import certificate, pem_files
 
 ROOT = pathlib.Path(__file__).parents[3]
@@ -93,6 +94,26 @@ class Pair:
         }
         self.state = dataclasses.replace(self.state, config=config)
         self._run(on.relation_created(self.relation) if first else on.config_changed())
+        self.settle()
+
+    def suspend(self) -> None:
+        """Hide the relation from the charm, as `juju suspend-relation` does."""
+        self._suspended = self.site.state.get_relation(self.id)
+        self.site.unrelate(self.id)
+        self.site.settle()
+
+    def resume(self) -> None:
+        """Bring the relation back. The requirer sees the old answer before the charm runs."""
+        self.site.relate(self._suspended)
+        existing = {each.id for each in self.site.state.secrets}
+        self.state = dataclasses.replace(
+            self.state,
+            relations=[dataclasses.replace(self.relation, local_unit_data={})],
+            secrets=[each for each in self.state.secrets if each.id in existing],
+        )
+        if not self.paused:
+            self._run(self.context.on.relation_created(self.relation))
+            self._run(self.context.on.relation_changed(self.relation))
         self.settle()
 
     def settle(self) -> None:
@@ -177,6 +198,10 @@ cross_model = pytest.mark.parametrize("pair", [True], ids=["cross-model"], indir
 NO_OVERLAP = {"authority-overlap": "0"}
 
 
+def relation_secrets(site: access_site.Site) -> set[str]:
+    return {each.id for each in site.state.secrets if "etcd-client" in (each.label or "")}
+
+
 def finish_rotation(site: access_site.Site) -> None:
     time.sleep(1)  # The action records its time in whole seconds.
     site.action("finish-rotation")
@@ -205,7 +230,7 @@ def test_requirer_gets_access_and_renews_its_certificate(pair):
     site.unrelate(pair.id)
     site.hook()
     assert site.users() == {"root"}
-    assert not [each for each in site.state.secrets if "etcd-client" in (each.label or "")]
+    assert len(relation_secrets(site)) == (3 if pair.cross_model else 0)
 
 
 def test_client_survives_renewal_and_ca_rotation(pair):
@@ -279,3 +304,48 @@ def test_renewal_is_applied_when_endpoints_change_in_same_hook(pair, monkeypatch
         "endpoints_changed",
         "authentication_updated",
     ]
+
+
+@cross_model
+def test_requirer_regains_access_after_ca_rotation_during_suspension(pair):
+    site = pair.site
+    site.configure(**NO_OVERLAP)
+    pair.send(site.certificate("app"))
+    pair.suspend()
+    assert pair.access() == "untrusted"
+    site.start_rotation()
+    for _ in range(6):
+        site.settle()
+    assert not site.rotations
+
+    pair.resume()
+    assert (pair.access(), site.status.problem) == ("rw", None)
+    assert len(relation_secrets(site)) == 3
+
+
+@cross_model
+def test_unchanged_request_keeps_its_secrets_through_suspension(pair):
+    pair.send(pair.site.certificate("app"))
+    before = relation_secrets(pair.site)
+    pair.suspend()
+    pair.paused = True
+    pair.resume()
+    assert (pair.access(), relation_secrets(pair.site)) == ("rw", before)
+
+
+@cross_model
+def test_relation_that_lost_its_key_is_told_to_relate_again(pair, requirer_module, monkeypatch):
+    monkeypatch.setattr(etcd_client, "MAX_RESUMABLE", 1)
+    site, tls = pair.site, pair.site.certificate("app")
+    newer = Pair(site, requirer_module.Requirer, cross_model=True)
+    newer.send(tls)
+    newer.suspend()
+    pair.send(tls)
+    pair.suspend()
+    assert len(relation_secrets(site)) == 3
+
+    newer.paused = True
+    newer.resume()
+    assert f"`juju remove-relation {newer.id}`" in site.status.problem.message
+    pair.resume()
+    assert pair.access() == "rw"

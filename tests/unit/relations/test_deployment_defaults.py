@@ -109,6 +109,13 @@ def test_ca_related_after_refresh_is_not_trusted(juju, at_refresh):
     assert application.hook(relation=RELATION + 1) == (False, "client")
 
 
+def test_inherited_trust_returns_after_suspension(juju):
+    application = Application(juju, FIRST_RELEASE_CAS)
+    application.hook()
+    assert application.hook(relation=None) == (False, "client")
+    assert application.hook() == (True, "client")
+
+
 def test_departing_leader_does_not_end_trust(juju):
     application = Application(juju, FIRST_RELEASE_CAS)
     application.hook()
