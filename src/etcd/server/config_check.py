@@ -11,6 +11,7 @@ import contextlib
 import dataclasses
 import os
 import pathlib
+import re
 import secrets
 import select
 import shutil
@@ -122,7 +123,22 @@ def _test_start(config: etcd_config.Config, folder: pathlib.Path) -> str:
             temporary.stop_process(process)
         log.seek(0)
         lines = exit_reason.split_lines(log.read(_MAX_LOG_BYTES).decode(errors="replace"))
-        return "" if ready else _rejection_reason(lines, process.returncode)
+    if ready:
+        return ""
+    return _unreadable_file(config, lines) or _rejection_reason(lines, process.returncode)
+
+
+def _unreadable_file(config: etcd_config.Config, lines: Sequence[str]) -> str:
+    """Return a message if etcd could not open a file that `extra-settings` names, or else ""."""
+    for path, cause in re.findall(r'open ([^":]+): ([a-z ]+)', "\n".join(lines)):
+        for name, value in config.extra_entries:
+            if path in re.split("[,=]", str(value)):
+                return (
+                    f"{name} in extra-settings needs the file {path} ({cause}). Copy it to every "
+                    f"machine, outside /home, /root and /tmp, and let the user {service.USER} "
+                    "read it"
+                )
+    return ""
 
 
 def _on_loopback(config: etcd_config.Config, folder: pathlib.Path) -> etcd_config.Config:

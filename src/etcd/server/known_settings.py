@@ -41,11 +41,20 @@ def resolve(program: pathlib.Path, settings: ExtraSettings) -> Entries:
         errors.SettingError: the binary lacks a setting, or a value has the wrong type.
         errors.ToolError: the binary cannot be run.
     """
-    if unknown := find_unknown(program, settings):
+    problems: list[str] = []
+    if unknown := ", ".join(find_unknown(program, settings)):
         version = versions.dotted(service.version(program))
-        raise errors.SettingError(f"etcd {version} has no setting {', '.join(unknown)}")
-    known = ((_look_up(program, name), value) for name, value in settings)
-    return tuple((found[0], _convert(*found, value)) for found, value in known if found)
+        problems.append(f"etcd {version} has no setting {unknown} in its configuration file")
+    entries: list[tuple[str, str | float | bool]] = []
+    for name, value in settings:
+        if found := _look_up(program, name):
+            try:
+                entries.append((found[0], _convert(*found, value)))
+            except errors.SettingError as error:
+                problems.append(str(error))
+    if problems:
+        raise errors.SettingError("; ".join(problems))
+    return tuple(entries)
 
 
 def find_unknown(program: pathlib.Path, settings: ExtraSettings) -> list[str]:

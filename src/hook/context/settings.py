@@ -16,7 +16,7 @@ from backup.catalog import repository
 from backup.remote import settings as remote_settings
 from cluster.maintenance.model import Options
 from cluster.model.view import Policy
-from values import addresses, durations, etcd_options, options, sans, windows
+from values import addresses, durations, etcd_options, options, sans, setting_values, windows
 from values.etcd_options import EtcdOptions
 from values.invalid import InvalidValueError
 from values.options import Raw, Value
@@ -301,6 +301,7 @@ def _choose(raw: Raw, agreed: Raw, refused: Mapping[str, str], application: str)
     """Return the parsed options, or the previous ones with a problem. See `resolve`."""
     try:
         wanted = _keep_agreed_spelling(Settings.parse(raw), agreed)
+        wanted = _check_extra_values(wanted, agreed)
     except SettingsError as error:
         if (kept := _previous(raw, agreed)) is None:
             raise
@@ -323,6 +324,21 @@ def _choose(raw: Raw, agreed: Raw, refused: Mapping[str, str], application: str)
     return dataclasses.replace(
         kept, problem=problem, requested_fingerprint=wanted.fingerprint, rejected=wanted
     )
+
+
+def _check_extra_values(settings: Settings, agreed: Raw) -> Settings:
+    """Raise SettingsError if `extra-settings` has an unusable value that is new.
+
+    A value that is already in use only gets a notice, so that a refresh neither blocks the cluster
+    nor restarts it.
+    """
+    if not (problems := setting_values.list_problems(settings.extra)):
+        return settings
+    previous = _previous({}, agreed)
+    if setting_values.list_problems(set(settings.extra) - set(previous.extra if previous else ())):
+        raise SettingsError(f"Invalid extra-settings: {'. '.join(problems)}")
+    notices = [f"correct extra-settings: {'; '.join(problems)}", settings.notice]
+    return dataclasses.replace(settings, notice="; ".join(filter(None, notices)))
 
 
 def _keep_agreed_spelling(settings: Settings, agreed: Raw) -> Settings:

@@ -302,6 +302,10 @@ class Executor:
 
     @do.register
     def _(self, step: steps.AddLearner) -> None:
+        if self._node.settings.extra:
+            # They may name files that this machine lacks. A learner that cannot start would keep
+            # other units from joining.
+            self._configurator.check_options()
         with self._node.client() as client:
             self._node.local_state.record_join()
             try:

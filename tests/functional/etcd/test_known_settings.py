@@ -39,6 +39,7 @@ def test_setting_gets_the_spelling_of_the_release(etcd, prefix):
     ("text", "message"),
     [
         ("--max-wals=1 --max-walls=2", "has no setting max-walls"),
+        ("--max-wals=many --enable-pprof=x --other", "other.*enable-pprof.*whole number"),
         ("--max-wals=many", "whole number"),
         ("--enable-pprof=maybe", "true or false"),
         ("--grpc-keepalive-interval=30", "with a unit"),
@@ -58,3 +59,10 @@ def test_feature_gates_are_added_and_tested(cluster, tmp_path):
         node = cluster.node(extra_entries=resolve(f"--feature-gates={gate}=false"))
         problem = config_check.find_problem(node.config, tmp_path / "trial")
         assert problem == "" if starts else gate in problem
+
+
+def test_missing_key_file_is_named(cluster, tmp_path):
+    key = tmp_path / "jwt.key"
+    entries = resolve(f"--auth-token=jwt,priv-key={key},sign-method=HS256")
+    problem = config_check.find_problem(cluster.node(extra_entries=entries).config, tmp_path / "t")
+    assert "auth-token in extra-settings" in problem and str(key) in problem

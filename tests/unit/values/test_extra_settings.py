@@ -26,6 +26,17 @@ def parse(text: str) -> Settings:
         "# tuning\nmax-wals: 10  # more\nenable_pprof: true\ncompaction-batch-limit: '500'\n",
         "\ufeff---\r\nmax-wals: 10\r\nenable-pprof: TRUE\r\ncompaction-batch-limit: 500\r\n",
         '{"max-wals": 10, "enable-pprof": true, "experimental-compaction-batch-limit": 500}',
+        "```yaml\nmax-wals:\xa010\nenable-pprof: true\ncompaction-batch-limit: 500\n```",
+        "    - --max-wals=10\n    - --enable-pprof\n    - '--compaction-batch-limit=500'",
+        "- command:\n  - etcd\n  - --max-wals\n  - '10'\n  - --enable-pprof # it's on\n"
+        "  - --compaction-batch-limit=500",
+        "    max-wals: '10'\n    enable-pprof: 'true'\n    compaction-batch-limit: '500'",
+        "extraArgs:\n  max-wals: 10\n  enable-pprof: true\n  compaction-batch-limit: 500",
+        "extraArgs:\n- name: max-wals\n  value: '10'\n- name: enable-pprof\n  value: 'true'\n"
+        "- name: compaction-batch-limit\n  value: '500'",
+        "export ETCD_MAX_WALS=10 # was 5\nETCD_ENABLE_PPROF = true\ncompaction-batch-limit= 500",
+        '[Service]\n; tuning\nEnvironment="ETCD_MAX_WALS=10" ETCD_ENABLE_PPROF=true\nExecStart=\n'
+        "ExecStart=/usr/bin/etcd \\ \n  --compaction-batch-limit 500 \\",
     ],
 )
 def test_every_spelling_gives_the_same_settings(text):
@@ -34,7 +45,14 @@ def test_every_spelling_gives_the_same_settings(text):
 
 
 @pytest.mark.parametrize(
-    "text", ["cors: [https://a, https://b]", "--cors 'https://a, https://b'", "--cors=", "a: b,,"]
+    "text",
+    [
+        "cors: [https://a, https://b]",
+        "--cors 'https://a, https://b'",
+        "--cors= a=1",
+        "a: b,,",
+        "a='#b c'",
+    ],
 )
 def test_canonical_text_reads_back(text):
     found = extra_settings.parse(text)
@@ -68,6 +86,11 @@ def test_empty_value_restarts_nothing(text):
         ("--cors='a", "quotation mark"),
         ('cors: "a\\nunsafe-no-fsync: true"', "one line"),
         ("max wals!=1", "has no value"),
+        ("\u2013max-wals=1", "plain hyphens"),
+        ("[Service]\nType=notify\nUser=etcd\nEnvironment=ETCD_MAX_WALS=1", "Remove Type, User:"),
+        ("apiVersion: v1\nkind: Pod", "under command"),
+        ("--raft-read-timeout=9s", "only as a flag"),
+        ("--name=a --cert-file=b --key-file=c --metrics=all", "name.*cert-file, key-file.*basic"),
     ],
 )
 def test_bad_setting_is_refused_by_name(text, named):
@@ -85,3 +108,33 @@ def test_pause_applies_while_another_option_is_invalid():
     found = settings.resolve({"paused": True, "port": 0}, agreed, {}, "etcd")
     assert found.problem and found.policy.paused
     assert not found.maintenance.auto_defrag and not found.maintenance.recover_nospace
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "metrics=extensive,max-wals=10",
+        "cors=https://a,--enable-pprof",
+        "metrics=Extensive",
+        "cors='\u201chttps://a\u201d'",
+        "host-whitelist='${HOST}'",
+        "max-learners=0",
+        "compaction-batch-limit=-1",
+        "bcrypt-cost=3",
+        "auth-token=simple,max-wals=10",
+    ],
+)
+def test_bad_value_is_refused_unless_already_in_use(text):
+    raw, name = {"extra-settings": text}, text.partition("=")[0]
+    new = settings.resolve(raw, {"port": 2379}, {}, "etcd")
+    assert new.extra == () and name in new.problem
+
+    refreshed = settings.resolve(raw, raw, {}, "etcd")
+    assert refreshed.raw["extra-settings"] == text
+    assert not refreshed.problem and name in refreshed.notice
+    assert settings.resolve(raw | {"port": 0}, raw | {"port": 2379}, {}, "etcd").extra
+
+
+def test_values_with_several_parts_are_accepted():
+    text = "auth-token=jwt,priv-key=/k,sign-method=HS256 feature-gates=A=true,B=false cors=a,b"
+    assert len(settings.resolve({"extra-settings": text}, {}, {}, "etcd").extra) == 3
