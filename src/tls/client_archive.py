@@ -75,6 +75,9 @@ _LOGIN_README = """
 The certificate has no common name, so that etcd's JSON gateway accepts it while authentication is
 on. Log in with the user in the file username and the password in the file password. Keep the
 password secret too.
+
+Patroni needs version 4.1.1 or later to use the password. Give an earlier version only the
+certificate, and keep authentication off.
 """
 
 

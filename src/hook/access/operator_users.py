@@ -26,6 +26,11 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
+_PATRONI = (
+    "Patroni needs version 4.1.1 or later to use the password. Give an earlier version only the "
+    "certificate, and keep authentication off"
+)
+
 
 @dataclasses.dataclass(frozen=True)
 class Issued:
@@ -108,7 +113,8 @@ def issue(
         _create_user(node, store, name, account, password, reset=access.gateway and not in_use)
     if node.peers.is_leader():
         node.schedule_reconcile_exactly(0)  # Juju sends the leader no event for its own write.
-    return Issued(path, certificate, _warning(node, name, access, store, stored))
+    warnings = (_warning(node, name, access, store, stored), _PATRONI if access.gateway else "")
+    return Issued(path, certificate, ". ".join(filter(None, warnings)))
 
 
 def _check_access(

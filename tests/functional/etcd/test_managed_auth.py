@@ -93,6 +93,7 @@ def test_gateway_client_logs_in(site):
     assert post(site, tls, "kv/put", inside)[0] != 200
     renewed = site.issue("patroni", prefix="/service/", json_gateway=True)
     assert password(renewed) == password(tls)
+    assert "4.1.1" in site.results["warning"]
     databags = [each.local_app_data for each in site.state.relations]
     assert password(tls) not in f"{site.logged} {databags} {site.cluster.nodes[0].log.read_text()}"
 
