@@ -44,6 +44,7 @@ from hook.reconcile.observe import Observer
 from hook.standby import unit as standby_unit
 from hook.unit_status import UnitStatus
 from keeper import disk_watch
+from machine import procfs
 
 if TYPE_CHECKING:
     from cluster.model.view import View
@@ -261,6 +262,8 @@ def report_status(
     notice = failure or clients.notice or node.settings.notice
     if plan.state is State.HEALTHY and node.peers.old_cas()[0]:
         notice = notice or "still trusting the old cluster's CA"
+    if procfs.is_in_memory(node.root.path):
+        notice = "; ".join(filter(None, (notice, "data is in memory, so a reboot erases it")))
     status = unit_status.choose_status(plan, certs, problem, notice)
     if status.reason == State.STANDBY.value:
         reason, message = standby_unit.describe(StandbyStatus.read())

@@ -28,12 +28,14 @@ class Measurements:
         syncs: the time of each sync that finished.
         disk_error: why the disk could not be measured to the end, or "".
         round_trips: the round-trip times to each other unit, empty if the unit did not respond.
+        in_memory: the data volume is in memory, such as a tmpfs.
     """
 
     disk: str
     syncs: Sequence[float]
     disk_error: str
     round_trips: Mapping[str, Sequence[float]]
+    in_memory: bool = False
 
 
 def percentile(times: Sequence[float], share: float) -> float:
@@ -57,6 +59,11 @@ def list_problems(
 
 
 def _disk_problems(found: Measurements) -> Iterator[str]:
+    if found.in_memory:
+        yield (
+            f"{found.disk} is in memory, so a reboot erases this member's data. Add a unit whose "
+            "data is on a disk, then remove this unit"
+        )
     if found.disk_error:
         yield f"Cannot measure {found.disk}: {found.disk_error}"
     if (slow := percentile(found.syncs, 0.99)) > FSYNC_GUIDANCE_MS:

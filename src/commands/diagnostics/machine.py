@@ -31,7 +31,8 @@ def _check_machine(host: ActionHost, duration: str) -> dict[str, Any]:
     disk = procfs.describe_disk(folder)
     host.say(f"Measuring {disk} for {seconds:.0f} s")
     syncs, disk_error = latency.measure_syncs(folder, seconds)
-    found = Measurements(disk, syncs, disk_error, dict(_measure_peers(node)))
+    round_trips = dict(_measure_peers(node))
+    found = Measurements(disk, syncs, disk_error, round_trips, procfs.is_in_memory(folder))
     settings = node.settings
     problems = machine_check.list_problems(
         found, settings.heartbeat_ms, settings.election_ms, node.application

@@ -40,3 +40,9 @@ def test_suggested_timeouts_solve_the_problem(delay):
 
 def test_slow_sync_needs_longer_timeouts_too():
     assert "because a slow fsync takes 300 ms" in problems([300.0])[1]
+
+
+def test_fast_volume_in_memory_is_a_problem():
+    found = machine_check.Measurements(DISK, (0.01,), "", {}, in_memory=True)
+    (problem,) = machine_check.list_problems(found, 100, 1000, "etcd")
+    assert problem.startswith(f"{DISK} is in memory")
