@@ -1,0 +1,99 @@
+"""Clients whose relations are suspended, before and after a refresh. The tests run in order."""
+
+from __future__ import annotations
+
+import pytest
+import released_charms
+import test_client_access as access
+from cluster_under_test import Cluster, eventually
+
+from minijuju.machines import image
+from minijuju.testing import packing
+
+
+@pytest.fixture(scope="module")
+def cluster(juju, etcd_charm, pack_charm, on_minijuju, tmp_path_factory) -> Cluster:
+    """One unit of the release that deleted the secrets of a suspended relation, and clients."""
+    if not on_minijuju:
+        pytest.skip("Juju suspends only relations to an offer")
+    juju.model_config({"minijuju-remote-applications": "new"})
+    config = {"upgrade-policy": "none", "extra-settings": "metrics=extensive,max-wals=10"}
+    juju.deploy(released_charms.pack("d2d8de25", etcd_charm), "etcd", config=config)
+    python = (image.ensure() / "usr/bin/python3").readlink().name.removeprefix("python")
+    requirements = access.ROOT / "requirements/charm-data.txt"
+    library = packing.libraries(requirements, tmp_path_factory.mktemp("library"), python)
+    config = {"prefix": "/new/", **access.new_certificate("new")}
+    requirer = pack_charm(access.CHARMS / "requirer-v1", files=library)
+    juju.deploy(requirer, "new", to="0", config=config)
+    idle = {"src/write.py": "import signal\nsignal.pause()"}
+    juju.deploy(pack_charm(access.CHARMS / "consumer", files=idle), "consumer", to="0")
+    juju.integrate("new:etcd-client", "etcd:etcd-client")
+    cluster = Cluster(juju)
+    cluster.says("etcd/0", "Healthy", 600)
+    await_access(cluster, "new", expected=True)
+    return cluster
+
+
+def await_access(cluster: Cluster, app: str, *, expected: bool) -> None:
+    (member,) = cluster.endpoints()
+    put = f"put /{app}/key value"
+    eventually(
+        lambda: (access.etcdctl(cluster, app, put, member) == "OK") is expected, 300, every=5
+    )
+
+
+def suspend_and_resume(cluster: Cluster, app: str, endpoint: str) -> str:
+    """Suspend a relation until the application has lost access. Return the relation's ID."""
+
+    def list_ids(unit: str) -> str:
+        return cluster.shell(unit, f"relation-ids {endpoint}").strip()
+
+    relation = list_ids("etcd/0").partition(":")[2]
+    cluster.juju.cli("suspend-relation", relation)
+    eventually(lambda: not list_ids("etcd/0") and not list_ids(f"{app}/0"), 120, every=5)
+    await_access(cluster, app, expected=False)
+    cluster.juju.cli("resume-relation", relation)
+    return relation
+
+
+def test_advice_repairs_relation_that_was_locked_out_before_refresh(cluster, etcd_charm):
+    juju = cluster.juju
+    relation = suspend_and_resume(cluster, "new", "etcd-client")
+    cluster.says("etcd/0", "valid client certificate")
+    juju.refresh("etcd", path=etcd_charm)
+    cluster.says("etcd/0", f"`juju remove-relation {relation}`", 400)
+    juju.cli("remove-relation", relation)
+
+    def is_removed() -> bool:
+        application = juju.status().apps["new"]
+        if application.units["new/0"].is_error:
+            juju.cli("resolved", "--no-retry", "new/0")
+        return not application.relations
+
+    eventually(is_removed, 180, every=5)
+    juju.integrate("new:etcd-client", "etcd:etcd-client")
+    await_access(cluster, "new", expected=True)
+
+
+def test_refresh_keeps_extra_setting_that_is_now_refused(cluster):
+    assert cluster.says("etcd/0", "correct extra-settings").startswith("Healthy")
+    assert "extensive,max-wals=10" in cluster.shell("etcd/0", "cat /etc/etcd/etcd.conf.yaml")
+
+
+def test_library_regains_access(cluster):
+    suspend_and_resume(cluster, "new", "etcd-client")
+    await_access(cluster, "new", expected=True)
+    renewed = access.new_certificate("new")
+    cluster.juju.config("new", renewed)
+    access.await_in_use(cluster, "new", "new", renewed)
+    await_access(cluster, "new", expected=True)
+
+
+def test_db_client_regains_access(cluster):
+    cluster.juju.integrate("consumer:db", "etcd:db")
+    access.await_status(cluster, "consumer", "active")
+    access.install(cluster, "consumer", "etcdctl", access.DB_ETCDCTL)
+    await_access(cluster, "consumer", expected=True)
+    suspend_and_resume(cluster, "consumer", "db")
+    await_access(cluster, "consumer", expected=True)
+    assert not cluster.failed_hooks()
