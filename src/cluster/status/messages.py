@@ -370,14 +370,26 @@ def _check_losses(view: View) -> Status | None:
     headline = "A majority of members was removed"
     if quorum_loss.may_auto_recover(view):
         return _describe_survivor_choice(view, f"{headline}. Recovering")
+    if not unreported and not any(queries.token_of(view, unit) for unit in view.units):
+        return State.QUORUM_LOST, _describe_suspected_data_loss(view)
     advice = unreported or f"To rebuild the cluster, run {wording.action_command(view, 'recover')}"
     return State.QUORUM_LOST, _sentences(f"{headline}, so quorum is lost", advice)
+
+
+def _describe_suspected_data_loss(view: View) -> str:
+    """Return the message while no unit reports data, so `recover` has nothing to start from."""
+    headline = "No unit reports the cluster's data. Waiting for every unit to confirm that"
+    if view.policy.recover_total_loss and not view.policy.paused:
+        return f"{headline}, before restoring a backup"
+    return f"{headline}. If a data disk is left, reattach it"
 
 
 def _describe_data_loss(view: View) -> Status:
     headline = "No unit has the cluster's data"
     if view.policy.recover_total_loss and view.newest_backup and not view.policy.paused:
         return State.RECOVERING, f"{headline}. Restoring the newest verified backup"
+    if view.policy.recover_total_loss and not view.leader and not view.policy.paused:
+        return State.DATA_LOST, f"{headline}. The leader looks for a backup: see its status"
     if view.bootstrap_blocker:
         return State.DATA_LOST, f"{headline}, and {view.bootstrap_blocker}"
     return State.DATA_LOST, (

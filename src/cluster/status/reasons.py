@@ -176,6 +176,7 @@ REASONS: Mapping[str, Reason] = {
             "No quorum on any unit. …",
             "The restored cluster has no quorum…, and there is no old data to roll back to. …",
             "A majority of members was removed, so quorum is lost. …",
+            "No unit reports the cluster's data. Waiting for every unit to confirm that…",
         ),
         "A majority of the voters is gone or unreachable, so the cluster accepts no writes.",
         "It waits for the missing voters. It recovers automatically only if `recover-quorum-loss` "

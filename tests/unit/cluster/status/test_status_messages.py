@@ -204,3 +204,16 @@ def test_bootstrap_waits_for_late_member():
 def test_promoted_member_is_reported_as_not_started_yet():
     promoted = view(etcd=without_status(PeerPort.OPEN, name="", client_urls=()))
     assert messages.describe(promoted)[1] == "etcd-2 has not started yet"
+
+
+@pytest.mark.parametrize("situation", [{}, {"leader": False, **TIMED_OUT}])
+def test_new_unit_suggests_no_command_before_automatic_restore(situation):
+    new = view(
+        etcd=silent(STOPPED),
+        disk=Disk(),
+        units=(emptied(0),),
+        policy=Policy(recover_total_loss=True),
+        **situation,
+    )
+    _, message = messages.describe(new)
+    assert "backup" in message and RUN not in message
