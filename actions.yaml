@@ -257,8 +257,8 @@ rotate-ca:
   description: |
     Replace one of the cluster's own CAs while the cluster keeps serving. Without confirm=true, the
     action only shows which certificates are replaced, how many restarts are needed, and which
-    clients need new certificates. Run it on the leader. A CA is also rotated automatically when
-    less than a fifth of its lifetime remains.
+    clients need new certificates. Run it on the leader. An expiring CA needs no rotation: the charm
+    renews it with the same key.
   params:
     domain:
       type: string
@@ -280,7 +280,8 @@ finish-rotation:
     and has a new certificate. Members then switch to the new CA and stop trusting the old CA,
     restarting one at a time. The action also ends the wait for an etcd-client application in
     another model to confirm a change, and revokes the certificates that etcd-client applications
-    have replaced. Run it on the leader.
+    have replaced. If the status asks you to restart clients, it confirms that you have. Run it on
+    the leader.
   additionalProperties: false
 
 member-list:

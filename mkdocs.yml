@@ -111,6 +111,7 @@ nav:
       - reference/metrics.md
       - reference/alerts.md
       - reference/limits.md
+      - reference/lifetimes.md
       - reference/performance.md
       - reference/ports.md
       - reference/formats.md

@@ -23,14 +23,13 @@ from etcd.admin import old_cluster
 from etcd.changelog import events
 from etcd.release import dry_run
 from etcd.server import config, config_check
-from hook.certificates import db_clients
 from hook.lifecycle import upgrade
 from keeper.archiver import poller, spool
 from keeper.archiver import process as archiver
 from keeper.backups import verifier
 from machine import files
 from relations import etcd_client, etcd_client_schema
-from tls import ca, client_archive
+from tls import client_archive
 from values import addresses, etcd_options, sans
 from values.durations import DAY, HOUR
 
@@ -254,15 +253,8 @@ def repairs() -> Rows:
 
 
 def certificates() -> Rows:
-    """Return the lifetimes of certificates, and the limits on what clients may ask for."""
+    """Return the limits on what clients may ask for."""
     return [
-        ("Lifetime of the cluster's CAs", f"{ca.CA_DAYS:,} days"),
-        ("Lifetime of a unit's certificates", f"{ca.LEAF_DAYS} days"),
-        (
-            "Lifetime of a certificate on `db`",
-            f"{db_clients.DAYS} days. It is renewed {db_clients.RENEW_BELOW} days before it "
-            "expires.",
-        ),
         ("`validity-days` of a client certificate", f"Up to {client_archive.MAX_DAYS:,}"),
         ("Key prefix of a client certificate", f"{client_archive.MAX_PREFIX_BYTES} bytes"),
         ("Requests on one `etcd-client` relation", str(etcd_client_schema.MAX_REQUESTS)),

@@ -173,6 +173,7 @@ def metrics() -> Iterator[str]:
     from backup.standby.status import Status as StandbyStatus
     from keeper import metrics
     from keeper.monitor import Reachability
+    from tls.deadline import Deadline
 
     settings = {"copy": "x", "archive_interval": 1.0, "certificates": {"peer": 0.0}}
     config = keeper_files.Config("", "", (), "", "", "", "", 0, "", "", 1.0, "", **settings)
@@ -190,6 +191,7 @@ def metrics() -> Iterator[str]:
         archived=archived,
         free=1,
         standby=StandbyStatus(),
+        deadlines=[Deadline(0.0, "", "")],
     )
     found = sorted(re.findall(r"# HELP (\w+) (.*)", text))
     yield table(("Metric", "Description"), ((f"`{name}`", help_text) for name, help_text in found))
@@ -222,6 +224,13 @@ def limit_tables() -> Iterator[str]:
         yield table(columns, rows())
 
 
+def lifetime_table() -> Iterator[str]:
+    """Yield the table of everything that expires, rotates or grows."""
+    import lifetimes
+
+    yield table(lifetimes.COLUMNS, lifetimes.ROWS)
+
+
 PAGES = {
     "actions": actions,
     "options": options,
@@ -231,6 +240,7 @@ PAGES = {
     "metrics": metrics,
     "alerts": alerts,
     "limits": limit_tables,
+    "lifetimes": lifetime_table,
 }
 
 if __name__ == "__main__":

@@ -75,7 +75,7 @@ def _fault_tests() -> list[str]:
     return first + sorted(found - set(first))
 
 
-_UNIT = ["tests/unit", "minijuju/tests/unit"]
+_UNIT = ["tests/years", "tests/unit", "minijuju/tests/unit"]
 _CONFORMANCE = "minijuju/tests/conformance"
 _ARCHIVE = "tests/functional/backup/test_archive.py"
 SUITES = {

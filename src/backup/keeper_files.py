@@ -43,6 +43,7 @@ FENCE = CONFIG.with_name("fence.json")  # `keeper.fencing.KnownPeers`
 STANDBY = CONFIG.with_name("standby.json")  # on a standby: `backup.standby.credentials.Primary`
 STANDBY_UPDATE = CONFIG.with_name("standby-update.bin")  # see `backup.standby.updates`
 SCRAPERS = CONFIG.with_name("scrapers.pem")  # who may read the metrics from another machine
+DEADLINES = CONFIG.with_name("deadlines.json")  # `tls.deadline`
 # The instructions are separate from `CONFIG`, because a change to that file restarts the archiver.
 MAINTENANCE_INSTRUCTIONS = CONFIG.with_name("maintenance.json")
 REASON = files.MEMORY / "reason"  # the reason key of this unit's status

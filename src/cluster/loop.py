@@ -85,6 +85,7 @@ _FOLLOW_UP_STEPS = (
     steps.EnableDowngrade,
     steps.DryRun,
     steps.Rotate,
+    steps.RenewCAs,
     steps.Grant,
 )
 """Steps after which the unit schedules another hook soon, because it may have to act next."""

@@ -46,7 +46,7 @@ AUTOMATIC: Mapping[Rule, str] = {
     stalls.yield_leadership: "move raft leadership",
     alarms.compare_members: "compare the members' data",
     alarms.disarm_leftovers: "disarm the alarm of a removed member",
-    rotation.begin: "rotate an expiring CA",
+    rotation.renew: "renew an expiring CA",
     rotation.advance: "continue the CA rotation",
     rollout.begin: "upgrade etcd",
     rollout.advance: _UPGRADE,

@@ -98,7 +98,7 @@ RECORD_RULES: tuple[Rule, ...] = (
     bootstrap.recover_from_survivor,
     bootstrap.recover_from_backup,
     rotation.advance,
-    rotation.begin,
+    rotation.renew,
     rollout.advance,
     rollout.begin,
     rollout.enable_downgrade,
@@ -167,7 +167,11 @@ TAKEOVER_UNIT_RULES: tuple[Rule, ...] = (
     release_transfer.serve_release,
 )
 # Until its promotion, which is a restore, a standby has only these.
-STANDBY_RULES: tuple[Rule, ...] = (direct_switch.switch_empty_unit, restore.discard_prepared)
+STANDBY_RULES: tuple[Rule, ...] = (
+    rotation.renew,
+    direct_switch.switch_empty_unit,
+    restore.discard_prepared,
+)
 
 
 def plan(view: View) -> Plan:

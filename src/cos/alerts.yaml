@@ -249,6 +249,14 @@ groups:
             {{ $labels.juju_application }} has {{ $value }} etcd members but a different number of
             Juju units
           description: Run `juju status` to see which unit is failing to join or leave.
+      - alert: EtcdExpiryNeedsAction
+        expr: etcd_charm_deadline_days{%%juju_topology%%}
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdexpiryneedsaction
+          summary: On {{ $labels.juju_unit }}, {{ $labels.subject }} expires in {{ $value | printf "%.1f" }} days
+          description: "{{ $labels.remedy }}."
       - alert: EtcdCertificateEnds
         expr: >-
           etcd_charm_certificate_days{certificate!~".+-authority",%%juju_topology%%} < 14

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
+import shlex
 from typing import TYPE_CHECKING
 
+import errors
 from backup import keeper_files
 from cluster.maintenance import holds, messages
 from cluster.maintenance.model import State
 from cluster.model.view import Etcd
 from hook.unit_status import UnitStatus
 from keeper.maintenance import store
+from machine import files
 
 if TYPE_CHECKING:
     from hook.context.unit import Node
@@ -48,6 +52,19 @@ def list_withheld(node: Node) -> tuple[str, ...]:
     if report.full:
         return ("free space in the database",) if node.settings.recover_nospace else ()
     return ("defragment this member",) if node.settings.auto_defrag else ()
+
+
+def describe_retained(node: Node) -> str:
+    """Return a note if copies of replaced data crowd the disk, or ""."""
+    with contextlib.suppress(OSError, errors.EtcdError):
+        root, kept = node.root, node.root.list_retained()
+        if len(kept) > 1 and files.used_bytes(root.kept_dir) > files.free_bytes(root.path):
+            return (
+                f"{len(kept)} copies of replaced data take more space than is free. If you do not "
+                f"need the oldest, run `juju exec --unit {node.unit} -- rm -r "
+                f"{shlex.quote(str(kept[-1].path))}`"
+            )
+    return ""
 
 
 def amend_status(node: Node, status: UnitStatus) -> UnitStatus:

@@ -28,7 +28,7 @@ from hook import maintenance, unit_status
 from hook.access import manager as access_manager
 from hook.access import record as access_record
 from hook.backups.manager import Backups, Problem
-from hook.certificates import ca_migration, db_clients, old_ca, operator_clients
+from hook.certificates import ca_migration, db_clients, deadlines, old_ca, operator_clients
 from hook.certificates import manager as certificate_manager
 from hook.certificates.manager import CertificateStatus, Keyring
 from hook.context import config_rollout
@@ -190,11 +190,13 @@ class Clients:
         problem: what the operator must fix.
         notice: what the charm is waiting for, or "".
         busy: the next `update-status` must run in full.
+        deadline: the announcement of an expiry that needs the operator, or "".
     """
 
     problem: Problem | None
     notice: str
     busy: bool
+    deadline: str = ""
 
 
 def serve_clients(charm: Charm, node: Node, certs: Certificates, plan: Plan) -> Clients:
@@ -220,7 +222,8 @@ def serve_clients(charm: Charm, node: Node, certs: Certificates, plan: Plan) -> 
     # Juju does not repeat an action or a hook that the charm triggered. If this one is killed, the
     # next `update-status` must publish the changes.
     unsaved = changed and (node.event is None or node.is_periodic)
-    return Clients(access.problem, notice, busy=bool(leaving or access.notice or unsaved))
+    deadline = deadlines.announce(node, charm.certificates, access_record.read_record(node.peers))
+    return Clients(access.problem, notice, bool(leaving or access.notice or unsaved), deadline)
 
 
 def configure_tools(charm: Charm, node: Node) -> Problem | None:
@@ -264,11 +267,15 @@ def report_status(
         notice = notice or "still trusting the old cluster's CA"
     if procfs.is_in_memory(node.root.path):
         notice = "; ".join(filter(None, (notice, "data is in memory, so a reboot erases it")))
+    if plan.state is State.HEALTHY:
+        notice = notice or maintenance.describe_retained(node)
     status = unit_status.choose_status(plan, certs, problem, notice)
     if status.reason == State.STANDBY.value:
         reason, message = standby_unit.describe(StandbyStatus.read())
-        message = "; ".join(filter(None, (message, notice, certs.message)))
+        message = "; ".join(filter(None, (message, notice, certs.message, clients.deadline)))
         return UnitStatus(reason, reasons.REASONS[reason].status, message)
+    if clients.deadline:
+        status = dataclasses.replace(status, message=f"{status.message}; {clients.deadline}")
     if slow_disk := disk_watch.status_note(node.unit, node.root.path):
         status = dataclasses.replace(status, message=f"{status.message}; {slow_disk}")
     if node.settings.paused:

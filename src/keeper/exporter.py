@@ -26,6 +26,7 @@ from etcd.server import config as etcd_config
 from etcd.server import service
 from keeper import metrics
 from keeper.maintenance import store
+from tls import deadline
 
 if TYPE_CHECKING:
     import pathlib
@@ -121,6 +122,7 @@ class Exporter:
             background.failures(),
             store.is_paused(self._config.with_name(keeper_files.MAINTENANCE_INSTRUCTIONS.name)),
             StandbyStatus.read() if keeper_files.STANDBY.exists() else None,
+            deadline.read(self._config.with_name(keeper_files.DEADLINES.name)),
         )
 
     def tls_context(self) -> ssl.SSLContext:

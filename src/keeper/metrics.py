@@ -19,6 +19,7 @@ from cluster.model.view import Fault
 from etcd.client.api import Client
 from etcd.server import service
 from keeper.monitor import Reachability
+from tls import deadline
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -78,6 +79,7 @@ def render(
     tasks: Mapping[str, str] = types.MappingProxyType({}),
     paused: bool = False,
     standby: StandbyStatus | None = None,
+    deadlines: Iterable[deadline.Deadline] = (),
 ) -> str:
     """Return the metrics page: the keeper's metrics, followed by etcd's.
 
@@ -96,6 +98,7 @@ def render(
         tasks: the result of `background.failures`.
         paused: the option `paused` is set.
         standby: the status of a standby unit, or None on any other unit.
+        deadlines: the expiries that the last hook listed.
     """
     families = [
         _gauge("etcd_charm_member_up", "Whether this unit's etcd responds.", seen is not None),
@@ -125,6 +128,11 @@ def render(
     if free is not None:  # also while etcd is down, because a full disk may be the cause
         text = "Free space on etcd's data disk, in bytes."
         families.append(_gauge("etcd_charm_disk_free_bytes", text, free))
+    if near := deadline.announced(deadlines, now):
+        text = "Days until an expiry that needs the operator. Absent until it is announced."
+        days = {(each.subject, each.remedy): (each.at - now) / _DAY for each in reversed(near)}
+        samples = (({"subject": s, "remedy": r}, left) for (s, r), left in days.items())
+        families.append(_family("etcd_charm_deadline_days", text, samples))
     if sight is not None:
         families += _reachability(sight)
     if standby is not None:

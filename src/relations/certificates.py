@@ -17,11 +17,12 @@ import dataclasses
 import enum
 import json
 import math
+import time
 from typing import TYPE_CHECKING, Any, cast
 
 from machine import untrusted
 from machine.untrusted import InputError
-from tls import certificate, csr
+from tls import certificate, csr, reissue
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -104,7 +105,7 @@ class Certificates:
         return relation.id if relation else None
 
     @property
-    def _remote(self) -> str:
+    def provider(self) -> str:
         """The provider's application name, or the endpoint's name if Juju does not report it.
 
         Juju may omit the application while the relation is being removed.
@@ -122,7 +123,8 @@ class Certificates:
     ) -> bool:
         """Request a server certificate, and return whether the request changed.
 
-        The CA issues a new certificate when the set of `sans` changes.
+        The CA issues a new certificate when the set of `sans` changes. The older protocol has no
+        other way to renew one; see `tls.reissue`.
 
         `common_name` comes from the function of that name. `request` is a signing request for the
         same names, for the newer protocol.
@@ -130,16 +132,18 @@ class Certificates:
         relation = self._relation
         if relation is None:
             return False
+        bag = relation.data[self._charm.unit]
+        offered = self._older_response(relation)
+        marker = reissue.choose_marker(_marker(bag), offered.cert if offered else b"", time.time())
         wanted = {
             "unit_name": _key_prefix(self._charm.unit.name),
             "common_name": common_name,
             "certificate_name": common_name,
-            "sans": _sans(sans),
+            "sans": _sans((*sans, marker)),
         }
         if request is not None:
             signing = {"certificate_signing_request": request.csr.decode().strip(), "ca": False}
             wanted["certificate_signing_requests"] = json.dumps([signing])
-        bag = relation.data[self._charm.unit]
         changed = not wanted.items() <= bag.items()
         bag.update(wanted)
         return changed
@@ -156,26 +160,20 @@ class Certificates:
         if relation is None:
             return Response(State.NOT_RELATED)
         requested = relation.data[self._charm.unit]
-        if (requested.get("common_name"), requested.get("sans")) != (common_name, _sans(sans)):
+        names = _sans((*sans, _marker(requested)))
+        if (requested.get("common_name"), requested.get("sans")) != (common_name, names):
             return Response(
-                State.WAITING, f"No certificate has been requested from {self._remote} yet"
+                State.WAITING, f"No certificate has been requested from {self.provider} yet"
             )
         found: Response | None = None
         if request is not None and (signed := self._remote_value("certificates")):
             found = self._signed_response(signed, request)
-        if found is None:
-            units = sorted(relation.units, key=lambda unit: unit.name)
-            responses = [
-                each for unit in units if (each := self._unit_response(relation.data[unit]))
-            ]
-            if ready := [each for each in responses if each.state is State.READY]:
-                return _newest(ready)
-            found = next(iter(responses), None)
+        found = found or self._older_response(relation)
         if request is not None and (found is None or found.state is State.WAITING):
             found = (
                 self._error_response(self._remote_value("request_errors"), request, sans) or found
             )
-        return found or Response(State.WAITING, f"Waiting for a certificate from {self._remote}")
+        return found or Response(State.WAITING, f"Waiting for a certificate from {self.provider}")
 
     def has_signed(self, request: csr.Request) -> bool:
         """Return whether the CA has published a certificate for this signing request."""
@@ -198,9 +196,21 @@ class Certificates:
                 found.append(_chain(entry)[1])
         return certificate.union(b"", *found)
 
+    def client_certificates(self) -> list[bytes]:
+        """Return the PEM client certificates that the provider publishes in the older protocol."""
+        relation = self._relation
+        found: list[Any] = []
+        for bag in (relation.data[unit] for unit in relation.units) if relation else ():
+            found.append(bag.get("client.cert"))
+            for key in (key for key in bag if key.endswith(".processed_client_requests")):
+                with contextlib.suppress(InputError, TypeError, KeyError):
+                    pairs = untrusted.json_object(bag[key], _MAX_ENTRIES_BYTES)
+                    found += [pair["cert"] for pair in pairs.values()]
+        return [_pem(each) for each in found if each]
+
     def rejection(self, error: certificate.CertificateError) -> Response:
         """Return a FAILED response that says why a certificate is unusable, and what to do."""
-        remote = self._remote
+        remote = self.provider
         return Response(
             State.FAILED,
             f"{remote} issued a certificate that cannot be used: {error}",
@@ -220,7 +230,7 @@ class Certificates:
         if not isinstance(error, dict):
             return None
         details = cast("dict[str, Any]", error)
-        remote = self._remote
+        remote = self.provider
         parts = [str(details[key]) for key in ("message", "reason") if details.get(key)]
         reason = ": ".join(parts) or str(details.get("name") or "no reason given")
         reason = untrusted.printable(reason, _MAX_REASON_LENGTH)
@@ -233,6 +243,14 @@ class Certificates:
             f"{remote} denied this unit's request for a certificate: {reason}",
             remedy=f"configure {remote} to sign for {', '.join(certificate.normalize_sans(sans))}",
         )
+
+    def _older_response(self, relation: ops.Relation) -> Response | None:
+        """Return the best response in the older protocol from any provider unit, or None."""
+        units = sorted(relation.units, key=lambda unit: unit.name)
+        responses = [each for unit in units if (each := self._unit_response(relation.data[unit]))]
+        if ready := [each for each in responses if each.state is State.READY]:
+            return _newest(ready)
+        return next(iter(responses), None)
 
     def _unit_response(self, bag: Mapping[str, str]) -> Response | None:
         """Return the older protocol's response in a provider unit's databag, or None."""
@@ -268,7 +286,7 @@ class Certificates:
             except certificate.CertificateError as error:
                 return self.rejection(error)
             return self._ready(cert, request.key, ca)
-        remote = self._remote
+        remote = self.provider
         message = f"Waiting for a new certificate from {remote}, which revoked the previous one"
         return Response(State.WAITING, message) if revoked else None
 
@@ -331,6 +349,12 @@ def _pem(value: Any) -> bytes:
 def _key_prefix(unit: str) -> str:
     """Return a unit's name as it appears in databag keys: `etcd/0` becomes `etcd_0`."""
     return unit.replace("/", "_")
+
+
+def _marker(bag: Mapping[str, str]) -> str:
+    """Return the renewal marker in this unit's published request, or ""."""
+    found = reissue.MARKER.search(bag.get("sans", ""))
+    return found[0] if found else ""
 
 
 def _sans(sans: Iterable[str]) -> str:

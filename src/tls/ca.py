@@ -1,5 +1,9 @@
 """The cluster's own CAs, one for peers and one for clients, kept in one Juju secret.
 
+A CA that nears its expiry is renewed: it gets a new certificate with the same key and name. Either
+certificate verifies everything that the CA signs, so a client that read the CA long ago keeps
+working until its copy expires. Only an operator starts a rotation, which replaces the key.
+
 When the peer CA is rotated, the old CA signs the new CA's public key. The result is a link
 certificate ("new with old" in RFC 4210, section 4.4). Peers present the link certificates after
 their own certificate.
@@ -24,6 +28,7 @@ import ipaddress
 import json
 import re
 import secrets
+import time
 from typing import TYPE_CHECKING
 
 from cluster.model import rotation_record
@@ -39,6 +44,8 @@ if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 
 CA_DAYS = 3650
+CA_RENEW_DAYS = 730
+"""A CA is renewed when it has fewer days left."""
 LEAF_DAYS = 365
 MAX_LINKS = 8
 """How many certificates that link an old peer CA to its successor are kept.
@@ -87,6 +94,7 @@ class CA:
         rotation: the progress of the rotation, or None if there is none.
         successor: the new CA, until it starts to sign the members' certificates.
         links: the PEM link certificates from earlier CAs to this CA, newest first.
+        earlier: the PEM certificates that a trusted CA had before its renewals, oldest first.
     """
 
     cert: bytes
@@ -95,6 +103,7 @@ class CA:
     rotation: Rotation | None = None
     successor: Pair | None = None
     links: bytes = b""
+    earlier: bytes = b""
 
     @property
     def ca(self) -> bytes:
@@ -104,6 +113,35 @@ class CA:
         change to the bundle restarts the members.
         """
         return b"".join(sorted(certificate.split(certificate.bundle(self.cert, self.trust))))
+
+    @property
+    def copies(self) -> bytes:
+        """The PEM of the trusted CAs, including their certificates from before any renewal."""
+        return self.ca + self.earlier
+
+    @property
+    def first_fingerprint(self) -> str:
+        """The `fingerprint` that the signing CA had at first. A renewal does not change it."""
+        first, *_ = every = certificate.load_all(self.earlier + self.cert, "the CA")
+        same = first.public_key() == every[-1].public_key()
+        return certificate.fingerprint(self.earlier + self.cert if same else self.cert)
+
+    def renewed(self, now: float) -> CA:
+        """Return this CA with a later expiry, or unchanged if it is not due or is being rotated.
+
+        The start of its validity stays, so the result is valid even if this clock is ahead.
+        """
+        (old,) = certificate.load_all(self.cert, "the CA")
+        if self.rotation or not is_due(old.not_valid_after_utc.timestamp(), now):
+            return self
+        end = datetime.datetime.fromtimestamp(
+            int(now + CA_DAYS * certificate.DAY), datetime.timezone.utc
+        )
+        name, period = old.subject, (old.not_valid_before_utc, end)
+        extensions = [(each.value, each.critical) for each in old.extensions]
+        key = self.signing_key()
+        cert = build_certificate(name, name, key.public_key(), period, extensions, key)
+        return dataclasses.replace(self, cert=cert, earlier=self.earlier + self.cert)
 
     def with_links(self, cert: bytes) -> bytes:
         """Return the first certificate in `cert`, followed by this CA's link certificates."""
@@ -143,7 +181,7 @@ class CA:
             old_id, new_id = (short_fingerprint(each.fingerprint) for each in (self, new))
             record = Rotation(domain, old_id, new_id, since=now)
             successor = Pair(new.cert, new.key)
-            return CA(self.cert, self.key, new.cert, record, successor, self.links)
+            return CA(self.cert, self.key, new.cert, record, successor, self.links, self.earlier)
         if again:
             return dataclasses.replace(
                 self, rotation=dataclasses.replace(self.rotation, since=now)
@@ -154,9 +192,10 @@ class CA:
         if after.stage is Stage.PRESENT and self.successor is not None:
             links = self._links_to(self.successor.cert) if domain == rotation_record.PEER else b""
             successor = self.successor
-            return CA(successor.cert, successor.key, self.cert, after, links=links)
-        trust = b"" if after.stage is Stage.FORGET else self.trust
-        return dataclasses.replace(self, trust=trust, rotation=after)
+            return CA(successor.cert, successor.key, self.cert, after, None, links, self.earlier)
+        if after.stage is Stage.FORGET:
+            return dataclasses.replace(self, trust=b"", earlier=b"", rotation=after)
+        return dataclasses.replace(self, rotation=after)
 
     def _common_name(self) -> str:
         return certificate.common_name_of(certificate.load_all(self.cert, "the CA")[0].subject)
@@ -297,6 +336,10 @@ class ClusterCAs:
         after = own.rotated(domain, done, _name(application, domain), now, again=again)
         return dataclasses.replace(self, **{domain: after})
 
+    def renewed(self, now: float) -> ClusterCAs:
+        """Return both CAs after renewing those that are due."""
+        return ClusterCAs(self.peer.renewed(now), self.client.renewed(now))
+
     @property
     def fingerprint(self) -> str:
         """A short hash that changes with the trusted CAs, the signing CAs or a rotation's stage.
@@ -324,6 +367,8 @@ class ClusterCAs:
                 content[f"{domain}-ca-trust"] = own.trust.decode()
             if own.links:
                 content[f"{domain}-ca-links"] = own.links.decode()
+            if own.earlier:
+                content[f"{domain}-ca-earlier"] = own.earlier.decode()
             if own.rotation:
                 content[f"{domain}-ca-rotation"] = ROTATION.to_json(own.rotation)
             if own.successor:
@@ -344,6 +389,11 @@ class ClusterCAs:
             raise ValueError(
                 f"The secret 'authorities' cannot be read (it has no {error})"
             ) from error
+
+
+def is_due(expires_at: float, now: float) -> bool:
+    """Return whether one of the cluster's CAs should be renewed. Times are Unix seconds."""
+    return expires_at - now < CA_RENEW_DAYS * certificate.DAY
 
 
 def encode_rotations(rotations: Iterable[Rotation]) -> str:
@@ -375,6 +425,7 @@ def _load(content: Mapping[str, str], domain: str) -> CA:
         ROTATION.read_json(rotation) if rotation else None,
         Pair(next_cert, content[f"{domain}-ca-next-key"].encode()) if next_cert else None,
         content.get(f"{domain}-ca-links", "").encode(),
+        content.get(f"{domain}-ca-earlier", "").encode(),
     )
 
 
@@ -388,7 +439,7 @@ def _name(application: str, domain: str) -> str:
 
 
 def _now() -> datetime.datetime:
-    return datetime.datetime.now(datetime.timezone.utc).replace(microsecond=0)
+    return datetime.datetime.fromtimestamp(int(time.time()), datetime.timezone.utc)
 
 
 def subject(common_name: str) -> x509.Name:

@@ -19,6 +19,8 @@ def _own_machine(
     monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     monkeypatch.setattr(keeper_files, "REASON", tmp_path_factory.getbasetemp() / "reason")
+    monkeypatch.setattr(keeper_files, "DEADLINES", tmp_path_factory.getbasetemp() / "deadlines")
+    keeper_files.DEADLINES.unlink(missing_ok=True)
     monkeypatch.setattr(
         local_state, "MISSING_MOUNT_FILE", tmp_path_factory.getbasetemp() / "missed"
     )

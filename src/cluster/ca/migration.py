@@ -207,7 +207,8 @@ def describe_unused(names: Collection[str], until: float, leader: str) -> str:
     end = time.strftime("%Y-%m-%d %H:%M", time.gmtime(until))
     return (
         f"CA {', '.join(sorted(names))} is no longer used, but stays in the clients' CA bundle "
-        f"until {end} UTC. To remove it now, run `juju run {leader} finish-rotation`"
+        f"until {end} UTC. Restart clients that trust no other CA. To remove it now, run "
+        f"`juju run {leader} finish-rotation`"
     )
 
 
@@ -233,10 +234,13 @@ def describe_wait(root: str, known: Mapping[str, TrackedCA], context: Context, l
         return f"{waiting}: {note}"
     count = _count_issued_before(record.published_at, context)
     if not count or record.published_at <= context.overlap.ended:
-        return f"{waiting}: related applications get one minute to load the new CA first"
+        return (
+            f"{waiting}: related applications get one minute to load the new CA first. Restart "
+            "clients that read their CA only at start"
+        )
     return (
         f"{waiting}: the new CA is missing from {count} issued client "
         f"bundle{'s' if count > 1 else ''}. Reissue with `juju run {leader} "
-        f"generate-client-certificates`, then run {finish}. Otherwise the charm switches when "
-        "authority-overlap has passed"
+        f"generate-client-certificates`, restart the clients, then run {finish}. Otherwise the "
+        "charm switches when authority-overlap has passed"
     )

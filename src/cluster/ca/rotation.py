@@ -50,11 +50,14 @@ def restart_order(view: View, units: list[Unit]) -> list[Unit]:
 # Rules of the Juju leader.
 
 
-def begin(view: View) -> Steps | None:
-    """Start rotating a CA that is approaching its expiry."""
-    for domain in view.expiring_cas:
-        if all(record.domain != domain for record in view.rotations) and is_stable(view):
-            return (steps.Rotate(domain),)
+def renew(view: View) -> Steps | None:
+    """Renew a CA that is approaching its expiry. This keeps its key, so it has no stages.
+
+    Waiting for a quorum also keeps a leader with a wrong clock from renewing early.
+    """
+    due = set(view.expiring_cas) - {record.domain for record in view.rotations}
+    if due and (is_stable(view) or queries.awaits_promotion(view)):
+        return (steps.RenewCAs(),)
     return None
 
 
@@ -152,11 +155,11 @@ def _describe_stage(view: View, record: Rotation) -> str:
         if _awaits_applications(view, record):
             return overlap.describe_unconfirmed(view.overlap.unconfirmed, "the new CA", finish)
         if until <= record.since + RELATION_DELAY:
-            return "issuing new certificates to related applications"
+            return "issuing new certificates to related applications. Restart their clients now"
         at = datetime.datetime.fromtimestamp(until, datetime.timezone.utc)
         return (
-            f"clients need new certificates by {at:%Y-%m-%d %H:%M} UTC. "
-            f"Once all clients have them, run {finish}"
+            f"clients need new certificates and a restart by {at:%Y-%m-%d %H:%M} UTC. "
+            f"Once all clients are done, run {finish}"
         )
     total = len(view.units)
     done = total - len(pending_units(view, record))

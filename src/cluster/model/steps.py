@@ -315,6 +315,14 @@ class Rotate(Step):
 
 
 @dataclasses.dataclass(frozen=True)
+class RenewCAs(Step):
+    """Leader: extend the validity of the CAs that are due. Their keys and names stay."""
+
+    ends_hook: ClassVar[bool] = True
+    needs_etcd: ClassVar[bool] = False
+
+
+@dataclasses.dataclass(frozen=True)
 class Fail(Step):
     """Publish that this unit could not prepare or start the new cluster with this token."""
 

@@ -509,7 +509,7 @@ class View:
         upgrade: the leader's record of the last upgrade, None before the first.
         releases: the etcd releases on this machine.
         rotations: the CA rotations in progress.
-        expiring_cas: which of the cluster's CAs (`peer`, `client`) are due for rotation. Only the
+        expiring_cas: which of the cluster's CAs (`peer`, `client`) are due for renewal. Only the
             Juju leader checks this.
         overlap: how long clients have to start trusting a new CA.
         initial_members_started: every initial member of the unconfirmed generation is running and

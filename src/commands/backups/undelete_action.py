@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from commands.backups import undelete
-from commands.framework import action_base, registry
+from commands.framework import registry
 from commands.framework.action_base import ActionHost
+from values.action_params import format_params
 
 
 @registry.action("undelete")
@@ -15,6 +16,6 @@ def _undelete(host: ActionHost, time: str = "", **params: Any) -> dict[str, Any]
     results = undelete.run(undelete.site_of(host), request).as_results()
     if not request.confirm:
         command = f"juju run {host.node.unit} undelete revision={results['revision']}"
-        arguments = action_base.format_params({**request.selection_params(), "confirm": True})
+        arguments = format_params({**request.selection_params(), "confirm": True})
         results["run"] = " ".join((command, *arguments))
     return results

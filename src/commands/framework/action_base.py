@@ -4,9 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-import json
-import re
-import shlex
 from typing import TYPE_CHECKING, Any, Protocol, cast
 
 import errors
@@ -15,6 +12,7 @@ from hook.context.unit import Node
 from hook.lifecycle.admin_command import AdminConfig
 from hook.run import Charm
 from machine import untrusted
+from values.action_params import format_params
 
 if TYPE_CHECKING:
     import contextlib
@@ -26,10 +24,6 @@ if TYPE_CHECKING:
     from etcd.client.api import Client
     from etcd.datadir.root import DataRoot
     from relations.peer.relation import Peers
-
-_YAML_KEYWORDS = "true|false|yes|no|on|off|null"
-_PLAIN_STRING = re.compile(rf"(?!(?i:{_YAML_KEYWORDS})\Z)([0-9]{{8}}T|[A-Za-z/])[A-Za-z0-9_./-]+")
-"""Paths, names and backup IDs that YAML reads as strings without quotes."""
 
 
 class RefusedError(errors.Error):
@@ -172,16 +166,6 @@ def _check_size(results: Mapping[str, Any]) -> None:
                 f"The result {key} is {size >> 10} KiB, more than Juju accepts from an action. "
                 "Request fewer entries, or run `sudo etcd-admin` on the unit, which has no limit"
             )
-
-
-def format_params(params: Mapping[str, Any]) -> list[str]:
-    """Return action parameters as shell words for `juju run`, which parses each value as YAML."""
-
-    def text(value: Any) -> str:
-        plain = isinstance(value, str) and _PLAIN_STRING.fullmatch(value)
-        return value if plain else json.dumps(value, ensure_ascii=False)
-
-    return [shlex.quote(f"{name}={text(value)}") for name, value in params.items()]
 
 
 def sanitize_results(value: Any) -> Any:

@@ -8,8 +8,9 @@ import time
 from typing import TYPE_CHECKING, Any
 
 import errors
+from backup import keeper_files
 from cluster.model import rotation_record
-from commands.framework import action_base, registry
+from commands.framework import registry
 from commands.framework.action_base import ActionHost, RefusedError
 from commands.framework.result import CommandResult
 from commands.members import cluster_commands
@@ -22,8 +23,9 @@ from hook.certificates import operator_clients, scraper_clients
 from hook.context import deployment
 from hook.context.unit import Node
 from hook.reconcile import fast_path
-from tls import client_archive, inventory
+from tls import client_archive, deadline, inventory
 from tls.issued import FULL_ACCESS, Access, IssuedCertificate
+from values.action_params import format_params
 
 if TYPE_CHECKING:
     import pathlib
@@ -97,7 +99,10 @@ def _check_authentication(host: ActionHost) -> CommandResult:
 @registry.action("certificates")
 def _certificates(host: ActionHost) -> CommandResult:
     charm, found = host.charm, cluster_commands.certificates(host.node.certificates)
-    relation_id = charm.certificates.relation_id
+    relation_id, now = charm.certificates.relation_id, time.time()
+    if near := deadline.announced(deadline.read(keeper_files.DEADLINES), now):
+        text = "\n".join(each.describe(now) for each in near)
+        found = dataclasses.replace(found, results={"deadlines": text})
     if not deployment.inherits_client_trust(charm.model.config, charm.peers, relation_id):
         return found
     trust = (
@@ -105,7 +110,7 @@ def _certificates(host: ActionHost) -> CommandResult:
         "it did before the charm was refreshed. To stop trusting them, run "
         f"`juju config {charm.app.name} {deployment.TRUST_OPTION}=false`"
     )
-    return dataclasses.replace(found, results={"client-trust": trust})
+    return dataclasses.replace(found, results={**found.results, "client-trust": trust})
 
 
 @registry.action("list-client-certificates")
@@ -185,7 +190,7 @@ def _check_name_is_string(node: Node, params: Mapping[str, Any]) -> None:
         raise client_archive.BundleError(
             f"Juju read common-name as {json.dumps(name)}, not as a string. No certificate was "
             f"issued. Run `juju run {node.unit} generate-client-certificates "
-            f"'common-name=\"NAME\"' {' '.join(action_base.format_params(others))}`"
+            f"'common-name=\"NAME\"' {' '.join(format_params(others))}`"
         )
 
 

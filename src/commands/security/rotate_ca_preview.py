@@ -6,10 +6,12 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from cluster.analysis import wording
+from cluster.ca import rotation
 from cluster.model import rotation_record
 from hook.certificates import operator_clients, trust_state
 from hook.context.unit import Node
 from tls import certificate
+from values import durations
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -41,7 +43,7 @@ def describe_rotation(node: Node, domain: str) -> dict[str, Any]:
     count = sum(unit.alive for unit in node.peers.units())
     effects = {
         "certificates": (
-            f"Each of the {count} units will replace these certificates: {', '.join(names)}. "
+            f"Each unit will replace these certificates: {', '.join(names)}. "
             "That step needs no restart"
         ),
         "restarts": (
@@ -61,7 +63,17 @@ def describe_rotation(node: Node, domain: str) -> dict[str, Any]:
         for each, state in operator_clients.certificate_states(node)
         if state == "believed"
     ]
-    return {**effects, "clients": _describe_clients(issued, node.settings.authority_overlap)}
+    overlap = node.settings.authority_overlap
+    restart = (
+        "Vault, kube-apiserver and other clients that read their CA only at start lose access "
+        "unless you restart them, even if they are related. Restart them when juju status asks "
+        f"for it. The option authority-overlap gives you {_duration(overlap)} for that"
+    )
+    return {**effects, "clients": _describe_clients(issued, overlap), "client-restarts": restart}
+
+
+def _duration(overlap: float) -> str:
+    return durations.format_seconds(max(overlap, rotation.RELATION_DELAY))
 
 
 def cross_model_warning(relation_ids: Sequence[int]) -> str:
@@ -87,7 +99,7 @@ def _describe_clients(issued: list[str], overlap: float) -> str:
     return "\n".join(
         (
             "Once every member trusts the new CA, run generate-client-certificates again for each "
-            f"certificate below. The option authority-overlap gives you {overlap / 3600:g} hours "
+            f"certificate below. The option authority-overlap gives you {_duration(overlap)} "
             f"for that, and juju status shows the deadline. {automatic}",
             *issued,
         )

@@ -111,6 +111,11 @@ def publish_cross_model_addresses(node: Node, hosts: Mapping[str, str]) -> None:
     node.peers.publish_cross_model_addresses(covered)
 
 
+def expiry_times(node: Node) -> dict[str, int]:
+    """Return when each relation's current certificate expires, by relation ID."""
+    return {key: each.expires_at for key, each in _read_record(node).items() if key.isdecimal()}
+
+
 def _version(me: Unit, published: db.Credentials | None, units: Iterable[Unit]) -> str:
     """Return etcd's version, or "" if no member has started. etcd need not be installed here."""
     if me.started:

@@ -304,7 +304,7 @@ class Keyring:
         self._sign(etcd_config.CLOSED_TLS, signer, ADMIN, (), signer.ca)
 
         received = certificate.union(b"", self._relation.client_ca(), response.ca)
-        self._migration.review(authorities.client.ca, received, serving=not old.tentative)
+        self._migration.review(authorities.client.copies, received, serving=not old.tentative)
         trust = self._server_ca_bundle(authorities.client, response.ca)
         clients = authorities.client.client_signer
         self._sign("client", clients, ADMIN, (), trust)
@@ -387,10 +387,10 @@ class Keyring:
         if current is None:
             return None
         cert, _, bundle = current
-        others = certificate.without(bundle, ours.ca)
+        others = certificate.without(bundle, ours.copies)
         if others:
             with contextlib.suppress(certificate.CertificateError):
-                others = certificate.without(tls_chain.build(cert, bundle).issuers, ours.ca)
+                others = certificate.without(tls_chain.build(cert, bundle).issuers, ours.copies)
         return others
 
     def _ensure_fallback(self, ours: CA, sans: tuple[str, ...]) -> None:
@@ -399,7 +399,7 @@ class Keyring:
         An external certificate is kept, unless it is about to expire.
         """
         facts = self._disk.load("server")
-        own = {certificate.fingerprint(each) for each in certificate.split(ours.ca)}
+        own = {certificate.fingerprint(each) for each in certificate.split(ours.copies)}
         if facts is None or facts.signer in own or renewal.is_expiring(facts, time.time()):
             self._sign("server", ours, self._member, sans, ours.ca)
             self._publish_serials()

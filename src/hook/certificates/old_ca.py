@@ -82,7 +82,8 @@ class OldCa:
         """Return the old CA that should sign the certificate `name`, if its key is known.
 
         Return None if a supplied peer certificate names this unit's address. That certificate is
-        preferred, because the old members may restrict the names of their peers.
+        preferred, because the old members may restrict the names of their peers. Also return None
+        for the server certificate if the CA is about to expire.
         """
         if self.credentials is None or name not in self.presented:
             return None
@@ -91,7 +92,11 @@ class OldCa:
             named = certificate.normalize_sans(certificate.alternative_names(leaf)[0])
             if set(certificate.normalize_sans([peer_address])) <= set(named):
                 return None
-        return self.credentials.signers.get(name)
+        found = self.credentials.signers.get(name)
+        if name == SERVER and found:
+            left = certificate.validity(found.cert)[1] - time.time()
+            return found if left > renewal.EXPIRY_MARGIN else None
+        return found
 
     def pair(self, name: str, disk: store.Store) -> Pair | None:
         """Return the finished certificate from an old CA to present as `name`, if there is one.

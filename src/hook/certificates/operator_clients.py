@@ -65,7 +65,7 @@ def issue_certificate(
         int(time.time()),
         int(facts.not_after),
         node.unit,
-        rotation_record.short_fingerprint(signer.fingerprint),
+        rotation_record.short_fingerprint(signer.first_fingerprint),
         access,
     )
     known = [each for each in issued_certificates(node) if each.unit == node.unit]
@@ -112,7 +112,7 @@ def certificate_states(node: Node) -> list[tuple[IssuedCertificate, str]]:
     if (authorities := node.peers.authorities()) is None:
         return []
     revoked = revoked_serials(node)
-    ours = inventory.details(authorities.client.ca)
+    ours = inventory.details(authorities.client.copies)
     trusted_cas = {rotation_record.short_fingerprint(each.fingerprint) for each in ours}
     first = min(each.not_before for each in ours) + ca.SKEW.total_seconds()
 

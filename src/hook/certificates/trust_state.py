@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from cluster.model import rotation_record
 from cluster.model.rotation_record import short_fingerprint
 from etcd.server import config as etcd_config
+from tls import ca as tls_ca
 from tls import certificate, store
 
 if TYPE_CHECKING:
@@ -16,15 +17,13 @@ if TYPE_CHECKING:
     from cluster.model.rotation_record import Rotation
 
 
-ROTATE_BELOW = 0.2
-"""A CA is rotated when less than this fraction of its lifetime is left: two years of ten."""
 _TRUST_STORES = ("peer", etcd_config.GATEWAY)
 """The `ca.pem` files next to these certificates hold the CAs that etcd trusts."""
 _SIGNED_BY = {
     rotation_record.PEER: ("peer", etcd_config.CLOSED_TLS),
     rotation_record.CLIENT: ("server", "client", etcd_config.GATEWAY),
 }
-"""The certificates of a unit that each of the cluster's CAs signs."""
+"""The certificates of a unit that each of the cluster's CAs signs. No other CA signs the last."""
 
 
 def trusted_cas(disk: store.Store, rotations: Iterable[Rotation]) -> tuple[str, ...]:
@@ -53,18 +52,13 @@ def signing_cas(disk: store.Store, rotations: Iterable[Rotation]) -> tuple[str, 
 
 
 def expiring_domains(disk: store.Store) -> tuple[str, ...]:
-    """Return which CAs (`peer`, `client`) are due for rotation, judging by local certificates."""
-    held = {domain: disk.load(domain) for domain in rotation_record.DOMAINS}
-    now = time.time()
+    """Return which CAs (`peer`, `client`) are due for renewal, judging by local certificates."""
+    held = {domain: disk.load(names[-1]) for domain, names in _SIGNED_BY.items()}
     return tuple(
         domain
         for domain, facts in held.items()
-        if facts and facts.chain_not_after and now > _due_at(facts)
+        if facts and tls_ca.is_due(facts.chain_not_after, time.time())
     )
-
-
-def _due_at(facts: certificate.Facts) -> float:
-    return facts.chain_not_after - (facts.chain_not_after - facts.chain_not_before) * ROTATE_BELOW
 
 
 def certificates_signed_by(disk: store.Store, domain: str) -> list[str]:

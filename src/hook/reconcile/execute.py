@@ -356,6 +356,11 @@ class Executor:
         self._node.peers.rotate(step.domain, step.done, again=step.again)
 
     @do.register
+    def _(self, _step: steps.RenewCAs) -> None:
+        if authorities := self._node.peers.authorities():
+            self._node.peers.replace_authorities(authorities.renewed(time.time()))
+
+    @do.register
     def _(self, step: steps.Fail) -> None:
         self._node.state.update_me(failure=Failure(step.token, step.reason), replay_failed=False)
 

@@ -205,7 +205,8 @@ def adopt(node: Node, export: Export, users: Iterable[str]) -> None:
     if (own := peers.authorities()) is None:
         raise PeerError("Juju does not find the secret with the cluster's CAs")
     peer_ca = {k: v for k, v in own.to_secret().items() if k.startswith("peer-")}
-    peers.replace_authorities(ClusterCAs.from_secret(peer_ca | export.client_ca))
+    adopted = ClusterCAs.from_secret(peer_ca | export.client_ca)
+    peers.replace_authorities(adopted.renewed(time.time()))
     old_ca.inherit(node, export.old_ca)
     peers.record_client_certificates(export.issued)
     operator_clients.add_revoked_serials(node, revocation.parse_revoked_serials(export.revoked))

@@ -33,7 +33,7 @@ def paused(v: View) -> View:
         (stalled(1, Fault.SLOW_DISK, raft_leader=101), "move raft leadership"),
         (view(1, etcd=etcd(1, 0, 1, 2, alarms=(Alarm(9, "NOSPACE"),))),
          "disarm the alarm of a removed member"),
-        (view(0, expiring_cas=("peer",)), "rotate an expiring CA"),
+        (view(0, expiring_cas=("peer",)), "renew an expiring CA"),
     ],
     ids=lambda each: each if isinstance(each, str) else "",
 )  # fmt: skip

@@ -59,7 +59,7 @@ def unit(folder: pathlib.Path, **known: Any) -> fake_unit.Unit:
 
 def test_peer_rotation_affects_no_clients(tmp_path):
     effects = rotate_ca_preview.describe_rotation(unit(tmp_path), "peer")
-    assert "3 units" in effects["certificates"] and ": peer, founder." in effects["certificates"]
+    assert "client-restarts" not in effects and ": peer, founder." in effects["certificates"]
     assert effects["restarts"].startswith("6:")
     assert effects["clients"].startswith("none:")
 
@@ -75,7 +75,7 @@ def test_client_rotation_lists_issued_certificates(tmp_path):
     found = rotate_ca_preview.describe_rotation(node, "client")
     assert ": server, client, gateway." in found["certificates"]
     first, *people = found["clients"].splitlines()
-    assert "24 hours" in first
+    assert "gives you 1d " in first
     assert people == ["operator, 12 days old, serial ab"]
 
 

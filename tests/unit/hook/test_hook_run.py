@@ -68,7 +68,9 @@ def wait(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
 
 def node(peers: Any, **changes: Any) -> fake_unit.Unit:
     """Return a unit that has data."""
-    root = types.SimpleNamespace(stamp=lambda: "stamp", path=pathlib.Path("/nowhere"))
+    root = types.SimpleNamespace(
+        stamp=lambda: "stamp", list_retained=tuple, path=pathlib.Path("/nowhere")
+    )
     return fake_unit.create(pathlib.Path("/nowhere"), peers, root=root, **changes)
 
 

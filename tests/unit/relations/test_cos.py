@@ -17,6 +17,7 @@ from keeper import metrics
 from keeper.monitor import Reachability
 from relations import cos
 from support import keeper_config
+from tls.deadline import Deadline
 
 ROOT = pathlib.Path(__file__).parents[3]
 TOPOLOGY = {"juju_model": "m", "juju_model_uuid": "12345678-9", "juju_application": "etcd"}
@@ -107,7 +108,16 @@ def test_rules_and_dashboard_use_real_metrics():
         'etcd_server_version{server_version="3.5.16"} 1', 1, 0, {"NOSPACE": 0}
     )
     sight = Reachability({"etcd-0": True}, (), 1, 1)
-    page = metrics.render(config, status, seen, 2.0, sight=sight, reason="healthy", free=1)
+    page = metrics.render(
+        config,
+        status,
+        seen,
+        2.0,
+        sight=sight,
+        reason="healthy",
+        free=1,
+        deadlines=[Deadline(0, "", "")],
+    )
     known = set(re.findall(r"^# TYPE (\w+)", page, re.MULTILINE))
     texts = [rule["expr"] for rule in rules()]
     texts.append(lzma.decompress(base64.b64decode(cos.dashboard())).decode())

@@ -197,7 +197,7 @@ class Unit:
             (entry,) = json.loads(request["certificate_signing_requests"])
             self.csr = entry["certificate_signing_request"]
             wanted = certificate.normalize_sans((*sans(address), *extra))
-            assert tuple(json.loads(request["sans"])) == wanted
+            assert tuple(n for n in json.loads(request["sans"]) if ".invalid" not in n) == wanted
         return found
 
     def facts(self, name: str) -> certificate.Facts:

@@ -84,7 +84,7 @@ def test_stage_waits_for_every_unit(record, stage):
 def test_unstable_cluster_pauses_rotation(values):
     assert rotation.advance(view(PEER)) is not None
     assert rotation.advance(view(PEER, **values)) is None
-    assert rotation.begin(view(None, expiring_cas=("peer",), **values)) is None
+    assert rotation.renew(view(None, expiring_cas=("peer",), **values)) is None
 
 
 def test_learn_stage_lasts_for_the_ca_overlap_period():
@@ -109,10 +109,10 @@ def test_stage_with_future_start_time_is_restarted():
     assert rotation.advance(done) == (steps.Rotate("client", Stage.TRUST, again=True),)
 
 
-def test_expiring_ca_is_rotated_once():
-    assert rotation.begin(view(None, expiring_cas=("peer",))) == (steps.Rotate("peer"),)
-    assert rotation.begin(view(PEER, expiring_cas=("peer",))) is None
-    assert rotation.begin(view(PEER, expiring_cas=("peer", "client"))) == (steps.Rotate("client"),)
+def test_expiring_ca_is_renewed_unless_it_is_rotating():
+    assert rotation.renew(view(None, expiring_cas=("peer",))) == (steps.RenewCAs(),)
+    assert rotation.renew(view(PEER, expiring_cas=("peer",))) is None
+    assert rotation.renew(view(PEER, expiring_cas=("peer", "client"))) == (steps.RenewCAs(),)
 
 
 def test_learn_stage_needs_no_restarts():

@@ -1,0 +1,215 @@
+"""Finds every certificate and CA whose expiry may need a person, and says what to do about it.
+
+Each unit lists its own certificates. The leader adds those of the clients.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import json
+import time
+from typing import TYPE_CHECKING
+
+from backup import keeper_files
+from cluster.analysis import wording
+from etcd.server import config as etcd_config
+from hook.certificates import db_clients, operator_clients
+from relations.peer.schema import PeerError
+from tls import ca, certificate, deadline, inventory, renewal
+from tls.deadline import Deadline
+from values.action_params import format_params
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from cluster.access.model import AccessRecord
+    from hook.context.unit import Node
+    from relations.certificates import Certificates
+    from tls.issued import IssuedCertificate
+
+
+def announce(node: Node, relation: Certificates, access: AccessRecord) -> str:
+    """Store the deadlines for the keeper's metrics, and return a note for the status, or "".
+
+    The keeper also gets the distant deadlines, so the alert fires even if no hook runs any more.
+    """
+    found = list(_of_unit(node, relation))
+    if not found:
+        return ""  # The unit has no certificates yet.
+    try:
+        found += _of_clients(node, relation, access) if node.peers.is_leader() else ()
+    except PeerError:  # Juju's secrets are unavailable, so keep the previous list.
+        found = deadline.read(keeper_files.DEADLINES)
+    with contextlib.suppress(OSError):  # A full disk has its own status and alert.
+        deadline.write(keeper_files.DEADLINES, found)
+    now = time.time()
+    near = deadline.announced(found, now)
+    notes = [each.describe(now) for each in near[:1]]
+    if len(near) > 1:
+        notes.append(f"for {len(near) - 1} more, run `juju run {node.unit} certificates`")
+    return "; ".join(notes)
+
+
+def _of_unit(node: Node, relation: Certificates) -> Iterator[Deadline]:
+    """Yield the deadlines of this unit's certificates and of the CAs that signed them."""
+    load = node.certificates.load
+    own = {"peer": load(etcd_config.CLOSED_TLS), "client": load(etcd_config.GATEWAY)}
+    stalled = _stalled_remedy(node)
+    # A late renewal must still leave time to restart the clients.
+    early = ca.CA_RENEW_DAYS * certificate.DAY / 2
+    for domain, facts in own.items():
+        if facts:
+            yield Deadline(facts.chain_not_after, f"the {domain} CA", stalled, early)
+    signers = {facts.signer for facts in own.values() if facts}
+    for name, facts in node.certificate_facts():
+        # During a rotation, the previous client CA still signs the server certificate.
+        rotating = any(facts.signer.startswith(each.old) for each in node.peers.rotations())
+        remedy = ca_remedy = stalled
+        if facts.signer not in signers:
+            if not rotating:
+                remedy, ca_remedy = _external_remedies(node, relation, name)
+            period = facts.chain_not_before, facts.chain_not_after
+            yield deadline.if_not_renewed(*period, f"the CA of the {name} certificate", ca_remedy)
+        if facts.not_after < facts.chain_not_after:
+            period = facts.not_before, facts.not_after
+            yield deadline.if_not_renewed(*period, f"the {name} certificate", remedy)
+
+
+def _stalled_remedy(node: Node) -> str:
+    """Return what to do if the charm has not renewed something that it renews by itself."""
+    if node.settings.paused:
+        return f"To renew it, run {wording.resume_command(node.application)}"
+    return f"Its renewal is held up. To see why, run `juju status {node.application}`"
+
+
+def _external_remedies(node: Node, relation: Certificates, name: str) -> tuple[str, str]:
+    """Return what to do about an expiring certificate from another CA, and about that CA."""
+    if node.takeover and not (relation.related and name == "server"):
+        finish = f"Run {_command(node, 'finish-take-over')} before then"
+        return finish, finish
+    prepare = "all clients with the current CA bundle, then run"
+    if not relation.related:
+        drop = f"Restart {prepare} {_command(node, 'finish-take-over drop-old-ca=true')}"
+        return drop, drop
+    provider = relation.provider
+    return (
+        f"{provider} has not renewed it. To see why, run `juju status {provider}`",
+        f"Renew the CA in {provider}, or stop using it: restart {prepare} "
+        f"`juju remove-relation {node.application}:certificates {provider}`",
+    )
+
+
+def _of_clients(node: Node, relation: Certificates, access: AccessRecord) -> list[Deadline]:
+    """Return the deadlines of the credentials that clients hold, except those that have passed."""
+    states = operator_clients.certificate_states(node)
+    issued = [each for each, state in states if state == "believed"]
+    found = [
+        *_of_issued(node, issued),
+        *_of_issued(node, list(operator_clients.scraper_certificates(node)), metrics=True),
+        *_of_relations(node, access),
+        *_of_earlier_ca(node),
+        *_of_provided_client(node, relation),
+    ]
+    return [each for each in found if each.at > time.time()]
+
+
+def _of_issued(
+    node: Node, issued: Sequence[IssuedCertificate], *, metrics: bool = False
+) -> Iterator[Deadline]:
+    """Yield the deadline of each certificate that an operator has issued and not replaced.
+
+    Several clients may share a name. So another certificate with the same name counts as a
+    replacement only if it was issued late in the life of the first.
+    """
+    for each in issued:
+        subject = f"the client certificate {each.name} (serial {each.serial[:8]})"
+        reissue = _command(node, f"generate-client-certificates {_parameters(each, metrics)}")
+        remedy = f"Replace it with {reissue}, or revoke it"
+        found, lifetime = (
+            Deadline(each.expires_at, subject, remedy),
+            each.expires_at - each.issued_at,
+        )
+        if lifetime <= found.notice:
+            found = deadline.if_not_renewed(each.issued_at, each.expires_at, subject, remedy)
+        late = found.at - max(found.notice, lifetime * renewal.FRACTION)
+        if not any(
+            other.name == each.name and other.issued_at >= late and other.expires_at > found.at
+            for other in issued
+        ):
+            yield found
+
+
+def _parameters(issued: IssuedCertificate, metrics: bool) -> str:
+    """Return the action parameters for another certificate with the same access."""
+    access = issued.access
+    given = {
+        "common-name": issued.name,
+        "prefix": access.prefix,
+        "read-only": access.read_only,
+        "json-gateway": access.gateway,
+        "metrics": metrics,
+    }
+    return " ".join(format_params({key: value for key, value in given.items() if value}))
+
+
+def _of_relations(node: Node, access: AccessRecord) -> Iterator[Deadline]:
+    """Yield the deadlines of the related applications' certificates."""
+    for number, expiry in db_clients.expiry_times(node).items():
+        yield Deadline(expiry, f"the certificate on db:{number}", _stalled_remedy(node))
+    for grant in access.grants:
+        if grant.current and (pin := access.trust.pins.get(grant.current.fingerprint)):
+            remedy = "Its application must send a new one. Run `juju status --relations`"
+            if grant.pending:
+                remedy = _stalled_remedy(node)
+            subject = f"the certificate of {pin.user} on etcd-client:{grant.relation}"
+            yield deadline.if_not_renewed(*certificate.validity(pin.pem.encode()), subject, remedy)
+
+
+def _of_earlier_ca(node: Node) -> Iterator[Deadline]:
+    """Yield the deadline of the copies of the client CA that were loaded before its renewal.
+
+    The charm cannot see which copy a client holds, so the operator confirms the restarts.
+    """
+    if (authorities := node.peers.authorities()) is None:
+        return
+    client = authorities.client
+    copies = (*certificate.split(client.earlier), client.cert) if client.earlier else ()
+    for before, after in itertools.pairwise(certificate.validity(each)[1] for each in copies):
+        if any(unit.alive and unit.stale for unit in node.peers.units()):
+            yield Deadline(before, "the CA that etcd loaded at its start", _stalled_remedy(node))
+        renewed = wording.format_time(after - (ca.CA_DAYS - 1) * certificate.DAY, "%Y-%m-%d")
+        found = Deadline(
+            before,
+            f"the CA of clients that were started before {renewed}",
+            f"Restart them with the current CA, then run {_command(node, 'finish-rotation')}",
+        )
+        if node.peers.overlap(0.0).ended < found.at - found.notice:
+            yield found
+
+
+def _of_provided_client(node: Node, relation: Certificates) -> Iterator[Deadline]:
+    """Yield the deadline of the newest client certificate that EasyRSA publishes, if it works.
+
+    EasyRSA issues a client certificate only once for each name.
+    """
+    if not node.settings.trust_client_authority:
+        return
+    provided: list[inventory.Details] = []
+    for pem in relation.client_certificates():
+        with contextlib.suppress(certificate.CertificateError):
+            provided.append(inventory.details(pem)[0])
+    if newest := max(provided, key=lambda each: each.not_after, default=None):
+        name = f"client-{wording.format_time(newest.not_after, '%Y%m%d')}"
+        request = json.dumps({name: {"sans": []}}, separators=(",", ":"))
+        yield deadline.if_not_renewed(
+            newest.not_before,
+            newest.not_after,
+            f"the client certificate from {relation.provider}",
+            f"Request another for its users with `juju exec --unit {node.unit} -- relation-set "
+            f"-r {relation.relation_id} 'client_cert_requests={request}'`",
+        )
+
+
+def _command(node: Node, action: str) -> str:
+    return f"`juju run {node.application}/leader {action}`"

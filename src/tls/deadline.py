@@ -1,0 +1,68 @@
+"""A date on which something expires unless a person acts. The status and an alert announce it."""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from machine import files
+from tls import certificate, inventory
+
+if TYPE_CHECKING:
+    import pathlib
+    from collections.abc import Iterable
+
+NOTICE_DAYS = 35
+"""How early a deadline is announced. This leaves a margin over the 30 days that are promised."""
+_SHORT_NOTICE = 0.2  # fraction of a lifetime; less than `renewal.FRACTION`
+
+
+@dataclasses.dataclass(frozen=True, order=True)
+class Deadline:
+    """One expiry. This is a stored record.
+
+    Attributes:
+        at: when it expires, in Unix seconds.
+        subject: what expires, such as `the server certificate`.
+        remedy: what the operator must do, with the command.
+        notice: the seconds before `at` from which it is announced.
+    """
+
+    at: float
+    subject: str
+    remedy: str
+    notice: float = NOTICE_DAYS * certificate.DAY
+
+    def describe(self, now: float) -> str:
+        """Return the announcement."""
+        verb = "expires" if now < self.at else "expired"
+        return f"{self.subject} {verb} on {inventory.date(self.at)} UTC. {self.remedy}"
+
+
+def if_not_renewed(start: float, end: float, subject: str, remedy: str) -> Deadline:
+    """Return the deadline of a certificate that is normally replaced without an announcement.
+
+    A short-lived certificate gets less notice, so that it is announced only once it is overdue.
+    """
+    notice = min(NOTICE_DAYS * certificate.DAY, (end - start) * _SHORT_NOTICE)
+    return Deadline(end, subject, remedy, notice)
+
+
+def announced(deadlines: Iterable[Deadline], now: float) -> list[Deadline]:
+    """Return the deadlines whose notice has begun, the nearest first."""
+    return sorted(each for each in deadlines if now >= each.at - each.notice)
+
+
+def write(path: pathlib.Path, deadlines: Iterable[Deadline]) -> None:
+    """Store the deadlines, including those that are not announced yet."""
+    files.write(path, msgspec.json.encode(sorted(deadlines)), 0o600)
+
+
+def read(path: pathlib.Path) -> list[Deadline]:
+    """Return the stored deadlines, or none if the file is missing or malformed."""
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=list[Deadline])
+    except (OSError, msgspec.DecodeError):
+        return []
