@@ -46,7 +46,7 @@ def suspend_and_resume(cluster: Cluster, app: str, endpoint: str) -> str:
     """Suspend a relation until the application has lost access. Return the relation's ID."""
 
     def list_ids(unit: str) -> str:
-        return cluster.shell(unit, f"relation-ids {endpoint}").strip()
+        return cluster.juju.exec(f"relation-ids {endpoint}", unit=unit).stdout.strip()
 
     relation = list_ids("etcd/0").partition(":")[2]
     cluster.juju.cli("suspend-relation", relation)
