@@ -12,6 +12,7 @@ if __name__ == "__main__":
     if os.environ.get("JUJU_DISPATCH_PATH", "").endswith(("-joined", "leader-settings-changed")):
         raise SystemExit  # The charm does not observe these events, so skip its slow imports.
     os.nice(5)  # A hook can wait for the CPU; etcd's heartbeats cannot.
+    gc.disable()  # The imports create many objects, and hardly any garbage.
 
 import ops
 
@@ -287,6 +288,7 @@ if __name__ == "__main__":
     name = f"{os.environ['JUJU_UNIT_NAME'].replace('/', '-')}.db"
     files.keep_in_memory(pathlib.Path(".unit-state.db"), name)
     gc.freeze()  # Keep the garbage collector from scanning the imported modules, also at exit.
+    gc.enable()
     ops.main(EtcdCharm)
     if os.environ.get("JUJU_DISPATCH_PATH") == "hooks/remove":
         files.remove_from_memory(name)
