@@ -101,6 +101,7 @@ lock: setup ## Pin the Python packages (LOCK=--upgrade takes the newest versions
 
 etcd-version: setup ## Pin another etcd release for the charm and the tests (VERSION=3.6.19)
 	@$(AS_OWNER) $(PYTHON) scripts/releases.py pin "$(VERSION)"
+	@$(AS_OWNER) $(PYTHON) scripts/generate_proto.py
 
 dist: machines ## Write the files for Charmhub to dist/ (NAME=the charm's name there)
 	@$(AS_ROOT) $(PYTHON) scripts/dist.py "$(NAME)" $(if $(filter yes,$(ALLOW_OUTDATED)),--allow-outdated)

@@ -17,7 +17,8 @@ from backup.remote import rclone, settings
 from benchmarks import ROOT
 from benchmarks.support.figures import Benchmark, Figure, log, stopwatch
 from commands.backups import undelete
-from etcd.client import bulk, grpc_channel
+from etcd import proto
+from etcd.client import bulk
 from functional import signing
 from machine import processes
 
@@ -86,9 +87,7 @@ def _entry(number: int) -> bulk.NewKey:
 
 def _delete_all(site: Any) -> int:
     """Delete the keys in one request, and return its revision."""
-    request = grpc_channel.messages().DeleteRangeRequest(
-        key=_PREFIX, range_end=bulk.prefix_end(_PREFIX)
-    )
+    request = proto.DeleteRangeRequest(key=_PREFIX, range_end=bulk.prefix_end(_PREFIX))
     revision = site.online.revision() + 1
     # The request may time out even though etcd applies the deletion.
     with contextlib.suppress(errors.UnfinishedError):

@@ -26,7 +26,7 @@ LAYERS = {
     "backup": "admin, standby > create > source > worker > restore, secondary"
     " > pitr, verify, keeper_files, archiver_status > catalog > remote, schedule",
     "etcd": "admin, release, usage > faults, offline > server > changelog, datadir"
-    " > client, storage > protowire",
+    " > client, storage > proto, protowire",
     "cluster": "loop > plan, access > pause, status > takeover > rules > upgrade > ca"
     " > analysis, maintenance > model, leadership",
 }

@@ -7,8 +7,8 @@ import json
 import random
 from typing import TYPE_CHECKING
 
+from etcd import proto
 from etcd.client import bulk
-from etcd.client.grpc_channel import messages
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -30,12 +30,14 @@ def write_objects(client: Client, first: int, count: int) -> None:
     text = " ".join(random.Random(0).choices(words, k=200_000))
 
     def put(numbers: Sequence[int]) -> None:
-        chance, api = random.Random(numbers[0] + count), messages()
-        request = api.TxnRequest()
+        chance = random.Random(numbers[0] + count)
+        request = proto.TxnRequest()
         for number in numbers:
             start, size = chance.randrange(len(text) - _SIZES[1]), chance.randint(*_SIZES)
             value = _value(f"object-{number}", text[start : start + size - 100])
-            request.success.add(request_put=api.PutRequest(key=_key(number), value=value))
+            request.success.append(
+                proto.RequestOp(request_put=proto.PutRequest(key=_key(number), value=value))
+            )
         client.transport.call("KV/Txn", request)
 
     for number in range(NAMESPACES):
@@ -63,7 +65,7 @@ def delete_namespace(client: Client, number: int) -> None:
     client.put(namespace_key(number), marked)
     for resource in _RESOURCES:
         prefix = f"/registry/{resource}/{namespace(number)}/".encode()
-        request = messages().DeleteRangeRequest(key=prefix, range_end=bulk.prefix_end(prefix))
+        request = proto.DeleteRangeRequest(key=prefix, range_end=bulk.prefix_end(prefix))
         client.transport.call("KV/DeleteRange", request)
     client.delete(namespace_key(number))
 

@@ -11,8 +11,8 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
+from etcd import proto
 from etcd.client.api import Client
-from etcd.client.grpc_channel import messages
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -112,7 +112,7 @@ class ReplacementProbe:
 
     def _write(self, url: str) -> None:
         with Client([url], self._tls) as client:
-            request = messages().PutRequest(key=b"bench/probe", value=b"1")
+            request = proto.PutRequest(key=b"bench/probe", value=b"1")
             while not self._done.wait(_PROBE_INTERVAL):
                 with contextlib.suppress(errors.EtcdError):
                     response = client.transport.send(

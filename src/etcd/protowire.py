@@ -1,7 +1,7 @@
-"""Encode and decode the protobuf wire format, for messages that have no Python definition.
+"""Encode and decode the protobuf wire format by field number.
 
-`etcd3` was generated from the definitions of etcd 3.2, so it lacks newer fields such as a member's
-`isLearner`. It has no definitions at all for the write-ahead log.
+Use the classes in `etcd.proto` instead, unless the cost is paid for each key or each byte, or the
+message is not etcd's. `tests/unit/etcd/test_proto.py` lists the modules that use this one.
 """
 
 from __future__ import annotations

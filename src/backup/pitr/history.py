@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from backup.catalog import manifest
 from backup.pitr import archive
 from backup.pitr.recovery_points import RecoveryPointError, RecoveryPoints
-from etcd import protowire
+from etcd import proto
 from etcd.changelog import segment
 from values import times
 from values.invalid import InvalidValueError, quote
@@ -25,7 +25,6 @@ _AT_ONCE = 50  # segments downloaded at a time
 # For a time in a gap of the archive, the revision is estimated from the archiver's polls of the
 # cluster's revision. The polls before and after that time may be at most this many seconds apart.
 _MAX_UNCERTAINTY = 120.0
-_VALUE = 5  # field of mvccpb.KeyValue
 
 
 @dataclasses.dataclass(frozen=True)
@@ -200,7 +199,7 @@ class HistoryReader:
         while batch := list(itertools.islice(left, _AT_ONCE)):
             for each, path in zip(batch, self._source.download(batch, self._folder), strict=True):
                 versions = [
-                    (c.revision, None if c.deleted else protowire.get_bytes(c.row, _VALUE))
+                    (c.revision, None if c.deleted else proto.parse(proto.KeyValue, c.row).value)
                     for record in segment.read(path)
                     for c in record.changes
                     if c.key == key and c.revision < oldest

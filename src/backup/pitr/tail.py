@@ -25,7 +25,7 @@ from backup.pitr import archive, recovery_points
 from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
-from etcd import protowire
+from etcd import proto
 from etcd.changelog import auth, events, replay, segment
 from etcd.changelog.events import Packer
 from etcd.datadir.stamp import Stamp
@@ -192,7 +192,7 @@ def _write(
     """
     (folder / f"{header.cluster_id:x}").mkdir(mode=0o700, parents=True)
     ttls = {
-        int.from_bytes(lease, "big"): protowire.get_int(record, 2)
+        int.from_bytes(lease, "big"): proto.parse(proto.Lease, record).TTL
         for lease, record in file.items(file.bucket(b"lease"))
     }
     state, newest, at = auth.read_state(file), bbolt.revision(file), int(stopped * 1e9)
@@ -243,8 +243,10 @@ def _fill(writer: segment.Writer, responses: Iterator[bytes], at: int) -> list[i
 
 def _responses(file: bbolt.File, header: segment.Header, after: int) -> Iterator[bytes]:
     """Yield the watch responses that etcd would send for the revisions above `after`."""
-    ids = protowire.encode_ints(header.cluster_id, header.member_id, bbolt.revision(file))
-    packer = Packer(b"\x0a" + protowire.encode_varint(len(ids)) + ids)  # field 1: the header
+    ids = proto.ResponseHeader(
+        cluster_id=header.cluster_id, member_id=header.member_id, revision=bbolt.revision(file)
+    )
+    packer = Packer(proto.WatchResponse(header=ids).SerializeToString())
     for revision, deleted, row in _rows(file, after + 1):
         if complete := packer.add(revision, events.event_of(revision, row, deleted=deleted)):
             yield complete

@@ -10,9 +10,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from etcd import protowire
+from etcd import proto
 from etcd.client.api import Client
-from etcd.protowire import bytes_field
 from etcd.storage import bbolt, bbolt_writer
 
 if TYPE_CHECKING:
@@ -22,8 +21,6 @@ if TYPE_CHECKING:
 NO_USERS = 1
 """The auth revision of a cluster in which no user or role was ever created."""
 _ROOT = b"root"
-_NAME, _ROLES, _OPTIONS = 1, 3, 4  # fields of authpb.User
-_NO_PASSWORD = protowire.int_field(1, 1)  # authpb.UserAddOptions with no_password = true
 
 
 class AuthState(NamedTuple):
@@ -77,20 +74,16 @@ def enable(path: pathlib.Path) -> None:
             return
     with bbolt_writer.edit(path) as change:
         root = change.file.rows(b"authUsers").get(_ROOT)
-        root = root or bytes_field(_NAME, _ROOT) + bytes_field(_OPTIONS, _NO_PASSWORD)
         change.put(b"auth", b"authEnabled", b"\x01")
         change.put(b"authUsers", _ROOT, _with_root_role(root))
     bbolt_writer.check_branches(path)
     bbolt_writer.append_hash(path)
 
 
-def _with_root_role(user: bytes) -> bytes:
-    """Return a serialized user with the role `root`. etcd needs the roles in sorted order."""
-    roles = {*protowire.get_repeated_bytes(user, _ROLES), _ROOT}
-    fields = [(_ROLES, role) for role in sorted(roles)]
-    fields += [
-        (number, bytes(value))
-        for number, value in protowire.iter_fields(user)
-        if number != _ROLES and not isinstance(value, int)
-    ]
-    return b"".join(bytes_field(*field) for field in sorted(fields, key=lambda field: field[0]))
+def _with_root_role(stored: bytes | None) -> bytes:
+    """Return the serialized user `root` with its role. etcd needs the roles in sorted order."""
+    user = proto.User(name=_ROOT, options=proto.UserAddOptions(no_password=True))
+    if stored:
+        user = proto.parse(proto.User, stored)
+    user.roles[:] = sorted({*user.roles, _ROOT})
+    return user.SerializeToString()

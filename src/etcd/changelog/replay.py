@@ -32,7 +32,7 @@ import struct
 from typing import TYPE_CHECKING
 
 import errors
-from etcd import protowire
+from etcd import proto
 from etcd.changelog import events, segment
 from etcd.storage import bbolt, bbolt_writer
 
@@ -153,7 +153,7 @@ def _finalize(path: pathlib.Path, leased: Leased, leases: Leases) -> None:
     """
     with bbolt_writer.edit(path) as change:
         granted = {
-            int.from_bytes(key, "big"): protowire.get_int(value, 2)
+            int.from_bytes(key, "big"): proto.parse(proto.Lease, value).TTL
             for key, value in change.file.rows(b"lease").items()
         }
         missing = {
@@ -164,13 +164,18 @@ def _finalize(path: pathlib.Path, leased: Leased, leases: Leases) -> None:
         if missing:
             known = leases(missing)
             granted |= {lease: known.get(lease, UNKNOWN_TTL) for lease in missing}
-        records = (
-            (i.to_bytes(8, "big"), protowire.encode_ints(i, granted[i])) for i in sorted(granted)
-        )
+        records = (_lease_row(lease, ttl) for lease, ttl in sorted(granted.items()))
         change.replace(b"lease", records)
         change.replace(b"alarm", ())
     bbolt_writer.check_branches(path)
     bbolt_writer.append_hash(path)
+
+
+def _lease_row(lease: int, ttl: int) -> tuple[bytes, bytes]:
+    """Return a key and a value for the `lease` bucket. `lease` is the ID as an unsigned number."""
+    key = lease.to_bytes(8, "big")
+    signed = int.from_bytes(key, "big", signed=True)
+    return key, proto.Lease(ID=signed, TTL=ttl).SerializeToString()
 
 
 def _find_leased_keys(file: bbolt.File) -> Leased:

@@ -22,12 +22,11 @@ import h2.exceptions
 import h2.settings
 
 import errors
-from etcd import protowire
+from etcd import proto
 from etcd.changelog import events
 from etcd.changelog.events import Splitter
 from etcd.client import error_map, grpc_channel, https
 from etcd.client.transport import normalize_url
-from etcd.protowire import bytes_field, int_field
 from tls import pem_files
 
 if TYPE_CHECKING:
@@ -46,15 +45,6 @@ _MAX_PAYLOAD = 16 << 10  # maximum bytes in a frame
 _PREFIX = struct.Struct(">BI")  # gRPC message header: compression flag, length
 # The gRPC status codes that `error_map` treats specially.
 _STATUS_NAMES = {"1": "CANCELLED", "4": "DEADLINE_EXCEEDED", "14": "UNAVAILABLE"}
-
-_CREATE_REQUEST, _PROGRESS_REQUEST = 1, 3  # fields of WatchRequest
-_KEY, _RANGE_END, _START_REVISION, _PROGRESS_NOTIFY = 1, 2, 3, 4  # fields of WatchCreateRequest
-_HEADER, _CREATED = 1, 3  # fields of WatchResponse
-_REVISION = 3  # field of ResponseHeader
-_PROGRESS = bytes_field(_PROGRESS_REQUEST, b"")
-_WATCH_EMPTY_RANGE = bytes_field(
-    _CREATE_REQUEST, bytes_field(_KEY, b"a") + bytes_field(_RANGE_END, b"a")
-)
 
 
 class WatchStream:
@@ -130,20 +120,18 @@ class WatchStream:
         if not self._before_start and self._creates_answered == self._creates_sent:
             return response
         try:
-            header = protowire.get_bytes(response, _HEADER)
-            self._before_start = (
-                self._before_start and protowire.get_int(header, _REVISION) < self._start
-            )
-            created = protowire.get_int(response, _CREATED)
-        except (ValueError, IndexError) as error:
+            parsed = proto.parse(proto.WatchResponse, response)
+        except ValueError as error:
             raise errors.ArchiveError(f"{self._source} sent a malformed watch response") from error
-        self._creates_answered += bool(created)
-        if not created or self._creates_answered == 1:
+        self._before_start = self._before_start and parsed.header.revision < self._start
+        self._creates_answered += parsed.created
+        if not parsed.created or self._creates_answered == 1:
             return response
         # etcd has rejected a probe, and the rejection carries the current revision. Once the watch
         # is sending events, the rejection could overtake events of earlier revisions. So from then
         # on, its revision must not be reported as progress.
-        return bytes_field(_HEADER, header) if self._before_start else None
+        progress = proto.WatchResponse(header=parsed.header)
+        return progress.SerializeToString() if self._before_start else None
 
     def _connect(self) -> ssl.SSLSocket:
         """Connect to the member, and queue the request that creates the watch."""
@@ -167,15 +155,26 @@ class WatchStream:
         self._http.send_headers(_STREAM_ID, [*headers.items(), *grpc_channel.REQUIRE_LEADER])
         # Do not ask etcd to fragment large responses. That is slow, because etcd would compute the
         # size of the whole message again for each event.
-        all_keys = bytes_field(_KEY, b"\0") + bytes_field(_RANGE_END, b"\0")
-        options = int_field(_START_REVISION, self._start) + int_field(_PROGRESS_NOTIFY, 1)
-        self._send(bytes_field(_CREATE_REQUEST, all_keys + options))
+        all_keys = proto.WatchCreateRequest(
+            key=b"\0", range_end=b"\0", start_revision=self._start, progress_notify=True
+        )
+        self._send_create(all_keys)
         return sock
 
-    def _send(self, request: bytes) -> None:
+    def _send_probe(self) -> None:
+        if self._before_start:
+            self._send_create(proto.WatchCreateRequest(key=b"a", range_end=b"a"))
+        else:
+            self._send(proto.WatchRequest(progress_request=proto.WatchProgressRequest()))
+
+    def _send_create(self, request: proto.WatchCreateRequest) -> None:
+        self._creates_sent += 1
+        self._send(proto.WatchRequest(create_request=request))
+
+    def _send(self, request: proto.WatchRequest) -> None:
         self._last_request_at = time.monotonic()
-        self._creates_sent += request != _PROGRESS
-        self._http.send_data(_STREAM_ID, _PREFIX.pack(False, len(request)) + request)
+        data = request.SerializeToString()
+        self._http.send_data(_STREAM_ID, _PREFIX.pack(False, len(data)) + data)
 
     @property
     def _next_probe_at(self) -> float:
@@ -201,7 +200,7 @@ class WatchStream:
         idle, frames = 0.0, bytearray()
         while idle < (_CATCH_UP_TIMEOUT if self.catching_up else _TIMEOUT):
             if time.monotonic() >= self._next_probe_at:
-                self._send(_WATCH_EMPTY_RANGE if self._before_start else _PROGRESS)
+                self._send_probe()
             if due := self._http.data_to_send():
                 sock.settimeout(_TIMEOUT)
                 sock.sendall(due)

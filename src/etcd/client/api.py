@@ -11,10 +11,9 @@ from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 
 import errors
 from cluster.model.view import Alarm, Member
-from etcd import protowire
+from etcd import proto
 from etcd.client import bulk, metrics, responses, snapshot_stream
 from etcd.client.comparison import compare_revisions
-from etcd.client.grpc_channel import messages
 from etcd.client.transport import Transport, normalize_url, time_left
 from machine import files, untrusted
 from machine.untrusted import InputError
@@ -30,13 +29,6 @@ if TYPE_CHECKING:
 _T = TypeVar("_T")
 
 _MAX_THREADS = 16  # for requests to several members at once
-
-# Protobuf fields that the `etcd3` library is too old to know.
-_MEMBER_LIST_LINEARIZABLE = protowire.int_field(1, 1)
-_MEMBER_ADD_AS_LEARNER = protowire.int_field(2, 1)
-_MEMBER_PROMOTE_ID = 1
-_DOWNGRADE_ACTION, _DOWNGRADE_VERSION = 1, 2
-_AUTH_STATUS_ENABLED, _AUTH_STATUS_REVISION = 2, 3
 
 
 class Client:
@@ -124,28 +116,28 @@ class Client:
             return False
         return True
 
-    def _range(self, **fields: Any) -> Any:
-        return self.transport.call("KV/Range", messages().RangeRequest(**fields))
+    def _range(self, **fields: Any) -> proto.RangeResponse:
+        return self.transport.call("KV/Range", proto.RangeRequest(**fields))
 
     def revision(self) -> int:
         """Return the current revision, using a linearizable read."""
         return self.transport.failover(self._linearizable_read).revision
 
-    def _linearizable_read(self, endpoint: str, timeout: float) -> Any:
+    def _linearizable_read(self, endpoint: str, timeout: float) -> proto.ResponseHeader:
         """Do a minimal linearizable read on one member, and return the response's header."""
-        request = messages().RangeRequest(key=b"health", keys_only=True, limit=1)
+        request = proto.RangeRequest(key=b"health", keys_only=True, limit=1)
         return self.transport.send(
             endpoint, "KV/Range", request, timeout, require_leader=True
         ).header
 
     def put(self, key: str | bytes, value: str | bytes, lease: int = 0) -> int:
         """Write a key and return the new revision."""
-        request = messages().PutRequest(key=_bytes(key), value=_bytes(value), lease=lease)
+        request = proto.PutRequest(key=_bytes(key), value=_bytes(value), lease=lease)
         return self.transport.call("KV/Put", request).header.revision
 
     def delete(self, key: str | bytes) -> int:
         """Delete a key. Return the new revision, or 0 if the key did not exist."""
-        request = messages().DeleteRangeRequest(key=_bytes(key))
+        request = proto.DeleteRangeRequest(key=_bytes(key))
         response = self.transport.call("KV/DeleteRange", request)
         return response.header.revision if response.deleted else 0
 
@@ -160,7 +152,7 @@ class Client:
 
         Return the new revision, or 0 if the condition is not met.
         """
-        put = messages().PutRequest(key=_bytes(key), value=_bytes(value), lease=lease)
+        put = proto.PutRequest(key=_bytes(key), value=_bytes(value), lease=lease)
         return self._apply_if_unchanged(key, mod_revision, request_put=put)
 
     def delete_if_unchanged(self, key: str | bytes, mod_revision: int) -> int:
@@ -168,18 +160,17 @@ class Client:
 
         Return the new revision, or 0 if the condition is not met.
         """
-        delete = messages().DeleteRangeRequest(key=_bytes(key))
+        delete = proto.DeleteRangeRequest(key=_bytes(key))
         return self._apply_if_unchanged(key, mod_revision, request_delete_range=delete)
 
     def _apply_if_unchanged(self, key: str | bytes, mod_revision: int, **operation: Any) -> int:
-        rpc = messages()
-        unchanged = rpc.Compare(
+        unchanged = proto.Compare(
             key=_bytes(key),
-            target=rpc.Compare.MOD,
-            result=rpc.Compare.EQUAL,
+            target=proto.Compare.MOD,
+            result=proto.Compare.EQUAL,
             mod_revision=mod_revision,
         )
-        request = rpc.TxnRequest(compare=[unchanged], success=[rpc.RequestOp(**operation)])
+        request = proto.TxnRequest(compare=[unchanged], success=[proto.RequestOp(**operation)])
         response = self.transport.call("KV/Txn", request, repeatable=False)
         return response.header.revision if response.succeeded else 0
 
@@ -187,7 +178,7 @@ class Client:
 
     def grant(self, ttl: int, lease: int = 0) -> int:
         """Create a lease of `ttl` seconds and return its ID. etcd chooses it if `lease` is 0."""
-        request = messages().LeaseGrantRequest(TTL=ttl, ID=lease)
+        request = proto.LeaseGrantRequest(TTL=ttl, ID=lease)
         return self.transport.call("Lease/LeaseGrant", request).ID
 
     def granted_ttl(self, lease: int) -> int:
@@ -197,19 +188,19 @@ class Client:
         stored key, is accepted too.
         """
         signed = lease - (1 << 64) if lease >> 63 > 0 else lease
-        request = messages().LeaseTimeToLiveRequest(ID=signed)
+        request = proto.LeaseTimeToLiveRequest(ID=signed)
         return self.transport.call("Lease/LeaseTimeToLive", request).grantedTTL
 
     def keep_alive(self, lease: int) -> int:
         """Renew a lease. Return its TTL in seconds, or 0 if it no longer exists."""
         # This is a streaming method, but a stream of one message is the same as a unary call.
-        request = messages().LeaseKeepAliveRequest(ID=lease)
+        request = proto.LeaseKeepAliveRequest(ID=lease)
         return max(self.transport.call("Lease/LeaseKeepAlive", request).TTL, 0)
 
     def revoke(self, lease: int) -> None:
         """Revoke a lease and delete its keys. Do nothing if it no longer exists."""
         try:
-            self.transport.call("Lease/LeaseRevoke", messages().LeaseRevokeRequest(ID=lease))
+            self.transport.call("Lease/LeaseRevoke", proto.LeaseRevokeRequest(ID=lease))
         except errors.RefusedError as error:
             if "lease not found" not in error.reason:
                 raise
@@ -231,8 +222,8 @@ class Client:
             return self.transport.failover(attempt, limit)
         return attempt(normalize_url(endpoint), limit)
 
-    def _request_status(self, endpoint: str, timeout: float) -> Any:
-        request = messages().StatusRequest()
+    def _request_status(self, endpoint: str, timeout: float) -> proto.StatusResponse:
+        request = proto.StatusRequest()
         return self.transport.send(endpoint, "Maintenance/Status", request, timeout)
 
     def statuses(
@@ -297,7 +288,7 @@ class Client:
                 return header.revision if header.member_id == member_id else 0
         return 0
 
-    def _catch_up(self, endpoint: str, timeout: float) -> Any:
+    def _catch_up(self, endpoint: str, timeout: float) -> proto.ResponseHeader | None:
         """Wait until a member has caught up with the leader, by doing a linearizable read.
 
         Return the response's header, or None if etcd rejected the read. A rejected read also shows
@@ -346,9 +337,8 @@ class Client:
         self, endpoint: str, timeout: float, *, linearizable: bool = True
     ) -> responses.Membership:
         """Return the member list of one endpoint. See `members`."""
-        request = messages().MemberListRequest()
+        request = proto.MemberListRequest(linearizable=linearizable)
         if linearizable:
-            request.MergeFromString(_MEMBER_LIST_LINEARIZABLE)
             # etcd 3.4 ignores the `linearizable` field and returns its local state. So first wait
             # until the member has caught up with the leader.
             began = time.monotonic()
@@ -443,8 +433,7 @@ class Client:
                         f"unit will join when {member.name} reports its new address or is removed"
                     )
                 return member
-            request = messages().MemberAddRequest(peerURLs=peer_urls)
-            request.MergeFromString(_MEMBER_ADD_AS_LEARNER)
+            request = proto.MemberAddRequest(peerURLs=list(peer_urls), isLearner=True)
             return responses.parse_member(self.transport.call("Cluster/MemberAdd", request).member)
 
         return _retry_while_unstable(attempt, deadline)
@@ -459,7 +448,7 @@ class Client:
         def attempt() -> bool:
             if not _require_member(self.members(), member_id).learner:
                 return False
-            request = protowire.int_field(_MEMBER_PROMOTE_ID, member_id)
+            request = proto.MemberPromoteRequest(ID=member_id)
             try:
                 self.transport.call("Cluster/MemberPromote", request)
             except errors.RefusedError as error:
@@ -474,7 +463,7 @@ class Client:
 
     def remove(self, member_id: int, deadline: float = 12.0) -> bool:
         """Remove a member. Return False if it does not exist."""
-        request = messages().MemberRemoveRequest(ID=member_id)
+        request = proto.MemberRemoveRequest(ID=member_id)
 
         def attempt() -> bool:
             try:
@@ -530,7 +519,7 @@ class Client:
                 self._set_peer_urls(member.id, member.peer_urls)
 
     def _set_peer_urls(self, member_id: int, urls: Sequence[str]) -> None:
-        request = messages().MemberUpdateRequest(ID=member_id, peerURLs=urls)
+        request = proto.MemberUpdateRequest(ID=member_id, peerURLs=list(urls))
         self.transport.call("Cluster/MemberUpdate", request)
 
     def leader(self) -> int:
@@ -551,7 +540,7 @@ class Client:
 
         `to` is a member ID, and `deadline` is in seconds.
         """
-        request = messages().MoveLeaderRequest(targetID=to)
+        request = proto.MoveLeaderRequest(targetID=to)
         until = time.monotonic() + deadline
 
         def attempt() -> bool:
@@ -598,23 +587,23 @@ class Client:
 
     def alarms(self) -> tuple[Alarm, ...]:
         """Return the active alarms."""
-        request = messages().AlarmRequest(action="GET")
+        request = proto.AlarmRequest(action=proto.AlarmRequest.GET)
         return responses.parse_alarms(self.transport.call("Maintenance/Alarm", request))
 
     def arm(self, alarm: Alarm) -> None:
         """Raise an alarm. CORRUPT blocks all writes, and NOSPACE blocks those that add data."""
-        self._set_alarm(alarm, "ACTIVATE")
+        self._set_alarm(alarm, proto.AlarmRequest.ACTIVATE)
 
     def disarm(self, alarm: Alarm | None = None) -> int:
         """Disarm one alarm, or by default all. Return the number of alarms disarmed."""
         targets = self.alarms() if alarm is None else (alarm,)
         for target in targets:
-            self._set_alarm(target, "DEACTIVATE")
+            self._set_alarm(target, proto.AlarmRequest.DEACTIVATE)
         return len(targets)
 
-    def _set_alarm(self, alarm: Alarm, action: str) -> None:
-        request = messages().AlarmRequest(
-            action=action, memberID=alarm.member_id, alarm=responses.ALARM_TYPES[alarm.kind]
+    def _set_alarm(self, alarm: Alarm, action: int) -> None:
+        request = proto.AlarmRequest(
+            action=action, memberID=alarm.member_id, alarm=responses.alarm_types()[alarm.kind]
         )
         self.transport.call("Maintenance/Alarm", request)
 
@@ -625,8 +614,7 @@ class Client:
 
         `action` is a value of etcd's `DowngradeAction` enum. Not every action needs a `version`.
         """
-        request = protowire.int_field(_DOWNGRADE_ACTION, action)
-        request += protowire.bytes_field(_DOWNGRADE_VERSION, version.encode())
+        request = proto.DowngradeRequest(action=action, version=version)
         self.transport.call("Maintenance/Downgrade", request)
 
     def defragment(self, endpoint: str, timeout: float = 600.0) -> None:
@@ -634,12 +622,12 @@ class Client:
 
         If this request times out, the defragmentation still continues.
         """
-        request = messages().DefragmentRequest()
+        request = proto.DefragmentRequest()
         self.transport.send(endpoint, "Maintenance/Defragment", request, timeout)
 
     def compact(self, revision: int, physical: bool = False, timeout: float = 600.0) -> None:
         """Discard the history before `revision`. If `physical`, wait until it has been deleted."""
-        request = messages().CompactionRequest(revision=revision, physical=physical)
+        request = proto.CompactionRequest(revision=revision, physical=physical)
         sent = False
 
         def attempt(url: str, limit: float) -> None:
@@ -667,7 +655,7 @@ class Client:
         """
 
         def hash_at(at: int) -> responses.HashKV:
-            request = messages().HashKVRequest(revision=at)
+            request = proto.HashKVRequest(revision=at)
             response = self.transport.send(endpoint, "Maintenance/HashKV", request, timeout)
             at = at or response.header.revision
             return responses.HashKV(response.hash, response.compact_revision, at)
@@ -735,10 +723,10 @@ class Client:
         """
         status = self._auth_status() if Client._auth_was_enabled else None
         if status is not None:
-            Client._auth_was_enabled = bool(protowire.get_int(status, _AUTH_STATUS_ENABLED))
+            Client._auth_was_enabled = status.enabled
             return Client._auth_was_enabled
         try:
-            self.transport.call("Auth/Authenticate", b"")
+            self.transport.call("Auth/Authenticate", proto.AuthenticateRequest())
         except errors.RefusedError as error:
             if "authentication is not enabled" in error.reason:
                 return False
@@ -749,7 +737,8 @@ class Client:
 
     def auth_revision(self) -> int:
         """Return the counter of changes to users and roles, or 0 before etcd 3.5."""
-        return protowire.get_int(self._auth_status() or b"", _AUTH_STATUS_REVISION)
+        status = self._auth_status()
+        return 0 if status is None else status.authRevision
 
     def auth_revision_from_metrics(self) -> int:
         """Return the auth revision from etcd's metrics, or 0 if the metric is absent.
@@ -761,10 +750,10 @@ class Client:
         )
         return int(metrics.total(page, "etcd_debugging_auth_revision"))
 
-    def _auth_status(self) -> bytes | None:
-        """Return a serialized `AuthStatusResponse`, or None before etcd 3.5."""
+    def _auth_status(self) -> proto.AuthStatusResponse | None:
+        """Return the state of authentication, or None before etcd 3.5."""
         try:
-            return self.transport.call("Auth/AuthStatus", b"")
+            return self.transport.call("Auth/AuthStatus", proto.AuthStatusRequest())
         except errors.RefusedError as error:
             if "unknown method" in error.reason.lower():
                 return None

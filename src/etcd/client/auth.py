@@ -1,8 +1,4 @@
-"""Reads and changes etcd's users and roles.
-
-The requests are encoded by hand, because `etcd3` lacks users without a password and treats the
-ends of key ranges as text.
-"""
+"""Reads and changes etcd's users and roles."""
 
 from __future__ import annotations
 
@@ -12,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from cluster.access.accounts import Change, Operation
 from cluster.access.model import ROLE_PREFIX, ROOT, AuthStore, Permission
-from etcd import protowire
+from etcd import proto
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -20,9 +16,6 @@ if TYPE_CHECKING:
     from etcd.client.api import Client
 
 log = logging.getLogger(__name__)
-
-_ITEMS = 2  # the repeated field of every list and get response; field 1 is the header
-_NO_PASSWORD = protowire.int_field(1, 1)  # authpb.UserAddOptions
 
 
 def new_password() -> str:
@@ -36,17 +29,16 @@ def read_store(client: Client) -> AuthStore:
     Raises:
         errors.EtcdError: etcd does not respond.
     """
-    users, roles = _names(client, "UserList"), _names(client, "RoleList")
+    call = client.transport.call
+    users = _decode_names(call("Auth/UserList", proto.AuthUserListRequest()).users)
+    roles = _decode_names(call("Auth/RoleList", proto.AuthRoleListRequest()).roles)
     marked = [role.removeprefix(ROLE_PREFIX) for role in roles if role.startswith(ROLE_PREFIX)]
     return AuthStore(
         enabled=client.auth_enabled(),
         users=users,
         roles=roles,
-        user_roles={user: _names(client, "UserGet", user) for user in users & {ROOT, *marked}},
-        permissions={
-            user: frozenset(map(_parse_permission, _items(client, "RoleGet", ROLE_PREFIX + user)))
-            for user in marked
-        },
+        user_roles={user: _read_roles(client, user) for user in users & {ROOT, *marked}},
+        permissions={user: _read_permissions(client, ROLE_PREFIX + user) for user in marked},
     )
 
 
@@ -63,8 +55,8 @@ def apply_changes(client: Client, changes: Iterable[Change], passwords: Mapping[
         log.info(
             "Changing etcd's access control: %s %s", change.operation.value, _describe(change)
         )
-        method, fields = _request(change, passwords.get(change.user) or new_password())
-        _call(client, method, *fields)
+        method, request = _request(change, passwords.get(change.user) or new_password())
+        client.transport.call(f"Auth/{method}", request)
 
 
 def _describe(change: Change) -> str:
@@ -72,50 +64,64 @@ def _describe(change: Change) -> str:
     return " ".join(filter(None, (change.user, change.role, key)))
 
 
-def _request(change: Change, password: str) -> tuple[str, tuple[str | bytes, ...]]:
-    """Return the method of the Auth service for a change, and the fields of its request."""
-    user, role = change.user, change.role
+def _request(change: Change, new: str) -> tuple[str, proto.Message]:
+    """Return the method of the Auth service for a change, and its request. `new` is a password."""
+    user, role, password = map(_encode, (change.user, change.role, new))
     key, range_end, mode = change.permission or Permission(b"", b"", 0)
-    permission = (
-        protowire.int_field(1, mode)
-        + protowire.bytes_field(2, key)
-        + protowire.bytes_field(3, range_end)
-    )
-    requests: dict[Operation, tuple[str, tuple[str | bytes, ...]]] = {
-        Operation.ADD_ROLE: ("RoleAdd", (role,)),
-        Operation.DELETE_ROLE: ("RoleDelete", (role,)),
-        Operation.GRANT_PERMISSION: ("RoleGrantPermission", (role, permission)),
-        Operation.REVOKE_PERMISSION: ("RoleRevokePermission", (role, key, range_end)),
-        Operation.ADD_USER: ("UserAdd", (user, "", _NO_PASSWORD)),
-        Operation.ADD_USER_WITH_PASSWORD: ("UserAdd", (user, password, b"")),
-        Operation.SET_PASSWORD: ("UserChangePassword", (user, password)),
-        Operation.DELETE_USER: ("UserDelete", (user,)),
-        Operation.GRANT_ROLE: ("UserGrantRole", (user, role)),
-        Operation.REVOKE_ROLE: ("UserRevokeRole", (user, role)),
-        Operation.ENABLE: ("AuthEnable", ()),
-        Operation.DISABLE: ("AuthDisable", ()),
+    permission = proto.Permission(permType=mode, key=key, range_end=range_end)
+    requests: dict[Operation, tuple[str, proto.Message]] = {
+        Operation.ADD_ROLE: ("RoleAdd", proto.AuthRoleAddRequest(name=role)),
+        Operation.DELETE_ROLE: ("RoleDelete", proto.AuthRoleDeleteRequest(role=role)),
+        Operation.GRANT_PERMISSION: (
+            "RoleGrantPermission",
+            proto.AuthRoleGrantPermissionRequest(name=role, perm=permission),
+        ),
+        Operation.REVOKE_PERMISSION: (
+            "RoleRevokePermission",
+            proto.AuthRoleRevokePermissionRequest(role=role, key=key, range_end=range_end),
+        ),
+        Operation.ADD_USER: (
+            "UserAdd",
+            proto.AuthUserAddRequest(name=user, options=proto.UserAddOptions(no_password=True)),
+        ),
+        Operation.ADD_USER_WITH_PASSWORD: (
+            "UserAdd",
+            proto.AuthUserAddRequest(name=user, password=password, options=proto.UserAddOptions()),
+        ),
+        Operation.SET_PASSWORD: (
+            "UserChangePassword",
+            proto.AuthUserChangePasswordRequest(name=user, password=password),
+        ),
+        Operation.DELETE_USER: ("UserDelete", proto.AuthUserDeleteRequest(name=user)),
+        Operation.GRANT_ROLE: (
+            "UserGrantRole",
+            proto.AuthUserGrantRoleRequest(user=user, role=role),
+        ),
+        Operation.REVOKE_ROLE: (
+            "UserRevokeRole",
+            proto.AuthUserRevokeRoleRequest(name=user, role=role),
+        ),
+        Operation.ENABLE: ("AuthEnable", proto.AuthEnableRequest()),
+        Operation.DISABLE: ("AuthDisable", proto.AuthDisableRequest()),
     }
     return requests[change.operation]
 
 
-def _call(client: Client, method: str, *fields: str | bytes) -> bytes:
-    """Send a request whose fields 1, 2, ... are strings or messages, and return the response."""
-    encoded = (
-        each.encode(errors="surrogateescape") if isinstance(each, str) else each for each in fields
-    )
-    request = b"".join(protowire.bytes_field(*field) for field in enumerate(encoded, 1))
-    return client.transport.call(f"Auth/{method}", request)
+def _read_roles(client: Client, user: str) -> frozenset[str]:
+    request = proto.AuthUserGetRequest(name=_encode(user))
+    return _decode_names(client.transport.call("Auth/UserGet", request).roles)
 
 
-def _items(client: Client, method: str, *fields: str) -> list[bytes]:
-    return protowire.get_repeated_bytes(_call(client, method, *fields), _ITEMS)
+def _read_permissions(client: Client, role: str) -> frozenset[Permission]:
+    request = proto.AuthRoleGetRequest(role=_encode(role))
+    response: proto.AuthRoleGetResponse = client.transport.call("Auth/RoleGet", request)
+    return frozenset(Permission(each.key, each.range_end, each.permType) for each in response.perm)
 
 
-def _names(client: Client, method: str, *fields: str) -> frozenset[str]:
-    items = _items(client, method, *fields)
-    return frozenset(item.decode(errors="surrogateescape") for item in items)
+def _encode(name: str) -> bytes:
+    """Return the bytes of a name. etcd accepts names that are not valid UTF-8."""
+    return name.encode(errors="surrogateescape")
 
 
-def _parse_permission(message: bytes) -> Permission:
-    key, range_end = (protowire.get_bytes(message, field) for field in (2, 3))
-    return Permission(key, range_end, protowire.get_int(message, 1))
+def _decode_names(names: Iterable[bytes]) -> frozenset[str]:
+    return frozenset(name.decode(errors="surrogateescape") for name in names)

@@ -1,14 +1,14 @@
 """Read and create many keys, with requests and timeouts that are sized by bytes.
 
-The messages are encoded with `protowire`, which is several times faster than the pure-Python
-protobuf that `etcd3` needs.
+Keys and snapshots are encoded and decoded with `protowire`, which is several times faster than the
+classes in `proto`.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from etcd import protowire
+from etcd import proto, protowire
 from etcd.client.responses import KeyValue
 from etcd.protowire import bytes_field, int_field
 
@@ -26,16 +26,15 @@ _BASE_TIMEOUT = 20.0  # seconds; etcd serves nothing while it applies a large de
 _SLOW_RATE = 2 << 20  # bytes per second that a busy member is expected to manage
 _ID_RANGE = 1 << 64  # lease IDs are signed 64-bit integers
 
-_KEY, _RANGE_END, _LIMIT, _REVISION, _KEYS_ONLY = 1, 2, 3, 4, 8  # fields of RangeRequest
 _HEADER, _KVS, _MORE, _COUNT = 1, 2, 3, 4  # fields of RangeResponse
 _HEADER_REVISION = 3  # field of ResponseHeader
 _COMPARE, _SUCCESS = 1, 2  # fields of TxnRequest
-_SUCCEEDED = 2  # field of TxnResponse
+_SUCCEEDED = 2  # field of TxnResponse, which also has a response for each key
 _COMPARE_KEY = 3  # field of Compare
 _NOT_CREATED = int_field(2, 1) + int_field(5, 0)  # Compare: the creation revision is 0
 _REQUEST_PUT = 2  # field of RequestOp
-_PUT_VALUE, _PUT_LEASE = 2, 3  # fields of PutRequest
-_LEASES, _LEASE_ID = 2, 1  # fields of LeaseLeasesResponse and LeaseStatus
+_PUT_KEY, _PUT_VALUE, _PUT_LEASE = 1, 2, 3  # fields of PutRequest
+_BLOB = 3  # field of SnapshotResponse
 
 
 class NewKey(NamedTuple):
@@ -117,7 +116,7 @@ def create_all(transport: Transport, entries: Sequence[NewKey]) -> bool:
     """
     fields: list[bytes] = []
     for key, value, lease in entries:
-        put = bytes_field(_KEY, key) + bytes_field(_PUT_VALUE, value)
+        put = bytes_field(_PUT_KEY, key) + bytes_field(_PUT_VALUE, value)
         put += int_field(_PUT_LEASE, lease % _ID_RANGE)
         fields.append(bytes_field(_COMPARE, _NOT_CREATED + bytes_field(_COMPARE_KEY, key)))
         fields.append(bytes_field(_SUCCESS, bytes_field(_REQUEST_PUT, put)))
@@ -127,8 +126,15 @@ def create_all(transport: Transport, entries: Sequence[NewKey]) -> bool:
 
 def lease_ids(transport: Transport) -> set[int]:
     """Return the IDs of all leases that are alive."""
-    leases = protowire.get_repeated_bytes(_call(transport, "Lease/LeaseLeases", b"", 0), _LEASES)
-    return {_signed(protowire.get_int(lease, _LEASE_ID)) for lease in leases}
+    request = proto.LeaseLeasesRequest().SerializeToString()
+    response = _call(transport, "Lease/LeaseLeases", request, 0)
+    return {lease.ID for lease in proto.parse(proto.LeaseLeasesResponse, response).leases}
+
+
+def snapshot_blob(response: bytes) -> protowire.Buffer:
+    """Return the piece of the database in a `SnapshotResponse`, without copying it."""
+    blob = dict(protowire.iter_fields(memoryview(response))).get(_BLOB, b"")
+    return b"" if isinstance(blob, int) else blob
 
 
 def prefix_end(prefix: bytes) -> bytes:
@@ -156,11 +162,9 @@ def _read_page(
     *,
     keys_only: bool = False,
 ) -> _Page:
-    request = bytes_field(_KEY, start)
-    if end:  # etcd reads an empty field as "all keys from `start` on"
-        request += bytes_field(_RANGE_END, end)
-    request += int_field(_LIMIT, limit)
-    request += int_field(_REVISION, revision) + int_field(_KEYS_ONLY, keys_only)
+    request = proto.RangeRequest(
+        key=start, range_end=end, limit=limit, revision=revision, keys_only=keys_only
+    ).SerializeToString()
     # Use a generous timeout: the values may be far larger than those of the previous page.
     response = _call(transport, "KV/Range", request, min(limit, 8) * _LARGEST_VALUE)
     entries: list[KeyValue] = []

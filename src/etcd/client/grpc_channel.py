@@ -1,7 +1,6 @@
 """A gRPC channel to one etcd endpoint, built on `etcd3`.
 
-`etcd3` 0.12.0 provides the TLS channel and the message classes. Its messages are those of etcd
-3.2, so newer methods and fields are encoded with `protowire`.
+`etcd3` 0.12.0 provides only the TLS channel, because its messages are those of etcd 3.2.
 """
 
 from __future__ import annotations
@@ -14,6 +13,7 @@ import warnings
 from typing import TYPE_CHECKING, Any
 
 import errors
+from etcd import proto
 from etcd.client import error_map
 from tls.pem_files import TLSFiles
 
@@ -45,8 +45,7 @@ _import_lock = threading.Lock()
 def etcd3() -> Any:
     """Import and return `etcd3`. It is large, so only processes that contact etcd load it."""
     with _import_lock:
-        # The generated code is too old for protobuf's compiled implementation.
-        os.environ["PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION"] = "python"
+        proto.select_implementation()
         os.environ.setdefault("GRPC_VERBOSITY", "NONE")
         # gRPC's fork handlers crash about one child process in a few hundred.
         os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
@@ -54,11 +53,6 @@ def etcd3() -> Any:
             warnings.simplefilter("ignore")
             import etcd3  # type: ignore[import-untyped]
     return etcd3
-
-
-def messages() -> Any:
-    """Return the module with etcd's request and response classes."""
-    return etcd3().etcdrpc
 
 
 class Channel:
@@ -104,7 +98,7 @@ class Channel:
 
         Args:
             method: the service and the method.
-            request: a message from `messages`, or serialized bytes. The response has the same
+            request: a message from `proto`, or serialized bytes. The response has the same
                 form.
             timeout: seconds, including the time to connect.
             require_leader: fail at once if the member has no leader.
@@ -122,7 +116,7 @@ class Channel:
         if raw:
             return response
         response_class = type(request).__name__.removesuffix("Request") + "Response"
-        return getattr(messages(), response_class).FromString(response)
+        return getattr(proto, response_class).FromString(response)
 
     @contextlib.contextmanager
     def stream(self, method: str, request: bytes, timeout: float) -> Generator[Iterator[bytes]]:

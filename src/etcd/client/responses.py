@@ -3,28 +3,15 @@
 from __future__ import annotations
 
 import dataclasses
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from cluster.model.view import Alarm, Member
-from etcd import protowire
+from etcd import proto
 from etcd.client.comparison import Comparison
 from etcd.client.comparison import HashKV as HashKV
 
 if TYPE_CHECKING:
     import pathlib
-
-ALARM_TYPES = {"NOSPACE": 1, "CORRUPT": 2}
-"""The values of etcd's `AlarmType` enum."""
-
-# Numbers of the protobuf fields that the `etcd3` library is too old to know.
-_MEMBER_IS_LEARNER = 5
-_STATUS_APPLIED_INDEX = 7
-_STATUS_ERRORS = 8
-_STATUS_SIZE_IN_USE = 9
-_STATUS_IS_LEARNER = 10
-_STATUS_STORAGE_VERSION = 11
-_STATUS_DOWNGRADE_INFO = 13
-_DOWNGRADE_ENABLED = 1
 
 
 @dataclasses.dataclass(frozen=True)
@@ -139,20 +126,25 @@ class Download:
     seconds: float
 
 
-def parse_alarms(response: Any) -> tuple[Alarm, ...]:
+def alarm_types() -> dict[str, int]:
+    """Return the values of etcd's `AlarmType` enum that the charm handles."""
+    return {"NOSPACE": proto.AlarmType.NOSPACE, "CORRUPT": proto.AlarmType.CORRUPT}
+
+
+def parse_alarms(response: proto.AlarmResponse) -> tuple[Alarm, ...]:
     """Return the alarms in an `AlarmResponse`, without those of unknown types."""
-    kinds = {number: kind for kind, number in ALARM_TYPES.items()}
+    kinds = {number: kind for kind, number in alarm_types().items()}
     return tuple(Alarm(a.memberID, kinds[a.alarm]) for a in response.alarms if a.alarm in kinds)
 
 
-def parse_member(message: Any) -> Member:
+def parse_member(message: proto.Member) -> Member:
     """Convert a `Member` message."""
     return Member(
         id=message.ID,
         name=message.name,
         peer_urls=tuple(sorted(message.peerURLs)),
         client_urls=tuple(sorted(message.clientURLs, key=lambda url: (_is_local(url), url))),
-        learner=bool(protowire.get_int(message.SerializeToString(), _MEMBER_IS_LEARNER)),
+        learner=message.isLearner,
     )
 
 
@@ -161,37 +153,33 @@ def _is_local(url: str) -> bool:
     return url.partition("://")[2].startswith(("127.", "localhost:", "[::1]", "0.0.0.0:"))
 
 
-def parse_membership(response: Any) -> Membership:
+def parse_membership(response: proto.MemberListResponse) -> Membership:
     """Convert a `MemberListResponse`."""
     members = sorted(map(parse_member, response.members), key=lambda m: (m.name, m.id))
     return Membership(tuple(members), response.header.cluster_id)
 
 
-def parse_status(endpoint: str, response: Any, latency: float) -> EndpointStatus:
+def parse_status(endpoint: str, response: proto.StatusResponse, latency: float) -> EndpointStatus:
     """Convert a `StatusResponse` that took `latency` seconds."""
-    raw = response.SerializeToString()
-    downgrade = protowire.get_bytes(raw, _STATUS_DOWNGRADE_INFO)
     return EndpointStatus(
         endpoint=endpoint,
         member_id=response.header.member_id,
         cluster_id=response.header.cluster_id,
         version=response.version,
         db_size=response.dbSize,
-        db_in_use=protowire.get_int(raw, _STATUS_SIZE_IN_USE),
+        db_in_use=response.dbSizeInUse,
         leader=response.leader,
-        learner=bool(protowire.get_int(raw, _STATUS_IS_LEARNER)),
+        learner=response.isLearner,
         raft_term=response.raftTerm,
         raft_index=response.raftIndex,
-        raft_applied=protowire.get_int(raw, _STATUS_APPLIED_INDEX) or response.raftIndex,
-        errors=tuple(
-            e.decode(errors="replace") for e in protowire.get_repeated_bytes(raw, _STATUS_ERRORS)
-        ),
+        raft_applied=response.raftAppliedIndex or response.raftIndex,
+        errors=tuple(response.errors),
         latency=latency,
-        storage_version=protowire.get_bytes(raw, _STATUS_STORAGE_VERSION).decode(errors="replace"),
-        downgrading=bool(protowire.get_int(downgrade, _DOWNGRADE_ENABLED)),
+        storage_version=response.storageVersion,
+        downgrading=response.downgradeInfo.enabled,
     )
 
 
-def parse_key_value(kv: Any) -> KeyValue:
+def parse_key_value(kv: proto.KeyValue) -> KeyValue:
     """Convert a `KeyValue` message."""
     return KeyValue(kv.key, kv.value, kv.create_revision, kv.mod_revision, kv.version, kv.lease)

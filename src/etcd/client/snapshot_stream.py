@@ -7,7 +7,7 @@ import os
 from typing import TYPE_CHECKING
 
 import errors
-from etcd import protowire
+from etcd.client import bulk
 from etcd.client.grpc_channel import Channel
 
 if TYPE_CHECKING:
@@ -18,7 +18,6 @@ SNAPSHOT_HASH = 32
 """Bytes of the SHA-256 that follows the database in a snapshot."""
 SNAPSHOT_BLOCK = 512
 """The size of the database is a multiple of this many bytes."""
-_BLOB = 3  # field of SnapshotResponse
 
 
 def download(
@@ -38,14 +37,13 @@ def download(
         os.chmod(file.fileno(), 0o600)
         with channel.stream("Maintenance/Snapshot", b"", timeout) as responses:
             for response in responses:
-                for field, value in protowire.iter_fields(memoryview(response)):
-                    if field == _BLOB and not isinstance(value, int):
-                        file.write(value)
-                        size += len(value)
-                        # The last bytes may be the hash itself, so hold them back.
-                        pending = tail + value
-                        digest.update(memoryview(pending)[:-SNAPSHOT_HASH])
-                        tail = pending[-SNAPSHOT_HASH:]
+                blob = bulk.snapshot_blob(response)
+                file.write(blob)
+                size += len(blob)
+                # The last bytes may be the hash itself, so hold them back.
+                pending = tail + blob
+                digest.update(memoryview(pending)[:-SNAPSHOT_HASH])
+                tail = pending[-SNAPSHOT_HASH:]
                 if progress:
                     progress(size)
     if size % SNAPSHOT_BLOCK != SNAPSHOT_HASH:

@@ -7,6 +7,7 @@ import time
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import errors
+from etcd import proto
 from etcd.client import error_map, grpc_channel, https
 from tls.pem_files import TLSFiles
 
@@ -126,7 +127,7 @@ class Transport:
         began = time.monotonic()
         try:
             with contextlib.suppress(errors.RefusedError):
-                self.send(endpoint, "Maintenance/Status", b"", timeout)
+                self.send(endpoint, "Maintenance/Status", proto.StatusRequest(), timeout)
         except errors.UnfinishedError as error:
             error.sent = False
             raise

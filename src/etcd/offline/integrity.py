@@ -14,7 +14,6 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
-from etcd import protowire
 from etcd.offline import snapshot
 from etcd.server.exit_reason import Failure, FailureKind
 from etcd.storage import bbolt, wal
@@ -206,5 +205,5 @@ def _commit_index(logs: list[pathlib.Path]) -> int:
     for path in reversed(logs):
         states = [record.data for record in wal.records(path) if record.kind == wal.STATE]
         if states:
-            return protowire.get_int(states[-1], 3)
+            return wal.decode_commit(states[-1])
     return 0

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 import background
 import errors
 from cluster.model import versions
+from etcd import proto
 from etcd.client.api import Client
 from machine import waiting
 
@@ -25,7 +26,6 @@ if TYPE_CHECKING:
     Connect = Callable[[], contextlib.AbstractContextManager[Client]]
 
 
-_ENABLE, _CANCEL = 1, 2  # DowngradeRequest.DowngradeAction
 _WRITER_DELAY = 0.5  # seconds before a writer starts, and before it reconnects after an error
 _WRITERS = 8
 """The number of concurrent writers. etcd flushes concurrent writes to disk together."""
@@ -42,7 +42,7 @@ def downgrade_storage(connect: Connect, version: str, wait: float) -> bool:
     until = time.monotonic() + wait
     with connect() as online:
         try:
-            online.downgrade(_ENABLE, version)
+            online.downgrade(proto.DowngradeRequest.ENABLE, version)
         except errors.RefusedError as error:
             if "in progress" not in error.reason:
                 raise
@@ -63,7 +63,7 @@ def cancel(online: Client) -> None:
         errors.EtcdError: etcd rejected the request.
     """
     try:
-        online.downgrade(_CANCEL)
+        online.downgrade(proto.DowngradeRequest.CANCEL)
     except errors.RefusedError as error:
         if "no inflight downgrade" not in error.reason:
             raise

@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING
 import errors
 from cluster.model import versions
 from cluster.model.view import Member
-from etcd import protowire
 from etcd.client import snapshot_stream
 from etcd.client.api import Client
 from etcd.datadir import inspection
@@ -220,7 +219,7 @@ def _truncate_wal(logs: list[pathlib.Path], applied: int) -> None:
     for number, log in enumerate(logs):
         end = 0
         for record in wal.records(log):
-            if record.kind == wal.SNAPSHOT and protowire.get_int(record.data, 1) > applied:
+            if record.kind == wal.SNAPSHOT and wal.decode_snapshot(record.data)[1] > applied:
                 os.truncate(log, end)
                 for later in logs[number + 1 :]:
                     later.unlink()

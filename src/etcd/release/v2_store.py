@@ -12,7 +12,7 @@ import json
 from typing import TYPE_CHECKING
 
 import errors
-from etcd import protowire
+from etcd import proto
 from etcd.release import dry_run
 from etcd.storage import wal
 from machine import untrusted
@@ -24,8 +24,6 @@ if TYPE_CHECKING:
 REMOVED_IN = (3, 6)
 """The first minor version without the v2 API."""
 _METHODS = (b"PUT", b"POST", b"DELETE", b"QGET", b"SYNC")
-_METHOD, _PATH, _PREV_VALUE, _PREV_INDEX, _PREV_EXIST, _EXPIRATION = 2, 3, 6, 7, 8, 9
-"""Fields of `etcdserverpb.Request`."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -63,39 +61,34 @@ def _snapshot_keys(snapshot: bytes) -> set[str]:
     """Return the names under `/1`, where etcd keeps the clients' keys."""
     if not snapshot:
         return set()
-    store = json.loads(protowire.get_bytes(protowire.get_bytes(snapshot, 2), 1))
+    content = proto.parse(proto.SnapSnapshot, snapshot).data
+    store = json.loads(proto.parse(proto.RaftSnapshot, content).data)
     folder = store["Root"]["Children"].get("1")
     if not folder or not folder["Children"]:
         return set()
     return {key for key, node in folder["Children"].items() if node["ExpireTime"][:4] == "0001"}
 
 
-def _requests(data_dir: pathlib.Path, after: int) -> Iterator[bytes]:
+def _requests(data_dir: pathlib.Path, after: int) -> Iterator[proto.Request]:
     """Yield the v2 requests after a raft index, except etcd's own, which 3.6 still accepts."""
     logs = [log for log in wal.log_files(data_dir) if wal.FILE_NAME.fullmatch(log.name)]
     starts = (at for at, log in enumerate(logs) if int(log.name[17:33], 16) <= after)
     for log in logs[max(starts, default=0) :]:
-        for entry in (record.data for record in wal.records(log) if record.kind == wal.ENTRY):
-            changes_members = protowire.get_int(entry, 1)
-            if changes_members or protowire.get_int(entry, 3) <= after:
-                continue
-            request = protowire.get_bytes(entry, 4)
-            method = protowire.get_bytes(request, _METHOD)
-            if method in _METHODS and not protowire.get_bytes(request, _PATH).startswith(b"/0/"):
+        entries = (wal.decode_entry(r.data) for r in wal.records(log) if r.kind == wal.ENTRY)
+        for entry in (each for each in entries if each.raft_index > after):
+            request = proto.parse(proto.Request, entry.request)
+            if request.Method in _METHODS and not request.Path.startswith(b"/0/"):
                 yield request
 
 
-def _apply(request: bytes, keys: set[str]) -> None:
+def _apply(request: proto.Request, keys: set[str]) -> None:
     """Update the top-level names. The log has no results, so a name is left out if in doubt."""
-    fields = dict(protowire.iter_fields(request))
-    path = protowire.get_bytes(request, _PATH).decode(errors="replace")
+    path = request.Path.decode(errors="replace")
     name, _, below = path.removeprefix("/1/").partition("/")
     if not name:
         return
-    method = fields[_METHOD]
-    if not below and (method == b"DELETE" or fields.get(_EXPIRATION)):
+    conditional = request.PrevValue or request.PrevIndex or request.PrevExist
+    if not below and (request.Method == b"DELETE" or request.Expiration):
         keys.discard(name)
-    elif method in (b"PUT", b"POST") and not any(
-        fields.get(condition) for condition in (_PREV_VALUE, _PREV_INDEX, _PREV_EXIST)
-    ):
+    elif request.Method in (b"PUT", b"POST") and not conditional:
         keys.add(name)

@@ -5,6 +5,9 @@ low 56 bits are the record's length. If the top bit is set, the low 3 bits of th
 length of the padding after the record. The record is a `walpb.Record`: type = 1, crc = 2, data =
 3. Each crc is the CRC-32C of all data so far, so it continues from the previous record (etcd,
 wal/encoder.go).
+
+A log has a record for every write, and hooks read it without loading protobuf. So its messages are
+decoded by hand. The functions that decode raise ValueError for malformed data.
 """
 
 from __future__ import annotations
@@ -13,7 +16,7 @@ import dataclasses
 import itertools
 import re
 import struct
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, NamedTuple, cast
 
 import google_crc32c
 
@@ -26,6 +29,10 @@ if TYPE_CHECKING:
 
 METADATA, ENTRY, STATE, CRC, SNAPSHOT = 1, 2, 3, 4, 5
 FILE_NAME = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
+# Fields of `InternalRaftRequest`. Put, DeleteRange, Txn and LeaseRevoke can change keys. A request
+# of etcd 2, and the fields from ClusterVersionSet on, describe the old cluster and hold no data.
+KEY_WRITES = frozenset((4, 5, 6, 9))
+_V2_REQUEST, _CLUSTER_VERSION_SET = 2, 1300
 _LARGEST_RECORD = 64 * 1024 * 1024 + 4096
 crc32c = cast(
     "Callable[[int, bytes | memoryview], int]",
@@ -42,6 +49,45 @@ class Record:
     crc: int
     data: memoryview
     end: int
+
+
+class Entry(NamedTuple):
+    """A raft entry. `request` is empty if the entry changes the members."""
+
+    term: int
+    raft_index: int
+    request: protowire.Buffer
+
+
+def decode_entry(data: memoryview) -> Entry:
+    """Decode the `raftpb.Entry` in a record of the type `ENTRY`."""
+    numbers, request = {1: 0, 2: 0, 3: 0}, b""  # type, term and index
+    for field, value in protowire.iter_fields(data):
+        if isinstance(value, int):
+            numbers[field] = value
+        elif field == 4:
+            request = value
+    return Entry(numbers[2], numbers[3], b"" if numbers[1] else request)
+
+
+def decode_commit(data: memoryview) -> int:
+    """Return the commit index of the `raftpb.HardState` in a record of the type `STATE`."""
+    return protowire.get_int(data, 3)
+
+
+def decode_snapshot(data: memoryview) -> tuple[int, int]:
+    """Return the term and index of the `walpb.Snapshot` in a record of the type `SNAPSHOT`."""
+    return protowire.get_int(data, 2), protowire.get_int(data, 1)
+
+
+def data_fields(request: bytes) -> set[int]:
+    """Return the field numbers of a request, or none if it cannot change a cluster's data."""
+    try:
+        fields = {number for number, _ in protowire.iter_fields(request)}
+    except ValueError:
+        return set()
+    about_cluster = _V2_REQUEST in fields or max(fields, default=0) >= _CLUSTER_VERSION_SET
+    return set() if about_cluster else fields
 
 
 def log_files(data_dir: pathlib.Path) -> list[pathlib.Path]:
@@ -98,10 +144,9 @@ def last_entry(data_dir: pathlib.Path) -> tuple[int, int]:
         entry = (0, 0)
         for record in records(log):
             if record.kind == ENTRY:
-                entry = (protowire.get_int(record.data, 2), protowire.get_int(record.data, 3))
+                entry = decode_entry(record.data)[:2]
             elif record.kind == SNAPSHOT:
-                found = (protowire.get_int(record.data, 2), protowire.get_int(record.data, 1))
-                snapshot_position = max(snapshot_position, found)
+                snapshot_position = max(snapshot_position, decode_snapshot(record.data))
         if entry[1]:
             return entry if entry[1] >= snapshot_position[1] else snapshot_position
     return snapshot_position

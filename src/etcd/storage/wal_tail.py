@@ -15,7 +15,6 @@ import dataclasses
 import enum
 from typing import TYPE_CHECKING, NamedTuple
 
-from etcd import protowire
 from etcd.storage import wal
 from machine import files
 
@@ -23,10 +22,6 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Iterator, Sequence
 
-# Fields of `InternalRaftRequest`. Put, DeleteRange, Txn and LeaseRevoke can change keys. A request
-# of etcd 2, and the fields from ClusterVersionSet on, describe the old cluster and hold no data.
-_KEY_WRITES = frozenset((4, 5, 6, 9))
-_V2_REQUEST, _CLUSTER_VERSION_SET = 2, 1300
 _ZEROS = bytes(1 << 20)
 
 
@@ -98,35 +93,33 @@ class _Reader:
         if record is None:
             self._problem = self._problem or Problem.BROKEN
         elif record.kind == wal.ENTRY:
-            self._add_entry(record.data)
+            self._add_entry(wal.decode_entry(record.data))
         elif record.kind == wal.STATE:
-            self._commit = max(self._commit, protowire.get_int(record.data, 3))
+            self._commit = max(self._commit, wal.decode_commit(record.data))
         elif record.kind == wal.SNAPSHOT:
-            index, term = (protowire.get_int(record.data, field) for field in (1, 2))
+            term, index = wal.decode_snapshot(record.data)
             self._commit = max(self._commit, index)
             # A snapshot from the leader replaces the entries of older terms that follow it.
             after = max(index - self._applied, 0)
             self._entries[after:] = [each for each in self._entries[after:] if each[0] >= term]
 
-    def _add_entry(self, entry: memoryview) -> None:
-        self._last = protowire.get_int(entry, 3)
+    def _add_entry(self, entry: wal.Entry) -> None:
+        self._last = entry.raft_index
         position = self._last - self._applied - 1
         if position <= 0:  # Nothing that was written before this entry is needed.
             self._entries, self._problem = [], None
         elif position > len(self._entries):
             self._problem = self._problem or Problem.GAP
         if position >= 0 and not self._problem:
-            changes_members = protowire.get_int(entry, 1)
-            request = b"" if changes_members else protowire.get_bytes(entry, 4)
             # An entry replaces every entry from its own index on: a new leader has overruled them.
-            self._entries[position:] = [(protowire.get_int(entry, 2), request)]
+            self._entries[position:] = [(entry.term, bytes(entry.request))]
 
     def result(self) -> Tail:
         """Return the tail that the records add up to."""
         requests = tuple(
-            Request(data, index <= self._commit, bool(fields & _KEY_WRITES))
+            Request(data, index <= self._commit, bool(fields & wal.KEY_WRITES))
             for index, (_, data) in enumerate(self._entries, self._applied + 1)
-            if (fields := _data_fields(data))
+            if (fields := wal.data_fields(data))
         )
         reached, problem = self._applied + len(self._entries), self._problem
         if self._commit > reached:
@@ -135,16 +128,6 @@ class _Reader:
             problem = problem or Problem.BROKEN
         lost = max(self._commit, self._last, reached) - reached if problem else 0
         return Tail(requests, problem, lost)
-
-
-def _data_fields(request: bytes) -> set[int]:
-    """Return the field numbers of a request, or none if it cannot change a cluster's data."""
-    try:
-        fields = {number for number, _ in protowire.iter_fields(request)}
-    except ValueError:
-        return set()
-    about_cluster = _V2_REQUEST in fields or max(fields, default=0) >= _CLUSTER_VERSION_SET
-    return set() if about_cluster else fields
 
 
 def _checked_records(logs: Sequence[pathlib.Path]) -> Iterator[wal.Record | None]:

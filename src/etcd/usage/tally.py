@@ -15,7 +15,6 @@ import sqlite3
 from typing import TYPE_CHECKING
 
 import errors
-from etcd import protowire
 from etcd.changelog import events
 
 if TYPE_CHECKING:
@@ -186,5 +185,5 @@ def _to_records(rows: Iterable[Row], sampled: int) -> Iterator[tuple[object, ...
             size = len(value)
             live, lease = (0, 0) if deleted else (size, events.lease_of(value))
             # A lease ID may need all 64 bits, and SQLite's integers are signed.
-            lease_id = protowire.encode_varint(lease) if lease else None
+            lease_id = f"{lease:x}" if lease else None
             yield key, live, lease_id, size, sampled, sampled * size, sampled * live

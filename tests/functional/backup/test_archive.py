@@ -27,7 +27,7 @@ from backup.remote.rclone import Remote
 from backup.restore import fetch
 from backup.verify import VerificationError
 from commands.backups import backup_commands, undelete
-from etcd.client import grpc_channel
+from etcd import proto
 from etcd.offline import snapshot
 from etcd.server import temporary
 from etcd.server.temporary import Member
@@ -295,8 +295,9 @@ def test_restored_data_has_user_only_from_its_creation_on(scene, tmp_path):
     unit.begin(scene.back_up())
     without = scene.write(5)
     unit.until(lambda s: s.stored >= without)
-    rpc = grpc_channel.messages()
-    online.transport.call("Auth/UserAdd", rpc.AuthUserAddRequest(name="somebody", password="x"))
+    online.transport.call(
+        "Auth/UserAdd", proto.AuthUserAddRequest(name=b"somebody", password=b"x")
+    )
     unit.until(lambda s: s.wanted)
     scene.back_up()
     added = scene.write(5)

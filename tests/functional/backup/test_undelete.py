@@ -15,7 +15,8 @@ from backup.admin.operations import BackupError
 from backup.admin.undelete import writer
 from backup.admin.undelete.procedure import Site
 from commands.backups import undelete
-from etcd.client import bulk, grpc_channel
+from etcd import proto
+from etcd.client import bulk
 from etcd.client.bulk import NewKey
 
 
@@ -41,7 +42,7 @@ class Cluster:
     def delete_all(self):
         """Delete every key in one request, and return the revision before that."""
         before = self.client.revision()
-        request = grpc_channel.messages().DeleteRangeRequest(key=b"\0", range_end=b"\0")
+        request = proto.DeleteRangeRequest(key=b"\0", range_end=b"\0")
         self.client.transport.call("KV/DeleteRange", request)
         return before
 
@@ -120,7 +121,7 @@ def test_skipped_keys_are_listed_with_reasons(cluster, tmp_path):
 
 
 def test_undelete_attaches_lease_with_negative_id(cluster):
-    grant = grpc_channel.messages().LeaseGrantRequest(ID=-5, TTL=600)
+    grant = proto.LeaseGrantRequest(ID=-5, TTL=600)
     cluster.client.transport.call("Lease/LeaseGrant", grant)
     cluster.client.put("/app/key", "v", -5)
     cluster.undelete(revision=cluster.delete_all(), confirm=True)

@@ -14,6 +14,7 @@ from typing import Any
 import etcd_cluster
 
 import errors
+from etcd import proto
 from etcd.changelog import segment
 from etcd.client import grpc_channel
 from etcd.client.api import Client
@@ -52,8 +53,7 @@ class Base:
 
 def state(client: Client, revision: int = 0) -> State:
     """Return all keys at a revision, by default the latest."""
-    rpc = grpc_channel.messages()
-    request = rpc.RangeRequest(key=b"\0", range_end=b"\0", revision=revision)
+    request = proto.RangeRequest(key=b"\0", range_end=b"\0", revision=revision)
     response = client.transport.call("KV/Range", request)
     keys = {
         kv.key: (kv.value, kv.create_revision, kv.mod_revision, kv.version, kv.lease)
@@ -67,14 +67,13 @@ class Watch(threading.Thread):
 
     def __init__(self, client: Client, start: int) -> None:
         super().__init__(daemon=True)
-        rpc = grpc_channel.messages()
         self.responses: queue.SimpleQueue[tuple[int, bytes]] = queue.SimpleQueue()
         self._requests: queue.SimpleQueue[Any] = queue.SimpleQueue()
-        request = rpc.WatchCreateRequest(key=b"\0", range_end=b"\0", start_revision=start)
-        self._requests.put(rpc.WatchRequest(create_request=request))
+        request = proto.WatchCreateRequest(key=b"\0", range_end=b"\0", start_revision=start)
+        self._requests.put(proto.WatchRequest(create_request=request))
         self._channel = grpc_channel.Channel(client.endpoints[0], client.transport.tls)
         self._stream = self._channel.grpc.stream_stream(
-            "/etcdserverpb.Watch/Watch", request_serializer=rpc.WatchRequest.SerializeToString
+            "/etcdserverpb.Watch/Watch", request_serializer=proto.WatchRequest.SerializeToString
         )(iter(self._requests.get, None))
 
     def run(self) -> None:
@@ -110,7 +109,6 @@ class History:
         self.leases: dict[int, int] = {}
         self.cluster_id = client.members().cluster_id
         self._client, self._folder, self._etcdctl = client, cluster.folder, cluster.etcdctl
-        self._rpc = grpc_channel.messages()
         self._chance = random.Random(seed)
         self._long_leases: list[int] = []
         self._compacted, self._auth = 0, False
@@ -170,7 +168,7 @@ class History:
 
     def _any_put(self, key: bytes | None = None) -> Any:
         size = 1 << 20 if self._chance.random() < 0.005 else self._chance.choice((0, 1, 99, 5000))
-        return self._rpc.PutRequest(
+        return proto.PutRequest(
             key=key or self._chance.choice(self._keys),
             value=self._chance.randbytes(size),
             lease=self._chance.choice([0, 0, 0, *self._long_leases]),
@@ -180,12 +178,12 @@ class History:
         self._call("KV/Put", self._any_put())
 
     def _delete(self) -> None:
-        request = self._rpc.DeleteRangeRequest(key=self._chance.choice(self._keys))
+        request = proto.DeleteRangeRequest(key=self._chance.choice(self._keys))
         self._call("KV/DeleteRange", request)
 
     def _delete_range(self) -> None:
         first, last = sorted(self._chance.sample(self._keys, 2))
-        request = self._rpc.DeleteRangeRequest(key=first, range_end=last)
+        request = proto.DeleteRangeRequest(key=first, range_end=last)
         self._call("KV/DeleteRange", request)
 
     def _transaction(self) -> None:
@@ -194,20 +192,20 @@ class History:
 
     def _txn(self, keys: list[bytes]) -> Any:
         """Return a transaction that puts or deletes these keys, half of them in nested ones."""
-        rpc, operations = self._rpc, []
+        operations = []
         for key in keys[: len(keys) // 2 + 1]:
             if self._chance.random() < 0.3:
-                deletion = rpc.DeleteRangeRequest(key=key)
-                operations.append(rpc.RequestOp(request_delete_range=deletion))
+                deletion = proto.DeleteRangeRequest(key=key)
+                operations.append(proto.RequestOp(request_delete_range=deletion))
             else:
-                operations.append(rpc.RequestOp(request_put=self._any_put(key)))
+                operations.append(proto.RequestOp(request_put=self._any_put(key)))
         if rest := keys[len(keys) // 2 + 1 :]:
-            operations.insert(1, rpc.RequestOp(request_txn=self._txn(rest)))
-        return rpc.TxnRequest(success=operations)
+            operations.insert(1, proto.RequestOp(request_txn=self._txn(rest)))
+        return proto.TxnRequest(success=operations)
 
     def _grant(self, ttl: int = LONG) -> int:
         ttl += self._chance.randrange(LONG) if ttl == LONG else 0
-        lease = self._call("Lease/LeaseGrant", self._rpc.LeaseGrantRequest(TTL=ttl)).ID
+        lease = self._call("Lease/LeaseGrant", proto.LeaseGrantRequest(TTL=ttl)).ID
         self.leases[lease] = ttl
         if ttl >= LONG:
             self._long_leases.append(lease)
@@ -217,14 +215,14 @@ class History:
         """Attach keys to a lease that expires during the test."""
         lease = self._grant(SHORT)
         for key in self._chance.sample(self._keys, 2):
-            request = self._rpc.PutRequest(key=key, value=b"short", lease=lease)
+            request = proto.PutRequest(key=key, value=b"short", lease=lease)
             with contextlib.suppress(errors.RefusedError):
                 self._call("KV/Put", request)
 
     def _revoke(self) -> None:
         if self._long_leases:
             lease = self._long_leases.pop(self._chance.randrange(len(self._long_leases)))
-            self._call("Lease/LeaseRevoke", self._rpc.LeaseRevokeRequest(ID=lease))
+            self._call("Lease/LeaseRevoke", proto.LeaseRevokeRequest(ID=lease))
 
     def _keep_alive(self) -> None:
         if self._long_leases:

@@ -8,10 +8,11 @@ import etcd_cluster
 import pytest
 
 import errors
+from etcd import proto
 from etcd.admin import formatting, health
 from etcd.changelog.events import ContinuityChecker
 from etcd.changelog.watch_stream import WatchStream
-from etcd.client import election, grpc_channel
+from etcd.client import election
 from etcd.client.api import Client
 from etcd.offline import salvage, snapshot
 from etcd.server import service
@@ -63,7 +64,7 @@ def test_negative_lease_id_can_be_looked_up(cluster):
     """Clients may choose lease IDs. The archiver would stall on one that it cannot look up."""
     cluster.bootstrap(1)
     client = cluster.client()
-    request = grpc_channel.messages().LeaseGrantRequest(TTL=600, ID=-5)
+    request = proto.LeaseGrantRequest(TTL=600, ID=-5)
     client.transport.call("Lease/LeaseGrant", request)
     client.put("a", "x", -5)
     chain = ContinuityChecker(client.members().cluster_id, 1)

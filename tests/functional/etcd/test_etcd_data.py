@@ -17,7 +17,7 @@ import errors
 from cluster.analysis import revision_bump
 from cluster.model import generation
 from cluster.model.generation import Generation, SourceDetail
-from etcd.client import grpc_channel
+from etcd import proto
 from etcd.datadir import inspection
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
@@ -142,7 +142,7 @@ def test_restored_cluster_has_the_keys(one):
 
 
 def online_at(client, revision):
-    request = grpc_channel.messages().RangeRequest(key=b"key-01", revision=revision)
+    request = proto.RangeRequest(key=b"key-01", revision=revision)
     return client.transport.call("KV/Range", request)
 
 

@@ -10,8 +10,8 @@ import pytest
 import recorded_history
 
 import errors
+from etcd import proto
 from etcd.changelog import kv_hash, replay
-from etcd.client import grpc_channel
 from etcd.offline import snapshot
 
 pytestmark = pytest.mark.slow
@@ -98,11 +98,10 @@ def check(cluster, client, node, history, state, older) -> None:
             assert recorded_history.state(client, older.revision).keys == older.keys
         except errors.CompactedError:
             assert any(base.compacted > older.revision for base in history.bases)
-    rpc = grpc_channel.messages()
     for lease in leases:
         if history.leases[lease] == recorded_history.SHORT:
             continue  # the lease may have expired again
-        request = rpc.LeaseTimeToLiveRequest(ID=lease, keys=True)
+        request = proto.LeaseTimeToLiveRequest(ID=lease, keys=True)
         response = client.transport.call("Lease/LeaseTimeToLive", request)
         attached = {key for key, (*_, found) in state.keys.items() if found == lease}
         assert (response.grantedTTL, set(response.keys)) == (history.leases[lease], attached)

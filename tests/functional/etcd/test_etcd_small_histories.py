@@ -16,9 +16,8 @@ from hypothesis import strategies as st
 
 import errors
 from backup.pitr import rebuild
-from etcd import protowire
+from etcd import proto, protowire
 from etcd.changelog import kv_hash, replay, segment
-from etcd.client import grpc_channel
 from etcd.offline import snapshot
 from etcd.storage import bbolt, bbolt_writer
 from etcd.storage.bbolt import FormatError
@@ -72,15 +71,16 @@ class Played:
         return self.first + len(self.events)
 
     def _write(self, write: Write) -> int:
-        rpc = grpc_channel.messages()
-        every = rpc.DeleteRangeRequest(key=b"\0", range_end=b"\0")
+        every = proto.DeleteRangeRequest(key=b"\0", range_end=b"\0")
         operations = [
-            rpc.RequestOp(request_delete_range=rpc.DeleteRangeRequest(key=key) if key else every)
+            proto.RequestOp(
+                request_delete_range=proto.DeleteRangeRequest(key=key) if key else every
+            )
             if size is None or key == ALL
-            else rpc.RequestOp(request_put=rpc.PutRequest(key=key, value=b"v" * size))
+            else proto.RequestOp(request_put=proto.PutRequest(key=key, value=b"v" * size))
             for key, size in write.items()
         ]
-        request = rpc.TxnRequest(success=operations)
+        request = proto.TxnRequest(success=operations)
         return self.online.transport.call("KV/Txn", request).header.revision
 
     def cut(self, revision: int) -> None:

@@ -27,9 +27,9 @@ from cluster.status import messages
 from commands import etcd_admin
 from commands.framework import action_base
 from commands.members import cluster_commands
-from etcd import protowire
+from etcd import proto
 from etcd.admin import membership, old_cluster
-from etcd.client import api, grpc_channel, responses
+from etcd.client import api, responses
 from etcd.client.api import Client
 from etcd.datadir.root import DataRoot
 from etcd.server import service
@@ -156,23 +156,29 @@ class FakeTransport:
         self.preferred = self.endpoints[0]
 
     def send(self, endpoint: str, method: str, *args: Any, require_leader: bool = False) -> Any:
-        found, rpc = self._found, grpc_channel.messages()
+        found = self._found
         self._reach(require_leader)
         here = next((m for m in found.members if endpoint in m.client_urls), None)
         header = {"cluster_id": 7, "member_id": here.id if here else 0, "revision": 9}
         if method == "KV/Range":
-            response = rpc.RangeResponse(header=header)
+            response = proto.RangeResponse(header=header)
             raw = args and isinstance(args[0], bytes)
             return response.SerializeToString() if raw else response
         if method == "Maintenance/Status" and here and here.healthy:
             leader = found.members[0].id if found.answers else 0
-            return rpc.StatusResponse(header=header, version="3.5.16", leader=leader, dbSize=20480)
+            return proto.StatusResponse(
+                header=header, version="3.5.16", leader=leader, dbSize=20480
+            )
         if method == "Cluster/MemberList":
-            response = rpc.MemberListResponse(header=header)
+            response = proto.MemberListResponse(header=header)
             for m in found.members:
                 response.members.add(
-                    ID=m.id, name=m.name, peerURLs=m.peer_urls, clientURLs=m.client_urls
-                ).MergeFromString(protowire.int_field(5, int(m.learner)))
+                    ID=m.id,
+                    name=m.name,
+                    peerURLs=m.peer_urls,
+                    clientURLs=m.client_urls,
+                    isLearner=m.learner,
+                )
             return response
         raise errors.UnreachableError(f"{endpoint}: connection refused\x1b")
 
@@ -180,7 +186,7 @@ class FakeTransport:
         if method == "Maintenance/Alarm" and request.action == request.GET:
             self._reach(True)
             alarms = [{"memberID": a.member_id, "alarm": a.kind} for a in self._found.alarms]
-            return grpc_channel.messages().AlarmResponse(alarms=alarms)
+            return proto.AlarmResponse(alarms=alarms)
         return self.send(self.preferred, method, require_leader=True)
 
     def get_page(self, *_: Any) -> str:
