@@ -91,7 +91,7 @@ def test_library_regains_access(cluster):
 
 def test_db_client_regains_access(cluster):
     cluster.juju.integrate("consumer:db", "etcd:db")
-    access.await_status(cluster, "consumer", "active")
+    cluster.shell("consumer/0", "mkdir -p /var/lib/consumer")
     access.install(cluster, "consumer", "etcdctl", access.DB_ETCDCTL)
     await_access(cluster, "consumer", expected=True)
     suspend_and_resume(cluster, "consumer", "db")
