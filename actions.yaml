@@ -6,7 +6,8 @@ health:
     and index, database size and quota, days until certificates expire, age of the backups, etcd
     versions, and the charm's recent automatic repairs. The result key summary is written for
     people, and the other keys are for scripts. The result key reason names the cause of the unit's
-    status, as listed in docs/reference/statuses.md.
+    status, as listed in docs/reference/statuses.md. The keys role, operations and paused give the
+    mode; see docs/reference/modes.md.
     Start with this action. For the details of each member, use member-list and endpoint-status.
   additionalProperties: false
 
@@ -910,6 +911,19 @@ export-credentials:
     file). Run this action on the leader, and again after `rotate-ca domain=client`.
   additionalProperties: false
 
+reinstate:
+  description: |
+    Start this replaced primary again on its old data, after its standby was promoted by mistake.
+    First remove the promoted application: nothing stops it, and its writes are not copied back.
+    Without confirm=true, the action only returns overrules (the promotion), warning and run. Run
+    this action on the leader.
+  params:
+    confirm:
+      type: boolean
+      default: false
+      description: Start the members. This confirms that the promoted application is stopped.
+  additionalProperties: false
+
 promote:
   description: |
     Make this standby the cluster, with the newest data that its primary has archived. Clients keep
@@ -927,7 +941,7 @@ promote:
       default: false
       description: |
         Promote despite the obstacles in the preview: the primary may be running, the remote cannot
-        be read, or the remote shows writes that cannot be restored.
+        be read or shows writes that cannot be restored, or another standby was promoted.
     rehearsal:
       type: boolean
       default: false

@@ -263,8 +263,8 @@ options:
       A Juju user secret that you have granted to this application, with the output of another
       application's export-credentials action. Set this option when you deploy, together with the
       remote that holds that application's backups. This application then starts no cluster and
-      only reads those backups, until you run the promote action. If you reset the option before
-      that, it starts an empty cluster. The option has no effect once there is a cluster.
+      only reads those backups, until you run the promote action. It stays a standby if you reset
+      the option before that. The option has no effect once there is a cluster.
   certificate-extra-sans:
     type: string
     default: ""

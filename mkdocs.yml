@@ -102,6 +102,7 @@ nav:
       - troubleshooting/alerts.md
   - Reference:
       - reference/actions.md
+      - reference/modes.md
       - reference/options.md
       - reference/values.md
       - reference/stores.md

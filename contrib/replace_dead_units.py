@@ -30,7 +30,7 @@ class Cluster:
         lost: the units whose Juju agents do not respond.
         members: whether each member is a healthy voter, or None if no quorum responded.
         paused: the charm's option `paused` is set.
-        busy: a restore, a recovery, an upgrade or a takeover is in progress.
+        busy: the role is not `own-cluster`, or an operation other than a CA rotation is running.
     """
 
     units: frozenset[str]
@@ -67,14 +67,33 @@ def decide(cluster: Cluster, overdue: Sequence[str], size: int) -> tuple[str, st
     return ("add", "") if len(cluster.units) < size else ("wait", "all members are healthy")
 
 
+def is_busy(health: Mapping[str, str]) -> bool:
+    """Return `Cluster.busy` for a result of the `health` action."""
+    if "role" not in health:  # An earlier charm revision reports only its status reason.
+        busy = ("restoring", "recovering", "rolled-back", "upgrading", "takeover")
+        return health["reason"].startswith(busy)
+    return health["role"] != "own-cluster" or health["operations"] not in ("none", "ca-rotation")
+
+
+def responds(unit: jubilant.statustypes.UnitStatus) -> bool:
+    """Return whether a unit has a machine on which its Juju agent runs."""
+    return bool(unit.machine) and unit.juju_status.current not in ("lost", "allocating")
+
+
+def pin_model(juju: jubilant.Juju) -> None:
+    """Name the controller and the model, so that a later `juju switch` has no effect."""
+    model = juju.show_model()
+    juju.model = f"{model.controller_name}:{model.name}"
+
+
 def observe(juju: jubilant.Juju, app: str) -> Cluster:
     """Ask Juju for the units and the option, and a unit that responds for the members."""
     units = juju.status().apps[app].units
-    lost = frozenset(name for name, unit in units.items() if unit.juju_status.current == "lost")
+    lost = frozenset(name for name, unit in units.items() if not responds(unit))
     paused = bool(juju.config(app).get("paused"))
     for name in sorted(units.keys() - lost):
         try:
-            reason = juju.run(name, "health", wait=120).results["reason"]
+            health = juju.run(name, "health", wait=120).results
             listed = juju.run(name, "member-list", {"format": "json"}, wait=120).results["members"]
         except (jubilant.TaskError, jubilant.CLIError, TimeoutError, ValueError):
             continue
@@ -83,10 +102,7 @@ def observe(juju: jubilant.Juju, app: str) -> Cluster:
             for each in json.loads(listed)
             if each["name"]
         }
-        busy = reason.startswith(
-            ("restoring", "recovering", "rolled-back", "upgrading", "takeover")
-        )
-        return Cluster(frozenset(units), lost, members, paused, busy)
+        return Cluster(frozenset(units), lost, members, paused, is_busy(health))
     return Cluster(frozenset(units), lost, None, paused)
 
 
@@ -100,7 +116,7 @@ class Watcher:
     def poll(self) -> str:
         """Make at most one change, and return a line for the log."""
         units = self._juju.status().apps[self._app].units.values()
-        if len(units) >= self._size and all(u.juju_status.current != "lost" for u in units):
+        if len(units) >= self._size and all(map(responds, units)):
             self._dead_since = {}
             return "Waiting: all units respond"  # Run no actions, which would fill Juju's log.
         cluster, now = observe(self._juju, self._app), time.monotonic()
@@ -136,9 +152,12 @@ def main() -> int:
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(message)s")
     logging.getLogger("jubilant").setLevel(logging.WARNING)
     juju = jubilant.Juju(model=options.model)
-    if options.app not in juju.status().apps:
-        parser.error(f"the model has no application {options.app}")
-    juju.model = juju.model or juju.status().model.name  # Do not follow a later `juju switch`.
+    try:
+        pin_model(juju)
+        if options.app not in juju.status().apps:
+            parser.error(f"the model has no application {options.app}")
+    except (jubilant.CLIError, OSError) as error:
+        parser.error(f"cannot read the model: {str(getattr(error, 'stderr', error)).strip()}")
     watcher, last = Watcher(juju, options.app, options.units, options.after), ""
     while True:
         try:

@@ -22,12 +22,13 @@ LAYERS = {
     "hook": "run > maintenance > reconcile, unit_status"
     " > standby > access > backups > certificates, lifecycle > context",
     "keeper": "service > exporter > metrics > archiver, backups, auth_watch, disk_watch, fencing,"
-    " hash_check, monitor, maintenance, reporting, size_recorder, standby, systemd_unit, watchdog",
+    " hash_check, mode_file, monitor, maintenance,"
+    " reporting, size_recorder, standby, systemd_unit, watchdog",
     "backup": "admin, standby > create > source > worker > restore, secondary"
     " > pitr, verify, keeper_files, archiver_status > catalog > remote, schedule",
     "etcd": "admin, release, usage > faults, offline > server > changelog, datadir"
     " > client, storage > proto, protowire",
-    "cluster": "loop > plan, access > pause, status > takeover > rules > upgrade > ca"
+    "cluster": "loop > plan, access > pause, status > modes, takeover > rules > upgrade > ca"
     " > analysis, maintenance > model, leadership",
 }
 # What each package must never import. Policy code does no I/O, and the code that manages etcd

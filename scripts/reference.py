@@ -89,6 +89,18 @@ def actions() -> Iterator[str]:
             yield table(("Parameter", "Default", "Description"), rows)
 
 
+def modes() -> Iterator[str]:
+    """Yield the table of actions against modes."""
+    from cluster.model.mode import Stage
+    from cluster.modes.table import ACTIONS
+
+    words = {"y": "yes", "-": "no", "p": "preview"}
+    limited = {name: row for name, row in ACTIONS.items() if not row.always}
+    rows = [(f"`{name}`", *(words[cell] for cell in row.cells)) for name, row in limited.items()]
+    rows.append(("All others", *["yes"] * (len(Stage) + 1)))
+    yield table(("Action", *(stage.value for stage in Stage), "paused"), rows)
+
+
 def options() -> Iterator[str]:
     """Yield a section for each configuration option."""
     for name, option in sorted(load("config.yaml")["options"].items()):
@@ -233,6 +245,7 @@ def lifetime_table() -> Iterator[str]:
 
 PAGES = {
     "actions": actions,
+    "modes": modes,
     "options": options,
     "statuses": statuses,
     "relations": relations,

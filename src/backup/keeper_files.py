@@ -42,6 +42,7 @@ KEYS = CONFIG.with_name("backup-keys.json")  # the keys that sign manifests
 FENCE = CONFIG.with_name("fence.json")  # `keeper.fencing.KnownPeers`
 STANDBY = CONFIG.with_name("standby.json")  # on a standby: `backup.standby.credentials.Primary`
 STANDBY_UPDATE = CONFIG.with_name("standby-update.bin")  # see `backup.standby.updates`
+MODE = CONFIG.with_name("mode.json")  # `keeper.mode_file`
 SCRAPERS = CONFIG.with_name("scrapers.pem")  # who may read the metrics from another machine
 DEADLINES = CONFIG.with_name("deadlines.json")  # `tls.deadline`
 # The instructions are separate from `CONFIG`, because a change to that file restarts the archiver.

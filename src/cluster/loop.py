@@ -81,6 +81,7 @@ class ScheduleHook:
 
 
 _FOLLOW_UP_STEPS = (
+    steps.RecordRole,
     steps.RecordUpgrade,
     steps.EnableDowngrade,
     steps.DryRun,

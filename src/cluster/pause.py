@@ -1,8 +1,9 @@
-"""What the option `paused` holds back: every rule by which the charm acts on its own initiative.
+"""The rules that apply only during a pause, and the status that says what a pause holds back.
 
-The other rules still apply. They either finish an operator's command, such as `add-unit` or
-`restore`, or stop an etcd that must not run. A restore or recovery that has been proposed also
-runs to its end, because clients are blocked while it is half done.
+`cluster.plan` withholds every rule by which the charm acts on its own initiative, and a takeover.
+The other rules either finish an operator's command, such as `add-unit` or `restore`, or stop an
+etcd that must not run. A restore or recovery that has been proposed also runs to its end, because
+clients are blocked while it is half done.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from cluster.analysis import queries, quorum_loss, wording
 from cluster.ca import rotation
 from cluster.model import steps
 from cluster.model.steps import Steps
-from cluster.model.view import View
+from cluster.model.view import Service, View
 from cluster.rules import alarms, bootstrap, join, leave, local_member, rolling_restart, stalls
 from cluster.takeover import rules as takeover
 from cluster.upgrade import direct_switch, rollout
@@ -29,7 +30,7 @@ _RECOVER, _UPGRADE = "recover the cluster", "continue the upgrade"
 _REPLACE, _REMOVE_LEARNER = "replace this unit's member", "remove a stuck learner"
 _ROLL = "restart the members one at a time"
 
-AUTOMATIC: Mapping[Rule, str] = {
+WOULD: Mapping[Rule, str] = {
     bootstrap.bootstrap_again: "bootstrap the cluster again",
     bootstrap.recover_from_backup: "restore the newest verified backup",
     local_member.stop_for_recovery: _RECOVER,
@@ -59,43 +60,44 @@ AUTOMATIC: Mapping[Rule, str] = {
     takeover.remove_stuck_learner: _REMOVE_LEARNER,
     takeover.set_aside_removed: _REPLACE,
     takeover.retry_start: _START,
+    **dict.fromkeys(
+        (takeover.join_old_cluster, join.promote, takeover.remove_old_member),
+        "continue the takeover",
+    ),
 }
-"""The rules that a pause holds back, each with the words that follow "would" in the status.
+"""For each rule that a pause holds back, the words that follow "would" in the status.
 
-`bootstrap.recover_from_survivor` also serves the `recover` action, so it is not listed. Its
+`bootstrap.recover_from_survivor` also serves the `recover` action, so it is not held back. Its
 automatic case ends in `quorum_loss.may_auto_recover`.
 """
+STARTS = tuple(rule for rule, words in WOULD.items() if words == _START)
+"""These rules are not held back for a member's first start."""
 
 
-def allowed_rules(view: View, rules: Iterable[Rule]) -> tuple[Rule, ...]:
-    """Return the rules that apply during a pause, in order."""
-    return (*(rule for rule in rules if not _is_withheld(view, rule)), _release_lock)
+def register_new_address(view: View) -> Steps | None:
+    """Register the new address at which this unit's etcd already runs. Nothing is restarted.
+
+    Otherwise the member would depend on its own connections to members that have not moved yet. A
+    new port can wait, because etcd also listens on the registered port.
+    """
+    url, member = queries.own_unit(view).peer_url, queries.own_member(view)
+    if url is None or member is None or member.learner or not queries.has_own_data(view):
+        return None
+    moved = all(old.rpartition(":")[0] != url.rpartition(":")[0] for old in member.peer_urls)
+    running = view.etcd.service is Service.RUNNING and not view.etcd.stale
+    return (steps.UpdateMember(member.id, url),) if moved and running else None
 
 
-def _is_withheld(view: View, rule: Rule) -> bool:
-    if rule not in AUTOMATIC:
-        return False
-    return AUTOMATIC[rule] != _START or not queries.is_first_start(view)
-
-
-def _release_lock(view: View) -> Steps | None:
+def release_lock(view: View) -> Steps | None:
     """Release the restart lock, which would keep this member off the load balancer."""
     return (steps.ReleaseLock(),) if queries.holds_lock(view) else None
 
 
-def resumed(view: View) -> View:
-    """Return the view as it would be without the pause."""
-    return dataclasses.replace(view, policy=dataclasses.replace(view.policy, paused=False))
-
-
-def list_withheld(view: View, rules: Iterable[Rule]) -> tuple[str, ...]:
-    """Return what this unit would do now without the pause. `rules` are the rules it would try."""
-    free = resumed(view)
-    found = [
-        AUTOMATIC[rule]
-        for rule in rules
-        if _is_withheld(view, rule) and _acts(free, rule(free) or ())
-    ]
+def list_withheld(view: View, rules_of: Callable[[View], tuple[Rule, ...]]) -> tuple[str, ...]:
+    """Return what this unit would do now without the pause."""
+    free = dataclasses.replace(view, policy=dataclasses.replace(view.policy, paused=False))
+    held = [rule for rule in rules_of(free) if rule not in rules_of(view)]
+    found = [WOULD[rule] for rule in held if _acts(free, rule(free) or ())]
     # These two are known before any rule returns a step, because they first wait for other units.
     if rolling_restart.wants_lock(free, queries.own_unit(free)) and _ROLL not in found:
         found.append(_RESTART)

@@ -7,15 +7,19 @@ order listed here. The plan is the result of the first rule whose steps keep quo
 from __future__ import annotations
 
 import dataclasses
+import functools
 from typing import TYPE_CHECKING
 
 from cluster import pause
 from cluster.analysis import learner_links, queries
 from cluster.ca import rotation
 from cluster.model import generation
+from cluster.model.mode import Mode, Stage
 from cluster.model.steps import ScheduleReconcile, Steps
 from cluster.model.takeover_record import Phase
 from cluster.model.view import View
+from cluster.modes import promotion
+from cluster.modes.table import Modes
 from cluster.rules import (
     alarms,
     bootstrap,
@@ -42,7 +46,10 @@ QUICK, SLOW = 2.0, 15.0
 VIEW_MAX_AGE = 20.0
 """Seconds within which a step must follow its observation, in case the machine was paused."""
 
+_IDLE_STAGES = (Stage.BEFORE_TAKEOVER, Stage.STANDBY, Stage.REPLACED)
+"""No etcd runs in these stages, and only an action ends them."""
 _SLOW_POLL_STATES = (
+    State.STANDBY_BLOCKED,
     State.DEGRADED,
     State.AWAITING_DECISION,
     State.QUORUM_LOST,
@@ -86,99 +93,97 @@ class Plan:
         return self.state.status
 
 
-# The Juju leader's changes to the shared records. Each ends the hook.
-RECORD_RULES: tuple[Rule, ...] = (
-    restore.withdraw,
-    restore.commit,
-    restore.roll_back,
-    restore.confirm,
-    takeover.advance,
-    bootstrap.bootstrap,
-    bootstrap.bootstrap_again,
-    bootstrap.recover_from_survivor,
-    bootstrap.recover_from_backup,
-    rotation.advance,
-    rotation.renew,
-    rollout.advance,
-    rollout.begin,
-    rollout.enable_downgrade,
-    rolling_restart.grant_lock,
+# The units that try a rule, as pairs of (is the Juju leader, is leaving).
+RECORDS = {(True, False), (True, True)}
+LEADER = {(True, False)}
+UNIT = {(True, False), (False, False)}
+LEAVER = {(True, True), (False, True)}
+ALL = UNIT | LEAVER
+
+# `cluster.modes.table` explains the cells.
+# fmt: off
+_TABLE: tuple[tuple[Rule, set[tuple[bool, bool]], str], ...] = (
+    #                                                new own pre tko sby pro rep pause
+    # The Juju leader's changes to the shared records. Each ends the hook.
+    (promotion.record_replacement,          RECORDS, "-   -   -   -   -   -   y   y"),
+    (restore.withdraw,                      RECORDS, "y   y   -   -   -   y   -   y"),
+    (restore.commit,                        RECORDS, "y   y   -   -   -   y   -   y"),
+    (restore.roll_back,                     RECORDS, "-   y   -   -   -   -   -   y"),
+    (restore.confirm,                       RECORDS, "-   y   -   -   -   -   -   y"),
+    (takeover.advance,                      RECORDS, "-   y   -   y   -   -   -   y"),
+    (takeover.update_endpoints,             RECORDS, "-   -   -   y   -   -   -   y"),
+    (bootstrap.bootstrap,                   RECORDS, "y   -   -   -   -   -   -   y"),
+    (bootstrap.bootstrap_again,             RECORDS, "-   y   -   -   -   -   -   -"),
+    (bootstrap.recover_from_survivor,       RECORDS, "y   y   -   -   -   -   -   y"),
+    (bootstrap.recover_from_backup,         RECORDS, "-   y   -   -   -   -   -   -"),
+    (rotation.advance,                      RECORDS, "y   y   -   -   -   -   -   -"),
+    (rotation.renew,                        RECORDS, "-   y   -   -   y   -   -   -"),
+    (rollout.advance,                       RECORDS, "-   y   -   -   -   -   -   -"),
+    (rollout.begin,                         RECORDS, "-   y   -   -   -   -   -   -"),
+    (rollout.enable_downgrade,              RECORDS, "-   y   -   -   -   -   -   -"),
+    (rolling_restart.grant_lock,            RECORDS, "-   y   -   -   -   y   -   -"),
+    (takeover.grant_lock,                   LEADER,  "-   -   -   y   -   -   -   -"),
+    # The Juju leader's changes to a cluster that has old members.
+    (leave.remove_orphaned_member,          LEADER,  "-   -   -   y   -   -   -   -"),
+    (takeover.remove_stuck_learner,         LEADER,  "-   -   -   y   -   -   -   -"),
+    (takeover.remove_old_member,            LEADER,  "-   -   -   y   -   -   -   -"),
+    # This unit's own data and service.
+    (promotion.fence_replaced,              ALL,     "-   -   -   -   -   -   y   y"),
+    (promotion.lift_fence,                  ALL,     "-   y   -   -   -   -   -   y"),
+    (local_member.stop_without_data,        UNIT,    "y   y   -   y   -   y   -   y"),
+    (local_member.set_aside_old_data,       UNIT,    "-   y   -   -   -   y   -   y"),
+    (restore.open_to_clients,               UNIT,    "-   y   -   -   -   -   -   y"),
+    (restore.end_hold,                      UNIT,    "-   y   -   -   -   y   -   y"),
+    (direct_switch.switch_empty_unit,       UNIT,    "y   y   -   -   y   y   -   y"),
+    (restore.prepare,                       UNIT,    "y   y   -   -   -   y   -   y"),
+    (restore.report_unusable_data,          UNIT,    "-   y   -   -   -   -   -   y"),
+    (local_member.stop_for_recovery,        UNIT,    "-   y   -   -   -   -   -   -"),
+    (rollout.switch_back,                   UNIT,    "-   y   -   -   -   -   -   -"),
+    (direct_switch.patch_failed_member,     UNIT,    "-   y   -   -   -   y   -   -"),
+    (local_member.replace_bad_data,         UNIT,    "-   y   -   -   -   y   -   -"),
+    (takeover.set_aside_removed,            UNIT,    "-   -   -   y   -   -   -   -"),
+    (local_member.start_generation,         UNIT,    "-   y   -   -   -   y   -   y"),
+    (local_member.start,                    UNIT,    "-   y   -   y   -   y   -   -"),
+    (restore.discard_prepared,              UNIT,    "y   y   -   -   y   y   -   y"),
+    # This rule fails while the remote does, so it must not come before the leader's own start.
+    (promotion.confirm,                     RECORDS, "-   -   -   -   -   y   -   y"),
+    # The Juju leader's changes to etcd's membership.
+    (leave.remove_orphaned_member,          LEADER,  "-   y   -   -   -   y   -   -"),
+    (join.remove_stuck_learner,             LEADER,  "-   y   -   -   -   y   -   -"),
+    (alarms.compare_members,                LEADER,  "-   y   -   -   -   y   -   -"),
+    (rollout.cancel_downgrade,              LEADER,  "-   y   -   -   -   y   -   -"),
+    # This unit's own member.
+    (stalls.restart_hung,                   UNIT,    "-   y   -   y   -   y   -   -"),
+    (alarms.disarm_leftovers,               UNIT,    "-   y   -   -   -   y   -   -"),
+    (join.promote,                          UNIT,    "-   y   -   -   -   y   -   y"),
+    (join.obtain_release,                   UNIT,    "-   y   -   -   -   y   -   y"),
+    (join.remove_previous_member,           UNIT,    "-   y   -   -   -   y   -   -"),
+    (join.join,                             UNIT,    "-   y   -   -   -   y   -   y"),
+    (join.promote,                          UNIT,    "-   -   -   y   -   -   -   -"),
+    (takeover.join_old_cluster,             UNIT,    "-   -   -   y   -   -   -   -"),
+    (rollout.dry_run,                       UNIT,    "-   y   -   -   -   -   -   -"),
+    (rolling_restart.replace_marked_member, UNIT,    "-   y   -   -   -   -   -   -"),
+    (rolling_restart.restart,               UNIT,    "-   y   -   y   -   y   -   -"),
+    (local_member.retry_start,              UNIT,    "-   y   -   -   -   y   -   -"),
+    (takeover.retry_start,                  UNIT,    "-   -   -   y   -   -   -   -"),
+    (stalls.yield_leadership,               UNIT,    "-   y   -   y   -   y   -   -"),
+    (pause.register_new_address,            UNIT,    "-   y   -   y   -   y   -   o"),
+    # These come late, because they keep failing while the disk is full.
+    (restore.finish,                        UNIT,    "-   y   -   -   -   -   -   y"),
+    (release_transfer.serve_release,        UNIT,    "-   y   -   y   -   y   -   y"),
+    (leave.leave,                           LEAVER,  "y   y   -   -   -   y   -   y"),
+    (takeover.withdraw,                     LEAVER,  "-   -   -   y   -   -   -   y"),
+    (pause.release_lock,                    ALL,     "-   y   -   y   -   y   -   o"),
 )
-# This unit's own data and service.
-LOCAL_RULES: tuple[Rule, ...] = (
-    local_member.stop_without_data,
-    local_member.set_aside_old_data,
-    restore.open_to_clients,
-    restore.end_hold,
-    direct_switch.switch_empty_unit,
-    restore.prepare,
-    restore.report_unusable_data,
-    local_member.stop_for_recovery,
-    rollout.switch_back,
-    direct_switch.patch_failed_member,
-    local_member.replace_bad_data,
-    local_member.start_generation,
-    local_member.start,
-    restore.discard_prepared,
-)
-# The Juju leader's changes to etcd's membership.
-MEMBERSHIP_RULES: tuple[Rule, ...] = (
-    leave.remove_orphaned_member,
-    join.remove_stuck_learner,
-    alarms.compare_members,
-    rollout.cancel_downgrade,
-)
-# This unit's own member.
-OWN_MEMBER_RULES: tuple[Rule, ...] = (
-    stalls.restart_hung,
-    alarms.disarm_leftovers,
-    join.promote,
-    join.obtain_release,
-    join.remove_previous_member,
-    join.join,
-    rollout.dry_run,
-    rolling_restart.replace_marked_member,
-    rolling_restart.restart,
-    local_member.retry_start,
-    stalls.yield_leadership,
-    # These come last, because they keep failing while the disk is full.
-    restore.finish,
-    release_transfer.serve_release,
-)
-# While a takeover's old members exist, these replace all the rules above.
-TAKEOVER_LEADER_RULES: tuple[Rule, ...] = (
-    takeover.advance,
-    takeover.update_endpoints,
-    takeover.grant_lock,
-    leave.remove_orphaned_member,
-    takeover.remove_stuck_learner,
-    takeover.remove_old_member,
-)
-TAKEOVER_UNIT_RULES: tuple[Rule, ...] = (
-    local_member.stop_without_data,
-    takeover.set_aside_removed,
-    local_member.start,
-    stalls.restart_hung,
-    join.promote,
-    takeover.join_old_cluster,
-    rolling_restart.restart,
-    takeover.retry_start,
-    stalls.yield_leadership,
-    release_transfer.serve_release,
-)
-# Until its promotion, which is a restore, a standby has only these.
-STANDBY_RULES: tuple[Rule, ...] = (
-    rotation.renew,
-    direct_switch.switch_empty_unit,
-    restore.discard_prepared,
-)
+# fmt: on
+RULES = tuple((rule, units, Modes(row)) for rule, units, row in _TABLE)
 
 
 def plan(view: View) -> Plan:
     """Return this unit's next steps and status."""
     steps, keys = decide(view), timer_keys(view)
     state, message = messages.describe(view)
-    withheld = pause.list_withheld(view, _rules(view)) if view.policy.paused else ()
+    withheld = pause.list_withheld(view, _rules) if view.mode.paused else ()
     if not steps and not view.dying and _needs_polling(view, state):
         steps = (ScheduleReconcile(SLOW),) if withheld else _schedule_poll(view, state)
     return Plan(steps, state, message, keys, withheld)
@@ -186,11 +191,9 @@ def plan(view: View) -> Plan:
 
 def _needs_polling(view: View, state: State) -> bool:
     """Return whether this unit waits for something that triggers no Juju event."""
-    if queries.awaits_takeover(view):
+    if view.mode.stage in _IDLE_STAGES:
         return state is State.INSTALLING or bool(takeover.join_problem(view))
-    if state in (State.STANDBY, State.REPLACED):
-        return False
-    if view.policy.paused and state in (State.HEALTHY, State.UPGRADING, State.TAKEOVER_SERVING):
+    if view.mode.paused and state in (State.HEALTHY, State.UPGRADING, State.TAKEOVER_SERVING):
         return False
     if state is State.TAKEOVER_SERVING:
         return rolling_restart.needs_polling(view)
@@ -214,7 +217,7 @@ def _schedule_poll(view: View, state: State) -> Steps:
     slow, because each extra hook delays the relation events that report progress.
     """
     proposal = view.proposal
-    if queries.awaits_takeover(view):
+    if view.mode.stage in _IDLE_STAGES:
         return (ScheduleReconcile(SLOW),)
     if view.generation is None and proposal is None:
         return (ScheduleReconcile(SLOW),) if view.leader else ()
@@ -259,8 +262,7 @@ def _only_awaits_departures(view: View) -> bool:
 
 def decide(view: View) -> Steps:
     """Return the steps of the first rule that applies and keeps quorum, or () if none does."""
-    rules = _rules(view)
-    for rule in pause.allowed_rules(view, rules) if view.policy.paused else rules:
+    for rule in _rules(view):
         steps = rule(view)
         if steps and queries.keeps_quorum(view, steps):
             return steps
@@ -268,31 +270,29 @@ def decide(view: View) -> Steps:
 
 
 def _rules(view: View) -> tuple[Rule, ...]:
-    if queries.awaits_takeover(view):
-        return ()
-    if queries.awaits_promotion(view):
-        return STANDBY_RULES
-    if queries.has_old_members(view):
-        return _takeover_rules(view)
-    if view.dying:
-        return (*RECORD_RULES, leave.leave) if view.leader else (leave.leave,)
-    if view.leader:
-        return (*RECORD_RULES, *LOCAL_RULES, *MEMBERSHIP_RULES, *OWN_MEMBER_RULES)
-    return (*LOCAL_RULES, *OWN_MEMBER_RULES)
+    """Return the rules that this unit tries, in order."""
+    leaving = view.dying or queries.takeover_phase(view) is Phase.CANCELLING
+    paused = view.mode.paused
+    exempt = pause.STARTS if paused and queries.is_first_start(view) else ()
+    return _select(view.mode.stage, paused, (view.leader, leaving), exempt)
 
 
-def _takeover_rules(view: View) -> tuple[Rule, ...]:
-    if view.dying or queries.takeover_phase(view) is Phase.CANCELLING:
-        records = (takeover.advance, takeover.update_endpoints) if view.leader else ()
-        return (*records, takeover.withdraw)
-    return (*TAKEOVER_LEADER_RULES, *TAKEOVER_UNIT_RULES) if view.leader else TAKEOVER_UNIT_RULES
+@functools.cache
+def _select(
+    stage: Stage, paused: bool, unit: tuple[bool, bool], exempt: tuple[Rule, ...]
+) -> tuple[Rule, ...]:
+    return tuple(
+        rule
+        for rule, units, modes in RULES
+        if unit in units and modes.allow(Mode(stage, paused=paused and rule not in exempt))
+    )
 
 
 def timer_keys(view: View) -> tuple[str, ...]:
     """Return the keys of the timers that should be running; see `Plan.timers`."""
     keys = takeover.timer_keys(view)
     generation = view.generation
-    if queries.awaits_takeover(view) or queries.awaits_promotion(view):
+    if view.mode.stage in _IDLE_STAGES:
         return tuple(keys)
     if generation is None and queries.ready_initial_members(view):
         keys.append("founding")
@@ -317,4 +317,4 @@ def timer_keys(view: View) -> tuple[str, ...]:
     if queries.lock_holder(view):
         keys.append(queries.lock_timer_key(view))
     # An upgrade must not time out while the pause keeps it from making progress.
-    return (*keys, *(() if view.policy.paused else rollout.timer_keys(view)))
+    return (*keys, *(() if view.mode.paused else rollout.timer_keys(view)))

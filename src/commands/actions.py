@@ -14,12 +14,12 @@ import ops
 from commands.backups import backup_commands, undelete_action
 from commands.diagnostics import actions as diagnostic_actions
 from commands.diagnostics import machine, usage
-from commands.framework import action_base, parameters, registry, takeover_guard
+from commands.framework import action_base, parameters, registry
 from commands.framework.action_base import ActionHost, CharmInterface
 from commands.framework.result import CommandResult
 from commands.members import cluster_commands, endpoints, upgrade
 from commands.recovery import recover, restore
-from commands.roles import standby, takeover
+from commands.roles import reinstate, standby, takeover
 from commands.security import certificate_actions
 from hook.context import progress_status
 from hook.lifecycle import admin_command
@@ -30,7 +30,7 @@ log = logging.getLogger(__name__)
 
 MODULES = (
     *(backup_commands, certificate_actions, diagnostic_actions, endpoints, cluster_commands),
-    *(machine, recover, restore, standby, takeover, undelete_action, upgrade, usage),
+    *(machine, recover, reinstate, restore, standby, takeover, undelete_action, upgrade, usage),
 )
 """The modules that register actions when they are imported."""
 
@@ -75,7 +75,7 @@ def _run(host: ActionHost) -> dict[str, Any]:
     """Check an action's parameters, call its function, and return the action's results."""
     params = host.params
     keywords = parameters.as_keywords(parameters.schemas(host.action), params)
-    takeover_guard.check_available(host.action, host)
+    registry.check_mode(host.action, host, keywords)
     with progress_status.reporting(host.charm.unit, host.log):
         result = registry.ACTIONS[host.action](host, **keywords)
     return result.as_results(params.get("format")) if isinstance(result, CommandResult) else result

@@ -19,7 +19,7 @@ from cluster.analysis import queries
 from cluster.model import generation
 from commands.backups import backup_commands, undelete
 from commands.diagnostics import report, usage
-from commands.framework import admin_host, parameters, progress_bar, registry, takeover_guard
+from commands.framework import admin_host, parameters, progress_bar, registry
 from commands.framework.admin_host import AdminHost
 from commands.framework.result import CommandResult
 from commands.members import cluster_commands, endpoints
@@ -396,7 +396,7 @@ def _run_command(args: argparse.Namespace) -> CommandResult:
         raise parameters.ParameterError(f"`{path}` does not take --{unknown[0]}. Remove the flag")
     keywords = parameters.as_keywords(command.schemas, parameters.read(command.schemas, given))
     host = AdminHost(AdminConfig.read())
-    takeover_guard.check_available(command.action, host)
+    registry.check_mode(command.action or path, host, keywords)
     return command.function(host, **keywords)
 
 

@@ -13,6 +13,7 @@ from cluster.maintenance import holds, messages
 from cluster.maintenance.model import State
 from cluster.model.view import Etcd
 from hook.unit_status import UnitStatus
+from keeper import mode_file
 from keeper.maintenance import store
 from machine import files
 
@@ -21,14 +22,15 @@ if TYPE_CHECKING:
 
 
 def instruct_keeper(node: Node) -> None:
-    """Write the options of automatic maintenance for the keeper service.
+    """Write the mode and the options of automatic maintenance for the keeper service.
 
-    The file also names any operation in progress, such as a restore or an upgrade, that
+    The second file also names any operation in progress, such as a restore or an upgrade, that
     maintenance must wait for.
 
     Raises:
         OSError: the file cannot be written.
     """
+    mode_file.write(node.mode, node.peers.role_record())
     if not keeper_files.CONFIG.exists():
         return
     peers = node.peers

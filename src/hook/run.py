@@ -12,7 +12,8 @@ import contextlib
 import dataclasses
 import logging
 import os
-from typing import TYPE_CHECKING, Protocol
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Protocol, TypeVar
 
 import ops
 
@@ -20,8 +21,9 @@ import errors
 from backup import keeper_files
 from backup.standby.status import Status as StandbyStatus
 from cluster import pause
+from cluster.modes import table
 from cluster.plan import Plan, State
-from cluster.status import messages, reasons
+from cluster.status import messages
 from etcd.datadir.root import DataRoot
 from etcd.release import install
 from hook import maintenance, unit_status
@@ -52,6 +54,7 @@ if TYPE_CHECKING:
     from relations import certificates, cos, db, etcd_client, haproxy
 
 log = logging.getLogger(__name__)
+_Phase = TypeVar("_Phase", bound=Callable[..., object])
 
 
 class Charm(Protocol):
@@ -84,7 +87,7 @@ def run(charm: Charm, node: Node, recover: str | None = None) -> UnitStatus:
     `recover` is the unit whose disk the operator has chosen to recover from.
     """
     fast_path.invalidate()
-    if LoadBalancer(node, charm.haproxy).drain_for_removal():
+    if node.runs("drain_for_removal") and LoadBalancer(node, charm.haproxy).drain_for_removal():
         return UnitStatus("leaving", "maintenance", "Leaving the load balancer")
     certs = update_certificates(charm, node)
     node, storage_problem = configure_etcd(node, certs)
@@ -92,7 +95,17 @@ def run(charm: Charm, node: Node, recover: str | None = None) -> UnitStatus:
     clients = serve_clients(charm, node, certs, plan)
     tools_problem = configure_tools(charm, node)
     problem = tools_problem or storage_problem or clients.problem
-    return report_status(node, plan, certs.status, clients, problem)
+    if node.runs("describe_standby") and problem is None:
+        plan = describe_standby(plan)
+    status = report_status(node, plan, certs.status, clients, problem)
+    return describe_pause(node, plan, status) if node.runs("describe_pause") else status
+
+
+def _in_every_mode(phase: _Phase) -> _Phase:
+    """Mark a phase that `run` cannot skip, and check that its row in the table agrees."""
+    if not table.PHASES[phase.__name__].always:
+        raise ValueError(f"{phase.__name__} cannot be skipped: later phases need its result")
+    return phase
 
 
 def observe(charm: Charm, node: Node) -> tuple[Node, View, Certificates]:
@@ -122,6 +135,7 @@ class Certificates:
     pins_version: int
 
 
+@_in_every_mode
 def update_certificates(charm: Charm, node: Node) -> Certificates:
     """Write this unit's certificates, trusted CAs and CRL to disk. etcd is not restarted."""
     pins = access_record.read_record(node.peers).trust
@@ -133,6 +147,7 @@ def update_certificates(charm: Charm, node: Node) -> Certificates:
     return Certificates(keyring, status, unchanged, pins.version)
 
 
+@_in_every_mode
 def configure_etcd(node: Node, certs: Certificates) -> tuple[Node, Problem | None]:
     """Test and write the configuration for etcd's next start. etcd is not restarted.
 
@@ -154,6 +169,7 @@ def configure_etcd(node: Node, certs: Certificates) -> tuple[Node, Problem | Non
     return node, None
 
 
+@_in_every_mode
 def run_planner(
     charm: Charm, node: Node, keyring: Keyring, recover: str | None
 ) -> tuple[Node, Plan]:
@@ -199,6 +215,7 @@ class Clients:
     deadline: str = ""
 
 
+@_in_every_mode
 def serve_clients(charm: Charm, node: Node, certs: Certificates, plan: Plan) -> Clients:
     """Update the load balancer, the client relations, the revocations and etcd's users."""
     balancer, leader = LoadBalancer(node, charm.haproxy), node.peers.is_leader()
@@ -226,13 +243,14 @@ def serve_clients(charm: Charm, node: Node, certs: Certificates, plan: Plan) -> 
     return Clients(access.problem, notice, bool(leaving or access.notice or unsaved), deadline)
 
 
+@_in_every_mode
 def configure_tools(charm: Charm, node: Node) -> Problem | None:
     """Configure the keeper, `etcd-admin` and `cos-agent`. Return any problem to report."""
     problem = None
     try:
         backups = charm.build_backups(node)
         problem = standby_unit.configure(charm.model, node, backups)
-        if node.ready and (node.root.stamp() is not None or node.is_standby):
+        if node.ready and (node.root.stamp() is not None or node.runs("follow_primary")):
             # An unreachable remote takes a minute to time out.
             with node.peers.tracking_leadership():
                 found = backups.configure_keeper()
@@ -245,12 +263,13 @@ def configure_tools(charm: Charm, node: Node) -> Problem | None:
         log.warning("Cannot update the configuration of etcd-keeper and etcd-admin: %s", error)
         problem = Problem.from_write_error(error)
     # Publishing before a cluster exists would raise alerts for units that only wait to start.
-    if (node.peers.generation() is not None or node.is_standby) and charm.cos.related:
+    if charm.cos.related and node.runs("publish_monitoring"):
         port, ca = node.settings.metrics_port, operator_clients.server_ca(node)
         charm.cos.publish(port, ca, served=keeper_files.CONFIG.exists())
     return problem
 
 
+@_in_every_mode
 def report_status(
     node: Node, plan: Plan, certs: CertificateStatus, clients: Clients, problem: Problem | None
 ) -> UnitStatus:
@@ -270,25 +289,31 @@ def report_status(
     if plan.state is State.HEALTHY:
         notice = notice or maintenance.describe_retained(node)
     status = unit_status.choose_status(plan, certs, problem, notice)
-    if status.reason == State.STANDBY.value:
-        reason, message = standby_unit.describe(StandbyStatus.read())
-        message = "; ".join(filter(None, (message, notice, certs.message, clients.deadline)))
-        return UnitStatus(reason, reasons.REASONS[reason].status, message)
     if clients.deadline:
         status = dataclasses.replace(status, message=f"{status.message}; {clients.deadline}")
     if slow_disk := disk_watch.status_note(node.unit, node.root.path):
         status = dataclasses.replace(status, message=f"{status.message}; {slow_disk}")
-    if node.settings.paused:
-        status = maintenance.amend_status(node, status)
-        withheld = (*plan.withheld, *maintenance.list_withheld(node))
-        message = pause.describe(node.application, withheld, status.message)
-        return dataclasses.replace(status, message=message)
     busy = certs.message or plan.steps or plan.timers or failure or clients.busy or slow_disk
-    # No event announces a rotation's deadlines.
-    if status.status == "active" and not busy and not node.peers.rotations():
+    busy = busy or node.peers.rotations()  # No event announces a rotation's deadlines.
+    if status.status == "active" and not busy and node.runs("record_idle"):
         upgrade.clean_up(node)
         fast_path.record_idle_state(node, status.message)
     return maintenance.amend_status(node, status)
+
+
+def describe_standby(plan: Plan) -> Plan:
+    """Return the plan with the keeper's findings as the status of an installed standby."""
+    if plan.state is not State.STANDBY:
+        return plan
+    reason, message = standby_unit.describe(StandbyStatus.read())
+    return dataclasses.replace(plan, state=State(reason), message=message)
+
+
+def describe_pause(node: Node, plan: Plan, status: UnitStatus) -> UnitStatus:
+    """Return the status with the pause, and with what the pause holds back."""
+    withheld = (*plan.withheld, *maintenance.list_withheld(node))
+    message = pause.describe(node.application, withheld, status.message)
+    return dataclasses.replace(status, message=message)
 
 
 def _build_keyring(charm: Charm, node: Node, pinned: bytes) -> Keyring:

@@ -21,10 +21,11 @@ from typing import TYPE_CHECKING, Any, cast
 import background
 from backup import archiver_status, keeper_files
 from backup.standby.status import Status as StandbyStatus
+from cluster.model.mode import Role
 from etcd.faults import fault_reports
 from etcd.server import config as etcd_config
 from etcd.server import service
-from keeper import metrics
+from keeper import metrics, mode_file
 from keeper.maintenance import store
 from tls import deadline
 
@@ -107,6 +108,7 @@ class Exporter:
         archived = archiver_status.Status.read(
             self._status.with_name(keeper_files.ARCHIVE_STATUS.name)
         )
+        mode = mode_file.read(self._config).mode
         return metrics.render(
             config,
             status,
@@ -120,8 +122,8 @@ class Exporter:
             (fault_reports.current_stall(), fault_reports.read(fault_reports.DATA).fault),
             store.read_report(self._status.with_name(keeper_files.MAINTENANCE_REPORT.name)),
             background.failures(),
-            store.is_paused(self._config.with_name(keeper_files.MAINTENANCE_INSTRUCTIONS.name)),
-            StandbyStatus.read() if keeper_files.STANDBY.exists() else None,
+            mode.paused,
+            StandbyStatus.read() if mode.role is Role.STANDBY else None,
             deadline.read(self._config.with_name(keeper_files.DEADLINES.name)),
         )
 

@@ -15,7 +15,7 @@ import errors
 from backup import keeper_files
 from cluster.model.view import Member
 from etcd.client.api import Client
-from keeper.maintenance import store
+from keeper import mode_file
 
 if TYPE_CHECKING:
     import pathlib
@@ -117,8 +117,7 @@ class ClusterMonitor:
         return _POLL_INTERVAL
 
     def _notice_own_member(self, *, responds: bool) -> None:
-        instructions = self._config.with_name(keeper_files.MAINTENANCE_INSTRUCTIONS.name)
-        if responds != self._responded and store.is_paused(instructions):
+        if responds != self._responded and mode_file.read(self._config).mode.paused:
             self._trigger_hook()
         self._responded = responds
 

@@ -27,9 +27,10 @@ import sys
 from typing import TYPE_CHECKING
 
 import background
+from cluster.modes import table
 from etcd.admin import drain
 from etcd.usage import trend
-from keeper import disk_watch, reporting, size_recorder, systemd_unit, watchdog
+from keeper import disk_watch, mode_file, reporting, size_recorder, systemd_unit, watchdog
 from keeper.auth_watch import AuthWatch
 from keeper.backups.scheduler import BackupScheduler
 from keeper.exporter import Exporter
@@ -58,6 +59,12 @@ def _code_ctime() -> int:
         return 0
 
 
+def _in_its_modes(name: str, step: Callable[[], object]) -> Callable[[], object]:
+    """Return a step that does nothing in the modes that the task's row excludes."""
+    row = table.TASKS[name]
+    return step if row.always else lambda: step() if row.allow(mode_file.read().mode) else None
+
+
 def _start_tasks(
     hooks: reporting.HookTrigger, on_removal: Callable[[], object]
 ) -> list[background.Task]:
@@ -70,7 +77,7 @@ def _start_tasks(
     standby = StandbyTasks(trigger)
     # Verifying a large backup can take hours, so this task has no timeout.
     tasks = [background.Task("standby-backups")]
-    tasks[0].repeat(standby.follow_backups, 5.0, 60.0)
+    tasks[0].repeat(_in_its_modes("standby-backups", standby.follow_backups), 5.0, 60.0)
     # Each row has the task's name, its step, its usual interval, and the delay after an error.
     for name, step, interval, retry in (
         ("monitor", monitor.poll, 5.0, 5.0),
@@ -85,12 +92,13 @@ def _start_tasks(
         ("disk-watch", disk_watch.DiskWatch(trigger).poll, disk_watch.INTERVAL, 60.0),
         ("standby-archive", standby.follow_archive, 1.0, 30.0),
         ("standby-fencing", PrimaryLink(trigger).check, 1.0, 5.0),
+        ("standby-fencing-copy", PrimaryLink(trigger, copy=True).check, 1.0, 5.0),
         ("standby-update", UpdatePublisher().publish, 2.0, 30.0),
         ("hook-trigger", hooks.deliver, 0.0, 5.0),
         ("task-report", lambda: reporting.report_failures(trigger), 5.0, 5.0),
     ):
         tasks.append(background.Task(name, _STEP_TIMEOUT))
-        tasks[-1].repeat(step, interval, retry)
+        tasks[-1].repeat(_in_its_modes(name, step), interval, retry)
     return tasks
 
 

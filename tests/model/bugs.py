@@ -13,10 +13,10 @@ from cluster import plan as planner
 from cluster.analysis import identity, queries, quorum_loss, recovery_source, revision_bump
 from cluster.ca import rotation
 from cluster.model import generation as generation_model
-from cluster.model import steps
+from cluster.model import mode, steps
 from cluster.model.generation import Generation, SourceDetail
 from cluster.model.rotation_record import Rotation, Stage
-from cluster.model.view import DiskFacts, Member, Releases, Service, Unit, View
+from cluster.model.view import DiskFacts, Member, Policy, Releases, Service, Unit, View
 from cluster.plan import Plan
 from cluster.rules import bootstrap, join, leave, local_member, restore
 from cluster.takeover import rules as takeover_rules
@@ -709,7 +709,7 @@ def _keep_endpoints(record, old, update=takeover_rules.with_old_members):
 
 TAKEOVER_BUGS: dict[str, tuple[Callable[[], Any], str, str]] = {
     "bootstraps instead of waiting": (
-        lambda: _patch(queries.awaits_takeover, _no),
+        lambda: mock.patch.object(Policy, "wanted_stage", mode.Stage.NO_CLUSTER),
         "start",
         "starts a cluster",
     ),

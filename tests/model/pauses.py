@@ -7,13 +7,14 @@ import dataclasses
 from cluster.analysis import queries
 from cluster.model import steps
 from cluster.model.generation import Source
+from cluster.model.takeover_record import Phase
 from cluster.model.view import View
 from cluster.plan import Plan
 from model import check, simulator
 
 _EVENTS = (check.VERBS, check.UPGRADES, check.MEMBER_FAULTS, check.TOTAL_LOSS, check.ROUTES)
 _NEVER = (
-    *(steps.Restart, steps.Grant, steps.UpdateMember, steps.YieldLeadership, steps.Rotate),
+    *(steps.Restart, steps.Grant, steps.YieldLeadership, steps.Rotate),
     *(steps.RecordUpgrade, steps.DryRun, steps.SwitchBack, steps.EnableDowngrade),
     *(steps.CancelDowngrade, steps.Compare, steps.Disarm),
 )
@@ -24,7 +25,7 @@ class History(check.History):
 
     def __init__(self, seed: int, trace: bool = False):
         super().__init__(seed, verbs=_EVENTS[seed // 20 % len(_EVENTS)], trace=trace)
-        self.world.decide = _checked
+        self.world.decide = checked
         for _ in range(self.random.choice((1, 3))):
             self.script.insert(self.random.randrange(len(self.script)), "toggle")
 
@@ -39,9 +40,10 @@ class History(check.History):
         super().converge()
 
 
-def _checked(view: View) -> Plan:
+def checked(view: View) -> Plan:
     plan = check.quick(view)
-    for step in plan.steps if view.policy.paused and not view.dying else ():
+    leaves = view.dying or queries.takeover_phase(view) is Phase.CANCELLING
+    for step in plan.steps if view.policy.paused and not leaves else ():
         if _is_on_own_initiative(view, step):
             raise simulator.Violation(f"{view.me} plans {step!r} during a pause")
     return plan
@@ -60,6 +62,8 @@ def _is_on_own_initiative(view: View, step: steps.Step) -> bool:
             member = queries.own_member(view)
             joining = member is not None and (member.learner or not member.client_urls)
             return settled and not joining and not view.disk.blocks_clients
+        case steps.UpdateMember():
+            return view.etcd.stale
         case steps.Switch():
             return view.disk.token is not None
         case steps.Propose(proposal=proposal):

@@ -30,6 +30,7 @@ from cluster.analysis.unit_report import LocalFacts
 from cluster.leadership import Leadership
 from cluster.model import generation, overlap, rotation_record, steps, upgrade_record, versions
 from cluster.model.generation import Generation, InitialMember, LocalFile, SourceDetail
+from cluster.model.role_record import RoleRecord
 from cluster.model.rotation_record import Rotation, Stage
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import (
@@ -301,6 +302,7 @@ class World:
     generation: Generation | None = None
     proposal: Generation | None = None
     restart_lock: RestartLock = _new(RestartLock)
+    role_record: RoleRecord = _new(RoleRecord)
     bags: dict[str, Unit] = _new(dict)
     older: dict[str, Unit] = _new(dict)
     flaky: bool = True
@@ -752,6 +754,9 @@ class World:
             (),
             OVERLAP,
             leads and self.initial_members_started(machine, generation),
+            False,
+            (),
+            hook.role_record,
         )
 
     def initial_members_started(self, machine: Machine, generation: Generation | None) -> bool:
@@ -1750,6 +1755,7 @@ class Hook:
         "read_at",
         "restart_lock",
         "restored",
+        "role_record",
         "unit",
         "upgrade",
         "view",
@@ -1763,6 +1769,7 @@ class Hook:
         self.generation, self.proposal = world.generation, world.proposal
         self.restart_lock, self.upgrade = world.restart_lock, world.upgrade
         self.authorities, self.restored = world.authorities, world.restored
+        self.role_record = world.role_record
         self.bags = dict(world.bags)
         if world.flaky:
             # Juju's agent serves a unit's databag as of its last relation-changed event.

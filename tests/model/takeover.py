@@ -19,10 +19,12 @@ from typing import Any
 
 from cluster import plan as planner
 from cluster.analysis import identity, queries
-from cluster.model import steps, versions
+from cluster.model import mode, steps, versions
 from cluster.model.generation import Generation, Source
+from cluster.model.role_record import RoleRecord
 from cluster.model.takeover_record import Phase, Takeover
 from cluster.model.view import Disk, Etcd, Failure, Policy, Releases, View
+from cluster.modes import table
 from cluster.plan import Plan, State
 from cluster.takeover import preconditions, requests, rules
 from cluster.takeover.preconditions import Joiner, OldCluster
@@ -59,6 +61,10 @@ def _peer_cas(record: Generation | None) -> tuple[frozenset[str], frozenset[str]
     peers = types.SimpleNamespace(generation=lambda: record, old_cas=lambda: (b"old", b"old"))
     settings = types.SimpleNamespace(take_over=True)
     node: Any = types.SimpleNamespace(peers=peers, settings=settings, options={}, external_ca=True)
+    options = {"wanted": mode.Stage.BEFORE_TAKEOVER, "paused": False}
+    node.mode = mode.derive(
+        RoleRecord(), record, None, None, rotating=False, reported=(), **options
+    )
     found = old_ca.read(node, node)
     presented = OLD_CA if "peer" in found.presented else OWN_CA
     trusted = {OWN_CA, OLD_CA if found.peer_ca else presented}
@@ -250,6 +256,8 @@ class World(simulator.World):
             self.record_confirmed(record)
 
     def _start(self, machine: Machine, hook: Hook, view: View) -> Generation | None:
+        if table.describe_refusal("take-over", view.mode, "etcd"):
+            return None
         if requests.start_obstacle(view) or requests.unit_problems(view).keys() - {view.me}:
             return None
         old, problem = self.examine(machine, hook, view.releases)
@@ -521,7 +529,7 @@ class History(check.History):
         for name, plan in list(world.ended.items()):
             if "juju attach-resource" in plan.message:
                 self.offer("3.4.37-r")
-            if "Let it finish, or remove it" in plan.message:
+            if "Let it finish, or remove it" in plan.message or "member-remove" in plan.message:
                 unnamed = {record.url for record in world.members if not record.name}
                 for machine in [m for m in world.gone if m.url in unnamed]:
                     world.retire(machine)

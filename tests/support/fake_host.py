@@ -6,6 +6,7 @@ import contextlib
 import types
 from typing import Any
 
+from cluster.model.mode import Mode
 from hook.lifecycle.admin_command import AdminConfig
 
 
@@ -17,6 +18,8 @@ def create(client: Any = None, backups: Any = None, **others: Any) -> Any:
         "config": AdminConfig(()),
         "expiries": dict,
         "in_action": True,
+        "mode": Mode(),
+        "application": "etcd",
         "say": print,
     }
     return types.SimpleNamespace(**attributes | others)

@@ -12,6 +12,7 @@ from backup.catalog.signing import Keys
 from backup.remote import selection
 from cluster.model import view
 from cluster.model.overlap import Overlap
+from cluster.model.role_record import RoleRecord
 from cluster.model.rotation_record import Rotation
 from cluster.model.view import RestartLock
 from etcd.datadir.root import DataRoot
@@ -77,6 +78,14 @@ class Peers:
     identity: tuple[str, str, str] = ("etcd", "prod", "01234567-89ab")
     leader: bool = False
     old_ca_bundles: tuple[bytes, bytes] = (b"", b"")
+    role: RoleRecord = dataclasses.field(default_factory=RoleRecord)
+
+    def role_record(self) -> RoleRecord:
+        return self.role
+
+    def set_role_record(self, record: RoleRecord) -> bool:
+        changed, self.role = record != self.role, record
+        return changed
 
     def is_leader(self) -> bool:
         return self.leader

@@ -21,6 +21,7 @@ def _own_machine(
     monkeypatch.setattr(keeper_files, "REASON", tmp_path_factory.getbasetemp() / "reason")
     monkeypatch.setattr(keeper_files, "DEADLINES", tmp_path_factory.getbasetemp() / "deadlines")
     keeper_files.DEADLINES.unlink(missing_ok=True)
+    monkeypatch.setattr(keeper_files, "MODE", tmp_path_factory.getbasetemp() / "mode.json")
     monkeypatch.setattr(
         local_state, "MISSING_MOUNT_FILE", tmp_path_factory.getbasetemp() / "missed"
     )

@@ -16,6 +16,7 @@ import errors
 from backup import create
 from cluster.model import generation
 from cluster.model.generation import Generation, InitialMember, RemoteBackup
+from cluster.model.mode import Mode
 from cluster.model.view import Alarm, Disk, DiskFacts, Member, Service, Unit
 from commands import etcd_admin
 from commands.backups import undelete
@@ -276,6 +277,7 @@ class FakeEtcd:
 def etcd(monkeypatch: pytest.MonkeyPatch) -> FakeEtcd:
     """A fake etcd, which actions get in place of a client."""
     made = FakeEtcd()
+    monkeypatch.setattr(Node, "mode", Mode())
     monkeypatch.setattr(Node, "client", lambda _: contextlib.nullcontext(made))
     return made
 

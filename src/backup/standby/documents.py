@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING, Any
 from backup.catalog import manifest
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
+from cluster.model.role_record import Order, RoleRecord
+from cluster.modes import promotion
 from machine import codec
 
 if TYPE_CHECKING:
@@ -27,24 +29,19 @@ class Notice:
         token: the token of its current generation.
         highest_revision: the revision at which its last restore or recovery started.
         sequence: the number of its newest update, or 0 if its charm writes no updates.
+        moved_to: its folder, if `cluster-name` has changed and it no longer uses this folder.
+        dismissed: see `RoleRecord`.
     """
 
     export: str = ""
     token: str = ""
     highest_revision: int = 0
     sequence: int = 0
+    moved_to: str = ""
+    dismissed: tuple[str, ...] = ()
 
 
-@dataclasses.dataclass(frozen=True)
-class Promotion:
-    """The order to the primary to stop. The promoted standby writes it as `promoted.json`."""
-
-    application: str
-    model: str
-    at: float
-
-
-_NOTICE, _PROMOTION = codec.Codec(Notice), codec.Codec(Promotion)
+_NOTICE, _PROMOTION = codec.Codec(Notice), codec.Codec(Order)
 
 
 class Documents:
@@ -65,13 +62,17 @@ class Documents:
         """Replace the primary's notice."""
         self._write("primary", _NOTICE.to_object(notice))
 
-    def read_promotion(self) -> Promotion | None:
+    def read_promotion(self) -> Order | None:
         """Return the record of a promotion, or None if no standby was promoted."""
         return self._read("promoted", _PROMOTION)
 
-    def write_promotion(self, promotion: Promotion) -> None:
+    def write_promotion(self, order: Order) -> None:
         """Record a promotion, which makes the primary stop."""
-        self._write("promoted", _PROMOTION.to_object(promotion))
+        self._write("promoted", _PROMOTION.to_object(order))
+
+    def test_write(self) -> None:
+        """Check that an order could be written, without writing it."""
+        self._remote.put_bytes("write-test", b"test\n")
 
     def _read(self, kind: str, reader: codec.Codec[Any]) -> Any:
         try:
@@ -89,3 +90,10 @@ class Documents:
         # Every reader has the first key, however old its export is.
         signed = self._keys.first.sign(kind, {"format": manifest.FORMAT, **values}, time.time())
         self._remote.put_bytes(f"{kind}.json", manifest.dump_document(signed).encode())
+
+
+def find_order(remote: rclone.Remote, record: RoleRecord, keys: Keys) -> str:
+    """Return the label of an order that a primary must obey, or "". Raise `RemoteError`."""
+    found = (Documents(remote, name, keys).read_promotion() for name in reversed(record.folders))
+    labels = (promotion.label(order) for order in found if order)
+    return next((label for label in labels if label not in record.dismissed), "")

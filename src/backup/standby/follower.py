@@ -66,6 +66,7 @@ class Follower:
             notice = self.documents.read_notice()  # first, so that the update is at least as new
             self.fetch_update()
             found = Survey(Catalog(self._remote, folder, cache, self.primary.keys).read(), notice)
+            found = dataclasses.replace(found, order=self.documents.read_promotion())
         if not (newest := surveys.newest_backups(found.listing)):
             return found
         segments = Archive(self._remote, folder).list_segments(newest[0].cluster_id)

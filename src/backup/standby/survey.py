@@ -6,6 +6,7 @@ import dataclasses
 from typing import TYPE_CHECKING
 
 from backup.pitr import auth_history
+from cluster.modes import promotion
 
 if TYPE_CHECKING:
     from collections.abc import Collection
@@ -15,6 +16,7 @@ if TYPE_CHECKING:
     from backup.pitr.archive import Segment
     from backup.standby.documents import Notice
     from backup.standby.mirror import Point
+    from cluster.model.role_record import Order, Promotion
 
 
 def newest_backups(listing: Listing) -> list[Manifest]:
@@ -34,11 +36,18 @@ class Survey:
         listing: the backups.
         notice: the primary's notice, or None.
         segments: all segments of its current cluster, whether or not they are signed.
+        order: the order of the last promoted standby, or None.
     """
 
     listing: Listing
     notice: Notice | None = None
     segments: tuple[Segment, ...] = ()
+    order: Order | None = None
+
+    def describe_rival(self, own: Promotion | None) -> str:
+        """Return a message if another standby has replaced the primary, or ""."""
+        dismissed = self.notice.dismissed if self.notice else ()
+        return promotion.describe_rival(self.order, own, dismissed)
 
     @property
     def last_written(self) -> float:
@@ -69,6 +78,8 @@ class Survey:
         """Return why `point` is not the newest state that the remote shows, or ""."""
         listing, newest = self.listing, next(iter(newest_backups(self.listing)), point.base)
         notice = self.notice
+        if notice and notice.moved_to:
+            return f"the primary now uses the folder {notice.moved_to}. Deploy a new standby"
         if notice and notice.highest_revision > newest.revision and notice.token != newest.token:
             return "the primary was restored or recovered, and has no backup of its new data yet"
         if newest.cluster_id != point.base.cluster_id and newest.revision > point.revision:

@@ -9,11 +9,12 @@ from typing import TYPE_CHECKING
 from cluster.model import generation as generation_model
 from cluster.model import steps
 from cluster.model.generation import Generation, InitialMember
+from cluster.model.mode import Stage
 from cluster.model.takeover_record import Phase
 from cluster.model.view import Disk, DiskFacts, KnownVoters, Member, Policy, Service, Unit, View
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Sequence
 
 DISK_READ_RATE = 20e6
 """Bytes per second that etcd reads from a slow disk. It reads the whole database at start-up."""
@@ -155,23 +156,6 @@ def takeover_phase(view: View) -> Phase | None:
     return record.takeover.phase if record and record.takeover else None
 
 
-def has_old_members(view: View) -> bool:
-    """Return whether the units share their cluster with the old members of a takeover."""
-    return view.generation is not None and view.generation.has_old_members
-
-
-def awaits_takeover(view: View) -> bool:
-    """Return whether the application has no cluster, and must not create one of its own."""
-    if view.generation is None:
-        return view.policy.take_over and view.proposal is None
-    return takeover_phase(view) is Phase.CANCELLED
-
-
-def awaits_promotion(view: View) -> bool:
-    """Return whether the application is a standby, which starts no cluster by itself."""
-    return view.policy.standby and view.generation is None and view.proposal is None
-
-
 def is_old_member(member: Member, application: str, units: Iterable[Unit]) -> bool:
     """Return whether a member of a cluster that is being taken over is not the application's.
 
@@ -184,7 +168,7 @@ def is_old_member(member: Member, application: str, units: Iterable[Unit]) -> bo
 
 def old_members(view: View) -> tuple[Member, ...]:
     """Return the members that a takeover replaces."""
-    members = view.etcd.members or () if has_old_members(view) else ()
+    members = view.etcd.members or () if view.mode.stage is Stage.TAKEOVER else ()
     return tuple(m for m in members if is_old_member(m, view.application, view.units))
 
 
@@ -208,7 +192,11 @@ def is_caught_up(view: View, member: Member) -> bool:
 
     A member that is still receiving the database acknowledges no writes.
     """
-    newest = max(each.raft_index for each in view.etcd.members or (member,))
+    return _is_current(view.etcd.members or (member,), member)
+
+
+def _is_current(members: Iterable[Member], member: Member) -> bool:
+    newest = max(each.raft_index for each in members)
     return counts_for_quorum(member) and newest - member.raft_index <= CATCH_UP
 
 
@@ -245,7 +233,7 @@ def may_restart(view: View, member: Member) -> bool:
     pauses their writes, so they only need the other voter, if any, to be caught up. A cluster that
     is being taken over is never paused.
     """
-    if has_old_members(view):
+    if view.mode.stage is Stage.TAKEOVER:
         return may_stop(view, member)
     alone = len(voters(view)) == 1
     pair = len(voters(view)) == 2 and all(
@@ -259,10 +247,14 @@ def may_remove(view: View, member: Member) -> bool:
 
     See "Runtime reconfiguration" in etcd's documentation.
     """
-    if member.learner:
-        return True
-    others = [m for m in voters(view) if m.id != member.id]
-    return bool(others) and sum(is_caught_up(view, m) for m in others) >= quorum(len(others))
+    able, needed = count_without(view.etcd.members or (), member)
+    return member.learner or able >= needed
+
+
+def count_without(members: Sequence[Member], member: Member) -> tuple[int, int]:
+    """Return how many other voters are caught up, and how many a quorum of them needs."""
+    others = [m for m in members if not m.learner and m.id != member.id]
+    return sum(_is_current(members, m) for m in others), quorum(len(others))
 
 
 def is_data_needed(view: View) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from cluster.analysis import queries
 from cluster.model import generation as generation_model
 from cluster.model.generation import InitialMember
+from cluster.model.mode import Stage
 from cluster.model.view import Unit, View
 
 
@@ -91,7 +92,7 @@ def majority_removed(view: View) -> bool:
     that is merely cut off. The majority must be gone from every voter list that units have
     published. A removed unit does not count as gone if another unit now has its storage.
     """
-    if view.generation is None or view.etcd.members is not None or queries.has_old_members(view):
+    if view.generation is None or view.etcd.members is not None:
         return False
     present = {u.name for u in view.units} | {queries.data_owner(view, u) for u in view.units}
     return all(
@@ -161,7 +162,8 @@ def _has_new_address(unit: Unit, member: str) -> bool:
 
 def may_auto_recover(view: View) -> bool:
     """Return whether the charm may recover from a surviving disk without an operator."""
-    return not view.policy.paused and (view.policy.recover_quorum_loss or never_served(view))
+    unattended = view.mode.stage is Stage.OWN_CLUSTER and not view.mode.paused
+    return unattended and (view.policy.recover_quorum_loss or never_served(view))
 
 
 def never_served(view: View) -> bool:
@@ -201,7 +203,5 @@ def all_data_lost(view: View) -> bool:
     generation = view.generation
     if generation is None or view.proposal is not None or not no_unit_sees_quorum(view):
         return False
-    if generation.has_old_members or queries.awaits_takeover(view):
-        return False  # The old members have the data.
     settled = generation.confirmed or queries.is_confirm_overdue(view)
     return settled and not any(queries.may_have_data(view, u) for u in view.units)

@@ -86,7 +86,10 @@ def describe_unit(
     )
     replaced = committed.detail.previous_token if committed else ""
     here = known.releases if disk.token is not None or disk.prepared else _NO_RELEASES
+    # The fence on another application's disk says nothing about this application.
+    ours = committed is not None and disk.token in (committed.token, replaced)
     of_disk = {
+        "replaced_by": (ours and disk.fenced.order) or me.replaced_by,
         "token": disk.token,
         "member": disk.member,
         "prepared": _prepared_token(disk, proposal) or _prepared_token(disk, committed),

@@ -22,6 +22,7 @@ import math
 
 from cluster.analysis import queries, wording
 from cluster.model import overlap, rotation_record, steps
+from cluster.model.mode import Role
 from cluster.model.rotation_record import Rotation
 from cluster.model.steps import Steps
 from cluster.model.view import Unit, View
@@ -56,7 +57,7 @@ def renew(view: View) -> Steps | None:
     Waiting for a quorum also keeps a leader with a wrong clock from renewing early.
     """
     due = set(view.expiring_cas) - {record.domain for record in view.rotations}
-    if due and (is_stable(view) or queries.awaits_promotion(view)):
+    if due and (is_stable(view) or view.mode.role is Role.STANDBY):
         return (steps.RenewCAs(),)
     return None
 

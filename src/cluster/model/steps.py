@@ -11,6 +11,7 @@ import math
 from typing import ClassVar
 
 from cluster.model.generation import Generation
+from cluster.model.role_record import Promotion, RoleRecord
 from cluster.model.rotation_record import Stage
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import Alarm, ReleaseOffer
@@ -60,6 +61,34 @@ class Commit(Step):
     ends_hook: ClassVar[bool] = True
     needs_etcd: ClassVar[bool] = False
     generation: Generation
+
+
+@dataclasses.dataclass(frozen=True)
+class ConfirmPromotion(Commit):
+    """Leader: order the primary to stop, and then commit. Fail if another standby came first."""
+
+    promotion: Promotion
+
+
+@dataclasses.dataclass(frozen=True)
+class RecordRole(Step):
+    """Leader: publish a change of the application's role."""
+
+    ends_hook: ClassVar[bool] = True
+    needs_etcd: ClassVar[bool] = False
+    record: RoleRecord
+
+
+@dataclasses.dataclass(frozen=True)
+class Fence(Step):
+    """Stop etcd, and keep it from starting, because of the promotion order with this label."""
+
+    order: str
+
+
+@dataclasses.dataclass(frozen=True)
+class Unfence(Step):
+    """Let etcd start again. This step does not start it."""
 
 
 @dataclasses.dataclass(frozen=True)

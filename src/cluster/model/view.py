@@ -8,10 +8,13 @@ from __future__ import annotations
 
 import dataclasses
 import enum
+import functools
 from typing import TYPE_CHECKING, ClassVar, NamedTuple
 
 from cluster.model import versions
+from cluster.model.mode import Mode, Stage, derive
 from cluster.model.overlap import Overlap
+from cluster.model.role_record import RoleRecord
 
 if TYPE_CHECKING:
     from cluster.model.generation import Generation, SourceDetail
@@ -89,11 +92,13 @@ class Fenced:
         number: the newer generation's number, or 0 if none was found.
         where: a peer URL that serves the generation, "" if unknown. If a standby has replaced the
             cluster, this is `STANDBY` and its name, and `number` is this cluster's own.
+        order: in that case, the label of the standby's order.
     """
 
     STANDBY: ClassVar[str] = "standby "
     number: int = 0
     where: str = ""
+    order: str = ""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -180,6 +185,7 @@ class Unit:
         takeover: the phase of a takeover that it has seen, and why it cannot join, if there is a
             reason. See `cluster.takeover.rules`.
         marked_removed: see `Releases`.
+        replaced_by: the label of the last promotion order that it has found, or "".
     """
 
     name: str
@@ -223,6 +229,7 @@ class Unit:
     bundled: tuple[str, ...] = ()
     takeover: Failure | None = None
     marked_removed: tuple[int, ...] = ()
+    replaced_by: str = ""
 
     def failure_of(self, token: str) -> Failure | None:
         """Return why the unit could not prepare or start the generation `token`, or None."""
@@ -439,6 +446,13 @@ class Policy:
     paused: bool = False
     standby: bool = False
 
+    @property
+    def wanted_stage(self) -> Stage:
+        """The stage that the options give to an application that has stored nothing."""
+        if self.standby:
+            return Stage.STANDBY
+        return Stage.BEFORE_TAKEOVER if self.take_over else Stage.NO_CLUSTER
+
 
 @dataclasses.dataclass(frozen=True)
 class Releases:
@@ -517,6 +531,7 @@ class View:
             this.
         balanced: a load balancer is related.
         repairs: the cluster's automatic repairs, newest first.
+        role_record: the leader's record of the roles standby and replaced.
     """
 
     me: str
@@ -547,6 +562,18 @@ class View:
     initial_members_started: bool = False
     balanced: bool = False
     repairs: tuple[Repair, ...] = ()
+    role_record: RoleRecord = dataclasses.field(default_factory=RoleRecord)
+
+    @functools.cached_property
+    def mode(self) -> Mode:
+        """The application's mode."""
+        return derive(
+            *(self.role_record, self.generation, self.proposal, self.upgrade),
+            rotating=bool(self.rotations),
+            reported=[unit.replaced_by for unit in self.units],
+            wanted=self.policy.wanted_stage,
+            paused=self.policy.paused,
+        )
 
     @property
     def application(self) -> str:

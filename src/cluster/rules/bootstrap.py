@@ -15,6 +15,7 @@ from cluster.model.generation import (
     SourceDetail,
     Survivor,
 )
+from cluster.model.mode import Stage
 from cluster.model.steps import Steps
 from cluster.model.view import Unit, View
 
@@ -114,7 +115,7 @@ def depends_on_backups(view: View) -> bool:
     """
     if not view.leader or not view.ready or view.proposal is not None:
         return False
-    if queries.awaits_takeover(view) or queries.awaits_promotion(view):
+    if view.mode.stage not in (Stage.NO_CLUSTER, Stage.OWN_CLUSTER):
         return False
     if view.disk.token is not None or any(unit.token for unit in view.units):
         return False

@@ -166,7 +166,7 @@ def _cluster_problems(view: View) -> Iterator[str]:
 
 
 def _nospace_advice(view: View) -> str:
-    if not view.policy.recover_nospace or view.policy.paused:
+    if not view.policy.recover_nospace or view.mode.paused:
         first, second, last = (
             wording.action_command(view, a) for a in ("compact", "defrag", "alarm-disarm")
         )

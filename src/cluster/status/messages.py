@@ -13,6 +13,7 @@ from cluster.ca import rotation
 from cluster.model import versions
 from cluster.model import view as view_model
 from cluster.model.generation import Generation, Source, member_name
+from cluster.model.mode import Role, Stage
 from cluster.model.takeover_record import Phase
 from cluster.model.view import Fault, Service, View
 from cluster.rules import alarms, bootstrap, join, leave, restore, stalls
@@ -51,6 +52,8 @@ class State(enum.Enum):
     CONFLICT = "conflict"  # attached disks hold data of several clusters
     DATA_LOST = "data-lost"  # no unit has the cluster's data any more
     STANDBY = "standby"
+    STANDBY_WAITING = "standby-waiting"
+    STANDBY_BLOCKED = "standby-blocked"
     REPLACED = "replaced"  # the application's standby was promoted
     TAKEOVER = takeover.BUSY
     TAKEOVER_BLOCKED = takeover.BLOCKED
@@ -90,8 +93,13 @@ def describe(view: View) -> Status:
 
 def _run_checks(view: View) -> Status:
     """Return the result of the first check that applies."""
-    if view.ready and (queries.awaits_takeover(view) or queries.has_old_members(view)):
+    if view.ready and view.mode.role is Role.TAKEOVER:
         return _describe_takeover(view)
+    if view.mode.role is Role.REPLACED:
+        return State.REPLACED, (
+            f"Stopped etcd: the {view.mode.orders[0].rpartition(' at ')[0]} was promoted. Move "
+            "all clients to it, then remove this application"
+        )
     for check in (
         _check_lifecycle,
         _check_clock,
@@ -128,7 +136,7 @@ def _check_lifecycle(view: View) -> Status | None:
         return State.INSTALLING, "Installing etcd"
     if view.generation is not None or view.proposal is not None:
         return None
-    if queries.awaits_promotion(view):
+    if view.mode.stage is Stage.STANDBY:
         return State.STANDBY, "Standby: waiting to be promoted"  # The hook adds the details.
     if bootstrap.data_without_record(view):
         return _describe_attached_disks(view)
@@ -231,11 +239,6 @@ def _check_fenced(view: View) -> Status | None:
         return None
     if not queries.has_own_data(view):
         return None
-    if where.startswith(view.disk.fenced.STANDBY):
-        return State.REPLACED, (
-            f"Stopped etcd: the {where} was promoted. Point all clients to it. "
-            "The old data is kept"
-        )
     place = f"at {where.removeprefix('https://')}" if where else "elsewhere"
     return State.FENCED, (
         f"Stopped etcd: a restored or recovered cluster runs {place}. "
@@ -247,7 +250,7 @@ def _check_down(view: View) -> Status | None:
     if not queries.has_own_data(view):
         return None
     stopped = view.etcd.service in (Service.STOPPED, Service.FAILED)
-    if view.policy.paused and stopped and not view.etcd.failure:
+    if view.mode.paused and stopped and not view.etcd.failure:
         return State.DOWN, (
             f"etcd is stopped. To start it, run `juju exec --unit {view.me} -- systemctl start "
             "--no-block etcd`"
@@ -279,6 +282,12 @@ def _check_restore(view: View) -> Status | None:
         return State.RESTORING, _describe_preparation(view, proposal)
     if generation is not None and not generation.blocks_clients and view.disk.blocks_clients:
         return State.RESTORING, "Opening the restored cluster to clients"
+    if view.mode.stage is Stage.PROMOTION and queries.is_confirm_overdue(view):
+        return State.STANDBY_BLOCKED, _sentences(
+            "Standby: the promotion has not finished, so clients are still blocked",
+            _reconnect_advice(view) if view.etcd.members is None else "",
+            f"To try again, run {wording.action_command(view, 'promote')}",
+        )
     if generation is None or generation.confirmed or queries.is_confirm_overdue(view):
         return None
     waiting = _describe_confirm_wait(view, generation)
@@ -379,16 +388,16 @@ def _check_losses(view: View) -> Status | None:
 def _describe_suspected_data_loss(view: View) -> str:
     """Return the message while no unit reports data, so `recover` has nothing to start from."""
     headline = "No unit reports the cluster's data. Waiting for every unit to confirm that"
-    if view.policy.recover_total_loss and not view.policy.paused:
+    if view.policy.recover_total_loss and not view.mode.paused:
         return f"{headline}, before restoring a backup"
     return f"{headline}. If a data disk is left, reattach it"
 
 
 def _describe_data_loss(view: View) -> Status:
     headline = "No unit has the cluster's data"
-    if view.policy.recover_total_loss and view.newest_backup and not view.policy.paused:
+    if view.policy.recover_total_loss and view.newest_backup and not view.mode.paused:
         return State.RECOVERING, f"{headline}. Restoring the newest verified backup"
-    if view.policy.recover_total_loss and not view.leader and not view.policy.paused:
+    if view.policy.recover_total_loss and not view.leader and not view.mode.paused:
         return State.DATA_LOST, f"{headline}. The leader looks for a backup: see its status"
     if view.bootstrap_blocker:
         return State.DATA_LOST, f"{headline}, and {view.bootstrap_blocker}"

@@ -282,7 +282,8 @@ REASONS: Mapping[str, Reason] = {
         ("Stopped etcd: the standby … was promoted. …",),
         "This application's standby was promoted, and has ordered it to stop through the remote.",
         "It keeps etcd stopped.",
-        "Point all clients to the promoted application. To move back, deploy a new standby here.",
+        "Point all clients to the promoted application. To move back, deploy a new standby here. "
+        "If the promotion was a mistake, run `juju run APP/leader reinstate`.",
     ),
     "standby": Reason(
         "active",

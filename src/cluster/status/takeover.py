@@ -112,6 +112,12 @@ def _list_problems(view: View) -> list[str]:
         for m in members
         if m.learner or not m.healthy
     ]
+    # A voter that died before it published its name cannot be told from an old member.
+    problems += [
+        "if it is lost, run " + wording.action_command(view, f"member-remove member={m.id:x}")
+        for m in queries.old_members(view)
+        if not (m.name or m.healthy)
+    ]
     problems += [f"{m.name} has different data from the majority" for m in members if m.diverged]
     problems += sorted({f"The cluster has a {alarm.kind} alarm" for alarm in view.etcd.alarms})
     units = queries.alive_units(view)

@@ -22,11 +22,7 @@ _NO_QUORUM = "The cluster has no quorum. See `juju status`"
 
 def start_obstacle(view: View) -> str:
     """Return why this application cannot take over any cluster now, or ""."""
-    phase = queries.takeover_phase(view)
-    if phase not in (None, Phase.CANCELLED):
-        return "A takeover is already in progress. See `juju status`"
-    has_data = any(queries.token_of(view, unit) for unit in view.units)
-    if (view.generation is not None and phase is None) or view.proposal or has_data:
+    if view.proposal or any(queries.token_of(view, unit) for unit in view.units):
         return (
             "This application already has a cluster, or data of one. Deploy a new application "
             "with the option take-over"

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from cluster.analysis import queries, quorum_loss
 from cluster.model import steps, upgrade_record, versions
+from cluster.model.mode import Stage
 from cluster.model.steps import Steps
 from cluster.model.view import Service, Unit, View
 from cluster.upgrade import preflight, release_transfer, rollout
@@ -63,7 +64,7 @@ def _only_backups_remain(view: View) -> bool:
     """Return whether no unit has data, so the cluster can only start from a backup."""
     if any(queries.token_of(view, unit) for unit in view.units):
         return False
-    expected = queries.is_preparing_restore(view) or queries.awaits_promotion(view)
+    expected = queries.is_preparing_restore(view) or view.mode.stage is Stage.STANDBY
     return expected or quorum_loss.all_data_lost(view)
 
 

@@ -180,7 +180,7 @@ def conflicting_change(view: View, *, newcomers: bool = True) -> str:
         newcomers: count units that have not joined yet. Pass False during a downgrade, because
             those units wait for the downgrade to finish.
     """
-    if view.policy.paused:
+    if view.mode.paused:
         return f"the charm is paused. Run {wording.resume_command(view.application)}"
     if view.proposal is not None or (view.generation and not view.generation.confirmed):
         return "a restore or recovery is in progress. Wait for it to finish"

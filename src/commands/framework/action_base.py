@@ -7,6 +7,7 @@ import functools
 from typing import TYPE_CHECKING, Any, Protocol, cast
 
 import errors
+from cluster.model.mode import Mode
 from commands.framework import parameters
 from hook.context.unit import Node
 from hook.lifecycle.admin_command import AdminConfig
@@ -90,6 +91,16 @@ class ActionHost:
         """See `Host`. The units include those that are being removed."""
         units = tuple(self.node.peers.units())
         return dataclasses.replace(AdminConfig.from_node(self.node), units=units)
+
+    @property
+    def mode(self) -> Mode:
+        """See `Host`."""
+        return self.node.mode
+
+    @property
+    def application(self) -> str:
+        """See `Host`."""
+        return self.charm.app.name
 
     @property
     def root(self) -> DataRoot:

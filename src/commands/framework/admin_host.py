@@ -11,11 +11,13 @@ from typing import TYPE_CHECKING
 
 from backup import create, keeper_files, worker
 from backup.admin.operations import BackupError, Operations
+from cluster.model.mode import Mode
 from commands.framework import progress_bar
 from etcd.datadir.root import DataRoot
 from etcd.server import service
 from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import AdminConfig
+from keeper import mode_file
 from machine import untrusted
 
 if TYPE_CHECKING:
@@ -30,6 +32,16 @@ class AdminHost:
 
     config: AdminConfig
     in_action: bool = False
+
+    @property
+    def mode(self) -> Mode:
+        """See `Host`."""
+        return mode_file.read().mode
+
+    @property
+    def application(self) -> str:
+        """See `Host`."""
+        return self.config.member.rpartition("-")[0]
 
     @property
     def root(self) -> DataRoot:

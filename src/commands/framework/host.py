@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
+from cluster.model.mode import Mode
+
 if TYPE_CHECKING:
     import contextlib
     from collections.abc import Mapping
@@ -26,6 +28,16 @@ class Host(Protocol):
     @property
     def config(self) -> AdminConfig:
         """The cluster's units, endpoints and quota, and the name of this unit's member."""
+        ...
+
+    @property
+    def mode(self) -> Mode:
+        """The application's mode."""
+        ...
+
+    @property
+    def application(self) -> str:
+        """The application's name."""
         ...
 
     @property

@@ -10,11 +10,14 @@ from __future__ import annotations
 import dataclasses
 from typing import TYPE_CHECKING, Any, TypeVar
 
+import errors
+from cluster.modes import table
 from commands.framework import parameters
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
+    from commands.framework.host import Host
     from commands.framework.parameters import Schema
     from commands.framework.result import CommandResult
 
@@ -53,6 +56,19 @@ ACTIONS: dict[str, Callable[..., CommandResult | dict[str, Any]]] = {}
 """The function of each action."""
 COMMANDS: dict[str, AdminCommand] = {}
 """The commands of `etcd-admin` by their words, such as `backup list`."""
+
+
+class ModeError(errors.Error):
+    """The application's mode does not allow the command."""
+
+
+def check_mode(name: str, host: Host, params: Mapping[str, Any]) -> None:
+    """Raise ModeError unless the row `name` of `table.ACTIONS` allows the command."""
+    if table.ACTIONS[name].always:
+        return  # Such a command must also work when the mode cannot be read.
+    preview = bool(params.get("dry_run")) or not params.get("confirm", True)
+    if refusal := table.describe_refusal(name, host.mode, host.application, preview=preview):
+        raise ModeError(refusal)
 
 
 def action(name: str) -> Callable[[_Action], _Action]:

@@ -14,6 +14,7 @@ from backup.catalog import manifest
 from backup.standby.status import Status as StandbyStatus
 from cluster.analysis import zones
 from cluster.model import generation
+from cluster.model.mode import Role
 from cluster.model.view import Member
 from cluster.status import repairs
 from commands.framework import registry
@@ -27,16 +28,22 @@ from etcd.server import service
 from hook.backups import restore
 from hook.context import repair_log
 from hook.standby import unit as standby_unit
-from keeper.maintenance import store as maintenance_store
 from tls import certificate, client_archive, inventory, store
 
 
 @registry.shared("health", "health")
 def health(host: Host) -> CommandResult:
     """Report the cluster's health; exit with code 1 if it is unhealthy."""
-    now = time.time()
-    if keeper_files.STANDBY.exists():
-        return _standby_health(now)
+    now, mode = time.time(), host.mode
+    operations = ", ".join(each.value for each in mode.operations) or "none"
+    extra = {"role": mode.role.value, "operations": operations}
+    extra |= {"paused": "true"} if mode.paused else {}
+    if mode.role is Role.STANDBY:
+        return _standby_health(now, extra)
+    if mode.role is Role.REPLACED and not host.config.endpoints:
+        text = "No unit is running an etcd member. See juju status"
+        keys = {"healthy": "false", "reason": keeper_files.read_reason(), **extra}
+        return CommandResult(text, keys, {**keys, "summary": text}, ok=False)
     status = keeper_files.Status.read()
     archived = archiver_status.Status.read().summary(
         now, status.window_since, status.archive_verified_at
@@ -48,9 +55,7 @@ def health(host: Host) -> CommandResult:
     free = None
     with contextlib.suppress(ValueError):  # the keeper is not configured yet
         free = keeper_files.Config.read().free_bytes
-    extra = {"backups": text, "repairs": repairs.to_text(repair_log.read())}
-    if maintenance_store.is_paused():
-        extra["paused"] = "true"
+    extra |= {"backups": text, "repairs": repairs.to_text(repair_log.read())}
     with host.client() as client:
         found = admin_health.check_health(client, host.config.quota, days, extra, free)
     keys = {**found.to_results(), "reason": found.reason(keeper_files.read_reason())}
@@ -58,11 +63,11 @@ def health(host: Host) -> CommandResult:
     return CommandResult(found.to_text(), keys, results, ok=found.healthy)
 
 
-def _standby_health(now: float) -> CommandResult:
+def _standby_health(now: float, extra: dict[str, str]) -> CommandResult:
     found = StandbyStatus.read()
     reason, text = standby_unit.describe(found, now)
     ok = reason == standby_unit.READY
-    keys = {"healthy": str(ok).lower(), "reason": reason}
+    keys = {"healthy": str(ok).lower(), "reason": reason, **extra}
     if found.backup:
         keys |= {"backup-id": found.backup, "revision": str(found.revision)}
         keys["restorable-to"] = manifest.format_time(found.restorable_at)

@@ -36,8 +36,7 @@ def _change_release(host: ActionHost, confirm: bool = False) -> dict[str, Any]:
     if not confirm:
         return pre_upgrade_check(view, local).as_results()
     upgrade.begin(node, plan_release_change(view, host.action, local))
-    node.schedule_reconcile_exactly(0)
-    fast_path.invalidate()
+    fast_path.reconcile_soon(node)
     return {
         "message": f"The {host.action} has started. Each unit first tests the release on a copy "
         "of its data. Follow the progress with juju status"
@@ -52,8 +51,7 @@ def _pause_or_resume(host: ActionHost) -> dict[str, Any]:
     if record is None or not record.phase.in_progress:
         raise RefusedError("No upgrade or downgrade is in progress. Nothing was changed")
     host.charm.peers.set_upgrade(dataclasses.replace(record, paused=paused))
-    host.node.schedule_reconcile_exactly(0)
-    fast_path.invalidate()
+    fast_path.reconcile_soon(host.node)
     return {"upgrade": "paused" if paused else "goes on"}
 
 

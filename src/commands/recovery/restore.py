@@ -13,6 +13,7 @@ import ops
 import errors
 from backup.pitr import auth_history
 from cluster.model.generation import PointInTime, RemoteBackup
+from cluster.modes import table
 from commands.framework import registry
 from commands.framework.action_base import ActionHost, CharmInterface, RefusedError
 from etcd.offline import snapshot
@@ -21,6 +22,7 @@ from hook.access import record as access_record
 from hook.backups import restore
 from hook.lifecycle import admin_command, install
 from hook.reconcile import fast_path
+from hook.standby import orders
 
 if TYPE_CHECKING:
     import pathlib
@@ -110,11 +112,6 @@ def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:
         errors.Error: the restore was not started, and nothing was changed.
     """
     node = charm.build_node()
-    if node.is_standby:
-        raise RefusedError(
-            "This application is a standby. Nothing was changed. To make it the cluster, run "
-            f"`juju run {node.application}/leader promote`"
-        )
     # Reading a large snapshot file takes a long time, so keep the Juju leadership lease meanwhile.
     with charm.peers.tracking_leadership(), _open_source(charm, node, params) as found:
         source = _keep_authentication(node, found)
@@ -135,6 +132,8 @@ def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:
         if params.get("dry-run") or params.get(admin_command.PREVIEW_KEY):
             results = _results(source, proposal, warning, "nothing was changed yet")
             return {**results, "fingerprint": source.fingerprint}
+        if isinstance(source.detail, RemoteBackup):
+            _check_not_replaced(charm, node)
         restore.start_share(node, proposal, source.unpacked)
         if source.file:
             restore.keep_verified_copy(node, source.file)
@@ -150,6 +149,14 @@ def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:
     if warning:
         log.warning("Restoring generation %d: %s", proposal.number, warning)
     return _results(source, proposal, warning, "the restore has started, see juju status")
+
+
+def _check_not_replaced(charm: CharmInterface, node: Node) -> None:
+    record = charm.peers.role_record()
+    if label := orders.find(charm.build_backups(node), record)[0]:
+        charm.peers.set_role_record(record.replace(label))
+        fast_path.reconcile_soon(node)
+        raise RefusedError(table.describe_refusal("restore", node.mode, node.application))
 
 
 def _keep_authentication(node: Node, source: Source) -> Source:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import secrets
 import time
 from typing import TYPE_CHECKING, Any
 
@@ -14,19 +15,22 @@ from backup.catalog import listing, manifest
 from backup.pitr import auth_history
 from backup.remote.error_map import RemoteError
 from backup.standby import credentials
-from backup.standby.documents import Promotion
 from backup.standby.follower import Follower
 from backup.standby.status import Status
 from cluster.access.model import ROLE_PREFIX
-from cluster.analysis import revision_bump
+from cluster.model import rotation_record
+from cluster.model.role_record import Order, Promotion
+from cluster.modes import promotion
 from commands.framework import registry
 from commands.framework.action_base import ActionHost, RefusedError
 from etcd.offline import snapshot
 from etcd.storage import bbolt
 from hook.backups import restore
+from hook.certificates import operator_clients
 from hook.reconcile import fast_path
 from hook.standby import export as exports
 from hook.standby import merging, publishing
+from tls import inventory
 
 if TYPE_CHECKING:
     import pathlib
@@ -38,6 +42,7 @@ if TYPE_CHECKING:
 
 ALIVE_PERIOD = 180.0
 """Seconds, plus one archive interval, within which a running primary writes something."""
+_FENCED = "yes. The primary is ordered to stop before this cluster lets clients in"
 _USERS_CHANGED = (
     "users or roles changed after the primary's last backup, and those changes will be lost"
 )
@@ -56,7 +61,7 @@ def _export_credentials(host: ActionHost) -> dict[str, Any]:
     host.require_leader()
     node, backups = host.node, host.charm.build_backups(host.node)
     settings, record = node.settings, node.peers.generation()
-    if record is None or not record.confirmed or node.takeover:
+    if record is None or not record.confirmed:
         raise RefusedError("This application has no cluster of its own yet. Nothing was exported")
     if backups.refusal:
         raise RefusedError(f"Nothing was exported, because {backups.refusal}")
@@ -69,8 +74,7 @@ def _export_credentials(host: ActionHost) -> dict[str, Any]:
     export = complete.bounded()
     warnings = complete.warnings + [_PARTIAL] * export.partial
     node.peers.set_secret(exports.SECRET, {"export": export.to_text()})
-    fast_path.invalidate()
-    node.schedule_reconcile_exactly(0)  # Juju sends the leader no event for its own write.
+    fast_path.reconcile_soon(node)
     secret = host.charm.model.get_secret(label=exports.SECRET).get_info().id
     short = secret.rpartition("/")[2].removeprefix("secret:")
     return {
@@ -90,28 +94,29 @@ class _Preview:
         highest_revision: the highest revision of the primary that is known.
         obstacles: the reasons to refuse unless the operator forces the promotion.
         warnings: what else the operator should know.
+        order: the order on the remote, if any.
     """
 
     point: Point
     highest_revision: int
     obstacles: list[str]
     warnings: list[str]
+    order: Order | None
 
 
 @registry.action("promote")
 def _promote(host: ActionHost, confirm: bool, force: bool, rehearsal: bool) -> dict[str, Any]:
     host.require_leader()
     node, backups = host.node, host.charm.build_backups(host.node)
-    if not node.is_standby or node.peers.proposal() is not None:
-        raise RefusedError(
-            "This application is not a standby, or is being promoted already. Nothing was changed"
-        )
+    if node.peers.proposal() is not None:
+        raise RefusedError("This standby is being promoted already. Nothing was changed")
+    record = node.peers.role_record()
     export = exports.read(host.charm.model, node)
     follower = Follower(backups.remote(), export.primary, backups.workdir)
     with node.peers.tracking_leadership():
-        preview = _preview(follower, rehearsal=rehearsal)
+        preview = _preview(follower, record.promotion, rehearsal=rehearsal)
         export = merging.apply(export, follower.update)
-        preview.warnings.extend(export.warnings)
+        preview.warnings.extend([*export.warnings, *_list_stranded(node, export)])
         if not confirm:
             return _preview_results(node, preview, rehearsal=rehearsal)
         if preview.obstacles and not force:
@@ -124,20 +129,38 @@ def _promote(host: ActionHost, confirm: bool, force: bool, rehearsal: bool) -> d
         proposal = _build_proposal(node, follower, preview, path)
         restore.start_share(node, proposal)
         exports.adopt(node, export, _charm_users(path))
-        fenced = "no, because this is a rehearsal" if rehearsal else _fence(node, follower)
+        fenced = "no, because this is a rehearsal" if rehearsal else _test_fencing(follower)
+    application, model, _ = node.peers.identity
+    first, author = proposal.detail.first_revision, secrets.token_hex(8)
+    order = Order(application, model, float(int(time.time())), first, author)
+    begun = promotion.begin(order, record.promotion, preview.order, writable=fenced == _FENCED)
+    node.peers.set_role_record(record.follow(export.folder).promote(None if rehearsal else begun))
     fast_path.invalidate()
     node.peers.set_proposal(proposal)
     node.peers.set_state("withdrawn", "")
     host.charm.unit.status = ops.MaintenanceStatus("Preparing the promotion")
     return {
         **_describe(preview),
-        "first-revision": str(proposal.detail.first_revision),
+        "first-revision": str(first),
         "fenced": fenced,
         "message": "The promotion has started. Follow the progress with juju status",
     }
 
 
-def _preview(follower: Follower, *, rehearsal: bool) -> _Preview:
+def _list_stranded(node: Node, export: exports.Export) -> list[str]:
+    """Return a warning for each certificate that this standby issued from another CA."""
+    bundle = exports.promoted_cas(node.peers, export).client.copies
+    trusted = {
+        rotation_record.short_fingerprint(ca.fingerprint) for ca in inventory.details(bundle)
+    }
+    return [
+        f"the certificate {each.serial} of {each.name} will not work. Issue it again"
+        for each, state in operator_clients.certificate_states(node)
+        if state == "believed" and each.signer not in ("", *trusted)
+    ]
+
+
+def _preview(follower: Follower, earlier: Promotion | None, *, rehearsal: bool) -> _Preview:
     """Bring this unit's mirror up to date if the remote responds, and judge the result."""
     status, survey, obstacles = Status.read(), None, list[str]()
     try:
@@ -163,7 +186,10 @@ def _preview(follower: Follower, *, rehearsal: bool) -> _Preview:
         ago = listing.format_duration(silence)
         obstacles.append(f"the primary may be running: it wrote to the remote {ago} ago")
     obstacles += filter(None, [shortfall])
-    return _Preview(point, highest, obstacles, [*warnings, *([_OUTDATED] if outdated else [])])
+    if survey is not None and not rehearsal:
+        obstacles += filter(None, [survey.describe_rival(earlier)])
+    warnings += [_OUTDATED] * outdated
+    return _Preview(point, highest, obstacles, warnings, survey and survey.order)
 
 
 def _catch_up(follower: Follower, survey: Survey) -> None:
@@ -186,8 +212,9 @@ def _build_proposal(
     if follower.mirror.auth_state(preview.point)[0]:
         extra_state = auth_history.with_authentication(detail.extra_state)
         detail = dataclasses.replace(detail, extra_state=extra_state)
-    # The second margin covers a restore of the primary that left no trace on the remote.
-    highest = max(preview.highest_revision, info.revision) + revision_bump.MARGIN
+    highest = promotion.highest_revision(
+        max(preview.highest_revision, info.revision), preview.order
+    )
     return restore.build_proposal(node, dataclasses.replace(detail, first_revision=highest))
 
 
@@ -198,14 +225,13 @@ def _charm_users(path: pathlib.Path) -> list[str]:
     return [role.removeprefix(ROLE_PREFIX) for role in roles if role.startswith(ROLE_PREFIX)]
 
 
-def _fence(node: Node, follower: Follower) -> str:
-    """Order the primary to stop, and return the result for the operator."""
-    application, model, _ = node.peers.identity
+def _test_fencing(follower: Follower) -> str:
+    """Return whether this standby can order the primary to stop, for the operator."""
     try:
-        follower.documents.write_promotion(Promotion(application, model, float(int(time.time()))))
+        follower.documents.test_write()
     except RemoteError as error:
         return f"no. Keep the primary's machines off, because it would serve clients: {error}"
-    return "yes. The primary stops as soon as it can read the remote"
+    return _FENCED
 
 
 def _describe(preview: _Preview) -> dict[str, Any]:

@@ -152,7 +152,7 @@ def _drop_old_ca(node: Node, *, confirm: bool) -> dict[str, Any]:
         message = f"Nothing was changed yet. The members will {effect}"
         return {"message": message, "run": f"{command} confirm=true"}
     forget_old_cas(node)
-    _reconcile_soon(node)
+    fast_path.reconcile_soon(node)
     return {"message": f"The members restart one at a time, and then {effect}"}
 
 
@@ -223,9 +223,4 @@ def _commit_phase(node: Node, view: View, phase: Phase) -> None:
 
 def _commit(node: Node, record: Generation) -> None:
     node.peers.set_generation(record)
-    _reconcile_soon(node)
-
-
-def _reconcile_soon(node: Node) -> None:
-    fast_path.invalidate()
-    node.schedule_reconcile_exactly(0)  # Juju sends the leader no event for its own write.
+    fast_path.reconcile_soon(node)

@@ -9,7 +9,10 @@ from typing import TYPE_CHECKING, Any
 
 import errors
 from backup import keeper_files
+from backup.standby import updates
+from backup.standby.mirror import Mirror
 from cluster.model import rotation_record
+from cluster.model.mode import Stage
 from commands.framework import registry
 from commands.framework.action_base import ActionHost, RefusedError
 from commands.framework.result import CommandResult
@@ -23,6 +26,7 @@ from hook.certificates import operator_clients, scraper_clients
 from hook.context import deployment
 from hook.context.unit import Node
 from hook.reconcile import fast_path
+from hook.standby import export, merging
 from tls import client_archive, deadline, inventory
 from tls.issued import FULL_ACCESS, Access, IssuedCertificate
 from values.action_params import format_params
@@ -51,7 +55,7 @@ def _generate_client_certificates(
     prefix: str = "",
     common_name: str = "",
 ) -> dict[str, Any]:
-    node = host.node
+    node = _issuer(host)
     _check_name_is_string(node, host.given)
     if metrics:
         if prefix or read_only or json_gateway:
@@ -72,21 +76,31 @@ def _generate_client_certificates(
     return _credential_results(node, issued)
 
 
+def _issuer(host: ActionHost) -> Node:
+    """Return this unit. A standby issues from the CA that it will have after its promotion."""
+    node = host.node
+    if host.mode.stage is not Stage.STANDBY:
+        return node
+    found = export.read(host.charm.model, node)
+    path = Mirror(host.charm.build_backups(node).workdir).path / updates.FILE
+    cas = export.promoted_cas(node.peers, merging.apply(found, updates.read(path, found.keys)))
+    return dataclasses.replace(node, inherited_ca=cas.client)
+
+
 def _issue_for_metrics(host: ActionHost, name: str, days: int, key_type: str) -> dict[str, Any]:
     host.require_leader()
-    node = host.node
+    node = _issuer(host)
     path, issued = scraper_clients.issue(
         node, client_archive.check_common_name(name), days, key_type
     )
-    fast_path.invalidate()
-    node.schedule_reconcile_exactly(0)  # Juju sends the leader no event for its own write.
+    fast_path.reconcile_soon(node)
     return {**_describe_certificate(node, issued, path), "access": "metrics"}
 
 
 @registry.action("package-client-credentials")
 def _package_client_credentials(host: ActionHost, validity_days: int) -> dict[str, Any]:
     issued = operator_users.issue(
-        host.node, _CLASSIC_COMMON_NAME, validity_days, "rsa", FULL_ACCESS, classic=True
+        _issuer(host), _CLASSIC_COMMON_NAME, validity_days, "rsa", FULL_ACCESS, classic=True
     )
     return _credential_results(host.node, issued)
 
@@ -138,8 +152,7 @@ def _list_client_certificates(host: ActionHost) -> CommandResult:
 def _revoke_client_certificate(host: ActionHost, serial: str, common_name: str) -> dict[str, Any]:
     host.require_leader()
     found = operator_clients.revoke_certificates(host.node, serial, common_name)
-    fast_path.invalidate()
-    host.node.schedule_reconcile_exactly(0)  # so that this unit updates its own CRL too
+    fast_path.reconcile_soon(host.node)
     return {"revoked": " ".join(each.serial for each in found), "common-name": found[0].name}
 
 
@@ -161,8 +174,7 @@ def _rotate_ca(host: ActionHost, domain: str, confirm: bool) -> dict[str, Any]:
         command = f"juju run {node.unit} rotate-ca domain={domain} confirm=true"
         return {**planned, "message": "nothing was changed", "run": command}
     node.peers.rotate(domain)
-    fast_path.invalidate()
-    node.schedule_reconcile_exactly(0)  # Juju sends the leader no event for its own write.
+    fast_path.reconcile_soon(node)
     return {
         **planned,
         "message": "The rotation has started. Follow the progress with juju status",
@@ -174,8 +186,7 @@ def _finish_rotation(host: ActionHost) -> dict[str, Any]:
     host.require_leader()
     node = host.node
     node.peers.end_overlap(time.time())
-    fast_path.invalidate()
-    node.schedule_reconcile_exactly(0)  # Juju sends the leader no event for its own write.
+    fast_path.reconcile_soon(node)
     return {
         "message": "The wait for clients is over, and members will now stop trusting "
         "the old CAs and replaced client certificates. Follow the progress with juju status"

@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Any
 
-from cluster.analysis import wording
 from cluster.ca import rotation
 from cluster.model import rotation_record
 from hook.certificates import operator_clients, trust_state
@@ -29,8 +28,6 @@ def blocking_reason(node: Node, domain: str) -> str:
         return "There is no cluster yet. Wait until it is healthy"
     if not record.confirmed or node.peers.proposal() is not None:
         return "A restore or a recovery is in progress. Wait until it has finished"
-    if node.settings.paused:
-        return f"The charm is paused. Run {wording.resume_command(node.application)}"
     upgrade = node.peers.upgrade()
     if upgrade is not None and upgrade.phase.in_progress:
         return f"An etcd {upgrade.action} is in progress. Wait until it has finished"

@@ -49,13 +49,12 @@ def remove(client: Client, which: str, units: Iterable[Unit]) -> Member:
             f"{which} was not removed. It belongs to the unit {unit.name}, which would rejoin. "
             f"Run `juju remove-unit {unit.name}` instead"
         )
-    left = [m for m in members if not m.learner and m.id != member.id]
-    healthy = sum(m.healthy for m in left)
-    needed = len(left) // 2 + 1
+    healthy, needed = queries.count_without(members, member)
     if not member.learner and healthy < needed:
         raise OperatorError(
             f"{member.name or which} was not removed. Quorum would need {needed} healthy voting "
-            f"members, and only {healthy} would remain. Repair an unhealthy member first"
+            f"members, and only {healthy} would remain. Repair an unhealthy member first, or "
+            "let it catch up"
         )
     client.remove(member.id)
     return member

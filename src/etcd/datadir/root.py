@@ -433,7 +433,7 @@ class DataRoot:
             read,
             broken,
             member=member,
-            fenced=Fenced(fence.number, fence.where) if fence else Fenced(),
+            fenced=Fenced(fence.number, fence.where, fence.order) if fence else Fenced(),
             blocks_clients=self.blocks_clients(),
         )
 

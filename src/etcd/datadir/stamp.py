@@ -10,6 +10,7 @@ import dataclasses
 from typing import TYPE_CHECKING
 
 import errors
+from cluster.model.view import Fenced
 from machine import codec, files
 
 if TYPE_CHECKING:
@@ -62,6 +63,11 @@ class Fence:
     number: int
     where: str
     at: str
+
+    @property
+    def order(self) -> str:
+        """The label of the promotion order that this fence obeys, or "" for any other fence."""
+        return f"{self.where} at {self.at}" if self.where.startswith(Fenced.STANDBY) else ""
 
     def to_json(self) -> str:
         """Return the contents of the fence file."""

@@ -66,7 +66,7 @@ def reconcile(node: Node, endpoint: EtcdClients, *, db_related: bool) -> AccessS
     # If it acted, it would delete users that are still needed.
     if not node.peers.is_leader() or node.peers.dying or not node.state.me.token:
         return AccessStatus()
-    if node.takeover:  # The old cluster must not get any user of ours.
+    if not node.runs("manage_users"):  # The old cluster must not get any user of ours.
         needs_user = db_related and bool(node.peers.state().get(AUTH_KEY))
         wanted = needs_user or endpoint.related or node.settings.authentication is not None
         return AccessStatus(notice="etcd's users change only after the takeover" if wanted else "")

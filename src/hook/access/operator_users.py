@@ -78,7 +78,7 @@ def issue(
     stored, special = record.read_record(node.peers), access != FULL_ACCESS
     grouped = accounts.active_clients(valid_clients(node), stored, node.application)
     _check_access(node, name, access, stored, grouped.get(name, []))
-    if special and node.takeover:
+    if special and not node.runs("manage_users"):
         raise BundleError(
             "A prefix, read-only or json-gateway needs a user in etcd, and the charm creates none "
             "during a takeover. No certificate was issued. Finish the takeover first"
@@ -105,7 +105,7 @@ def issue(
         return Issued(path, certificate, warning)
     if (
         store is not None
-        and not node.takeover
+        and node.runs("manage_users")
         and not accounts.is_reserved(name, node.application)
     ):
         clients = [*grouped.get(name, ()), OperatorClient(name, time.time(), *access)]

@@ -21,6 +21,8 @@ from backup.restore import fetch, total_loss
 from cluster.analysis import recovery_source, revision_bump
 from cluster.model import versions
 from cluster.model.generation import RemoteBackup
+from cluster.model.mode import Role
+from cluster.modes import table
 from etcd.server import service
 from hook.backups import fencing
 from hook.certificates import operator_clients
@@ -129,7 +131,7 @@ class Backups:
             self._keeper_config(),
             settings,
             self._chosen.settings,
-            self._keys,
+            self.keys,
             systemd_unit.configured_copy_remote() if unread else self._copy.settings,
         )
         if problem:
@@ -192,7 +194,8 @@ class Backups:
         A standby never writes either, nor does a promoted one without backups: a rehearsal.
         """
         node = self._node
-        if node.is_standby or (node.settings.standby and not node.settings.backup_interval):
+        rehearsal = node.settings.standby and not node.settings.backup_interval
+        if node.mode.role is Role.STANDBY or rehearsal:
             return True
         if node.settings.backup_interval or not node.settings.cluster_name:
             return False
@@ -260,7 +263,7 @@ class Backups:
             else None,
             workdir=self.workdir,
             retention=node.settings.backup_retention,
-            keys=self._keys,
+            keys=self.keys,
             claimant=self._claimant,
             compact=node.settings.backup_compact,
             archive_retention=node.settings.archive_retention,
@@ -300,7 +303,7 @@ class Backups:
         detail = self._detail(listing, manifest, cluster_name).to_point_in_time(
             revision=found.plan.revision,
             segments=archive.chain_digest(found.plan.segments),
-            authentic="yes" if found.authentic(self._keys) else "no",
+            authentic="yes" if found.authentic(self.keys) else "no",
         )
         if found.auth.enabled:
             extra_state = auth_history.with_authentication(detail.extra_state)
@@ -374,7 +377,7 @@ class Backups:
         # A replay that has failed would fail on every retry, so recover the backup alone.
         if not any(unit.failure and unit.replay_failed for unit in peers.units()):
             found = self._archive().list_segments(base.cluster_id)
-            detail = total_loss.with_changes(detail, found, self._keys)
+            detail = total_loss.with_changes(detail, found, self.keys)
         total_loss.check_no_newer_backup(listing, detail.revision)
         return detail
 
@@ -404,16 +407,16 @@ class Backups:
         )
 
     def _archive(self) -> archive.Archive:
-        return archive.Archive(self.remote(), self.folder, self.secondary_remote(), self._keys)
+        return archive.Archive(self.remote(), self.folder, self.secondary_remote(), self.keys)
 
     def _listing(self, cluster_name: str = "") -> Listing:
         folder = operations.resolve_folder(self.folder, cluster_name)
-        first = Catalog(self.remote(), folder, keys=self._keys)
+        first = Catalog(self.remote(), folder, keys=self.keys)
         copy = self.secondary_remote()
-        return secondary.read(first, copy and Catalog(copy, folder, keys=self._keys))
+        return secondary.read(first, copy and Catalog(copy, folder, keys=self.keys))
 
     @functools.cached_property
-    def _keys(self) -> Keys:
+    def keys(self) -> Keys:
         """The keys that sign this application's manifests, read once."""
         return self._node.peers.ensure_backup_keys(keeper_files.read_keys())
 
@@ -452,7 +455,7 @@ class Backups:
             token=committed.token if committed else "",
             highest_revision=revision_bump.highest_known(committed),
             folder=self.folder,
-            interval=0.0 if node.is_standby else settings.backup_interval,
+            interval=settings.backup_interval if table.TASKS["backups"].allow(node.mode) else 0.0,
             retention=settings.backup_retention,
             workdir=str(self.workdir),
             units=sum(unit.alive for unit in node.peers.units()),

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 
 import ops
 
-from cluster.model.takeover_record import Phase
+from cluster.model.mode import Stage
 from relations import certificates
 from tls import certificate, old_credentials, renewal
 from tls.ca import Pair
@@ -120,7 +120,7 @@ def read(model: ops.Model, node: Node) -> OldCa:
     """Return what the takeover, if there is one, requires of this unit's certificates."""
     record = node.peers.generation()
     phase = record.takeover.phase if record and record.takeover else None
-    if node.settings.take_over and (record is None or phase is Phase.CANCELLED):
+    if node.settings.take_over and node.mode.stage is Stage.BEFORE_TAKEOVER:
         given, problem = _read_secret(model, node)
         cas = (given.client_ca, given.peer_ca) if given else (b"", b"")
         return OldCa(*cas, (PEER, SERVER, CLIENT), given, problem, tentative=True)

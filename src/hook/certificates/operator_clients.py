@@ -6,6 +6,7 @@ import time
 from typing import TYPE_CHECKING
 
 from cluster.model import rotation_record
+from cluster.model.mode import Stage
 from hook.context import client_endpoints
 from tls import ca, certificate, client_archive, inventory, issued, revocation, scrapers
 from tls.ca import CA, KeyType, Usage
@@ -115,6 +116,7 @@ def certificate_states(node: Node) -> list[tuple[IssuedCertificate, str]]:
     ours = inventory.details(authorities.client.copies)
     trusted_cas = {rotation_record.short_fingerprint(each.fingerprint) for each in ours}
     first = min(each.not_before for each in ours) + ca.SKEW.total_seconds()
+    standby = node.mode.stage is Stage.STANDBY  # It issues from its primary's CA.
 
     def state(cert: IssuedCertificate) -> str:
         if cert.serial in revoked:
@@ -122,7 +124,7 @@ def certificate_states(node: Node) -> list[tuple[IssuedCertificate, str]]:
         # Records from before the charm could rotate CAs do not name the signing CA. For such a
         # record, the date of issue decides whether the certificate's CA is still trusted.
         current = cert.signer in trusted_cas if cert.signer else cert.issued_at >= first
-        return "believed" if current else "replaced"
+        return "believed" if current or standby else "replaced"
 
     return [(cert, state(cert)) for cert in issued_certificates(node)]
 
@@ -167,7 +169,9 @@ def revoke_certificates(node: Node, serial: str, name: str) -> tuple[IssuedCerti
 def server_ca(node: Node) -> bytes:
     """Return the CA bundle that verifies every member, or b"" if there are no certificates yet."""
     try:
-        return node.admin_tls().ca.read_bytes()
+        return node.admin_tls().ca.read_bytes() + (
+            node.inherited_ca.ca if node.inherited_ca else b""
+        )
     except FileNotFoundError:
         return b""
 
@@ -178,4 +182,4 @@ def _client_ca(node: Node) -> CA:
         raise client_archive.BundleError(
             "the cluster has no client CA yet. Wait until it is healthy, then try again"
         )
-    return authorities.client.client_signer
+    return (node.inherited_ca or authorities.client).client_signer

@@ -52,7 +52,7 @@ def issue(
             "Metrics are off. No certificate was issued. Run `juju config "
             f"{node.application} metrics-port=2381`"
         )
-    if not ca or (node.peers.generation() is None and not node.is_standby):
+    if not ca or not node.runs("publish_monitoring"):
         raise BundleError("There is no cluster yet. Wait until it is healthy, then try again")
     if len(known) >= scrapers.MAX_CERTIFICATES:
         raise BundleError(

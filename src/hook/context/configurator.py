@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import logging
+import urllib.parse
 from typing import TYPE_CHECKING
 
+from cluster.model.view import Service
 from etcd.release import install
+from etcd.server import bind_check, known_settings, listeners, service
 from etcd.server import config as etcd_config
-from etcd.server import known_settings, service
 from etcd.server.config import InitialClusterState
 from hook.context import config_validation
 from machine import files
@@ -96,6 +98,20 @@ class EtcdConfigurator:
             config, self._node.root, usual=self._node.settings.has_default_etcd_options
         )
 
+    def _listen_peer_urls(self) -> tuple[str, ...]:
+        """Return the configured peer URL, and that of the port which the other members still dial.
+
+        A machine may reboot before its rolling restart registers a new port, above all in a pause.
+        """
+        host, wanted = self._node.addresses.peer_bind, self._node.settings
+        port = urllib.parse.urlsplit(self._node.state.me.registered_peer_url).port
+        new = etcd_config.url(host, wanted.peer_port)
+        if port is None or port in (wanted.peer_port, wanted.port, wanted.metrics_port):
+            return (new,)
+        old = etcd_config.url(host, port)
+        running = service.state() is Service.RUNNING and old in listeners.urls()
+        return (new, old) if running or not bind_check.bind_error(host, port) else (new,)
+
     def _build(
         self,
         initial: InitialClusterState = InitialClusterState.EXISTING,
@@ -121,7 +137,7 @@ class EtcdConfigurator:
                 dict.fromkeys(etcd_config.url(at, wanted.port) for at in listen)
             ),
             advertise_client_urls=(etcd_config.url(node.client_host, wanted.port),),
-            listen_peer_urls=(etcd_config.url(node.addresses.peer_bind, wanted.peer_port),),
+            listen_peer_urls=self._listen_peer_urls(),
             advertise_peer_urls=(node.peer_url,),
             gateway_tls=etcd_config.tls_files(etcd_config.GATEWAY),
             gateway=server_is_client or version >= etcd_config.GATEWAY_CERT_SINCE,

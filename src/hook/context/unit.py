@@ -16,6 +16,8 @@ import ops
 import errors
 from cluster.analysis import identity
 from cluster.model import generation
+from cluster.model.mode import Mode, derive
+from cluster.modes import table
 from etcd.admin.checked_client import CheckedClient, LocalMember
 from etcd.datadir import inspection
 from etcd.server import config as etcd_config
@@ -36,6 +38,7 @@ if TYPE_CHECKING:
     from hook.context.settings import Raw, Settings
     from relations.peer import network
     from relations.peer.relation import Peers
+    from tls.ca import CA
 
 log = logging.getLogger(__name__)
 
@@ -70,6 +73,7 @@ class Node:
         reuse_addresses: no network address can have changed, so the published addresses are used
             instead of `network-get`. `run.configure_etcd` sets this.
         seen: the last observation. `run.run_planner` sets this.
+        inherited_ca: in an action that issues a certificate on a standby, its primary's client CA.
     """
 
     unit: str
@@ -84,6 +88,7 @@ class Node:
     ready: bool = False
     reuse_addresses: bool = False
     seen: Observation | None = None
+    inherited_ca: CA | None = None
 
     @property
     def application(self) -> str:
@@ -144,9 +149,20 @@ class Node:
         return record.takeover if record is not None and record.has_old_members else None
 
     @property
-    def is_standby(self) -> bool:
-        """Whether the application is a standby that has not been promoted."""
-        return self.settings.standby and self.peers.generation() is None
+    def mode(self) -> Mode:
+        """The application's mode, including the changes that this hook has made."""
+        peers = self.peers
+        return derive(
+            *(peers.role_record(), peers.generation(), peers.proposal(), peers.upgrade()),
+            rotating=bool(peers.rotations()),
+            reported=[unit.replaced_by for unit in peers.units()],
+            wanted=self.settings.policy.wanted_stage,
+            paused=self.settings.paused,
+        )
+
+    def runs(self, phase: str) -> bool:
+        """Return whether the mode allows this row of `table.PHASES`."""
+        return table.PHASES[phase].always or table.PHASES[phase].allow(self.mode)
 
     def data_token(self) -> str | None:
         """Return the token that identifies the generation of this unit's data.

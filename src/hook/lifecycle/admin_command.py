@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 import errors
 from cluster.analysis.identity import Identity
 from cluster.model import generation
-from cluster.model.takeover_record import Phase
 from cluster.model.view import Unit
 from etcd.admin.checked_client import CheckedClient
 from etcd.admin.endpoint_formats import Endpoints
@@ -100,7 +99,6 @@ class AdminConfig:
         units: the living units, with the peer URL, member ID and zone of each.
         progress: the progress of a restore or a recovery.
         published: the endpoints that clients are given.
-        takeover: the application takes a cluster over, or waits to do so.
         identity: how to recognize the cluster, while `endpoints` includes old members.
     """
 
@@ -110,7 +108,6 @@ class AdminConfig:
     units: tuple[Unit, ...] = ()
     progress: Progress = Progress()
     published: Endpoints = dataclasses.field(default_factory=Endpoints)
-    takeover: bool = False
     identity: Identity | None = None
 
     @classmethod
@@ -121,9 +118,6 @@ class AdminConfig:
             for u in node.peers.units()
             if u.alive
         )
-        record = node.peers.generation()
-        started = record.takeover if record else None
-        pending = record is None and bool(node.settings.take_over)
         return cls(
             node.endpoints(),
             node.settings.quota_bytes,
@@ -131,7 +125,6 @@ class AdminConfig:
             tuple(units),
             Progress.from_node(node),
             client_endpoints.known_endpoints(node),
-            pending or (started is not None and started.phase is not Phase.SWITCHING),
             node.cluster_identity() if node.takeover else None,
         )
 

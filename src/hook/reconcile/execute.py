@@ -25,6 +25,8 @@ from hook.backups import archive_tail, initial_members, restore
 from hook.context import config_rollout
 from hook.lifecycle import release_transfer, upgrade
 from hook.reconcile import hung_restarts, join_progress, observe
+from hook.standby import orders
+from keeper.standby import primary
 from machine import files
 
 if TYPE_CHECKING:
@@ -81,6 +83,26 @@ class Executor:
         if proposal is not None and proposal.token == step.generation.token:
             self._node.peers.set_proposal(None)
             self._node.peers.set_state("withdrawn", "")
+
+    @do.register
+    def _(self, step: steps.ConfirmPromotion) -> None:
+        orders.give(self._backups, step.promotion, self._node.application)
+        self.do(steps.Commit(step.generation))
+
+    @do.register
+    def _(self, step: steps.RecordRole) -> None:
+        self._node.peers.set_role_record(step.record)
+
+    @do.register
+    def _(self, step: steps.Fence) -> None:
+        try:
+            primary.write_fence(self._node.root, step.order, self._node.state.me.last_started)
+        finally:
+            service.stop(last=True)
+
+    @do.register
+    def _(self, step: steps.Unfence) -> None:
+        self._node.root.unfence()
 
     @do.register
     def _(self, step: steps.Prepare) -> None:
@@ -182,6 +204,8 @@ class Executor:
 
     @do.register
     def _(self, step: steps.Start) -> None:
+        if (fence := self._node.root.read_fence()) and fence.order:
+            raise errors.DataError(f"etcd was not started, because the {fence.where} was promoted")
         self._record_generation()
         self._node.root.chown_to_etcd()
         self._node.root.unfence()
@@ -333,6 +357,7 @@ class Executor:
             client.update_peer_urls(
                 step.member_id, [step.peer_url], vacated=step.peer_url not in others
             )
+        self._node.state.update_me(registered_peer_url=step.peer_url)
 
     @do.register
     def _(self, step: steps.MoveLeader) -> None:

@@ -97,6 +97,12 @@ def invalidate() -> None:
     FILE.unlink(missing_ok=True)
 
 
+def reconcile_soon(node: Node) -> None:
+    """Schedule a full reconcile, because Juju sends the leader no event for its own write."""
+    invalidate()
+    node.schedule_reconcile_exactly(0)
+
+
 def status_if_unchanged() -> str:
     """Return the recorded status message, or "" if anything has changed since."""
     try:

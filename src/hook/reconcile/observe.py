@@ -21,6 +21,7 @@ from hook.certificates import clock_skew, trust_state
 from hook.context import repair_log
 from hook.lifecycle import upgrade
 from hook.reconcile import load_balancer, publish, takeover
+from hook.standby import orders
 
 if TYPE_CHECKING:
     import contextlib
@@ -98,10 +99,15 @@ class Observer:
             initial_members_started=started,
             balanced=load_balancer.is_balanced(node),
             repairs=repair_log.update(node),
+            role_record=node.peers.role_record(),
         )
         if not bootstrap.depends_on_backups(view):
             return view
-        newest, blocker = self._backups.find_recovery_source()
+        label, unread = orders.find(self._backups, view.role_record)
+        if label:  # No keeper runs on a unit that has never had data.
+            node.state.update_me(replaced_by=label)
+            return self.build_view(leader=leader)
+        newest, blocker = (None, unread) if unread else self._backups.find_recovery_source()
         return dataclasses.replace(
             view, now=time.time(), newest_backup=newest, bootstrap_blocker=blocker
         )

@@ -6,6 +6,7 @@ import dataclasses
 from typing import TYPE_CHECKING
 
 from cluster.analysis import queries
+from cluster.model.mode import Stage
 from cluster.model.takeover_record import Phase
 from cluster.model.view import Failure
 from cluster.takeover import preconditions, rules
@@ -28,7 +29,7 @@ def build_report(
     """
     record = node.peers.generation()
     phase = record.takeover.phase if record and record.takeover else None
-    waiting = bool(node.settings.take_over) and (record is None or phase is Phase.CANCELLED)
+    waiting = bool(node.settings.take_over) and node.mode.stage is Stage.BEFORE_TAKEOVER
     if not node.ready or not (waiting or phase):
         return None
     joins = phase in (Phase.JOINING, Phase.REMOVING) and disk.token is None

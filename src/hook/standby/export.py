@@ -16,11 +16,13 @@ import ops
 import errors
 from backup import keeper_files
 from backup.catalog.signing import Keys
+from backup.standby import follower
 from backup.standby.credentials import Primary
 from hook.access import passwords
 from hook.access import record as access_record
 from hook.certificates import old_ca, operator_clients
 from hook.context import deployment
+from machine import files
 from relations.peer.schema import PeerError
 from tls import issued, revocation
 from tls.ca import ClusterCAs
@@ -29,6 +31,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from hook.context.unit import Node
+    from relations.peer.relation import Peers
 
 OPTION = "standby-of"
 SECRET = "standby-export"  # noqa: S105 - the label of the primary's secret
@@ -174,20 +177,45 @@ def read(model: ops.Model, node: Node) -> Export:
     """On a standby, return the export in the secret that the option names.
 
     Raises:
-        ExportError: the secret cannot be read, or holds no export.
+        ExportError: the secret cannot be read, or holds no export of this standby's primary.
     """
-    uri = str(node.options.get(OPTION))
+    uri, followed = str(node.options.get(OPTION) or ""), followed_folder(node)
+    if not uri:
+        raise ExportError(
+            f"{OPTION} was reset, but a standby keeps its role and its data. Set the option "
+            "again, or remove this application"
+        )
     try:
         content = model.get_secret(id=uri).get_content(refresh=True)
     except (ops.SecretNotFoundError, ops.ModelError) as error:
         grant = f"juju grant-secret {uri} {node.application}"
         raise ExportError(f"the secret in {OPTION} cannot be read. Run `{grant}`") from error
     try:
-        return Export.from_text("\n".join(content.values()))
+        found = Export.from_text("\n".join(content.values()))
     except ValueError as error:
         raise ExportError(
             f"the secret in {OPTION} is unusable: {error}. Run export-credentials on the primary"
         ) from error
+    if followed not in ("", found.folder):
+        raise ExportError(
+            f"the export in {OPTION} is from another primary. Still following the first. For "
+            "another primary or folder, deploy another application"
+        )
+    return found
+
+
+def followed_folder(node: Node) -> str:
+    """Return the folder that this standby follows, or "". Earlier revisions kept it in a file."""
+    text = files.read_or_empty(keeper_files.STANDBY)
+    return node.peers.role_record().primary or (text and follower.PRIMARY.read_json(text).folder)
+
+
+def promoted_cas(peers: Peers, export: Export) -> ClusterCAs:
+    """Return the standby's own peer CA, together with the primary's client CA."""
+    if (own := peers.authorities()) is None:
+        raise PeerError("Juju does not find the secret with the cluster's CAs")
+    peer_ca = {k: v for k, v in own.to_secret().items() if k.startswith("peer-")}
+    return ClusterCAs.from_secret(peer_ca | export.client_ca).renewed(time.time())
 
 
 def adopt(node: Node, export: Export, users: Iterable[str]) -> None:
@@ -202,13 +230,10 @@ def adopt(node: Node, export: Export, users: Iterable[str]) -> None:
             explain belong to its relations or to newer certificates, and must not be deleted.
     """
     peers = node.peers
-    if (own := peers.authorities()) is None:
-        raise PeerError("Juju does not find the secret with the cluster's CAs")
-    peer_ca = {k: v for k, v in own.to_secret().items() if k.startswith("peer-")}
-    adopted = ClusterCAs.from_secret(peer_ca | export.client_ca)
-    peers.replace_authorities(adopted.renewed(time.time()))
+    peers.replace_authorities(promoted_cas(peers, export))
     old_ca.inherit(node, export.old_ca)
-    peers.record_client_certificates(export.issued)
+    both = issued.unexpired([export.issued, *peers.client_certificates()], time.time())
+    peers.record_client_certificates(issued.to_text(both))
     operator_clients.add_revoked_serials(node, revocation.parse_revoked_serials(export.revoked))
     if export.passwords:
         passwords.write_passwords(peers, export.passwords)

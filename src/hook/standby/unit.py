@@ -30,32 +30,35 @@ def configure(model: ops.Model, node: Node, backups: Backups) -> Problem | None:
         OSError: a file cannot be written.
     """
     publishing.write_update(model, node, backups.folder)
-    if not node.is_standby:
+    if not node.runs("follow_primary"):
         _remove_files(node, backups)
         return None
     if node.ready and not node.root.path.is_dir():
         node.root.ensure()  # The keeper's sandbox can write there only if it exists at its start.
+    _record_role(node, export.followed_folder(node))
     try:
         primary = export.read(model, node).primary
     except export.ExportError as error:  # The keeper continues with the previous export.
         return Problem(f"Standby: {error}", reason=BLOCKED)
-    before = files.read_or_empty(keeper_files.STANDBY)
-    if before and follower.PRIMARY.read_json(before).folder != primary.folder:
-        return Problem(
-            f"Standby: the export in {export.OPTION} is from another primary. Still following the "
-            "first. For another primary, deploy another application",
-            reason=BLOCKED,
-        )
-    files.ensure_dir(keeper_files.STANDBY.parent)
-    files.write(keeper_files.STANDBY, follower.PRIMARY.to_json(primary), 0o600)
+    _record_role(node, primary.folder)
+    if export.followed_folder(node):  # No mirror may exist before the role is stored.
+        files.ensure_dir(keeper_files.STANDBY.parent)
+        files.write(keeper_files.STANDBY, follower.PRIMARY.to_json(primary), 0o600)
     return Problem(f"Standby: {backups.refusal}", reason=BLOCKED) if backups.refusal else None
+
+
+def _record_role(node: Node, folder: str) -> None:
+    """On the leader, store the role, unless attached disks give the application its own data."""
+    peers = node.peers
+    if folder and peers.is_leader() and not any(unit.token for unit in peers.units()):
+        peers.set_role_record(peers.role_record().follow(folder))
 
 
 def _remove_files(node: Node, backups: Backups) -> None:
     """End the keeper's work as a standby. Keep the mirror until the promotion is confirmed."""
     keeper_files.STANDBY.unlink(missing_ok=True)
     record = node.peers.generation()
-    if record is not None and record.confirmed:
+    if record is not None and record.confirmed and record.is_restored:
         keeper_files.STANDBY_STATUS.unlink(missing_ok=True)
         files.remove(Mirror(backups.workdir).path)
 

@@ -113,8 +113,6 @@ class Maintainer:
             config = keeper_files.Config.read(self._paths.config)
         except ValueError:
             return _INTERVAL
-        if config.takeover:
-            return _INTERVAL
         try:
             with Client([config.local, *config.endpoints], config.tls) as client:
                 return self._poll(client, config, instructions)

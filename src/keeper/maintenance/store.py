@@ -46,12 +46,6 @@ def read_instructions(path: pathlib.Path) -> Instructions | None:
     return None
 
 
-def is_paused(path: pathlib.Path = keeper_files.MAINTENANCE_INSTRUCTIONS) -> bool:
-    """Return whether the option `paused` was set in this unit's last hook."""
-    instructions = read_instructions(path)
-    return instructions is not None and instructions.paused
-
-
 def write_report(report: Report, path: pathlib.Path) -> None:
     """Write the keeper's report. Only root may read it, because it can name key prefixes."""
     _write(path, _REPORT.to_json(report, indent=1))

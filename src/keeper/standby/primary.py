@@ -6,6 +6,7 @@ module once before the keeper, so that a replaced etcd does not start at boot.
 
 from __future__ import annotations
 
+import concurrent.futures
 import contextlib
 import logging
 import math
@@ -13,18 +14,21 @@ import time
 from typing import TYPE_CHECKING
 
 from backup import keeper_files
-from backup.catalog import manifest
 from backup.remote.error_map import RemoteError
-from backup.standby.documents import Documents, Notice, Promotion
-from cluster.model.view import Fenced
+from backup.standby import documents
+from backup.standby.documents import Documents, Notice
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Fence
 from etcd.server import service
+from keeper import mode_file
 from machine import systemd
 
 if TYPE_CHECKING:
     import pathlib
     from collections.abc import Callable
+
+    from backup.remote.rclone import Remote
+    from cluster.model.role_record import RoleRecord
 
 log = logging.getLogger("etcd-keeper")
 
@@ -33,75 +37,82 @@ _REWRITE_INTERVAL = 3600.0  # seconds after which an unchanged notice is written
 
 
 class PrimaryLink:
-    """Reads and writes the documents of `backup.standby.documents`, on both remotes."""
+    """Reads and writes the documents of `backup.standby.documents`, on one remote.
+
+    Each remote has its own link and thread, so that a remote that hangs hides no order.
+    """
 
     def __init__(
         self,
         trigger_hook: Callable[[], object],
         config: pathlib.Path = keeper_files.CONFIG,
         stop_etcd: Callable[[], object] = service.force_stop,
+        *,
+        copy: bool = False,
     ) -> None:
+        self._copy = copy
         self._trigger_hook = trigger_hook
         self._config = config
         self._stop_etcd = stop_etcd
         self._read_at = -math.inf
         self._written: dict[str, tuple[Notice, float]] = {}
-        self._promotion: Promotion | None = None
+        self._order = self._obeyed = ""
 
     def check(self) -> None:
-        """Read the remotes if that is due. After a promotion, fence any data on this unit."""
+        """Read the remote if that is due. After a promotion, fence any data on this unit."""
         try:
             config = keeper_files.Config.read(self._config)
         except ValueError:
             return
         if not (config.export_fingerprint and config.remote):
             return
-        if time.monotonic() - self._read_at >= POLL_INTERVAL:
+        record = mode_file.read(self._config).record.export(config.folder)
+        due = time.monotonic() - self._read_at >= POLL_INTERVAL
+        if due and (remote := config.copy_root() if self._copy else config.root()):
             self._read_at = time.monotonic()
-            self._exchange(config)
-        if self._promotion is not None:
-            self._fence(config, self._promotion)
+            with contextlib.suppress(RemoteError):  # The scheduler reports a remote that fails.
+                self._order = documents.find_order(remote, record, config.signing_keys())
+                if config.is_leader and not self._order:
+                    self._write_notices(remote, config, record)
+        if self._order and self._order not in record.dismissed:
+            self._fence(config, record)
 
-    def _exchange(self, config: keeper_files.Config) -> None:
-        """Use each remote that responds. The scheduler reports a remote that does not."""
-        notice = Notice(
-            config.export_fingerprint,
-            config.token,
-            config.highest_revision,
-            config.export_sequence,
-        )
-        known, self._promotion = self._promotion, None
-        for remote in filter(None, (config.root(), config.copy_root())):
-            documents = Documents(remote, config.folder, config.signing_keys())
-            try:
-                self._promotion = documents.read_promotion()
-            except RemoteError as error:
-                log.debug("Cannot check whether the standby was promoted: %s", error)
-                self._promotion = known
-            if self._promotion is not None:
-                return
-            written, at = self._written.get(remote.location, (None, 0.0))
-            if config.is_leader and (written != notice or time.monotonic() > at):
-                with contextlib.suppress(RemoteError):
-                    documents.write_notice(notice)
-                    self._written[remote.location] = notice, time.monotonic() + _REWRITE_INTERVAL
+    def _write_notices(
+        self, remote: Remote, config: keeper_files.Config, record: RoleRecord
+    ) -> None:
+        state = config.export_fingerprint, config.token, config.highest_revision
+        for folder in reversed(record.folders):
+            moved_to, place = config.folder * (folder != config.folder), remote.location + folder
+            notice = Notice(*state, config.export_sequence, moved_to, record.dismissed)
+            written, at = self._written.get(place, (None, 0.0))
+            if written != notice or time.monotonic() > at:
+                Documents(remote, folder, config.signing_keys()).write_notice(notice)
+                self._written[place] = notice, time.monotonic() + _REWRITE_INTERVAL
 
-    def _fence(self, config: keeper_files.Config, promotion: Promotion) -> None:
+    def _fence(self, config: keeper_files.Config, record: RoleRecord) -> None:
         root = DataRoot(config.data_root, owner=None)
         stamp, fence = root.stamp(), root.read_fence()
-        if stamp is None:
+        # The other remote may hold another order, so replace a fence only once for each order.
+        fenced = fence and fence.order not in ("", *record.dismissed)
+        if stamp is None or (fenced and self._obeyed == self._order):
             return
-        where = f"{Fenced.STANDBY}{promotion.application} in model {promotion.model}"
-        number = max(stamp.generation, config.generation)
-        if fence is not None and (fence.number, fence.where) == (number, where):
-            return
-        log.warning("Stopping etcd, because the %s was promoted", where)
+        log.warning("Stopping etcd, because of the promotion of the %s", self._order)
         try:
-            root.fence(stamp.token, Fence(number, where, manifest.format_time(promotion.at)))
+            write_fence(root, self._order, config.generation)
         finally:
             self._stop_etcd()
+        self._obeyed = self._order
         self._trigger_hook()
 
 
+def write_fence(root: DataRoot, order: str, generation: int) -> None:
+    """Keep systemd from starting etcd on any current data. `order` is the label of an order."""
+    if (stamp := root.stamp()) is not None:
+        where, _, at = order.rpartition(" at ")
+        root.fence(stamp.token, Fence(max(stamp.generation, generation), where, at))
+
+
 if __name__ == "__main__" and not systemd.service_active(service.UNIT):
-    PrimaryLink(trigger_hook=lambda: None, stop_etcd=lambda: None).check()
+    links = [PrimaryLink(lambda: None, stop_etcd=lambda: None, copy=c) for c in (False, True)]
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        list(pool.map(PrimaryLink.check, links))

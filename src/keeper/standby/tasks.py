@@ -21,6 +21,7 @@ from backup.standby import follower as followers
 from backup.standby import status as statuses
 from backup.standby.follower import Follower
 from backup.standby.status import Status
+from keeper import mode_file
 from keeper.backups import verifier
 
 if TYPE_CHECKING:
@@ -93,6 +94,7 @@ class StandbyTasks:
             shortfall = f"the folder {primary.folder} has no backup signed by the primary"
         if primary.lacks_update(notice):
             shortfall = shortfall or credentials.MISSING_UPDATE
+        rival = survey.describe_rival(mode_file.read(self._config).record.promotion)
         # Segments can arrive out of order, so one poll is not enough to report a gap.
         before, self._shortfall = self._shortfall, shortfall
         wrote = earlier is not None and survey.last_written > earlier.last_written
@@ -103,7 +105,7 @@ class StandbyTasks:
             restorable_at=point.at if point else 0.0,
             primary_seen_at=time.time() if wrote else self.status.primary_seen_at,
             remote_error="",
-            shortfall=before and shortfall,
+            shortfall=rival or (before and shortfall),
             export_outdated=primary.needs_export(notice),
             key_warning=primary.key_warning(time.time()),
         )

@@ -22,6 +22,7 @@ from backup.catalog import signing
 from backup.catalog.signing import Keys
 from cluster.model.generation import Generation, Source
 from cluster.model.overlap import Overlap
+from cluster.model.role_record import RoleRecord
 from cluster.model.rotation_record import Rotation, Stage
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import RestartLock, Unit
@@ -138,6 +139,18 @@ class Peers:
         """Propose a generation, or withdraw the proposal if `record` is None. Leader only."""
         text = schema.encode_generation(record) if record else ""
         return self._bags.set_record("proposal", text)
+
+    def role_record(self) -> RoleRecord:
+        """Return the record of the roles standby and replaced."""
+        text = self._bags.get_app("role")
+        try:
+            return schema.ROLE.read_json(text) if text else RoleRecord()
+        except InputError as error:
+            raise PeerError(f"The role record cannot be read ({error})") from error
+
+    def set_role_record(self, record: RoleRecord) -> bool:
+        """Store the result of one of the record's transitions. Leader only."""
+        return self._bags.set_record("role", schema.ROLE.to_json(record))
 
     def restart_lock(self) -> RestartLock:
         """Return the restart lock, which names the unit that may restart etcd now."""

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import errors
 from cluster.model.generation import Generation, detail_from_json, detail_to_json
+from cluster.model.role_record import RoleRecord
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import Failure, RestartLock, Unit
 from machine import codec, untrusted
@@ -189,6 +190,7 @@ _RELEASES = {
     "goal": _or_empty(_TOKEN),
     "bundled": _TOKEN,
 }
+ROLE = codec.Codec(RoleRecord)
 _UPGRADE = codec.Codec(
     Upgrade,
     {**_RELEASES, "to": _TOKEN, "reason": codec.Form(sanitize=True)},

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import os
 import pathlib
 import shutil
 import socket
@@ -11,17 +12,22 @@ import time
 import archive_site
 import pytest
 
+from backup import keeper_files
 from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
 from backup.remote import rclone
 from backup.remote import settings as remote_settings
 from backup.standby import follower as followers
-from backup.standby.documents import Documents, Notice, Promotion
+from backup.standby.documents import Documents, Notice
+from cluster.model.mode import Mode
+from cluster.model.role_record import Order, RoleRecord
+from cluster.modes.promotion import label
 from commands.framework.action_base import RefusedError
 from commands.roles import standby as actions
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import STAMP_FILE, Stamp
 from etcd.offline import snapshot
+from keeper import mode_file
 from keeper.standby import primary as primary_link
 from keeper.standby import tasks
 from support import keeper_config
@@ -216,7 +222,7 @@ def test_primary_obeys_only_a_signed_promotion(site, standby, monkeypatch):
     link = primary_link.PrimaryLink(
         lambda: None, site.folder / "keeper.json", lambda: stops.append(1)
     )
-    promotion = Promotion("standby", "far", 1.0)
+    promotion = Order("standby", "far", 1.0)
     forger = Documents(site.remote, archive_site.FOLDER, Keys().rotated(time.time()))
     forger.write_promotion(promotion)
     link.check()
@@ -228,3 +234,23 @@ def test_primary_obeys_only_a_signed_promotion(site, standby, monkeypatch):
     link.check()
     link.check()
     assert (stops, root.read_fence().where) == ([1], "standby standby in model far")
+
+
+def test_order_is_found_in_an_earlier_folder_of_the_second_remote(site, standby, monkeypatch):
+    root = DataRoot(site.folder / "root", owner=None)
+    root.current.mkdir(parents=True)
+    (root.current / STAMP_FILE).write_text(Stamp("token", 1, None).to_json())
+    hanging = site.folder / "hanging.json"
+    os.mkfifo(hanging)  # Any use of the first remote would block.
+    changes = {"folder": "renamed", "remote": str(hanging), "copy": site.config.remote}
+    config = dataclasses.replace(
+        site.config, export_fingerprint="x", workdir=str(root.path / "backup"), **changes
+    )
+    (site.folder / "keeper.json").write_text(config.to_json())
+    monkeypatch.setattr(keeper_files, "MODE", site.folder / keeper_files.MODE.name)
+    order, record = Order("standby", "far", 1.0), RoleRecord(folders=(archive_site.FOLDER,))
+    standby.follower.documents.write_promotion(order)
+    for known, fenced in ((record.reinstate([label(order)]), False), (record, True)):
+        mode_file.write(Mode(), known)
+        primary_link.PrimaryLink(list, site.folder / "keeper.json", list, copy=True).check()
+        assert (root.read_fence() is not None) is fenced

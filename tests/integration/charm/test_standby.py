@@ -182,7 +182,7 @@ def test_promotion_keeps_clients_and_archived_writes(sites: Sites):
     assert standby.status("standby/1")["header"]["revision"] > last
     watch = f"timeout 20 {ETCDCTL} watch --prefix / --rev={last + 1} 2>&1"
     assert "compacted" in standby.shell("standby/1", watch, ok=False)
-    assert "not a standby" in standby.refusal("promote", confirm=True)
+    assert "runs its own cluster" in standby.refusal("promote", confirm=True)
     eventually(lambda: "/standby/snapshots" in sites.stored_files(), every=5)
 
 

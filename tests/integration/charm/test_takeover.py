@@ -160,7 +160,7 @@ def test_cluster_with_authentication_is_taken_over_without_its_ca_key(
             start(cluster)
             for action in ("restore", "recover", "rotate-ca", "upgrade", "defrag"):
                 given = {"domain": "peer"} if action == "rotate-ca" else {}
-                assert "not available during a takeover" in cluster.refusal(action, **given)
+                assert "during a takeover" in cluster.refusal(action, **given)
             juju.remove_secret(uri)  # The members must keep their certificates.
             use_endpoints(cluster.endpoints())
             finish(cluster)

@@ -11,8 +11,8 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from cluster import pause
-from model import bugs, check, document, pauses, simulator, takeover
+from cluster.rules import rolling_restart
+from model import bugs, check, document, mode_bugs, pauses, simulator, takeover
 
 pytestmark = pytest.mark.usefixtures("untraced")
 PLAY = settings(
@@ -106,9 +106,11 @@ def test_histories_with_pauses_keep_invariants(seeds: range) -> None:
         pauses.History(seed).run()
 
 
-def test_repair_during_a_pause_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pause, "AUTOMATIC", {})
-    with pytest.raises(simulator.Violation, match="during a pause"):
+def test_repair_during_a_pause_is_detected() -> None:
+    with (
+        mode_bugs.with_row(rolling_restart.grant_lock, "-y-----y"),
+        pytest.raises(simulator.Violation, match="during a pause"),
+    ):
         test_histories_with_pauses_keep_invariants(range(60))
 
 

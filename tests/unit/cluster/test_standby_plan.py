@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 
 from cluster import plan
+from cluster.model.role_record import RoleRecord
 from cluster.model.view import Disk, Fenced, View
 from unit.cluster.test_plan import STOPPED, do, silent, unit, view
 
@@ -27,7 +28,7 @@ def test_option_has_no_effect_on_a_cluster():
 
 def test_replaced_primary_stays_stopped_and_recovers_nothing():
     disk = Disk("one", fenced=Fenced(1, f"{Fenced.STANDBY}far in model b"))
-    fenced = view(disk=disk, etcd=silent(STOPPED))
+    fenced = view(disk=disk, etcd=silent(STOPPED), role_record=RoleRecord().replace("far"))
     policy = dataclasses.replace(fenced.policy, recover_quorum_loss=True, recover_total_loss=True)
     found = plan.plan(dataclasses.replace(fenced, policy=policy))
     assert (found.steps, found.state, found.status) == ((), plan.State.REPLACED, "blocked")

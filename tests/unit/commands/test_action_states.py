@@ -138,6 +138,8 @@ SITUATIONS: dict[messages.State, tuple[Situation, ...]] = {
     S.FENCED: (UNREACHABLE,),
     S.REPLACED: (UNREACHABLE,),
     S.STANDBY: (Situation((), None, record=None, facts=None),),
+    S.STANDBY_WAITING: (Situation((), None, record=None, facts=None),),
+    S.STANDBY_BLOCKED: (Situation((), None, record=None, facts=None),),
     S.STUCK: (Situation(MEMBERS[1:]),),
     S.CONFLICT: (Situation((), None, record=None),),
     S.DATA_LOST: (Situation((), None, facts=None),),
@@ -324,7 +326,12 @@ def test_every_state_has_a_test_situation():
     assert set(SITUATIONS) == set(messages.State)
 
 
-@pytest.mark.parametrize("state", list(messages.State), ids=lambda each: each.value)
+QUICK = (S.HEALTHY, S.INSTALLING, S.QUORUM_LOST, S.RESTORING)
+
+
+@pytest.mark.parametrize(
+    "state", [pytest.param(s, id=s.value, marks=() if s in QUICK else pytest.mark.slow) for s in S]
+)
 def test_actions_return_valid_keys_or_one_line_error(
     state: messages.State, enter: Any, tmp_path: pathlib.Path
 ):

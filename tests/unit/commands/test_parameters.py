@@ -11,7 +11,7 @@ import pytest
 from ops import testing
 
 from commands import actions, etcd_admin
-from commands.framework import parameters, registry, takeover_guard
+from commands.framework import parameters, registry
 from commands.framework.result import CommandResult
 from hook.lifecycle.admin_command import AdminConfig
 
@@ -65,7 +65,7 @@ def read(action: str, given: dict[str, Any]) -> dict[str, Any]:
 def test_action_rejects_empty_value_unless_harmless(monkeypatch, action, name):
     calls = []
     monkeypatch.setitem(registry.ACTIONS, action, lambda _, **given: calls.append(given) or {})
-    monkeypatch.setattr(takeover_guard, "check_available", lambda *_: None)
+    monkeypatch.setattr(registry, "check_mode", lambda *_: None)
     context = charm_context.context()
 
     def run(given: dict[str, str]) -> None:

@@ -15,7 +15,8 @@ import pytest
 from backup.catalog import signing
 from backup.catalog.signing import Keys
 from backup.standby import updates
-from backup.standby.documents import Documents, Notice, Promotion
+from backup.standby.documents import Documents, Notice
+from cluster.model.role_record import Order
 from cluster.model.rotation_record import Stage
 from hook.access import passwords
 from hook.certificates import old_ca, operator_clients
@@ -76,7 +77,7 @@ def test_primary_without_updates_is_announced_30_days_ahead():
 def test_promotion_order_verifies_with_keys_of_any_age():
     first = Keys().rotated(1.0)
     holders = (first, middle := aged(first, 3), aged(middle, 20))
-    store, order = memory_store.Store(), Promotion("standby", "far", 1.0)
+    store, order = memory_store.Store(), Order("standby", "far", 1.0)
     for writer in holders:
         Documents(store, "here", writer).write_promotion(order)
         assert [Documents(store, "here", keys).read_promotion() for keys in holders] == [order] * 3

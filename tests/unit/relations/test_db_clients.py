@@ -13,6 +13,7 @@ from collections.abc import Callable
 import pytest
 from ops import testing
 
+from cluster.model.mode import Mode
 from cluster.model.rotation_record import Stage
 from cluster.model.view import Member
 from etcd.server import service
@@ -62,6 +63,8 @@ class Unit:
                 peers=Peers(charm),
                 state=types.SimpleNamespace(me=types.SimpleNamespace(started=started)),
                 members=self.members,
+                mode=Mode(),
+                inherited_ca=None,
                 admin_tls=lambda: types.SimpleNamespace(ca=self._ca),
                 certificates=types.SimpleNamespace(
                     load=lambda _: types.SimpleNamespace(sans=self.sans)

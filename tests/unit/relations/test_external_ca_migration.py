@@ -17,6 +17,7 @@ from ops import testing
 from cluster.ca import migration
 from cluster.model import generation
 from cluster.model.generation import Generation
+from cluster.model.mode import Mode
 from etcd.server import service
 from hook.certificates import ca_migration, operator_clients
 from hook.certificates.manager import CertificateStatus, Keyring
@@ -163,7 +164,10 @@ class Cluster:
             found = keyring.ensure()
             folder = disk.path("client")
             node = types.SimpleNamespace(
-                peers=own, admin_tls=lambda: types.SimpleNamespace(ca=folder / "ca.pem")
+                peers=own,
+                mode=Mode(),
+                inherited_ca=None,
+                admin_tls=lambda: types.SimpleNamespace(ca=folder / "ca.pem"),
             )
             if consumers.related:
                 bundle = operator_clients.server_ca(node).decode()

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from ops import testing
 
+from cluster.model import mode
 from cluster.model.generation import Generation, Source
 from cluster.model.takeover_record import Phase, Takeover
 from hook.certificates import old_ca
@@ -80,6 +81,9 @@ class Unit:
                 external_ca=False,
                 application="etcd",
             )
+            facts = peers.role_record(), peers.generation(), None, None
+            options = {"wanted": mode.Stage.BEFORE_TAKEOVER, "paused": False}
+            node.mode = mode.derive(*facts, rotating=False, reported=(), **options)
             found, relation = old_ca.read(charm.model, node), certificates.Certificates(charm)
             keyring = Keyring(self.disk, peers, relation, "etcd/0", "etcd", UUID, old_ca=found)
             if not keyring.is_fresh():

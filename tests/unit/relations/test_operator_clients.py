@@ -10,6 +10,7 @@ import pytest
 import yaml
 from ops import testing
 
+from cluster.model.mode import Mode
 from cluster.model.rotation_record import Stage
 from commands.security import certificate_actions
 from hook.certificates import operator_clients
@@ -48,6 +49,8 @@ def run_hook(juju, monkeypatch, tmp_path):
             node = types.SimpleNamespace(
                 unit=unit,
                 peers=Peers(charm),
+                mode=Mode(),
+                inherited_ca=None,
                 admin_tls=lambda: types.SimpleNamespace(ca=tmp_path / "ca.pem"),
             )
             found = act(node)

@@ -8,7 +8,8 @@ import statistics
 
 import pytest
 
-from cluster.model.generation import Rollback, Source
+from cluster.model.generation import Generation, Rollback, Source
+from cluster.model.role_record import RoleRecord
 from cluster.model.upgrade_record import Phase
 from cluster.model.view import (
     Alarm,
@@ -86,7 +87,15 @@ TYPICAL: dict[State, tuple[View, list[str]]] = {
         ["juju exec --unit etcd/0 -- systemctl kill -s KILL etcd"],
     ),
     State.FENCED: (view(disk=Disk("one", fenced=Fenced(2, "https://198.18.0.9:2380"))), []),
-    State.REPLACED: (view(disk=Disk("one", fenced=Fenced(1, "standby far in model b"))), []),
+    State.REPLACED: (changed(view(), 1, replaced_by="standby far in model b at 2026"), []),
+    State.STANDBY_BLOCKED: (
+        view(
+            generation=Generation(1, "one", Source.BACKUP, ()),
+            role_record=RoleRecord("folder"),
+            timers=(("confirm:1", -1e6),),
+        ),
+        [f"{RUN} promote"],
+    ),
     State.STANDBY: (view(generation=None, disk=Disk(), policy=Policy(standby=True)), []),
     State.STUCK: (
         changed(view(disk=Disk(), etcd=etcd(0, 1, 2)), 0, joins=3),
@@ -103,7 +112,10 @@ TYPICAL: dict[State, tuple[View, list[str]]] = {
 }
 
 
-@pytest.mark.parametrize("state", State, ids=lambda state: state.value)
+PLANNED = [state for state in State if state is not State.STANDBY_WAITING]  # The hook sets that.
+
+
+@pytest.mark.parametrize("state", PLANNED, ids=lambda state: state.value)
 def test_status_suggests_commands(state: State):
     typical, commands = TYPICAL[state]
     found, message = messages.describe(typical)

@@ -13,6 +13,7 @@ from cluster.model.generation import Source
 from cluster.model.steps import Commit, MoveLeader, RemoveMember, ScheduleReconcile
 from cluster.model.takeover_record import Phase, Takeover
 from cluster.model.view import Alarm, Disk, Failure, Member, Policy, Service, View
+from cluster.modes import table
 from cluster.plan import State
 from cluster.status import messages, reasons
 from cluster.takeover import requests, rules
@@ -77,23 +78,27 @@ DOWN = old(0, healthy=False)
             "No takeover",
             "No takeover",
         ),
-        (view(policy=Policy(take_over=True)), "already has a", "No takeover", "No takeover"),
-        (during(JOINING), "in progress", "", ""),
-        (during(JOINING, DOWN, 0, 1), "in progress", "", ""),
-        (NO_QUORUM, "in progress", "no quorum", ""),
-        (during(JOINING, old(0), 0), "in progress", "etcd/1 does not", ""),
-        (during(JOINING, old(0), 0, member(1, learner=True)), "in progress", "etcd/1 does", ""),
-        (during(JOINING, old(0), 0, member(1, healthy=False)), "in progress", "etcd/1 does", ""),
-        (changed(during(JOINING), 1, alive=False), "in progress", "etcd/1 does not", ""),
-        (during(REMOVING), "in progress", "already", "cannot be cancelled"),
-        (during(SWITCHING, 0, 1), "in progress", "already", "cannot be cancelled"),
-        (during(CANCELLING), "in progress", "being cancelled", "already"),
+        (view(policy=Policy(take_over=True)), "its own cluster", "No takeover", "No takeover"),
+        (during(JOINING), "old members", "", ""),
+        (during(JOINING, DOWN, 0, 1), "old members", "", ""),
+        (NO_QUORUM, "old members", "no quorum", ""),
+        (during(JOINING, old(0), 0), "old members", "etcd/1 does not", ""),
+        (during(JOINING, old(0), 0, member(1, learner=True)), "old members", "etcd/1 does", ""),
+        (during(JOINING, old(0), 0, member(1, healthy=False)), "old members", "etcd/1 does", ""),
+        (changed(during(JOINING), 1, alive=False), "old members", "etcd/1 does not", ""),
+        (during(REMOVING), "old members", "already", "cannot be cancelled"),
+        (during(SWITCHING, 0, 1), "its own cluster", "already", "cannot be cancelled"),
+        (during(CANCELLING), "old members", "being cancelled", "already"),
         (WITHDRAWN, "", "No takeover", "No takeover"),
     ],
 )
 def test_request_is_granted_or_explained(given: View, start: str, finish: str, cancel: str):
     for obstacle, expected in (
-        (requests.start_obstacle(given), start),
+        (
+            table.describe_refusal("take-over", given.mode, "etcd")
+            or requests.start_obstacle(given),
+            start,
+        ),
         (requests.finish_obstacle(given), finish),
         (requests.cancel_obstacle(given), cancel),
     ):

@@ -68,6 +68,7 @@ STRATEGIES_BY_FIELD = {
     "member": st.just("") | TOKENS,
     "options": st.just("") | TOKENS,
     "zone": st.just("") | TOKENS,
+    "replaced_by": st.just("") | TOKENS,
     "bundled": st.lists(TOKENS, max_size=3).map(tuple),
     **dict.fromkeys(
         ("release", "staged", "previous_release", "requested_release"), st.just("") | TOKENS

@@ -1,0 +1,89 @@
+"""The leader's record of the roles standby and replaced, and the transitions between roles.
+
+The other roles follow from the generation record. The values in this module are stored.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable
+
+_MAX_KEPT = 20  # entries in each list of a `RoleRecord`
+
+
+@dataclasses.dataclass(frozen=True)
+class Order:
+    """A promoted standby's order to its primary to stop.
+
+    Attributes:
+        application: the standby.
+        model: its model's name.
+        at: the Unix time of the `promote` action.
+        revision: the revision at which it starts, or 0 if an earlier charm revision wrote this.
+        author: a random token that stays the same when one standby tries its promotion again.
+    """
+
+    application: str
+    model: str
+    at: float
+    revision: int = 0
+    author: str = ""
+
+
+@dataclasses.dataclass(frozen=True)
+class Promotion:
+    """What a standby must do between starting its cluster and letting clients in.
+
+    Attributes:
+        order: the order to write.
+        required: clients must wait until it is written. This is False if the operator was told
+            that the standby cannot write to the remote.
+        overrides: the order that was on the remote during the `promote` action, if any.
+    """
+
+    order: Order
+    required: bool
+    overrides: Order | None = None
+
+
+@dataclasses.dataclass(frozen=True)
+class RoleRecord:
+    """The stored facts. A label names an order; see `cluster.modes.promotion.label`.
+
+    Attributes:
+        primary: on a standby, the folder that it follows. No option can change it.
+        promotion: on a standby, the last `promote` action, unless it was a rehearsal.
+        folders: on a primary, each of its folders that a standby may follow.
+        replaced_by: on a primary, the label of the order that stopped it, or "".
+        dismissed: on a primary, the labels of the orders that `reinstate` has overruled.
+    """
+
+    primary: str = ""
+    promotion: Promotion | None = None
+    folders: tuple[str, ...] = ()
+    replaced_by: str = ""
+    dismissed: tuple[str, ...] = ()
+
+    def follow(self, folder: str) -> RoleRecord:
+        """Return the record of a standby. It keeps its first primary."""
+        return dataclasses.replace(self, primary=self.primary or folder)
+
+    def promote(self, promotion: Promotion | None) -> RoleRecord:
+        """Return the record of a standby whose role ends when its first cluster is confirmed."""
+        return dataclasses.replace(self, promotion=promotion)
+
+    def export(self, *folders: str) -> RoleRecord:
+        """Return the record of a primary that must also look for an order in these folders."""
+        return dataclasses.replace(self, folders=_extend(self.folders, folders))
+
+    def replace(self, label: str) -> RoleRecord:
+        """Return the record of a primary that has found an order."""
+        return dataclasses.replace(self, replaced_by=label)
+
+    def reinstate(self, labels: Iterable[str]) -> RoleRecord:
+        """Return the record of a replaced primary that serves again in spite of these orders."""
+        return dataclasses.replace(self, replaced_by="", dismissed=_extend(self.dismissed, labels))
+
+
+def _extend(old: tuple[str, ...], new: Iterable[str]) -> tuple[str, ...]:
+    return tuple(dict.fromkeys((*old, *new)))[-_MAX_KEPT:]

@@ -1,0 +1,45 @@
+"""The mode as of this unit's last hook, for the keeper and `etcd-admin`."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+from typing import TYPE_CHECKING
+
+from backup import keeper_files
+from cluster.model.mode import Mode, Stage
+from cluster.model.role_record import RoleRecord
+from keeper.maintenance import store
+from machine import codec, files
+
+if TYPE_CHECKING:
+    import pathlib
+
+
+@dataclasses.dataclass(frozen=True)
+class Content:
+    """The content of the file. Its field names are storage keys."""
+
+    mode: Mode
+    record: RoleRecord
+
+
+_CODEC = codec.Codec(Content)
+
+
+def write(mode: Mode, record: RoleRecord) -> None:
+    """Write the file, if its content has changed."""
+    files.ensure_dir(keeper_files.MODE.parent)
+    files.write(keeper_files.MODE, _CODEC.to_json(Content(mode, record)), 0o644)
+
+
+def read(config: pathlib.Path = keeper_files.CONFIG) -> Content:
+    """Read the file next to `config`. Until a refreshed charm has written it, use older files."""
+    with contextlib.suppress(OSError, ValueError):
+        return _CODEC.read_json(config.with_name(keeper_files.MODE.name).read_text())
+    standby = config.with_name(keeper_files.STANDBY.name).exists()
+    stage = Stage.STANDBY if standby else Stage.OWN_CLUSTER
+    with contextlib.suppress(ValueError):
+        stage = Stage.TAKEOVER if keeper_files.Config.read(config).takeover else stage
+    found = store.read_instructions(config.with_name(keeper_files.MAINTENANCE_INSTRUCTIONS.name))
+    return Content(Mode(stage, paused=bool(found and found.paused)), RoleRecord())
