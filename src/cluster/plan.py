@@ -49,7 +49,7 @@ VIEW_MAX_AGE = 20.0
 _IDLE_STAGES = (Stage.BEFORE_TAKEOVER, Stage.STANDBY, Stage.REPLACED)
 """No etcd runs in these stages, and only an action ends them."""
 _SLOW_POLL_STATES = (
-    State.STANDBY_BLOCKED,
+    State.PROMOTION_BLOCKED,
     State.DEGRADED,
     State.AWAITING_DECISION,
     State.QUORUM_LOST,

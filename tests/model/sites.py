@@ -165,6 +165,8 @@ class Site:
         own, orders = step.promotion, self.remote.orders
         if step.generation.token not in self.had_quorum:
             raise Violation("the primary is ordered to stop before the standby has started")
+        if self.now - own.order.at > 4300:
+            raise Violation("a forgotten promotion stops the primary")
         if self.online and (rival := promotion.describe_late_rival(orders.get(FOLDER), own)):
             raise Refused(rival)
         if self.online and self.writable:

@@ -19,7 +19,9 @@ def promotion(lab: labs.Lab) -> None:
     lab.chaos("kill", *lab.units(), undo="start")
     lab.cluster = standby
     for unit in lab.units():
-        lab.kill_hooks(unit, ["kill after Prepare", "kill after Adopt"])
+        lab.kill_hooks(
+            unit, ["kill after Prepare", "kill after Adopt", "kill after ConfirmPromotion"]
+        )
     if lab.run("promote", lost=True, confirm=True, force=True) is None:
         lab.complain("the forced promotion was refused")
     lab.settle(3, 420)

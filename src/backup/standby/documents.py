@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import time
 from typing import TYPE_CHECKING, Any
@@ -93,7 +94,13 @@ class Documents:
 
 
 def find_order(remote: rclone.Remote, record: RoleRecord, keys: Keys) -> str:
-    """Return the label of an order that a primary must obey, or "". Raise `RemoteError`."""
-    found = (Documents(remote, name, keys).read_promotion() for name in reversed(record.folders))
-    labels = (promotion.label(order) for order in found if order)
-    return next((label for label in labels if label not in record.dismissed), "")
+    """Return the label of an order that a primary must obey, or "".
+
+    Only the current folder raises `RemoteError`: the primary may have lost access to the others.
+    """
+    for name in reversed(record.folders):
+        with contextlib.suppress(*([] if name == record.folders[-1] else [RemoteError])):
+            order = Documents(remote, name, keys).read_promotion()
+            if order and promotion.label(order) not in record.dismissed:
+                return promotion.label(order)
+    return ""

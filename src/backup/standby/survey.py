@@ -44,8 +44,11 @@ class Survey:
     segments: tuple[Segment, ...] = ()
     order: Order | None = None
 
-    def describe_rival(self, own: Promotion | None) -> str:
+    def describe_rival(self, own: Promotion | None, application: str, model: str) -> str:
         """Return a message if another standby has replaced the primary, or ""."""
+        order = self.order
+        if order and (order.application, order.model, order.author) == (application, model, ""):
+            return ""  # This standby's own attempt, under an earlier charm revision.
         dismissed = self.notice.dismissed if self.notice else ()
         return promotion.describe_rival(self.order, own, dismissed)
 

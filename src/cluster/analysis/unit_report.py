@@ -86,8 +86,8 @@ def describe_unit(
     )
     replaced = committed.detail.previous_token if committed else ""
     here = known.releases if disk.token is not None or disk.prepared else _NO_RELEASES
-    # The fence on another application's disk says nothing about this application.
-    ours = committed is not None and disk.token in (committed.token, replaced)
+    # A fence counts only on data that the application could still serve.
+    ours = committed and disk.token in (committed.token, committed.blocks_clients and replaced)
     of_disk = {
         "replaced_by": (ours and disk.fenced.order) or me.replaced_by,
         "token": disk.token,

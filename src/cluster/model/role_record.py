@@ -6,7 +6,6 @@ The other roles follow from the generation record. The values in this module are
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable
 
 _MAX_KEPT = 20  # entries in each list of a `RoleRecord`
 
@@ -53,7 +52,7 @@ class RoleRecord:
     Attributes:
         primary: on a standby, the folder that it follows. No option can change it.
         promotion: on a standby, the last `promote` action, unless it was a rehearsal.
-        folders: on a primary, each of its folders that a standby may follow.
+        folders: on a primary, each of its folders that a standby may follow, the current last.
         replaced_by: on a primary, the label of the order that stopped it, or "".
         dismissed: on a primary, the labels of the orders that `reinstate` has overruled.
     """
@@ -72,18 +71,18 @@ class RoleRecord:
         """Return the record of a standby whose role ends when its first cluster is confirmed."""
         return dataclasses.replace(self, promotion=promotion)
 
-    def export(self, *folders: str) -> RoleRecord:
-        """Return the record of a primary that must also look for an order in these folders."""
-        return dataclasses.replace(self, folders=_extend(self.folders, folders))
+    def export(self, folder: str) -> RoleRecord:
+        """Return the record of a primary that must also look for an order in this folder."""
+        return dataclasses.replace(self, folders=_extend(self.folders, (folder,)))
 
     def replace(self, label: str) -> RoleRecord:
         """Return the record of a primary that has found an order."""
         return dataclasses.replace(self, replaced_by=label)
 
-    def reinstate(self, labels: Iterable[str]) -> RoleRecord:
+    def reinstate(self, labels: tuple[str, ...]) -> RoleRecord:
         """Return the record of a replaced primary that serves again in spite of these orders."""
         return dataclasses.replace(self, replaced_by="", dismissed=_extend(self.dismissed, labels))
 
 
-def _extend(old: tuple[str, ...], new: Iterable[str]) -> tuple[str, ...]:
-    return tuple(dict.fromkeys((*old, *new)))[-_MAX_KEPT:]
+def _extend(old: tuple[str, ...], new: tuple[str, ...]) -> tuple[str, ...]:
+    return (*(each for each in old if each not in new), *new)[-_MAX_KEPT:]

@@ -15,7 +15,7 @@ import dataclasses
 import datetime
 from typing import TYPE_CHECKING
 
-from cluster.analysis import revision_bump
+from cluster.analysis import queries, revision_bump
 from cluster.model import steps
 from cluster.model.role_record import Order, Promotion
 from cluster.model.view import Fenced, Service
@@ -66,11 +66,17 @@ def describe_late_rival(found: Order | None, own: Promotion) -> str:
 
 
 def confirm(view: View) -> Steps | None:
-    """Leader: once the standby's cluster is healthy, stop the primary and let clients in."""
+    """Leader: once the standby's cluster is healthy, stop the primary and let clients in.
+
+    A stalled promotion expires, because the primary may have come back and taken new writes.
+    """
     planned = restore.confirm(view) if view.proposal is None else None
     match planned, view.role_record.promotion:
         case (steps.Commit(generation),), Promotion() as promotion:
-            return (steps.ConfirmPromotion(generation, promotion),)
+            limit = restore.prepare_timeout(generation, view.policy)
+            limit += 2 * queries.confirm_timeout(generation, view.policy)
+            expired = view.now - promotion.order.at > limit
+            return None if expired else (steps.ConfirmPromotion(generation, promotion),)
         case _:
             return planned
 

@@ -1,7 +1,7 @@
 """The modes in which each action, hook phase and keeper task runs. `cluster.plan` has the rules.
 
 A row has one cell for each `Stage`, in order, and one for the pause. A missing row or cell is an
-error at start-up, so each new case must be decided. The cells are:
+error, so each new case must be decided. The cells are:
 
     y  it runs
     -  it does not run
@@ -124,7 +124,7 @@ TASKS = _parse("""
     hook-trigger                   y   y   y   y   y   y   y   y
     task-report                    y   y   y   y   y   y   y   y
     standby-archive                -   -   -   -   y   y   -   y
-    standby-backups                -   -   -   -   y   -   -   y
+    standby-backups                -   -   -   -   y   y   -   y
     standby-fencing                -   y   -   -   -   -   y   y
     standby-fencing-copy           -   y   -   -   -   -   y   y
     standby-update                 -   y   -   -   -   -   y   y

@@ -54,6 +54,7 @@ class State(enum.Enum):
     STANDBY = "standby"
     STANDBY_WAITING = "standby-waiting"
     STANDBY_BLOCKED = "standby-blocked"
+    PROMOTION_BLOCKED = "promotion-blocked"
     REPLACED = "replaced"  # the application's standby was promoted
     TAKEOVER = takeover.BUSY
     TAKEOVER_BLOCKED = takeover.BLOCKED
@@ -98,7 +99,8 @@ def _run_checks(view: View) -> Status:
     if view.mode.role is Role.REPLACED:
         return State.REPLACED, (
             f"Stopped etcd: the {view.mode.orders[0].rpartition(' at ')[0]} was promoted. Move "
-            "all clients to it, then remove this application"
+            f"all clients to it. The data is kept. To undo: "
+            f"{wording.action_command(view, 'reinstate')}"
         )
     for check in (
         _check_lifecycle,
@@ -283,8 +285,8 @@ def _check_restore(view: View) -> Status | None:
     if generation is not None and not generation.blocks_clients and view.disk.blocks_clients:
         return State.RESTORING, "Opening the restored cluster to clients"
     if view.mode.stage is Stage.PROMOTION and queries.is_confirm_overdue(view):
-        return State.STANDBY_BLOCKED, _sentences(
-            "Standby: the promotion has not finished, so clients are still blocked",
+        return State.PROMOTION_BLOCKED, _sentences(
+            "Not promoted yet: clients are still blocked",
             _reconnect_advice(view) if view.etcd.members is None else "",
             f"To try again, run {wording.action_command(view, 'promote')}",
         )

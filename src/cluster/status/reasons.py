@@ -282,7 +282,7 @@ REASONS: Mapping[str, Reason] = {
         ("Stopped etcd: the standby … was promoted. …",),
         "This application's standby was promoted, and has ordered it to stop through the remote.",
         "It keeps etcd stopped.",
-        "Point all clients to the promoted application. To move back, deploy a new standby here. "
+        "Point all clients to the promoted application, and then remove this one. "
         "If the promotion was a mistake, run `juju run APP/leader reinstate`.",
     ),
     "standby": Reason(
@@ -305,6 +305,14 @@ REASONS: Mapping[str, Reason] = {
         "It keeps what it has, and keeps trying.",
         "Fix the cause that the message names. If the primary is lost, run "
         "`juju run APP/leader promote` to see what a promotion would restore.",
+    ),
+    "promotion-blocked": Reason(
+        "blocked",
+        ("Not promoted yet: …",),
+        "The standby's cluster does not start, its order to the primary cannot be written, or "
+        "another standby was promoted first. The leader's status says which.",
+        "It keeps trying for about 70 minutes after `promote`, and may still stop the primary.",
+        "Fix the cause, or run `promote` again. To keep the primary, remove this application.",
     ),
     "stuck": Reason(
         "blocked",

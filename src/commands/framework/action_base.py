@@ -9,9 +9,11 @@ from typing import TYPE_CHECKING, Any, Protocol, cast
 import errors
 from cluster.model.mode import Mode
 from commands.framework import parameters
+from hook.context.settings import SettingsError
 from hook.context.unit import Node
 from hook.lifecycle.admin_command import AdminConfig
 from hook.run import Charm
+from keeper import mode_file
 from machine import untrusted
 from values.action_params import format_params
 
@@ -95,7 +97,10 @@ class ActionHost:
     @property
     def mode(self) -> Mode:
         """See `Host`."""
-        return self.node.mode
+        try:
+            return self.node.mode
+        except SettingsError:  # `health` on a standby needs no valid options.
+            return mode_file.read().mode
 
     @property
     def application(self) -> str:

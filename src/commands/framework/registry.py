@@ -73,6 +73,8 @@ def check_mode(name: str, host: Host, params: Mapping[str, Any]) -> None:
 
 def action(name: str) -> Callable[[_Action], _Action]:
     """Register an action. Its function takes an `ActionHost`, and may return plain results."""
+    if name not in table.ACTIONS:
+        raise KeyError(f"declare the modes of {name} in cluster.modes.table")
 
     def register(function: _Action) -> _Action:
         ACTIONS[name] = function

@@ -14,7 +14,7 @@ from backup.catalog import manifest
 from backup.standby.status import Status as StandbyStatus
 from cluster.analysis import zones
 from cluster.model import generation
-from cluster.model.mode import Role
+from cluster.model.mode import Stage
 from cluster.model.view import Member
 from cluster.status import repairs
 from commands.framework import registry
@@ -38,10 +38,10 @@ def health(host: Host) -> CommandResult:
     operations = ", ".join(each.value for each in mode.operations) or "none"
     extra = {"role": mode.role.value, "operations": operations}
     extra |= {"paused": "true"} if mode.paused else {}
-    if mode.role is Role.STANDBY:
+    if mode.stage is Stage.STANDBY:
         return _standby_health(now, extra)
-    if mode.role is Role.REPLACED and not host.config.endpoints:
-        text = "No unit is running an etcd member. See juju status"
+    if mode.stage is Stage.PROMOTION or (mode.orders and not host.config.endpoints):
+        text = "No member serves clients. See juju status"
         keys = {"healthy": "false", "reason": keeper_files.read_reason(), **extra}
         return CommandResult(text, keys, {**keys, "summary": text}, ok=False)
     status = keeper_files.Status.read()

@@ -24,4 +24,4 @@ def _reinstate(host: ActionHost, confirm: bool) -> dict[str, str]:
     peers.set_role_record(peers.role_record().reinstate(labels))
     peers.set_proposal(None)  # A restore that the promotion interrupted must not resume unasked.
     fast_path.reconcile_soon(host.node)
-    return results | {"message": "The members start on their old data. Follow it in juju status"}
+    return results | {"message": "The members start on their old data, unless the charm is paused"}

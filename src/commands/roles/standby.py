@@ -19,7 +19,7 @@ from backup.standby.follower import Follower
 from backup.standby.status import Status
 from cluster.access.model import ROLE_PREFIX
 from cluster.model import rotation_record
-from cluster.model.role_record import Order, Promotion
+from cluster.model.role_record import Order
 from cluster.modes import promotion
 from commands.framework import registry
 from commands.framework.action_base import ActionHost, RefusedError
@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     from backup.standby.survey import Survey
     from cluster.model.generation import Generation
     from hook.context.unit import Node
+    from relations.peer.relation import Peers
 
 ALIVE_PERIOD = 180.0
 """Seconds, plus one archive interval, within which a running primary writes something."""
@@ -114,7 +115,7 @@ def _promote(host: ActionHost, confirm: bool, force: bool, rehearsal: bool) -> d
     export = exports.read(host.charm.model, node)
     follower = Follower(backups.remote(), export.primary, backups.workdir)
     with node.peers.tracking_leadership():
-        preview = _preview(follower, record.promotion, rehearsal=rehearsal)
+        preview = _preview(follower, node.peers, rehearsal=rehearsal)
         export = merging.apply(export, follower.update)
         preview.warnings.extend([*export.warnings, *_list_stranded(node, export)])
         if not confirm:
@@ -160,7 +161,7 @@ def _list_stranded(node: Node, export: exports.Export) -> list[str]:
     ]
 
 
-def _preview(follower: Follower, earlier: Promotion | None, *, rehearsal: bool) -> _Preview:
+def _preview(follower: Follower, peers: Peers, *, rehearsal: bool) -> _Preview:
     """Bring this unit's mirror up to date if the remote responds, and judge the result."""
     status, survey, obstacles = Status.read(), None, list[str]()
     try:
@@ -187,7 +188,8 @@ def _preview(follower: Follower, earlier: Promotion | None, *, rehearsal: bool) 
         obstacles.append(f"the primary may be running: it wrote to the remote {ago} ago")
     obstacles += filter(None, [shortfall])
     if survey is not None and not rehearsal:
-        obstacles += filter(None, [survey.describe_rival(earlier)])
+        rival = survey.describe_rival(peers.role_record().promotion, *peers.identity[:2])
+        obstacles += filter(None, [rival])
     warnings += [_OUTDATED] * outdated
     return _Preview(point, highest, obstacles, warnings, survey and survey.order)
 

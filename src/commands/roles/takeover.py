@@ -137,7 +137,8 @@ def _finish(host: ActionHost, confirm: bool, force: bool, drop_old_ca: bool) -> 
             "run": f"juju run {node.application}/leader finish-take-over confirm=true",
         }
     _commit_phase(node, view, Phase.REMOVING)
-    return results | {"message": "The old members are being removed. Follow it in juju status"}
+    when = "will be removed after the pause" if view.mode.paused else "are being removed"
+    return results | {"message": f"The old members {when}. Follow it in juju status"}
 
 
 def _drop_old_ca(node: Node, *, confirm: bool) -> dict[str, Any]:

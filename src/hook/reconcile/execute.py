@@ -358,6 +358,7 @@ class Executor:
                 step.member_id, [step.peer_url], vacated=step.peer_url not in others
             )
         self._node.state.update_me(registered_peer_url=step.peer_url)
+        self._configure()  # The restart that follows closes any previous peer port.
 
     @do.register
     def _(self, step: steps.MoveLeader) -> None:

@@ -9,6 +9,7 @@ import time
 from typing import TYPE_CHECKING, Protocol
 
 import errors
+from cluster.analysis import wording
 from cluster.model import generation, versions
 from cluster.model.view import Disk, Etcd, Fault, Member, Service, View
 from cluster.rules import alarms, bootstrap
@@ -107,7 +108,10 @@ class Observer:
         if label:  # No keeper runs on a unit that has never had data.
             node.state.update_me(replaced_by=label)
             return self.build_view(leader=leader)
-        newest, blocker = (None, unread) if unread else self._backups.find_recovery_source()
+        newest, blocker = self._backups.find_recovery_source()
+        if newest and unread:
+            command = wording.action_command(view, "restore backup-id=latest")
+            newest, blocker = None, f"{unread}. If there is none, run {command}"
         return dataclasses.replace(
             view, now=time.time(), newest_backup=newest, bootstrap_blocker=blocker
         )

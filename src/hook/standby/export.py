@@ -179,7 +179,7 @@ def read(model: ops.Model, node: Node) -> Export:
     Raises:
         ExportError: the secret cannot be read, or holds no export of this standby's primary.
     """
-    uri, followed = str(node.options.get(OPTION) or ""), followed_folder(node)
+    uri, followed = str(node.options.get(OPTION) or ""), followed_folder(node.peers)
     if not uri:
         raise ExportError(
             f"{OPTION} was reset, but a standby keeps its role and its data. Set the option "
@@ -204,10 +204,10 @@ def read(model: ops.Model, node: Node) -> Export:
     return found
 
 
-def followed_folder(node: Node) -> str:
+def followed_folder(peers: Peers) -> str:
     """Return the folder that this standby follows, or "". Earlier revisions kept it in a file."""
     text = files.read_or_empty(keeper_files.STANDBY)
-    return node.peers.role_record().primary or (text and follower.PRIMARY.read_json(text).folder)
+    return peers.role_record().primary or (text and follower.PRIMARY.read_json(text).folder)
 
 
 def promoted_cas(peers: Peers, export: Export) -> ClusterCAs:

@@ -45,6 +45,6 @@ def give(backups: Backups, own: Promotion, application: str) -> None:
         problem = f"the primary cannot be ordered to stop: {error}" if own.required else ""
     if problem:
         raise errors.EtcdError(
-            f"Standby: clients stay blocked, because {problem}. To override that, run "
-            f"`juju run {application}/leader promote`"
+            f"Not promoted yet: {problem}. Retrying. After five minutes, you can override this: "
+            f"see `juju run {application}/leader promote`"
         )

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 
     from hook.backups.manager import Backups
     from hook.context.unit import Node
+    from relations.peer.relation import Peers
 
 READY, WAITING, BLOCKED = "standby", "standby-waiting", "standby-blocked"
 """The reason keys of a standby's status."""
@@ -35,30 +36,36 @@ def configure(model: ops.Model, node: Node, backups: Backups) -> Problem | None:
         return None
     if node.ready and not node.root.path.is_dir():
         node.root.ensure()  # The keeper's sandbox can write there only if it exists at its start.
-    _record_role(node, export.followed_folder(node))
+    _record_role(node.peers, export.followed_folder(node.peers))
     try:
         primary = export.read(model, node).primary
     except export.ExportError as error:  # The keeper continues with the previous export.
         return Problem(f"Standby: {error}", reason=BLOCKED)
-    _record_role(node, primary.folder)
-    if export.followed_folder(node):  # No mirror may exist before the role is stored.
+    _record_role(node.peers, primary.folder)
+    if export.followed_folder(node.peers):  # No mirror may exist before the role is stored.
         files.ensure_dir(keeper_files.STANDBY.parent)
         files.write(keeper_files.STANDBY, follower.PRIMARY.to_json(primary), 0o600)
+    elif disks := [unit.name for unit in node.peers.units() if unit.token]:
+        text = f"{disks[0]} has the data of a cluster. Remove that unit, or reset {export.OPTION}"
+        return Problem(f"Standby: {text}", reason=BLOCKED)
     return Problem(f"Standby: {backups.refusal}", reason=BLOCKED) if backups.refusal else None
 
 
-def _record_role(node: Node, folder: str) -> None:
+def _record_role(peers: Peers, folder: str) -> None:
     """On the leader, store the role, unless attached disks give the application its own data."""
-    peers = node.peers
     if folder and peers.is_leader() and not any(unit.token for unit in peers.units()):
         peers.set_role_record(peers.role_record().follow(folder))
 
 
 def _remove_files(node: Node, backups: Backups) -> None:
-    """End the keeper's work as a standby. Keep the mirror until the promotion is confirmed."""
-    keeper_files.STANDBY.unlink(missing_ok=True)
+    """Remove a former standby's files once this unit serves the promoted cluster.
+
+    The hook that confirms the promotion is too early, because Juju may never store its records.
+    """
     record = node.peers.generation()
-    if record is not None and record.confirmed and record.is_restored:
+    serves = record and node.state.me.token == record.token and not node.root.blocks_clients()
+    if serves and node.peers.restored():
+        keeper_files.STANDBY.unlink(missing_ok=True)
         keeper_files.STANDBY_STATUS.unlink(missing_ok=True)
         files.remove(Mirror(backups.workdir).path)
 

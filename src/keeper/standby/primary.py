@@ -74,8 +74,8 @@ class PrimaryLink:
                 self._order = documents.find_order(remote, record, config.signing_keys())
                 if config.is_leader and not self._order:
                     self._write_notices(remote, config, record)
-        if self._order and self._order not in record.dismissed:
-            self._fence(config, record)
+        if self._order:  # `reinstate` may have run while the remote was being read.
+            self._fence(config, mode_file.read(self._config).record.dismissed)
 
     def _write_notices(
         self, remote: Remote, config: keeper_files.Config, record: RoleRecord
@@ -86,15 +86,17 @@ class PrimaryLink:
             notice = Notice(*state, config.export_sequence, moved_to, record.dismissed)
             written, at = self._written.get(place, (None, 0.0))
             if written != notice or time.monotonic() > at:
-                Documents(remote, folder, config.signing_keys()).write_notice(notice)
+                target = Documents(remote, folder, config.signing_keys())
+                if not moved_to or target.read_notice():  # Another primary may use an old folder.
+                    target.write_notice(notice)
                 self._written[place] = notice, time.monotonic() + _REWRITE_INTERVAL
 
-    def _fence(self, config: keeper_files.Config, record: RoleRecord) -> None:
+    def _fence(self, config: keeper_files.Config, dismissed: tuple[str, ...]) -> None:
         root = DataRoot(config.data_root, owner=None)
         stamp, fence = root.stamp(), root.read_fence()
         # The other remote may hold another order, so replace a fence only once for each order.
-        fenced = fence and fence.order not in ("", *record.dismissed)
-        if stamp is None or (fenced and self._obeyed == self._order):
+        fenced = fence and fence.order not in ("", *dismissed)
+        if stamp is None or self._order in dismissed or (fenced and self._obeyed == self._order):
             return
         log.warning("Stopping etcd, because of the promotion of the %s", self._order)
         try:

@@ -94,7 +94,11 @@ class StandbyTasks:
             shortfall = f"the folder {primary.folder} has no backup signed by the primary"
         if primary.lacks_update(notice):
             shortfall = shortfall or credentials.MISSING_UPDATE
-        rival = survey.describe_rival(mode_file.read(self._config).record.promotion)
+        config, record = (
+            keeper_files.Config.read(self._config),
+            mode_file.read(self._config).record,
+        )
+        rival = survey.describe_rival(record.promotion, config.application, config.model)
         # Segments can arrive out of order, so one poll is not enough to report a gap.
         before, self._shortfall = self._shortfall, shortfall
         wrote = earlier is not None and survey.last_written > earlier.last_written

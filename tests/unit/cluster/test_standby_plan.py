@@ -5,8 +5,11 @@ from __future__ import annotations
 import dataclasses
 
 from cluster import plan
-from cluster.model.role_record import RoleRecord
+from cluster.model import steps
+from cluster.model.generation import Generation, Source
+from cluster.model.role_record import Order, Promotion, RoleRecord
 from cluster.model.view import Disk, Fenced, View
+from cluster.modes import promotion
 from unit.cluster.test_plan import STOPPED, do, silent, unit, view
 
 
@@ -32,3 +35,16 @@ def test_replaced_primary_stays_stopped_and_recovers_nothing():
     policy = dataclasses.replace(fenced.policy, recover_quorum_loss=True, recover_total_loss=True)
     found = plan.plan(dataclasses.replace(fenced, policy=policy))
     assert (found.steps, found.state, found.status) == ((), plan.State.REPLACED, "blocked")
+
+
+def test_stalled_promotion_expires():
+    started = view(
+        generation=Generation(1, "one", Source.BACKUP, ()), initial_members_started=True
+    )
+
+    def after(seconds):
+        record = RoleRecord("folder", Promotion(Order("b", "m", started.now - seconds), True))
+        return promotion.confirm(dataclasses.replace(started, role_record=record))
+
+    assert isinstance(after(600)[0], steps.ConfirmPromotion)
+    assert after(7200) is None

@@ -140,6 +140,7 @@ SITUATIONS: dict[messages.State, tuple[Situation, ...]] = {
     S.STANDBY: (Situation((), None, record=None, facts=None),),
     S.STANDBY_WAITING: (Situation((), None, record=None, facts=None),),
     S.STANDBY_BLOCKED: (Situation((), None, record=None, facts=None),),
+    S.PROMOTION_BLOCKED: (UNREACHABLE,),
     S.STUCK: (Situation(MEMBERS[1:]),),
     S.CONFLICT: (Situation((), None, record=None),),
     S.DATA_LOST: (Situation((), None, facts=None),),

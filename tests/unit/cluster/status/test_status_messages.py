@@ -87,8 +87,11 @@ TYPICAL: dict[State, tuple[View, list[str]]] = {
         ["juju exec --unit etcd/0 -- systemctl kill -s KILL etcd"],
     ),
     State.FENCED: (view(disk=Disk("one", fenced=Fenced(2, "https://198.18.0.9:2380"))), []),
-    State.REPLACED: (changed(view(), 1, replaced_by="standby far in model b at 2026"), []),
-    State.STANDBY_BLOCKED: (
+    State.REPLACED: (
+        changed(view(), 1, replaced_by="standby far in model b at 2026"),
+        [f"{RUN} reinstate"],
+    ),
+    State.PROMOTION_BLOCKED: (
         view(
             generation=Generation(1, "one", Source.BACKUP, ()),
             role_record=RoleRecord("folder"),
@@ -112,7 +115,7 @@ TYPICAL: dict[State, tuple[View, list[str]]] = {
 }
 
 
-PLANNED = [state for state in State if state is not State.STANDBY_WAITING]  # The hook sets that.
+PLANNED = [state for state in State if "standby-" not in state.value]  # The hook sets those.
 
 
 @pytest.mark.parametrize("state", PLANNED, ids=lambda state: state.value)

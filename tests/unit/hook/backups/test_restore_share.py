@@ -115,7 +115,7 @@ def test_rejected_second_restore_keeps_serving_file_of_first_restore(served, mon
     monkeypatch.setattr(restore, "_keep_authentication", lambda _, found: found)
     monkeypatch.setattr(backups_restore, "build_proposal", refuse)
     charm = types.SimpleNamespace(
-        build_node=lambda: types.SimpleNamespace(is_standby=False),
+        build_node=types.SimpleNamespace,
         peers=types.SimpleNamespace(
             is_leader=lambda: True, tracking_leadership=contextlib.nullcontext
         ),

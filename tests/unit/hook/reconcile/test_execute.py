@@ -113,8 +113,10 @@ def test_update_member_is_told_whether_another_unit_still_uses_the_url(moved: bo
     here = fake_unit.create(
         pathlib.Path("/nowhere"), fake_unit.Peers(others=(other,)), online=etcd
     )
-    fake_unit.executor(here).do(steps.UpdateMember(7, URL))
-    assert etcd.vacated == [moved]
+    executor, configured = fake_unit.executor(here), []
+    executor._configure = lambda: configured.append(here.state.me.registered_peer_url)
+    executor.do(steps.UpdateMember(7, URL))
+    assert (etcd.vacated, configured) == ([moved], [URL])
 
 
 def test_catch_up_stops_if_etcd_failed(monkeypatch: pytest.MonkeyPatch):
