@@ -30,6 +30,7 @@ def built(folder: pathlib.Path, **files: str) -> pathlib.Path:
     return folder / "src"
 
 
+@pytest.mark.slow
 def test_sources_pass_layer_and_unused_code_checks():
     layers, unused = script("layers"), script("unused")
     assert layers.violations(layers.read_imports(ROOT / "src")) == []

@@ -193,6 +193,7 @@ def test_interrupted_put_leaves_no_object(proxy, s3_server, bucket, tmp_path):
     assert far.list() == ()
 
 
+@pytest.mark.slow
 def test_check_reports_a_closed_connection(proxy, s3_server, bucket):
     proxy.fault = "refuse"
     with pytest.raises(RemoteError) as caught:

@@ -176,6 +176,7 @@ def test_unmounted_disk_blocks_bootstrap(ready, tmp_path):
         assert detail is None and "Mount it" in held
 
 
+@pytest.mark.slow
 def test_wrong_crypt_password_blocks_bootstrap(
     tmp_path,
 ):
@@ -196,6 +197,7 @@ def test_wrong_crypt_password_blocks_bootstrap(
     assert detail is None and "cannot decrypt" in held
 
 
+@pytest.mark.slow
 def test_secondary_remote_is_used_only_if_primary_is_empty(ready, tmp_path):
     made = publish(ready, tmp_path, verified=True)
     (tmp_path / "empty").mkdir()

@@ -112,6 +112,7 @@ def test_standby_rebuilds_every_archived_write_without_writing(site, standby):
 
 
 @pytest.mark.parametrize("spoil", [pathlib.Path.unlink, damage], ids=["missing", "damaged"])
+@pytest.mark.slow
 def test_gap_is_reported_until_a_backup_covers_it(site, standby, spoil):
     first, second, third = archive_writes(site, 3)
     (segment,) = stored(site, f"{second:016}-{second:016}-*.seg")

@@ -292,6 +292,7 @@ def test_each_unreachable_member_has_an_alert(tmp_path):
         ((3640, 10), True),
     ],
 )
+@pytest.mark.slow
 def test_overdue_certificate_renewal_fires_alert(tmp_path, certificate, fires):
     expected = {"EtcdCertificateEnds"} if fires else set[str]()
     scenario = Scenario(1, certificate=certificate)
@@ -412,6 +413,7 @@ class Archives:
     ],
     ids=str,
 )
+@pytest.mark.slow
 def test_unverified_archive_fires_alert(tmp_path, monkeypatch, archives, expected):
     monkeypatch.setattr(sys.modules[__name__], "MINUTES", 11 * 60)
     assert firing(tmp_path, archives, expected, 11 * 60 - 1) == ""

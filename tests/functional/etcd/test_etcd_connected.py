@@ -69,6 +69,7 @@ def look(members, unit: Unit) -> bool:
     return publish._is_cut_off(unit, etcd)  # type: ignore[arg-type]
 
 
+@pytest.mark.slow
 def test_member_cut_off_by_proxy_keeps_the_restart_lock(members, monkeypatch):
     node, unit = members.nodes[2], Unit(members.nodes[2], members.tls)
     assert not look(members, unit)
@@ -110,6 +111,7 @@ def test_stopped_peer_is_not_reported_as_a_connection_problem(
     assert not look(members, Unit(members.nodes[2], members.tls))
 
 
+@pytest.mark.slow
 def test_member_at_new_address_reconnects_once_peer_url_is_updated(
     members,
 ):

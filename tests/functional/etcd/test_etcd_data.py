@@ -508,6 +508,7 @@ def ended(node: etcd_cluster.Node) -> Failure:
 
 
 @pytest.mark.parametrize("keys", [0, 1, 30, 300])
+@pytest.mark.slow
 def test_own_revision_bump_matches_etcdutl(cluster, keys):
     cluster.bootstrap(1)
     client = cluster.client()

@@ -116,6 +116,7 @@ def test_rules_and_dashboard_use_exported_metrics(cluster, three):
     assert named - there <= LATER
 
 
+@pytest.mark.slow
 def test_minimum_tls_version_is_enforced(cluster, three):
     older = ssl.create_default_context(cafile=str(cluster.tls.ca))
     older.maximum_version = ssl.TLSVersion.TLSv1_2
@@ -148,6 +149,7 @@ def test_metrics_count_the_members(three):
     assert "etcd_charm_quorum_margin 1" in lines
 
 
+@pytest.mark.slow
 def test_dead_member_is_reported_by_others(cluster, three):
     cluster.nodes[2].stop()
     lines = scrape(three)[1].splitlines()
@@ -165,6 +167,7 @@ def test_metrics_are_served_while_etcd_is_down(cluster, three):
     assert "etcd_server_has_leader" not in text
 
 
+@pytest.mark.slow
 def test_metrics_are_served_without_quorum(cluster, three):
     for node in cluster.nodes[1:]:
         node.stop()
@@ -195,6 +198,7 @@ def test_unknown_path_is_not_found(exporter):
     assert scrape(exporter, "/v3/kv/range")[0] == 404
 
 
+@pytest.mark.slow
 def test_port_change_is_applied(cluster, exporter):
     before = port_of(exporter)
     (port,) = etcd_cluster.free_ports(1)
@@ -206,6 +210,7 @@ def test_port_change_is_applied(cluster, exporter):
         socket.create_connection(("127.0.0.1", before), timeout=5)
 
 
+@pytest.mark.slow
 def test_exporter_retries_a_port_that_is_in_use(cluster, exporter, caplog):
     (port,) = etcd_cluster.free_ports(1)
     text = exporter._config.read_text().replace(str(port_of(exporter)), str(port))

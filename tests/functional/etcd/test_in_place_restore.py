@@ -128,6 +128,7 @@ def compacting(request, cluster):
 
 
 @pytest.mark.parametrize("bump", [5, 1000])
+@pytest.mark.slow
 def test_restore_during_compaction_bumps_revision(cluster, compacting, bump):
     path, revision = compacting
     (node,), members = new_nodes(cluster, 1)
@@ -153,6 +154,7 @@ def test_backup_taken_during_compaction_passes_verification(cluster, compacting)
         assert (found.revision, found.keys) == (revision, 19)
 
 
+@pytest.mark.slow
 def test_members_restored_in_place_and_by_etcdutl_form_one_cluster(cluster):
     path = take_snapshot(cluster, fill)
     revision = snapshot.revision(path)

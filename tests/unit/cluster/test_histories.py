@@ -56,12 +56,12 @@ def test_generated_scripts_converge(verbs: tuple[str, ...], length: int, example
     play()
 
 
-@pytest.mark.parametrize("first", blocks(400, 1000))
+@pytest.mark.parametrize("first", blocks(200, 1000))
 def test_random_histories_keep_invariants(first: int) -> None:
     assert not violations(first)
 
 
-@pytest.mark.parametrize("first", blocks(200, 2000))
+@pytest.mark.parametrize("first", blocks(100, 2000))
 def test_upgrade_histories_keep_invariants(first: int) -> None:
     assert not violations(first, check.UPGRADES)
 
@@ -71,7 +71,7 @@ def test_total_loss_histories_keep_invariants(first: int) -> None:
     assert not violations(first, check.TOTAL_LOSS)
 
 
-@pytest.mark.parametrize("first", blocks(100, 1000))
+@pytest.mark.parametrize("first", blocks(0, 1000))
 def test_route_histories_keep_invariants(first: int) -> None:
     assert not violations(first, check.ROUTES)
 

@@ -13,6 +13,7 @@ from cluster.model import generation, rotation_record, steps
 from cluster.model.generation import Generation, InitialMember
 from cluster.model.view import Policy
 from model import simulator
+from support.marks import quick_first
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -308,7 +309,9 @@ def addition(world: simulator.World) -> None:
 CHANGES = (options, release, authority, restore, removal, addition)
 
 
-@pytest.mark.parametrize(("first", "second"), list(itertools.permutations(CHANGES, 2)))
+@pytest.mark.parametrize(
+    ("first", "second"), quick_first(list(itertools.permutations(CHANGES, 2)), 5)
+)
 def test_overlapping_changes_both_finish(
     first: Callable[[simulator.World], None], second: Callable[[simulator.World], None]
 ) -> None:

@@ -52,6 +52,7 @@ def world(tmp_path, monkeypatch) -> World:
     return World(tmp_path, monkeypatch)
 
 
+@pytest.mark.slow
 def test_healthy_cluster_triggers_no_hook(world):
     world.run(86400)
     assert world.triggered == []
@@ -107,6 +108,7 @@ def test_leader_rechecks_within_a_minute(tmp_path, monkeypatch):
     assert all(30 < gap < 50 for gap in gaps)
 
 
+@pytest.mark.slow
 def test_leader_stops_rechecking_after_one_hour(tmp_path, monkeypatch):
     world = World(tmp_path, monkeypatch, leads=True)
     world.silent = ("etcd-1",)

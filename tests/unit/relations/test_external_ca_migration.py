@@ -282,6 +282,7 @@ def test_new_intermediate_is_used_at_once(units):
 
 
 @pytest.mark.parametrize("what", ["renews", "is related", "has a future root"])
+@pytest.mark.slow
 def test_future_certificate_is_used_once_valid(units, what: str):
     provider = Provider("vault")
     if what == "renews":

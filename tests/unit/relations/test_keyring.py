@@ -645,6 +645,7 @@ STEPS = st.lists(
     suppress_health_check=[HealthCheck.function_scoped_fixture],
 )
 @given(history=STEPS, last=st.sampled_from([None, "answer"]))
+@pytest.mark.slow
 def test_any_history_converges(juju, tmp_path_factory, history, last):
     unit = Unit(juju, tmp_path_factory.mktemp("unit"))
     for kind, address in history:

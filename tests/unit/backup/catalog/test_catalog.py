@@ -126,6 +126,7 @@ json_values = st.recursive(
 
 
 @hypothesis.given(st.sampled_from(sorted(json.loads(manifest().to_json()))), json_values)
+@pytest.mark.slow
 def test_manifest_with_arbitrary_field_raises_only_value_error(name, value):
     text = json.dumps({**json.loads(manifest().to_json()), name: value})
     try:

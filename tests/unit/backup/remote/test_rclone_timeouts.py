@@ -106,6 +106,7 @@ def test_get_retries_while_it_makes_progress(tmp_path, monkeypatch, progresses):
             remote.get("a.db", tmp_path / "got", size)
 
 
+@pytest.mark.slow
 def test_partial_download_is_not_a_damaged_segment(slow, tmp_path):
     """If it were reported as damaged, the archive's newest segment would be deleted."""
     segment = archive.Segment(7, 1, 5, 1.0, 2.0, "0" * 32, size=100)

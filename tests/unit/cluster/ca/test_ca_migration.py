@@ -15,6 +15,7 @@ import pytest
 from cluster.ca import migration
 from cluster.ca.migration import Context, TrackedCA
 from cluster.model import overlap
+from support.marks import quick_first
 
 OURS = "ours"
 DAY = 86400.0
@@ -233,7 +234,7 @@ def play(seeds: range) -> None:
         assert set(world.tracked) == {world.root} - {None}, seed
 
 
-@pytest.mark.parametrize("block", range(12))
+@pytest.mark.parametrize("block", quick_first(range(12)))
 def test_clients_can_verify_members_in_every_history(block: int):
     play(range(block * 200, block * 200 + 200))
 

@@ -13,6 +13,7 @@ from cluster.plan import Plan
 from cluster.status import messages, reasons
 from hook import unit_status
 from model import check
+from support.marks import quick_first
 
 pytestmark = pytest.mark.usefixtures("untraced")
 SEPARATOR = "; "
@@ -43,7 +44,7 @@ def test_every_state_has_a_reason_key():
     assert all(reasons.REASONS[key].operator for key in blocked), "a blocked unit needs a remedy"
 
 
-@pytest.mark.parametrize("seed", range(0, 600, 100))
+@pytest.mark.parametrize("seed", quick_first(range(0, 600, 100)))
 def test_table_lists_every_message(seed: int):
     unknown: set[tuple[str, str]] = set()
 

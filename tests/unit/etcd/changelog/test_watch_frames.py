@@ -103,6 +103,7 @@ def refused(revision: int) -> bytes:
     cuts=st.lists(st.tuples(st.integers(0, 16000), st.sampled_from(["", "", "pad", "ping"]))),
     most=st.sampled_from([7, 1000, 1 << 14]),
 )
+@pytest.mark.slow
 def test_responses_are_read_correctly_for_any_frame_boundaries(sizes, cuts, most):
     sent = [created(2), *(bytes([number]) * size for number, size in enumerate(sizes))]
 
