@@ -39,9 +39,7 @@ class Observe:
 class Planned:
     """Notification of a new plan. The driver updates its timers.
 
-    Attributes:
-        plan: the plan. Timers that it does not list are dropped.
-        now: the wall-clock start time for new timers, in seconds.
+    Timers that the plan does not list are dropped. New timers start at `now`, in Unix seconds.
     """
 
     plan: Plan
@@ -71,9 +69,7 @@ class Execute:
 class ScheduleHook:
     """Request to schedule another hook.
 
-    Attributes:
-        seconds: the delay. It grows while hooks are slow and nothing changes.
-        exactly: do not extend the delay.
+    Unless `exactly` is set, the delay grows while hooks are slow and nothing changes.
     """
 
     seconds: float

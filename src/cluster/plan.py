@@ -75,7 +75,6 @@ class Plan:
         steps: executed in order. The caller then observes and plans again, unless a step has
             `ends_hook` set or is a `ScheduleReconcile`.
         state: the status reason.
-        message: the message for `juju status`.
         timers: keys of the timers that should be running. The caller keeps these in `View.timers`,
             starts those that are new, and drops all others.
         withheld: what this unit would do if the charm were not paused.

@@ -30,19 +30,13 @@ def instruct_keeper(node: Node) -> None:
     Raises:
         OSError: the file cannot be written.
     """
-    mode_file.write(node.mode, node.peers.role_record())
+    mode, peers = node.mode, node.peers
+    mode_file.write(mode, peers.role_record())
     if not keeper_files.CONFIG.exists():
         return
-    peers = node.peers
-    hold = holds.current_hold(
-        committed=peers.generation(),
-        proposal=peers.proposal(),
-        lock=peers.restart_lock(),
-        upgrade=peers.upgrade(),
-        rotations=peers.rotations(),
-        units=[node.state.me, *(unit for unit in peers.units() if unit.name != node.unit)],
-    )
-    instructions = store.Instructions(node.settings.maintenance, hold, node.settings.paused)
+    units = [node.state.me, *(unit for unit in peers.units() if unit.name != node.unit)]
+    hold = holds.current_hold(mode, peers.generation(), peers.restart_lock(), units)
+    instructions = store.Instructions(node.settings.maintenance, hold, mode.paused)
     store.write_instructions(instructions, keeper_files.MAINTENANCE_INSTRUCTIONS)
 
 

@@ -43,8 +43,6 @@ class AuthStore:
 
     Attributes:
         enabled: whether authentication is on.
-        users: the names of all users.
-        roles: the names of all roles.
         user_roles: the roles of `root`, and of each user for which a charm role exists.
         permissions: the permissions of each charm role, by the name of its user.
     """
@@ -77,10 +75,8 @@ class OperatorClient:
     """A valid certificate from `generate-client-certificates` or `package-client-credentials`.
 
     Attributes:
-        user: the etcd user.
         issued_at: Unix seconds.
         prefix: the prefix that it is limited to, or "" for all keys.
-        read_only: whether the certificate's user may only read.
         gateway: whether the certificate is for etcd's JSON gateway. Such a certificate has no
             common name, and its user logs in with a password.
     """
@@ -146,7 +142,6 @@ class Request:
     """One request on the `etcd-client` endpoint.
 
     Attributes:
-        relation: the relation's ID.
         id: the request's ID within the relation. It is "" in version 0 of the interface.
         prefix: the keys that the application asks for.
         certificate: None if the application has not sent one yet, or if it is unusable.
@@ -183,8 +178,6 @@ class Grant:
     """An accepted request. This is a stored record.
 
     Attributes:
-        relation: the relation's ID.
-        request: the request's ID.
         prefix: the keys that all of its credentials may read and write.
         current: the credential that the charm's published response names, or None before the first
             response.
@@ -317,7 +310,6 @@ class AccessView:
     """Everything that the access policy decides from.
 
     Attributes:
-        application: this application's name.
         now: Unix seconds.
         option: the option `authentication`, or None if it is unset.
         record: the record as of the previous hook.
@@ -333,7 +325,6 @@ class AccessView:
         loaded_version: the oldest version of the trusted client certificates (`Trust.version`)
             that any running member has loaded.
         overlap: how long a replaced certificate keeps working.
-        shared_prefixes: the option `shared-prefixes`.
     """
 
     application: str

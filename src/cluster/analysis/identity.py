@@ -53,10 +53,7 @@ def known_identity(record: Generation, others: Iterable[Unit], own: DataIds | No
     Outside a takeover, this unit's member is not part of the result. Its data may be from storage
     that was detached long ago, and etcd does not remember a removal for ever.
 
-    Args:
-        record: the committed generation.
-        others: the other units.
-        own: the IDs in this unit's data, or None unless it has readable data of that generation.
+    `own` has the IDs in this unit's data. It is None without readable data of that generation.
     """
     running = tuple(u.member_id for u in others if u.member_id and u.token == record.token)
     if record.takeover is None:
@@ -70,11 +67,8 @@ def describe_mismatch(
 ) -> str:
     """Return why a cluster is not the known cluster, or "" if nothing shows that.
 
-    Args:
-        known: the identity of the known cluster.
-        cluster_id: the ID of the cluster that responded.
-        index: its raft index, read after `known` and after a linearizable read.
-        unknown_members: those of `known.members` that it neither lists nor has removed.
+    `index` is the responding cluster's raft index, read after `known` and a linearizable read.
+    `unknown_members` are the `known.members` that it neither lists nor has removed.
     """
     if known.cluster_id not in (0, cluster_id):
         return f"its cluster ID is {cluster_id:x}, not {known.cluster_id:x}"

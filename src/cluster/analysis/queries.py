@@ -305,13 +305,9 @@ def voters_to_publish(
     the other units need it. It is safe for a list to lack a voter that joined later, because that
     voter publishes its own list.
 
-    Args:
-        published: the list that the unit published last.
-        seen: the newest list that it has observed.
-        unit: the unit's name.
-        needed: quorum is lost or a restore is proposed, so the other units will read the list. An
-            outdated list is safe but delays a restore: it can suggest that a single old member
-            still has quorum (see `quorum_loss.old_cluster_may_serve`).
+    The list is `needed` by other units when quorum is lost or a restore is proposed. An outdated
+    list is safe but delays a restore: it can suggest that a single old member still has quorum
+    (see `quorum_loss.old_cluster_may_serve`).
     """
     if not seen.voters or (seen.voters, seen.token) == (published.voters, published.token):
         return published

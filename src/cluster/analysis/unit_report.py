@@ -29,7 +29,6 @@ class LocalFacts:
         options: fingerprint of the options that its etcd was last started with.
         cut_off: its etcd cannot dial a member that other members can reach.
         waited: seconds since a quorum last responded, or 0 if a quorum responds now.
-        releases: the etcd releases on its machine.
         trusted_cas: short fingerprints of the CAs in its trust files on disk. Only the old and new
             CAs of a rotation in progress are listed.
         presented_cas: short fingerprints of the CAs that signed its certificates. Only the old and
@@ -70,14 +69,8 @@ def describe_unit(
     cleared only when a quorum responds and the failed generation is neither proposed nor
     committed.
 
-    Args:
-        me: the published record, with the changes that steps have made since.
-        etcd: the cluster as seen from this unit.
-        disk: this unit's data root.
-        known: what else this unit knows about itself.
-        committed: the committed generation.
-        proposal: the proposed generation.
-        quorum_wait: seconds without quorum before that is reported (`Policy.quorum_wait`).
+    `me` is the published record, with the changes that steps have made since. `quorum_wait` is the
+    number of seconds without quorum before that is reported.
     """
     answered = etcd.members is not None and committed is not None
     needed = not answered or proposal is not None

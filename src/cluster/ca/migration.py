@@ -43,8 +43,6 @@ class TrackedCA:
     """The leader's stored record of one external CA. Times are Unix seconds by the leader's clock.
 
     Attributes:
-        pem: the CA certificate.
-        first_seen: when the leader first saw it.
         published_at: the time since which every unit has published the CA, or 0 if some unit has
             not published it yet.
         trusted: clients trust it, so members may present certificates that it signed.
@@ -63,7 +61,6 @@ class Unit:
     """A unit that publishes a CA bundle to clients, or soon will.
 
     Attributes:
-        name: the unit name, such as `etcd/0`.
         published: SHA-256 of each CA in the bundle that it publishes.
         presented: SHA-256 of each external CA in the chain of its server certificate.
     """
@@ -184,12 +181,8 @@ def may_present(
 ) -> bool:
     """Return whether a unit may present a certificate whose chain ends at `root`.
 
-    Args:
-        root: SHA-256 of the root CA.
-        presented: the CAs in the chain of the unit's current certificate, or None if it has none.
-        known: the leader's records.
-        units: see `Context.units`.
-        bootstrapped: whether the cluster has been bootstrapped. Only then can it have clients.
+    `root` is a SHA-256. `presented` has the CAs in the chain of the unit's current certificate, or
+    is None if it has none. Only a `bootstrapped` cluster can have clients.
     """
     if not bootstrapped or (root in known and known[root].trusted):
         return True

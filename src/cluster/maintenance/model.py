@@ -53,8 +53,6 @@ class Database:
     """One member and its database.
 
     Attributes:
-        id: the member ID.
-        name: the member name.
         ready: it is a voter that serves reads, has caught up, and has no sign of wrong data.
         size: the size of the file. This is what counts towards the quota.
         in_use: the part of the file that a defragmentation would keep.
@@ -125,19 +123,15 @@ class Situation:
     """Everything that `policy.decide` may use.
 
     Attributes:
-        own: this unit's member.
-        others: the other members.
         leader: the raft leader's member ID.
         units: the number of Juju units.
         now: the Unix time.
         free_disk: the free space on this unit's data disk.
         full: a NOSPACE alarm is active.
         settled: the members have finished freeing the pages of the last compaction.
-        options: the operator's choices.
         hold: the cluster operation that maintenance must wait for.
         history: how far the key history may be compacted. It is known only while a NOSPACE alarm
             is active.
-        past: what the keeper remembers.
     """
 
     own: Database

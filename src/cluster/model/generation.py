@@ -39,12 +39,7 @@ class Source(enum.Enum):
 
 @dataclasses.dataclass(frozen=True)
 class InitialMember:
-    """An initial member of a generation. All other units join later, as learners.
-
-    Attributes:
-        unit: the unit name, such as `etcd/0`.
-        peer_url: its peer URL, such as `https://198.18.0.10:2380`.
-    """
+    """An initial member of a generation. All other units join later, as learners."""
 
     unit: str
     peer_url: str
@@ -123,7 +118,6 @@ class RemoteBackup(Snapshot):
 
     Attributes:
         folder: the cluster's folder on the remote.
-        id: the backup's ID.
         cluster: hexadecimal ID of the cluster that it was taken from.
         authentic: `yes` if this application signed it, `no` if not, "" if that was not recorded.
         owner_wrote_at: the Unix time at which the folder's owner had last written to it when the
@@ -172,9 +166,7 @@ class Survivor(SourceDetail):
 class Rollback(SourceDetail):
     """The data that a failed restore or recovery had replaced, and that a rollback starts again.
 
-    Attributes:
-        number: the number of the generation that this data belongs to.
-        reason: why the restore or recovery was rolled back.
+    `number` identifies the generation that this data belongs to.
     """
 
     number: int = 0
@@ -189,7 +181,6 @@ class Generation:
         number: 1 for the first, and one more for each later record.
         token: the random `--initial-cluster-token`, which identifies the data. A rollback has a
             new number but an old token.
-        source: where the data comes from.
         initial_members: the units that start it together.
         detail: how to get the data, and what to roll back to.
         keep: the directory to move the replaced data to, "" to leave it in `kept/`.

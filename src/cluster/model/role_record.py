@@ -16,7 +16,6 @@ class Order:
 
     Attributes:
         application: the standby.
-        model: its model's name.
         at: the Unix time of the `promote` action.
         revision: the revision at which it starts, or 0 if an earlier charm revision wrote this.
         author: a random token that stays the same when one standby tries its promotion again.
@@ -34,7 +33,6 @@ class Promotion:
     """What a standby must do between starting its cluster and letting clients in.
 
     Attributes:
-        order: the order to write.
         required: clients must wait until it is written. This is False if the operator was told
             that the standby cannot write to the remote.
         overrides: the order that was on the remote during the `promote` action, if any.

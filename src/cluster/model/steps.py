@@ -306,9 +306,7 @@ class Finish(Step):
 class ScheduleReconcile(Step):
     """Run the charm again without waiting for `update-status`.
 
-    Attributes:
-        seconds: the delay. It grows while hooks are slow and nothing changes.
-        within: the longest acceptable delay, in seconds.
+    The delay grows while hooks are slow and nothing changes, up to `within` seconds.
     """
 
     needs_etcd: ClassVar[bool] = False

@@ -30,8 +30,6 @@ class Takeover:
     """A takeover in progress.
 
     Attributes:
-        phase: how far it has come.
-        cluster_id: the ID of the cluster.
         version: the old members' minor version, such as `3.5`. No unit joins with another,
             because a later one can crash them.
         endpoints: the client URLs of the old members that the leader last saw in the member list.

@@ -35,7 +35,6 @@ class Upgrade:
         number: 1 for the first upgrade, then increasing.
         previous: the lowest release that units ran when it started.
         to: the target release.
-        phase: its current phase.
         reason: why it failed.
         paused: no further unit switches until the operator resumes it.
         generation: number of the generation that it applies to. A restore ends the upgrade.

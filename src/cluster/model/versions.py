@@ -124,10 +124,7 @@ def upgrade_path(installed: Version, wanted: MinorVersion) -> list[Version | Min
 
     For each minor version on the way, the result has the lowest patch release that is suitable.
 
-    Args:
-        installed: the running version.
-        wanted: the target. If it is the running minor version, the result is its lowest safe
-            patch.
+    If `wanted` is the installed minor version, the result is its lowest safe patch.
     """
     found: list[Version | MinorVersion] = []
     own = MINORS.get(installed[:2])
@@ -153,10 +150,8 @@ def upgrade_instructions(installed: Version, wanted: MinorVersion) -> str:
 def restore_instructions(installed: Version, wanted: MinorVersion, *, empty: bool) -> str:
     """Return the upgrade instructions to follow before restoring a backup from a newer version.
 
-    Args:
-        installed: the running version.
-        wanted: the backup's minor version.
-        empty: no unit has data, so an attached release runs at once and needs no upgrade path.
+    `wanted` is the backup's minor version. `empty` means that no unit has data, so an attached
+    release runs at once and needs no upgrade path.
     """
     *between, last = map(_describe_version, upgrade_path(installed, wanted))
     if empty:

@@ -27,11 +27,7 @@ if TYPE_CHECKING:
 class DiskFacts:
     """The raft position and revision of a data directory. A greater instance has newer data.
 
-    Attributes:
-        term: last raft term in the log.
-        index: last raft index in the log.
-        revision: revision of the key-value store.
-        size: database size in bytes. Comparisons ignore it.
+    `term` and `index` are the last in the log. Comparisons ignore `size`, the database's bytes.
     """
 
     term: int
@@ -56,9 +52,7 @@ class KnownVoters:
 class Failure(NamedTuple):
     """A failure that a unit reports to its peers.
 
-    Attributes:
-        of: what failed: a generation token, an options fingerprint or an upgrade number.
-        reason: a message for the operator.
+    `of` names what failed: a generation token, an options fingerprint or an upgrade number.
     """
 
     of: str
@@ -109,7 +103,6 @@ class ReleaseOffer:
         release: the release name; see `Releases`.
         url: the download URL. It requires a certificate from the peer CA.
         size: size of the tarball in bytes.
-        sha256: digest of the tarball.
     """
 
     release: str
@@ -134,7 +127,6 @@ class Unit:
     """One unit of the application, as Juju and the unit's databag describe it.
 
     Attributes:
-        name: the unit name, such as `etcd/0`.
         alive: Juju lists the unit and is not removing it.
         peer_url: None until the unit is installed and has its certificates.
         client_url: published together with `peer_url`.
@@ -266,11 +258,8 @@ class Member:
     """One member, from etcd's member list and a status request to its endpoint.
 
     Attributes:
-        id: the member ID.
         name: "" until the member has started for the first time.
-        peer_urls: the URLs at which other members reach it.
         client_urls: empty until the member has started for the first time.
-        learner: it does not vote.
         healthy: it knows a leader and, if it is a voter, served a linearizable read in time.
         raft_index: its last raft index, 0 if it did not respond.
         corrupt: it has a CORRUPT alarm.
@@ -367,14 +356,12 @@ class Etcd:
     """The cluster as this unit's client sees it.
 
     Attributes:
-        service: the state of the local service.
         members: the linearizable member list, None if no quorum of the committed generation
             responds. Responses from any other cluster are ignored.
         cluster_id: None if no quorum responds.
         leader: member ID of the raft leader, None if there is none.
         local_id: member ID of the local etcd, None if it does not respond.
         stale: the local etcd must restart to pick up a change of configuration or trusted CAs.
-        alarms: the armed alarms.
         clock_skewed: the other members' certificates are not valid by this machine's clock.
         failure: why the local etcd exited although its data is usable, "" if it did not.
         installed: the etcd version installed on this unit, "" if unknown.
@@ -510,8 +497,6 @@ class View:
         timers: the wall-clock start time of each running timer; see `Plan.timers`. The caller
             stores them between hooks.
         recover: the unit whose data an operator has chosen with `recover`, or None.
-        policy: the operator's choices and the timeouts.
-        restart_lock: which unit may restart etcd now.
         newest_backup: the newest verified backup, with `first_revision` set to the highest
             revision that any backup records. None if there is none or the remote was not checked.
         bootstrap_blocker: why an empty cluster must not be bootstrapped, judging by the backups on
@@ -521,8 +506,6 @@ class View:
         published_no_quorum: `Unit.no_quorum` is set in the databag that other units can read. A
             change made in this hook is visible to them only after the hook ends.
         upgrade: the leader's record of the last upgrade, None before the first.
-        releases: the etcd releases on this machine.
-        rotations: the CA rotations in progress.
         expiring_cas: which of the cluster's CAs (`peer`, `client`) are due for renewal. Only the
             Juju leader checks this.
         overlap: how long clients have to start trusting a new CA.

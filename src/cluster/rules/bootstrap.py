@@ -27,7 +27,7 @@ REFETCH_DELAY = 300.0
 
 def bootstrap(view: View) -> Steps | None:
     """Create the first cluster when all planned units are ready or the wait has timed out."""
-    if view.generation is not None or view.proposal is not None or data_without_record(view):
+    if view.proposal is not None or data_without_record(view):
         return None
     initial_members = queries.ready_initial_members(view)
     if not initial_members or _awaits_planned_units(view):

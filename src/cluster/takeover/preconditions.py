@@ -29,10 +29,8 @@ class OldCluster:
     """The old cluster, as one unit sees it.
 
     Attributes:
-        cluster_id: its ID.
         members: its members with their health, without those of this application's units.
         leader: the raft leader's member ID.
-        alarms: the armed alarms.
         quota: the largest quota of any member in bytes, 0 if unknown.
         client_errors: why this unit cannot use a member's client port, by member ID.
         peer_errors: why this unit cannot use a member's peer port, by member ID.
@@ -70,7 +68,6 @@ class Joiner:
     """The unit that wants to join.
 
     Attributes:
-        application: its application's name.
         releases: the etcd releases on its machine, and that which other units already run.
         quota: the option `quota-backend-bytes`.
         free_bytes: the free space on its data disk.

@@ -81,7 +81,7 @@ def advance(view: View) -> Steps | None:
     then finishes without a request, because there is no cluster to go back to.
     """
     record, phase, members = view.generation, queries.takeover_phase(view), view.etcd.members
-    if record is None or phase in (None, Phase.CANCELLED):
+    if record is None or phase is None:
         return None
     if phase is Phase.SWITCHING:
         idle = view.proposal is None and not awaited_units(view)

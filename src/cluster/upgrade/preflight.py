@@ -29,7 +29,6 @@ class Check:
     """The result of one pre-upgrade check.
 
     Attributes:
-        name: the condition.
         problem: why the condition is not met, "" if it is.
         repair: what the upgrade itself will do to meet the condition, "" if nothing is needed.
     """
@@ -175,10 +174,8 @@ def _health_problem(view: View) -> str:
 def conflicting_change(view: View, *, newcomers: bool = True) -> str:
     """Return a description of another change to the cluster that is in progress, or "".
 
-    Args:
-        view: the current view.
-        newcomers: count units that have not joined yet. Pass False during a downgrade, because
-            those units wait for the downgrade to finish.
+    `newcomers` counts units that have not joined yet. Pass False during a downgrade, because those
+    units wait for the downgrade to finish.
     """
     if view.mode.paused:
         return f"the charm is paused. Run {wording.resume_command(view.application)}"

@@ -14,7 +14,9 @@ import yaml
 from backup import keeper_files
 from cluster.maintenance import holds, messages
 from cluster.maintenance.model import Contents, Hold, Options, Prefix, Report, State
-from cluster.model.rotation_record import Rotation
+from cluster.model.generation import Generation, Source
+from cluster.model.mode import Stage, derive
+from cluster.model.role_record import RoleRecord
 from cluster.model.upgrade_record import Phase, Upgrade
 from cluster.model.view import Alarm, Disk, Etcd, Member, RestartLock, Unit
 from cluster.status import reasons
@@ -32,7 +34,7 @@ STOPPED = [
     Report(State.FULL, True, contents=Contents(KEYS.prefixes, history=True)),
     *(report for state in State if messages.needs_operator(report := Report(state, True))),
 ]
-CONFIRMED = types.SimpleNamespace(confirmed=True, token="t")
+CONFIRMED = Generation(1, "t", Source.NEW, (), confirmed=True)
 MEMBER = Unit("etcd/0", token="t", released_lock=1)
 
 
@@ -120,22 +122,22 @@ def test_skipped_defrag_leaves_the_unit_active(amend):
     [
         ({}, Hold.NONE),
         ({"proposal": CONFIRMED}, Hold.RESTORE),
-        ({"committed": types.SimpleNamespace(confirmed=False)}, Hold.RESTORE),
+        ({"generation": dataclasses.replace(CONFIRMED, confirmed=False)}, Hold.RESTORE),
         ({"lock": RestartLock("etcd/0", 2)}, Hold.RESTART),
         ({"lock": RestartLock("etcd/9", 2)}, Hold.NONE),
         ({"upgrade": Upgrade(1, "a", "b", Phase.ROLLING, paused=True)}, Hold.UPGRADE),
         ({"upgrade": Upgrade(1, "a", "b", Phase.FINISHED)}, Hold.NONE),
-        ({"rotations": [Rotation("peer", "a", "b")]}, Hold.ROTATION),
+        ({"rotating": True}, Hold.ROTATION),
         ({"units": [MEMBER, Unit("etcd/1")]}, Hold.MEMBERSHIP),
         ({"units": [dataclasses.replace(MEMBER, alive=False)]}, Hold.MEMBERSHIP),
     ],
 )
 def test_cluster_operations_pause_maintenance(changes, hold):
-    idle = {
-        "committed": CONFIRMED, "proposal": None, "lock": RestartLock("etcd/0", 1),
-        "upgrade": None, "rotations": [], "units": [MEMBER],
-    }  # fmt: skip
-    assert holds.current_hold(**idle | changes) is hold
+    records = {"generation": CONFIRMED, "proposal": None, "upgrade": None, "rotating": False}
+    records |= changes
+    lock, units = records.pop("lock", RestartLock("etcd/0", 1)), records.pop("units", [MEMBER])
+    mode = derive(RoleRecord(), **records, reported=(), wanted=Stage.NO_CLUSTER, paused=False)
+    assert holds.current_hold(mode, records["generation"], lock, units) is hold
 
 
 def test_stored_files_stay_readable(tmp_path):
