@@ -122,8 +122,7 @@ class Certificates:
     """The result of `update_certificates`.
 
     Attributes:
-        keyring: this unit's certificates.
-        status: whether etcd can use them.
+        status: whether etcd can use the certificates.
         unchanged: they were checked recently, and this event cannot have changed them or any of
             the addresses in them.
         pins_version: the version of the list of trusted client certificates that is on disk.

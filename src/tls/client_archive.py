@@ -185,14 +185,9 @@ def write(
 ) -> pathlib.Path:
     """Write the tarball so that only `owner` can read it, and return its path.
 
-    Args:
-        pair: the client's certificate and key.
-        ca: the CAs that verify the servers, as PEM.
-        endpoints: the client URLs for the file `env`.
-        path: the file to create or replace.
-        owner: the user who will own the file, or None for the current user.
-        classic: use the classic charm's layout: one folder, with a `README.txt`.
-        login: the user and password to include, if any.
+    An existing file is replaced. An `owner` of None means the current user. `ca` is the PEM that
+    verifies the servers, and `endpoints` go into the file `env`. `classic` selects the classic
+    charm's layout: one folder, with a `README.txt`.
 
     Raises:
         BundleError: the directory or the owner does not exist, or the file cannot be written.

@@ -30,7 +30,6 @@ class Access(NamedTuple):
 
     Attributes:
         prefix: the key prefix that the user is limited to, or "" for all keys.
-        read_only: whether the user may only read.
         gateway: whether the certificate is for etcd's JSON gateway. Such a certificate has no
             common name, and the user logs in with a password.
     """

@@ -32,7 +32,6 @@ class Leaf:
         serial: the serial number in hexadecimal.
         pem: the certificate without its chain, re-encoded.
         subject: its subject, as DER.
-        issuer: its issuer's name.
     """
 
     common_name: str

@@ -81,10 +81,8 @@ def pre_upgrade_check(view: View, local: Sequence[preflight.Check] = ()) -> Comm
 def plan_release_change(view: View, verb: str, local: Sequence[preflight.Check] = ()) -> Upgrade:
     """Return the record that starts an upgrade or a downgrade along the route.
 
-    Args:
-        view: the Juju leader's view of the cluster.
-        verb: the direction that the operator asked for, `upgrade` or `downgrade`.
-        local: see `pre_upgrade_check`.
+    `verb` is the operator's choice, `upgrade` or `downgrade`. For `local`, see
+    `pre_upgrade_check`.
 
     Raises:
         membership.OperatorError: a check failed, or the staged release needs the other direction.

@@ -64,10 +64,7 @@ def _members_from_databags(node: Node) -> tuple[dict[str, str], list[str]]:
 def describe_other_members(unit: str, reached: Sequence[str], unreachable: Sequence[str]) -> str:
     """Return what the other members may do after a recovery, and how to prevent it.
 
-    Args:
-        unit: the unit that tried to contact them.
-        reached: the members that responded, each with its address.
-        unreachable: the members that did not.
+    `unit` has tried to contact them. Each member in `reached` comes with its address.
     """
     sentences: list[str] = []
     if unreachable:
@@ -134,10 +131,8 @@ def damage_warning(node: Node, unit: str, facts: DiskFacts) -> str:
 def describe_loss(unit: str, disks: Mapping[str, DiskFacts], unreported: Sequence[str]) -> str:
     """Return what a recovery keeps and what it loses.
 
-    Args:
-        unit: the unit whose data is used.
-        disks: the reported state of each unit's data.
-        unreported: units that have the cluster's data, but are leaving or did not report on it.
+    The recovery uses the data of `unit`. The `unreported` units have the cluster's data, but are
+    leaving or did not report on it.
     """
     revision = disks[unit].revision
     behind = max(facts.revision for facts in disks.values()) - revision

@@ -94,7 +94,6 @@ class _Preview:
         point: the state that it would restore.
         highest_revision: the highest revision of the primary that is known.
         obstacles: the reasons to refuse unless the operator forces the promotion.
-        warnings: what else the operator should know.
         order: the order on the remote, if any.
     """
 

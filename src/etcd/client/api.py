@@ -37,7 +37,6 @@ class Client:
     A failed request raises `errors.EtcdError`. Do not share a client between threads.
 
     Attributes:
-        transport: the connections, and failover between them.
         endpoints: the normalized client URLs.
         timeout: the default seconds for a request.
     """
@@ -261,9 +260,8 @@ class Client:
     def read_revisions(self, endpoints: Mapping[int, str], timeout: float) -> dict[int, int]:
         """Do a linearizable read on several members at once, and return their revisions.
 
-        Args:
-            endpoints: client URLs by member ID.
-            timeout: seconds. A member that serves no read by then is left out of the result.
+        Both mappings are by member ID. A member is left out if it serves no read within `timeout`
+        seconds.
         """
         with concurrent.futures.ThreadPoolExecutor(_MAX_THREADS) as pool:
             reads = {

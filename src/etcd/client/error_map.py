@@ -72,11 +72,8 @@ _CONNECTION_FAILURES = (
 def translate(endpoint: str, code: str, details: str, timeout: float) -> errors.EtcdError:
     """Return the exception for a gRPC status.
 
-    Args:
-        endpoint: the URL that the request was sent to.
-        code: the name of the status code, such as `UNAVAILABLE`.
-        details: the status message, from etcd or from gRPC.
-        timeout: the request's timeout in seconds.
+    `code` is a name such as `UNAVAILABLE`, and `details` is the message from etcd or from gRPC.
+    `timeout` is the request's, in seconds.
     """
     from_etcd = "etcdserver:" in details or details.startswith("rpc error")
     reason = details.replace("etcdserver: ", "").strip() or "no reason given"

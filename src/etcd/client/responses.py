@@ -19,15 +19,10 @@ class EndpointStatus:
     """The status that a member reports about itself.
 
     Attributes:
-        endpoint: the URL that was queried.
-        member_id: the member that responded.
-        cluster_id: its cluster.
         version: its etcd version, such as `3.5.16`.
         db_size: bytes of its database file.
         db_in_use: bytes of the file that are in use, or 0 if not reported.
         leader: the member ID of its raft leader, or 0 if it has none.
-        learner: whether it is a learner.
-        raft_term: its raft term.
         raft_index: its last committed raft index.
         raft_applied: its last applied raft index.
         errors: the problems that it reports, mostly alarms.

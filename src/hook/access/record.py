@@ -47,9 +47,7 @@ def report_loaded_version(node: Node, version: int) -> None:
 
     `version` is not reported while etcd must still restart to load it.
 
-    Args:
-        node: this unit.
-        version: the version of the list that is on this unit's disk.
+    `version` is that of the list on this unit's disk.
     """
     if _reported(node, node.unit) != version and node.ready and not service.needs_restart():
         node.peers.set_extra(_LOADED, str(version))

@@ -62,7 +62,6 @@ class Problem:
     """A problem with the backups or the options, for the unit status.
 
     Attributes:
-        message: the text for `juju status`.
         waiting: another application has yet to respond, so the operator has nothing to fix.
         transient: the problem can clear at any time, without a Juju event.
         reason: the key in `cluster.status.reasons`.
@@ -87,7 +86,6 @@ class Backups:
     """The application's backups, as seen from this unit.
 
     Args:
-        node: this unit.
         chosen: the primary remote.
         folder: the application's folder on the remote.
         copy: the secondary remote, if there is one.

@@ -82,11 +82,8 @@ def save_snapshot(
 ) -> SnapshotInfo:
     """Save a verified snapshot. No existing file is replaced.
 
-    Args:
-        connect: opens a connection to the cluster.
-        root: this unit's data, inside which no snapshot may be saved.
-        target: the directory; it is created if necessary.
-        file_name: by default, a name with the time. A number is added if the name is taken.
+    The directory `target` is created if necessary, and must not be inside `root`. The default
+    `file_name` contains the time. A number is added if the name is taken.
 
     Raises:
         errors.EtcdError: the directory cannot be used, or the snapshot failed.

@@ -100,12 +100,8 @@ class Keyring:
     that etcd trusts for clients.
 
     Args:
-        disk: the certificate store.
         cluster: the peer relation.
         relation: the `certificates` relation.
-        unit: this unit's name.
-        application: the application's name.
-        model_uuid: the model's UUID.
         token: returns the generation token of this unit's data, or None if it has no data.
         trust_clients: also trust client certificates from the external CA.
         extra_sans: names and addresses for the server certificate, in addition to Juju's.

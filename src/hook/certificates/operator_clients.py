@@ -31,14 +31,9 @@ def issue_certificate(
 ) -> tuple[pathlib.Path, IssuedCertificate]:
     """Issue a client certificate and pack it; return the tarball's path and the certificate.
 
-    Args:
-        node: this unit.
-        name: the etcd user. It must have passed `client_archive.check_common_name`.
-        days: its lifetime.
-        key_type: `ec` or `rsa`.
-        classic: use the path and the layout of the classic charm's tarball.
-        access: what the user may do. It is recorded with the certificate.
-        password: the user's password, for a client of the JSON gateway.
+    `name` is the etcd user, and must have passed `client_archive.check_common_name`. `key_type` is
+    `ec` or `rsa`. `classic` selects the path and the layout of the classic charm's tarball.
+    `access` is recorded with the certificate. `password` is for a client of the JSON gateway.
 
     Raises:
         client_archive.BundleError: the number of days cannot be used, or this unit has no

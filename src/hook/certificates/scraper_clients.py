@@ -80,10 +80,8 @@ def issue(
 def render_files(topology: dict[str, str], urls: Mapping[str, str], port: int) -> dict[str, str]:
     """Return the text of each file that is not a certificate or a key.
 
-    Args:
-        topology: the labels that identify the application in the alert rules and the dashboard.
-        urls: the client URL of each unit.
-        port: the metrics port.
+    `topology` has the labels that identify the application in the alert rules and the dashboard.
+    `urls` has each unit's client URL, and `port` is the metrics port.
     """
     hosts = {
         unit: urllib.parse.urlsplit(url).netloc.rpartition(":")[0] for unit, url in urls.items()

@@ -30,12 +30,9 @@ def client_urls(
 ) -> tuple[str, ...]:
     """Return the sorted URLs to publish to a client, or () if no member has started yet.
 
-    Args:
-        node: this unit.
-        relation_id: the client's relation. A client in another model may have to use the units'
-            public addresses. It then cannot reach a related load balancer's address either.
-        previous: the URLs that this client was last given. They are kept while there is no quorum,
-            because the current voters are unknown then.
+    A client in another model may have to use the units' public addresses. It then cannot reach a
+    related load balancer's address either. A client keeps its `previous` URLs while there is no
+    quorum, because the current voters are unknown then.
     """
     voters = voter_urls(node)
     if not voters:

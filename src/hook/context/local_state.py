@@ -171,8 +171,7 @@ class LocalState:
     def await_disk(self, root: pathlib.Path) -> None:
         """Wait for the disk of a data root that the operator has put on a separate disk.
 
-        Args:
-            root: the data root. It is the disk's mount point, or a symlink to a directory on it.
+        `root` is the disk's mount point, or a symlink to a directory on it.
 
         Raises:
             errors.EtcdError: as for `await_storage`.

@@ -60,11 +60,7 @@ class Node:
     """This unit, as one hook or action sees it. Everything that can change is in `state`.
 
     Attributes:
-        unit: the unit's name, such as `etcd/0`.
-        peers: the `cluster` relation.
         options: the charm's options as configured, before they are parsed.
-        certificates: the certificates on disk.
-        charm_dir: the directory of the unpacked charm.
         state: what this hook has changed so far.
         external_ca: an external CA signs the server certificate.
         event: the event of this hook, or None in an action.

@@ -223,11 +223,9 @@ def adopt(node: Node, export: Export, users: Iterable[str]) -> None:
 
     The peer CA stays the standby's own, so no old member can ever join the new cluster.
 
-    Args:
-        node: this unit.
-        export: the primary's export, with its newest update applied.
-        users: the etcd users that the primary's charm created. Those that the export does not
-            explain belong to its relations or to newer certificates, and must not be deleted.
+    `export` must have its newest update applied. `users` are the etcd users that the primary's
+    charm created. Those that the export does not explain belong to its relations or to newer
+    certificates, and must not be deleted.
     """
     peers = node.peers
     peers.replace_authorities(promoted_cas(peers, export))
