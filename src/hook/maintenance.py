@@ -18,6 +18,7 @@ from keeper.maintenance import store
 from machine import files
 
 if TYPE_CHECKING:
+    from hook.context.settings import Settings
     from hook.context.unit import Node
 
 
@@ -40,14 +41,14 @@ def instruct_keeper(node: Node) -> None:
     store.write_instructions(instructions, keeper_files.MAINTENANCE_INSTRUCTIONS)
 
 
-def list_withheld(node: Node) -> tuple[str, ...]:
+def list_withheld(settings: Settings) -> tuple[str, ...]:
     """Return what automatic maintenance would do on this unit if the charm were not paused."""
     report = store.read_report(keeper_files.MAINTENANCE_REPORT)
     if report.state is not State.DISABLED:
         return ()
     if report.full:
-        return ("free space in the database",) if node.settings.recover_nospace else ()
-    return ("defragment this member",) if node.settings.auto_defrag else ()
+        return ("free space in the database",) if settings.recover_nospace else ()
+    return ("defragment this member",) if settings.auto_defrag else ()
 
 
 def describe_retained(node: Node) -> str:

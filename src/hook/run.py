@@ -310,7 +310,7 @@ def describe_standby(plan: Plan) -> Plan:
 
 def describe_pause(node: Node, plan: Plan, status: UnitStatus) -> UnitStatus:
     """Return the status with the pause, and with what the pause holds back."""
-    withheld = (*plan.withheld, *maintenance.list_withheld(node))
+    withheld = (*plan.withheld, *maintenance.list_withheld(node.settings))
     message = pause.describe(node.application, withheld, status.message)
     return dataclasses.replace(status, message=message)
 

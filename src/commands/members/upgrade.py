@@ -71,8 +71,7 @@ def pre_upgrade_check(view: View, local: Sequence[preflight.Check] = ()) -> Comm
         ),
     }
     if not any(gate.problem for gate in found):
-        application = view.me.rpartition("/")[0]
-        results["run"] = f"juju run {application}/leader {record.action} confirm=true"
+        results["run"] = f"juju run {view.application}/leader {record.action} confirm=true"
     return CommandResult(
         formatting.format_table(("CHECK", "PASSED"), rows), data, results, "gates"
     )

@@ -118,7 +118,7 @@ def _promote(host: ActionHost, confirm: bool, force: bool, rehearsal: bool) -> d
         export = merging.apply(export, follower.update)
         preview.warnings.extend([*export.warnings, *_list_stranded(node, export)])
         if not confirm:
-            return _preview_results(node, preview, rehearsal=rehearsal)
+            return _preview_results(node.application, preview, rehearsal=rehearsal)
         if preview.obstacles and not force:
             raise RefusedError(
                 f"Not promoted: {'; '.join(preview.obstacles)}. Nothing was changed. To promote "
@@ -247,9 +247,9 @@ def _describe(preview: _Preview) -> dict[str, Any]:
     return results | ({"warning": "\n".join(preview.warnings)} if preview.warnings else {})
 
 
-def _preview_results(node: Node, preview: _Preview, *, rehearsal: bool) -> dict[str, Any]:
+def _preview_results(application: str, preview: _Preview, *, rehearsal: bool) -> dict[str, Any]:
     flags = (
         "rehearsal=true " * rehearsal + "confirm=true" + " force=true" * bool(preview.obstacles)
     )
-    run = f"juju run {node.application}/leader promote {flags} --wait=1h"
+    run = f"juju run {application}/leader promote {flags} --wait=1h"
     return {**_describe(preview), "message": "nothing was changed", "run": run}

@@ -56,7 +56,7 @@ def _generate_client_certificates(
     common_name: str = "",
 ) -> dict[str, Any]:
     node = _issuer(host)
-    _check_name_is_string(node, host.given)
+    _check_name_is_string(node.unit, host.given)
     if metrics:
         if prefix or read_only or json_gateway:
             raise RefusedError(
@@ -94,7 +94,7 @@ def _issue_for_metrics(host: ActionHost, name: str, days: int, key_type: str) ->
         node, client_archive.check_common_name(name), days, key_type
     )
     fast_path.reconcile_soon(node)
-    return {**_describe_certificate(node, issued, path), "access": "metrics"}
+    return {**_describe_certificate(node.unit, issued, path), "access": "metrics"}
 
 
 @registry.action("package-client-credentials")
@@ -160,7 +160,7 @@ def _revoke_client_certificate(host: ActionHost, serial: str, common_name: str) 
 def _rotate_ca(host: ActionHost, domain: str, confirm: bool) -> dict[str, Any]:
     host.require_leader()
     node = host.node
-    if problem := rotate_ca_preview.blocking_reason(node, domain):
+    if problem := rotate_ca_preview.blocking_reason(node.peers, domain):
         raise RefusedError(f"{problem}. Nothing was changed")
     planned = rotate_ca_preview.describe_rotation(node, domain)
     if domain == rotation_record.CLIENT and (remote := host.charm.db.cross_model_relation_ids):
@@ -193,27 +193,27 @@ def _finish_rotation(host: ActionHost) -> dict[str, Any]:
     }
 
 
-def _check_name_is_string(node: Node, params: Mapping[str, Any]) -> None:
+def _check_name_is_string(unit: str, params: Mapping[str, Any]) -> None:
     """Reject a `common-name` that YAML has changed, such as 1e3, which becomes 1000.0."""
     name = params.get("common-name")
     if isinstance(name, bool | int | float):
         others = {k: v for k, v in params.items() if k != "common-name" and v not in ("", False)}
         raise client_archive.BundleError(
             f"Juju read common-name as {json.dumps(name)}, not as a string. No certificate was "
-            f"issued. Run `juju run {node.unit} generate-client-certificates "
+            f"issued. Run `juju run {unit} generate-client-certificates "
             f"'common-name=\"NAME\"' {' '.join(format_params(others))}`"
         )
 
 
 def _describe_certificate(
-    node: Node, issued: IssuedCertificate, path: pathlib.Path
+    unit: str, issued: IssuedCertificate, path: pathlib.Path
 ) -> dict[str, Any]:
     return {
         "common-name": issued.name,
         "serial": issued.serial,
         "expires": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(issued.expires_at)),
         "access": issued.access.describe(),
-        "copy": {"cmd": client_archive.copy_command(node.unit, path)},
+        "copy": {"cmd": client_archive.copy_command(unit, path)},
     }
 
 
@@ -222,7 +222,7 @@ def _credential_results(node: Node, result: operator_users.Issued) -> dict[str, 
     if node.peers.state().get(EXPORT_KEY):
         node.schedule_reconcile_exactly(0)  # so that a standby learns of the certificate at once
     issued = result.certificate
-    results = _describe_certificate(node, issued, result.path)
+    results = _describe_certificate(node.unit, issued, result.path)
     if result.warning:
         results["warning"] = result.warning
     if issued.name == certificate_manager.ADMIN and _may_have_auth_enabled(node):

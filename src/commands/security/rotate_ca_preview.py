@@ -15,20 +15,19 @@ from values import durations
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from relations.peer.relation import Peers
 
-def blocking_reason(node: Node, domain: str) -> str:
-    """Return why a CA cannot be rotated now, or "" if it can be.
 
-    `domain` selects the peer CA or the client CA.
-    """
-    if any(record.domain == domain for record in node.peers.rotations()):
+def blocking_reason(peers: Peers, domain: str) -> str:
+    """Return why the peer or the client CA cannot be rotated now, or "" if it can be."""
+    if any(record.domain == domain for record in peers.rotations()):
         return f"The {domain} CA is being replaced already. See juju status for the current stage"
-    record = node.peers.generation()
-    if record is None or node.peers.authorities() is None:
+    record = peers.generation()
+    if record is None or peers.authorities() is None:
         return "There is no cluster yet. Wait until it is healthy"
-    if not record.confirmed or node.peers.proposal() is not None:
+    if not record.confirmed or peers.proposal() is not None:
         return "A restore or a recovery is in progress. Wait until it has finished"
-    upgrade = node.peers.upgrade()
+    upgrade = peers.upgrade()
     if upgrade is not None and upgrade.phase.in_progress:
         return f"An etcd {upgrade.action} is in progress. Wait until it has finished"
     return ""

@@ -45,9 +45,7 @@ def write_record(peers: Peers, record: AccessRecord) -> None:
 def report_loaded_version(node: Node, version: int) -> None:
     """Publish which version of the trusted client certificate list this unit's etcd has loaded.
 
-    `version` is not reported while etcd must still restart to load it.
-
-    `version` is that of the list on this unit's disk.
+    `version` is the version on disk. It is not reported while etcd must still restart to load it.
     """
     if _reported(node, node.unit) != version and node.ready and not service.needs_restart():
         node.peers.set_extra(_LOADED, str(version))

@@ -98,6 +98,6 @@ def test_client_rotation_reports_when_no_certificate_needs_reissue(tmp_path):
     ],
 )
 def test_rotation_waits_for_other_operations(tmp_path, known, why):
-    found = rotate_ca_preview.blocking_reason(unit(tmp_path, **known), "client")
+    found = rotate_ca_preview.blocking_reason(unit(tmp_path, **known).peers, "client")
     assert why in found
     assert bool(why) is bool(found)

@@ -153,10 +153,9 @@ def test_result_says_that_certificate_has_full_access(run_hook, tmp_path):
 def test_non_string_name_suggests_quoted_command(tmp_path, name, printed):
     schema = ACTIONS["generate-client-certificates"]["params"]["common-name"]
     assert not actions.problems(schema, name)  # Juju passes the value on to the charm.
-    node = types.SimpleNamespace(unit="etcd/3")
     with pytest.raises(client_archive.BundleError) as refused:
         certificate_actions._check_name_is_string(
-            node, {"common-name": name, "validity-days": 7, "key-type": "rsa"}
+            "etcd/3", {"common-name": name, "validity-days": 7, "key-type": "rsa"}
         )
     assert f"as {printed}," in str(refused.value)
     assert (
