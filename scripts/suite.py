@@ -115,7 +115,7 @@ SUITES = {
 
 def select_paths(name: str, arguments: list[str]) -> list[str]:
     """Return the suite's paths, or [] if the pytest arguments already name test files."""
-    named = [word for word in arguments if (ROOT / word.partition("::")[0]).exists()]
+    named = [word for word in arguments if os.path.exists(ROOT / word.partition("::")[0])]
     if any(word.startswith(("tests/", "minijuju/")) for word in named):
         return []
     return SUITES[name].paths
