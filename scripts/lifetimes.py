@@ -18,118 +18,123 @@ ROWS = (
     (
         "The peer CA and the client CA",
         f"{ca.CA_DAYS:,} days",
-        f"**Renewed** {ca.CA_RENEW_DAYS} days early, with the same key and name. The members "
+        f"Renewed {ca.CA_RENEW_DAYS} days early, with the same key and name. The members "
         "restart one at a time. A pause, a takeover or a loss of quorum delays this.",
     ),
     (
         "A client's copy of the client CA",
         "Until that CA's former expiry",
-        "**Announced.** Restart the clients that have not loaded the CA since its renewal. A "
+        "Announced. Restart the clients that have not loaded the CA since its renewal. A "
         "client that is not related needs a new tarball first.",
     ),
     (
         "A unit's certificates",
         f"{ca.LEAF_DAYS} days",
-        f"Each is **renewed** {_DUE}, even during a pause. Nothing restarts.",
+        f"Each is renewed {_DUE}, even during a pause. Nothing restarts.",
     ),
     (
         "A server certificate from an external CA",
         "Set by that CA",
-        f"**Renewed** {_DUE}. For EasyRSA, the request gets an extra name, "
-        "`renewal-TIME.invalid`.",
+        f"Renewed {_DUE}. For EasyRSA, the request gets an extra name, `renewal-TIME.invalid`.",
     ),
     (
-        "An external CA, or the CA and certificates of a cluster that was taken over",
+        "An external CA, or the CA of a cluster that was taken over",
         "Set by their owner",
-        f"**Announced.** {duration(renewal.EXPIRY_MARGIN)} before the expiry, the members fall "
+        f"Announced. {duration(renewal.EXPIRY_MARGIN)} before the expiry, the members fall "
         "back on server certificates from the client CA.",
     ),
     (
         "A certificate on `db`",
         f"{db_clients.DAYS} days",
-        f"**Renewed** {db_clients.RENEW_BELOW} days early. A unit that is down keeps publishing "
+        f"Renewed {db_clients.RENEW_BELOW} days early. A unit that is down keeps publishing "
         "the old one, so start or remove that unit within this time.",
     ),
     (
         "A certificate from `generate-client-certificates`",
         "`validity-days`",
-        "**Announced** until you revoke it, or issue another with the same name "
-        f"{_DUE} or during the announcement.",
+        "Announced until you revoke it, or issue another with the same name "
+        "during the announcement.",
     ),
     (
         "An application's own certificate on `etcd-client`",
         "Set by the application",
-        "**Announced** if the application does not renew it, unless it is from a CA that "
+        "Announced if the application does not renew it, unless it is from a CA that "
         "`trust-client-authority` covers.",
     ),
     (
         "EasyRSA's client certificate",
         "Set by EasyRSA",
-        "**Announced** while `trust-client-authority` is on, until you "
+        "Announced while `trust-client-authority` is on, until you "
         "[request another](../how-to/kubernetes-events.md#renew-the-client-certificate).",
+    ),
+    (
+        "A client certificate from before a takeover, or from a replaced primary's relation",
+        "Set by its issuer",
+        "Not announced, because the charm has no record of it. Replace it when you move the "
+        "client.",
     ),
     (
         "The CRL",
         "Grows with each revocation",
-        f"**Bounded** to the {revocation._MAX_REVOKED:,} certificates that expire last. An entry "
+        f"Bounded to the {revocation._MAX_REVOKED:,} certificates that expire last. An entry "
         f"is dropped {revocation._CLOCK_ALLOWANCE // 86400} days after its certificate expires. "
         "etcd ignores the CRL's own dates.",
     ),
     (
         "Databags",
         "Grow with each certificate",
-        f"**Bounded** to the {issued._MAX_ENTRIES} client certificates that expire last, "
+        f"Bounded to the {issued._MAX_ENTRIES} client certificates that expire last, "
         f"{scrapers.MAX_CERTIFICATES} for metrics, and {revocation._MAX_PER_UNIT} for each unit.",
     ),
     (
         "The key that signs backups",
         f"{signing.ROTATION_AGE / 86400:.0f} days",
-        f"**Renewed.** The first and the last {signing._MAX_KEYS} keys still verify.",
+        f"Renewed. The first and the last {signing._MAX_KEYS} keys still verify.",
     ),
     (
         "Juju secrets",
         "A revision for each renewal",
-        "**Bounded:** unused revisions are removed. Juju before 3.6.11 cannot do so safely, and "
-        "gains a few revisions a year.",
+        "Bounded: unused revisions are removed. Juju before 3.6.11 cannot do so safely, and "
+        "gains a few revisions a year. Secrets of ended relations have a [limit](limits.md).",
     ),
     (
         "A standby's export",
         "Does not expire",
-        "**Renewed** through the remote. After `rotate-ca domain=client`, the standby "
+        "Renewed through the remote. After `rotate-ca domain=client`, the standby "
         "[asks for a new one](../how-to/standby.md#keep-the-export-current).",
     ),
     (
         "Backups",
         "One for each `backup-interval`",
-        "**Bounded** by `backup-retention`, except those that you pin. Unfinished uploads are "
+        "Bounded by `backup-retention`, except those that you pin. Unfinished uploads are "
         f"deleted after {duration(listing.LEFTOVER_AGE)}.",
     ),
     (
         "The archive",
         "Grows with each write",
-        f"**Bounded** by `archive-retention`, and to {recovery_points.MAX_SEGMENTS:,} segments.",
+        f"Bounded by `archive-retention`, and to {recovery_points.MAX_SEGMENTS:,} segments.",
     ),
     (
         "The database",
         "Grows with each write",
-        "**Bounded** by `quota-backend-bytes`. `EtcdDatabaseNearQuota` fires before it is "
+        "Bounded by `quota-backend-bytes`. `EtcdDatabaseNearQuota` fires before it is "
         "[full](../how-to/full-database.md).",
     ),
     (
         "Retained data",
         "A copy for each restore or rejoin",
-        "**Announced** by size: in the status once several copies take more space than is free, "
+        "Announced by size: in the status once several copies take more space than is free, "
         "and by `EtcdDiskNearlyFull`. Only you delete it, as with files that actions save.",
     ),
     (
         "The previous etcd release and its snapshot",
         "One for each upgrade",
-        f"**Bounded:** deleted after {duration(upgrade.RETENTION)}.",
+        f"Bounded: deleted after {duration(upgrade.RETENTION)}.",
     ),
     (
         "Logs",
         "Grow steadily",
-        "**Bounded** by journald and Juju. etcd prunes its write-ahead log. The list of repairs "
+        "Bounded by journald and Juju. etcd prunes its write-ahead log. The list of repairs "
         f"keeps {repair.KEPT_PER_KIND} of each kind.",
     ),
 )

@@ -13,14 +13,14 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 _ALLOWED = {
-    "metrics": ("basic|extensive", "basic or extensive"),
+    "metrics": ("|basic|extensive", "basic or extensive"),
     "backend-bbolt-freelist-type": ("array|map", "array or map"),
     "bcrypt-cost": ("[4-9]|[12][0-9]|3[01]", "from 4 to 31"),
     "max-learners": ("[1-9][0-9]*", "at least 1, because each new unit joins as a learner"),
     "downgrade-check-time": (".*[1-9].*", "above 0, or a downgrade never ends"),
     "auth-token": (
-        "simple|jwt(,(sign-method|pub-key|priv-key|ttl)=[^,=]+)+",
-        "simple, or jwt with the parts sign-method, pub-key, priv-key and ttl",
+        "|simple|jwt(,(sign-method|pub-key|priv-key)=[^,=]+|,ttl=[^,=]+[hms])+",
+        "simple, or jwt with the parts sign-method, pub-key, priv-key and ttl (such as 10m)",
     ),
 }
 """The pattern of a setting's values, and its description."""

@@ -20,7 +20,7 @@ EXAMPLE = 'Give flags such as "--max-wals=10", or YAML such as "max-wals: 10"'
 _COMMENT_LINE = re.compile(r"^[ \t]*(?:[#;]|```).*$", re.MULTILINE)
 _CONTINUATION = re.compile(r"\\[ \t]*$\n?", re.MULTILINE)
 _HEADING = re.compile(r"^[ \t-]*(?:command|args|env|extraArgs):[ \t]*$", re.MULTILINE)
-_NAME_VALUE_ITEM = re.compile(r"^[ \t]*- name: *(\S+)[ \t]*\n[ \t]*value:", re.MULTILINE)
+_NAME_VALUE_ITEM = re.compile(r"^[ \t]*- name: *(\S+)[ \t]*(?:#.*)?\n[ \t]*value:", re.MULTILINE)
 _YAML = re.compile(r"[{]|---\s|[\"']?[\w-]+[\"']?\s*:")
 _SYSTEMD = re.compile(
     r"^[ \t]*(?:\[(?:Unit|Service|Install)\]|Environment *=|ExecStart *=)", re.MULTILINE
@@ -94,7 +94,7 @@ def _split_flags(text: str) -> Entries:
                 word += words.pop(0)
         name, equals, value = word.partition("=")
         if equals:
-            if not value and words and not re.search("^-|[=\n]", words[0]):
+            if not value and words and not re.search("^-|^export$|[=\n]", words[0]):
                 value = words.pop(0)
             found.pairs.append((name, value))
         elif name.startswith("-"):

@@ -6,6 +6,7 @@ import json
 import re
 
 from tls.ca import CA, Usage
+from years.clients import TarballClient
 from years.world import Participant, World
 
 DAYS = 825
@@ -45,6 +46,8 @@ class EasyRsa(Participant):
             answer = json.dumps({name: {"cert": self._client.decode()}})
             self.relation.remote_unit["etcd_0.processed_client_requests"] = answer
         if "remove-relation" in announcement:
+            assert "generate-client-certificates" in announcement
+            self.world.add(TarballClient("moved", 3650))
             self.app.relations.remove(self.relation)
 
     def check(self) -> None:

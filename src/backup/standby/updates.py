@@ -10,6 +10,7 @@ from __future__ import annotations
 import dataclasses
 import hmac
 import secrets
+import time
 import zlib
 from typing import TYPE_CHECKING
 
@@ -105,9 +106,13 @@ def supersedes(new: Update, old: Update | None) -> bool:
     """Return whether `new` should replace `old`.
 
     Different content can have the same number, because Juju does not store the number that a
-    killed hook has used.
+    killed hook has used. For the same reason, a number from a clock that was ahead does not last.
     """
-    if old is None or new.sequence > old.sequence:
+    if (
+        old is None
+        or new.sequence > old.sequence
+        or new.sequence < time.time() + 3600 < old.sequence
+    ):
         return True
     return new.sequence == old.sequence and new.export != old.export
 

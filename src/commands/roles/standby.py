@@ -117,6 +117,8 @@ def _promote(host: ActionHost, confirm: bool, force: bool, rehearsal: bool) -> d
         preview = _preview(follower, node.peers, rehearsal=rehearsal)
         export = merging.apply(export, follower.update)
         preview.warnings.extend([*export.warnings, *_list_stranded(node, export)])
+        if export.partial:
+            preview.obstacles.append("the records of clients are missing, and need a new export")
         if not confirm:
             return _preview_results(node.application, preview, rehearsal=rehearsal)
         if preview.obstacles and not force:

@@ -189,7 +189,8 @@ def _finish_rotation(host: ActionHost) -> dict[str, Any]:
     fast_path.reconcile_soon(node)
     return {
         "message": "The wait for clients is over, and members will now stop trusting "
-        "the old CAs and replaced client certificates. Follow the progress with juju status"
+        "the old CAs and replaced client certificates. This also ends any reminder to restart "
+        "clients for a renewed CA. Follow the progress with juju status"
     }
 
 

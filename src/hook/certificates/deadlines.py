@@ -28,6 +28,11 @@ if TYPE_CHECKING:
     from relations.certificates import Certificates
     from tls.issued import IssuedCertificate
 
+_MOVE_CLIENTS = (
+    "replace its client certificates with generate-client-certificates, restart all clients with "
+    "the current CA bundle, then run"
+)
+
 
 def announce(node: Node, relation: Certificates, access: AccessRecord) -> str:
     """Store the deadlines for the keeper's metrics, and return a note for the status, or "".
@@ -88,16 +93,25 @@ def _external_remedies(node: Node, relation: Certificates, name: str) -> tuple[s
     if node.takeover and not (relation.related and name == "server"):
         finish = f"Run {_command(node, 'finish-take-over')} before then"
         return finish, finish
-    prepare = "all clients with the current CA bundle, then run"
     if not relation.related:
-        drop = f"Restart {prepare} {_command(node, 'finish-take-over drop-old-ca=true')}"
-        return drop, drop
+        return _drop_remedy(node), _drop_remedy(node)
     provider = relation.provider
     return (
         f"{provider} has not renewed it. To see why, run `juju status {provider}`",
-        f"Renew the CA in {provider}, or stop using it: restart {prepare} "
+        f"Renew the CA in {provider}, or stop using it: {_MOVE_CLIENTS} "
         f"`juju remove-relation {node.application}:certificates {provider}`",
     )
+
+
+def _drop_remedy(node: Node) -> str:
+    return f"First {_MOVE_CLIENTS} {_command(node, 'finish-take-over drop-old-ca=true')}"
+
+
+def _of_old_ca(node: Node) -> Iterator[Deadline]:
+    """Yield the deadline of a takeover's CA. Clients may use it although no unit does."""
+    bundle = node.peers.old_cas()[0]
+    for pem in certificate.split(bundle) if bundle else ():
+        yield Deadline(certificate.validity(pem)[1], "the old cluster's CA", _drop_remedy(node))
 
 
 def _of_clients(node: Node, relation: Certificates, access: AccessRecord) -> list[Deadline]:
@@ -109,6 +123,7 @@ def _of_clients(node: Node, relation: Certificates, access: AccessRecord) -> lis
         *_of_issued(node, list(operator_clients.scraper_certificates(node)), metrics=True),
         *_of_relations(node, access),
         *_of_earlier_ca(node),
+        *_of_old_ca(node),
         *_of_provided_client(node, relation),
     ]
     return [each for each in found if each.at > time.time()]
@@ -119,24 +134,25 @@ def _of_issued(
 ) -> Iterator[Deadline]:
     """Yield the deadline of each certificate that an operator has issued and not replaced.
 
-    Several clients may share a name. So another certificate with the same name counts as a
-    replacement only if it was issued late in the life of the first.
+    Several clients may share a name. So a later certificate with that name replaces only one, and
+    only if it was issued during the announcement, or late in the life of a short-lived one.
     """
-    for each in issued:
-        subject = f"the client certificate {each.name} (serial {each.serial[:8]})"
+    unused = sorted(issued, key=lambda each: each.issued_at)
+    for each in sorted(issued, key=lambda each: each.expires_at):
         reissue = _command(node, f"generate-client-certificates {_parameters(each, metrics)}")
-        remedy = f"Replace it with {reissue}, or revoke it"
-        found, lifetime = (
-            Deadline(each.expires_at, subject, remedy),
-            each.expires_at - each.issued_at,
-        )
+        revoke = _command(node, f"revoke-client-certificate --string-args serial={each.serial}")
+        subject = f"the client certificate {each.name} (serial {each.serial[:8]})"
+        remedy = f"Replace it with {reissue}. If it is unused, run {revoke}"
+        found = Deadline(each.expires_at, subject, remedy)
+        late, lifetime = found.at - found.notice, each.expires_at - each.issued_at
         if lifetime <= found.notice:
             found = deadline.if_not_renewed(each.issued_at, each.expires_at, subject, remedy)
-        late = found.at - max(found.notice, lifetime * renewal.FRACTION)
-        if not any(
-            other.name == each.name and other.issued_at >= late and other.expires_at > found.at
-            for other in issued
-        ):
+            late = found.at - lifetime * renewal.FRACTION
+        for other in unused:
+            if other.name == each.name and other.issued_at >= late and other.expires_at > found.at:
+                unused.remove(other)
+                break
+        else:
             yield found
 
 
@@ -174,10 +190,12 @@ def _of_earlier_ca(node: Node) -> Iterator[Deadline]:
     if (authorities := node.peers.authorities()) is None:
         return
     client = authorities.client
+    earlier = client.earlier + authorities.peer.earlier
+    if earlier and any(unit.alive and unit.stale for unit in node.peers.units()):
+        for end in {certificate.validity(pem)[1] for pem in certificate.split(earlier)}:
+            yield Deadline(end, "the CA that etcd loaded at its start", _stalled_remedy(node))
     copies = (*certificate.split(client.earlier), client.cert) if client.earlier else ()
     for before, after in itertools.pairwise(certificate.validity(each)[1] for each in copies):
-        if any(unit.alive and unit.stale for unit in node.peers.units()):
-            yield Deadline(before, "the CA that etcd loaded at its start", _stalled_remedy(node))
         renewed = wording.format_time(after - (ca.CA_DAYS - 1) * certificate.DAY, "%Y-%m-%d")
         found = Deadline(
             before,

@@ -35,8 +35,7 @@ if TYPE_CHECKING:
 
 OPTION = "standby-of"
 SECRET = "standby-export"  # noqa: S105 - the label of the primary's secret
-_PREFIX = "etcd-export-1:"
-_TEXT = re.compile(rf"{_PREFIX}([A-Za-z0-9_=-]+)")
+_TEXT = re.compile(r"etcd-export-[12]:([A-Za-z0-9_=-]+)")
 _MAX_BYTES = 16 << 20
 MAX_LENGTH = 5000
 """The most characters in an export.
@@ -136,7 +135,8 @@ class Export:
     def to_text(self) -> str:
         """Return the export as one word, which survives being copied through YAML or JSON."""
         packed = zlib.compress(msgspec.json.encode(self, order="sorted"))
-        return _PREFIX + base64.urlsafe_b64encode(packed).decode()
+        version = 2 if self.partial else 1  # A charm that reads no updates must reject it.
+        return f"etcd-export-{version}:{base64.urlsafe_b64encode(packed).decode()}"
 
     @classmethod
     def from_text(cls, text: str) -> Export:

@@ -171,3 +171,16 @@ def test_old_ca_is_inherited_until_it_is_dropped(primary, tmp_path):
     exports.adopt(standby.node, merging.apply(export, primary.update()), ())
     assert standby.peers.old_cas() == (b"", b"")
     assert all(old.key.decode() not in each.values() for each in standby.secrets.values())
+
+
+def test_number_from_a_fast_clock_does_not_freeze_updates(primary):
+    current = primary.update()
+    ahead = dataclasses.replace(current, sequence=current.sequence + 10**6)
+    assert updates.supersedes(current, ahead)
+    assert not updates.supersedes(dataclasses.replace(ahead, sequence=ahead.sequence - 1), ahead)
+
+
+def test_released_standby_finds_no_partial_export():
+    partial = dataclasses.replace(RELEASED, partial=True)
+    assert "etcd-export-1:" not in partial.to_text()
+    assert Export.from_text(partial.to_text()) == partial

@@ -6,7 +6,7 @@ import pytest
 
 from hook.context import settings
 from hook.context.settings import Settings, SettingsError
-from values import extra_settings
+from values import extra_settings, settings_text
 
 EXPECTED = (("compaction-batch-limit", "500"), ("enable-pprof", "true"), ("max-wals", "10"))
 
@@ -121,6 +121,7 @@ def test_pause_applies_while_another_option_is_invalid():
         "max-learners=0",
         "compaction-batch-limit=-1",
         "bcrypt-cost=3",
+        "auth-token=jwt,sign-method=HS256,priv-key=/k,ttl=10",
         "auth-token=simple,max-wals=10",
     ],
 )
@@ -138,3 +139,9 @@ def test_bad_value_is_refused_unless_already_in_use(text):
 def test_values_with_several_parts_are_accepted():
     text = "auth-token=jwt,priv-key=/k,sign-method=HS256 feature-gates=A=true,B=false cors=a,b"
     assert len(settings.resolve({"extra-settings": text}, {}, {}, "etcd").extra) == 3
+
+
+def test_shell_and_yaml_syntax_is_never_taken_as_a_value():
+    found = settings_text.split('ETCD_CORS="" export ETCD_MAX_WALS=3')
+    assert found.pairs == [("ETCD_CORS", ""), ("ETCD_MAX_WALS", "3")]
+    assert settings_text.split("- name: max-wals # why\n  value: 3").pairs == [("max-wals", "3")]
