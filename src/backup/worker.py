@@ -23,6 +23,7 @@ import background
 import errors
 from backup import keeper_files, schedule, verify
 from backup.catalog.manifest import Manifest
+from backup.pitr import archive
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch
@@ -36,7 +37,7 @@ from tls import pem_files
 
 if TYPE_CHECKING:
     import subprocess
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
     Started = Callable[[subprocess.Popen[bytes]], object]
     """Called with a new child process. Killing its process group stops all of its work."""
@@ -141,7 +142,7 @@ def verify_backup(
 def verify_archive(
     config: keeper_files.Config,
     base: Manifest,
-    segments: str,
+    segments: Sequence[archive.Segment],
     target: Manifest,
     directory: pathlib.Path,
     cost: int,
@@ -150,7 +151,7 @@ def verify_archive(
     """Check in a child process that replaying the archive onto `base` reproduces `target`.
 
     The archive is replayed up to the revision of `target`, and the two hashes are compared.
-    `segments` is the digest of the segments to replay. `cost` is the bytes to process, which
+    `segments` are the consecutive segments to replay. `cost` is the bytes to process, which
     determine the timeout. `directory` is a work directory.
 
     Raises:
@@ -162,7 +163,7 @@ def verify_archive(
         "path": str(directory),
         "config": config.to_json(),
         "base": base.to_json(),
-        "segments": segments,
+        "segments": {each.name: each.size for each in segments},
         "manifest": target.to_json(),
     }
     seconds = Limits.seconds + cost / _MIN_DOWNLOAD_RATE
@@ -257,8 +258,9 @@ def _fetch(
     source = fetch.source_of(config.folder, backup)
     if not revision:
         return fetch.fetch(source, directory, remote).path
-    point = source.to_point_in_time(revision=revision, segments=request["segments"])
-    return fetch.fetch(point, directory, remote, keys=config.signing_keys()).path
+    chain = tuple(filter(None, (archive.Segment.parse(*s) for s in request["segments"].items())))
+    point = source.to_point_in_time(revision=revision, segments=archive.chain_digest(chain))
+    return fetch.fetch(point, directory, remote, keys=config.signing_keys(), listed=chain).path
 
 
 def _roll_forward(

@@ -92,6 +92,9 @@ class Store:
     def get_bytes(self, name: str, _: int = 0) -> bytes:
         return self.objects[self._place + name]
 
+    def peek(self, name: str, _: int) -> bytes:
+        return self.objects.get(self._place + name, b"")
+
     def put(self, local: pathlib.Path, name: str, **_: object) -> None:
         self.put_bytes(name, local.read_bytes())
 

@@ -32,6 +32,7 @@ def rebuild(
     keys: Keys | None = None,
     *,
     enable_auth: bool = False,
+    listed: tuple[archive.Segment, ...] = (),
 ) -> None:
     """Truncate a backup to a revision, or roll it forward to that revision, in place.
 
@@ -43,6 +44,7 @@ def rebuild(
         source: the archive, opened without keys so that it lists every segment.
         keys: the signing keys that were used to select the segments.
         enable_auth: enable authentication in the result, even if the backup has it disabled.
+        listed: the segments to replay, if the caller knows them. That saves a listing.
 
     Raises:
         RemoteError: the rebuild failed. The file at `path` is then unusable.
@@ -54,7 +56,7 @@ def rebuild(
             with progress.phase("Removing later revisions"):
                 replay.truncate(path, revision, leases=known)
         elif revision > base.revision:
-            every = source.list_segments(base.cluster_id)
+            every = listed or source.list_segments(base.cluster_id)
             found = _planned_segments(every, keys, base.revision, revision, digest)
             total, written = sum(each.size for each in found), functools.partial(_size, downloads)
             _check_space(path.parent, total)  # etcd shares this disk

@@ -294,6 +294,13 @@ class Remote(Process):
         self._download(name, download)
         return bytes(data)
 
+    def peek(self, name: str, limit: int) -> bytes:
+        """Like `get_bytes`, but without listing the object's folder, which stores charge more for.
+
+        An empty result does not prove that the object is missing.
+        """
+        return self._run(["cat", "--no-traverse", "--count", str(limit), self._path(name)])
+
     def list(self, prefix: str = "") -> tuple[lsjson.Entry, ...]:
         """Return all objects below a folder, sorted by name. An absent folder is empty.
 

@@ -78,6 +78,7 @@ def fetch(
     tls: TLS | None = None,
     other: rclone.Remote | None = None,
     keys: Keys | None = None,
+    listed: tuple[archive.Segment, ...] = (),
 ) -> Fetched:
     """Fetch a snapshot and check that it is the expected one. It is not synced to disk.
 
@@ -91,6 +92,7 @@ def fetch(
         tls: this unit's peer certificate, its key and the peer CA, for a `SharedFile`.
         other: the root of a second remote, for segments that `remote` lacks.
         keys: the application's signing keys, for a `PointInTime`.
+        listed: see `rebuild.rebuild`.
 
     Raises:
         RemoteError: the snapshot could not be fetched, or is not the expected one.
@@ -102,7 +104,7 @@ def fetch(
         if isinstance(source, SharedFile):
             return _fetch_shared(source, directory, tls)
         if isinstance(source, PointInTime):
-            return _fetch_point_in_time(source, directory, remote, other, keys)
+            return _fetch_point_in_time(source, directory, remote, other, keys, listed)
         return _fetch_stored(source, directory, remote)
     except OSError as error:
         raise RemoteError(
@@ -193,6 +195,7 @@ def _fetch_point_in_time(
     remote: rclone.Remote | None,
     other: rclone.Remote | None,
     keys: Keys | None,
+    listed: tuple[archive.Segment, ...],
 ) -> Fetched:
     fetched = _fetch_stored(source, directory, remote)
     assert remote and fetched.manifest  # noqa: S101
@@ -201,7 +204,13 @@ def _fetch_point_in_time(
         chosen = (source.revision, source.segments)
         enable = "authentication" in source.extra_state
         rebuild.rebuild(
-            fetched.path, fetched.manifest, *chosen, recorded, keys, enable_auth=enable
+            fetched.path,
+            fetched.manifest,
+            *chosen,
+            recorded,
+            keys,
+            enable_auth=enable,
+            listed=listed,
         )
     except RemoteError as error:
         if error.kind is not error_map.Kind.CORRUPT:

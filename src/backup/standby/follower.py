@@ -14,8 +14,9 @@ from backup.standby import survey as surveys
 from backup.standby import updates
 from backup.standby.credentials import Primary
 from backup.standby.documents import Documents
-from backup.standby.mirror import Mirror
+from backup.standby.mirror import Mirror, is_needed
 from backup.standby.survey import Survey
+from backup.standby.tracker import SegmentTracker
 from machine import codec, files
 
 if TYPE_CHECKING:
@@ -59,8 +60,16 @@ class Follower:
             self.mirror.path.mkdir(mode=0o700, parents=True, exist_ok=True)
             files.write(self.mirror.path / updates.FILE, found.to_bytes(), 0o600)
 
-    def survey(self, earlier: Survey | None = None, cache: pathlib.Path | None = None) -> Survey:
-        """Read the folder. With `earlier`, read only the archive again."""
+    def survey(
+        self,
+        earlier: Survey | None = None,
+        cache: pathlib.Path | None = None,
+        tracker: SegmentTracker | None = None,
+    ) -> Survey:
+        """Read the folder. With `earlier`, read only the archive again.
+
+        Without the `tracker` of earlier calls, the whole archive is listed.
+        """
         found, folder = earlier, self.primary.folder
         if found is None:
             notice = self.documents.read_notice()  # first, so that the update is at least as new
@@ -69,7 +78,10 @@ class Follower:
             found = dataclasses.replace(found, order=self.documents.read_promotion())
         if not (newest := surveys.newest_backups(found.listing)):
             return found
-        segments = Archive(self._remote, folder).list_segments(newest[0].cluster_id)
+        archive, point = Archive(self._remote, folder), self.mirror.point()
+        segments = (tracker or SegmentTracker()).poll(
+            archive, self.primary, newest[0].cluster_id, point.base if point else None
+        )
         return dataclasses.replace(found, segments=segments)
 
     def fetch_changes(self, survey: Survey) -> None:
@@ -81,7 +93,7 @@ class Follower:
             each
             for each in survey.segments
             if each.cluster_id == point.base.cluster_id
-            and each.last >= point.base.revision
+            and is_needed(each, point.base)
             and each not in held
             and each.is_authentic(self.primary.keys)
         ]

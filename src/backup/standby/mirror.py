@@ -26,6 +26,15 @@ if TYPE_CHECKING:
 
 FOLDER = "standby"
 """The mirror's name in the keeper's working directory."""
+_CLOCK_MARGIN = 600.0  # seconds; a backup and a segment can come from different units
+
+
+def is_needed(segment: Segment, base: Manifest) -> bool:
+    """Return whether a segment can add to a backup. A later cluster has higher revisions too.
+
+    An idle primary keeps writing empty segments at the backup's revision. They expire by time.
+    """
+    return (segment.last, segment.ended) >= (base.revision, base.taken_at - _CLOCK_MARGIN)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -97,7 +106,7 @@ class Mirror:
                 if path.stem != manifest.id:
                     path.unlink()
             for each in self.segments():
-                if each.last < manifest.revision:  # A later cluster has higher revisions too.
+                if not is_needed(each, manifest):
                     (self.path / each.name).unlink()
 
     def auth_state(self, point: Point) -> tuple[bool, bool]:

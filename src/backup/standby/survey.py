@@ -35,7 +35,7 @@ class Survey:
     Attributes:
         listing: the backups.
         notice: the primary's notice, or None.
-        segments: all segments of its current cluster, whether or not they are signed.
+        segments: its current cluster's segments since the mirror's backup, signed or not.
         order: the order of the last promoted standby, or None.
     """
 

@@ -32,7 +32,7 @@ from typing import TYPE_CHECKING, Any
 import background
 import errors
 from backup import archiver_status, keeper_files, source, worker
-from backup.pitr import archive
+from backup.pitr import archive, journal
 from backup.remote.daemon import Uploader
 from backup.remote.error_map import RemoteError
 from etcd.changelog import auth, segment, watch_stream
@@ -40,6 +40,7 @@ from etcd.changelog.events import OversizedError
 from etcd.changelog.segment import Writer
 from keeper.archiver import poller
 from keeper.archiver.poller import Poller
+from keeper.archiver.recorder import RecordingUploader
 from keeper.archiver.spool import Spool
 from machine import processes, untrusted
 
@@ -92,7 +93,11 @@ class Archiver:
         self._config = config
         self._keys = config.signing_keys()
         self._remote = archive.Archive(config.root(), config.folder)
-        uploader = Uploader(self._remote.remote)
+        uploader = RecordingUploader(
+            Uploader(self._remote.remote),
+            folder.with_name(journal.FILE),
+            self._keys if config.export_fingerprint else None,
+        )
         self._spool = Spool(folder, uploader)
         self._publish = publish
         self._client = cluster.client()

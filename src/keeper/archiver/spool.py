@@ -12,12 +12,13 @@ from typing import TYPE_CHECKING
 from backup.catalog import compression
 from backup.pitr import archive
 from backup.remote import rclone
-from backup.remote.daemon import Uploader
 from backup.remote.error_map import RemoteError
 
 if TYPE_CHECKING:
     import pathlib
     from collections.abc import Iterator
+
+    from keeper.archiver.recorder import RecordingUploader
 
 
 log = logging.getLogger("etcd-archiver")
@@ -37,7 +38,7 @@ class Spool:
         error: why the last upload failed, or "" if it succeeded.
     """
 
-    def __init__(self, folder: pathlib.Path, remote: Uploader | rclone.Remote) -> None:
+    def __init__(self, folder: pathlib.Path, remote: RecordingUploader | rclone.Remote) -> None:
         """Open the spool, and queue the segments that an earlier process left in it.
 
         `folder` is created if it is missing. `remote` is the archive's folder on the remote.

@@ -15,7 +15,7 @@ from backup import archiver_status, keeper_files
 from backup.catalog import listing
 from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
-from backup.pitr import archive, auth_history
+from backup.pitr import archive, auth_history, journal
 from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
@@ -65,6 +65,10 @@ class ArchiverSupervisor:
         self._requested_at = 0.0
         self._unread = UnreadableManifests()
         self._spool = status.with_suffix("")
+        self._journal = status.with_name(journal.FILE)
+        self._uploads = journal.Reader(self._journal)
+        self._archived = journal.CachedListing()
+        journal.discard(self._journal)
         self._outbox = outbox.Outbox(status.with_name(keeper_files.OUTBOX.name))
         self.needed_backups: frozenset[str] = frozenset()
         self.restorable_since = 0.0
@@ -167,6 +171,7 @@ class ArchiverSupervisor:
         with contextlib.suppress(OSError):
             process.stdin.close()
         processes.kill_session(process, _STOP_TIMEOUT)
+        journal.discard(self._journal)
 
     def needs_backup(self, taken: float) -> bool:
         """Return whether the archiver has asked for a backup since the newest one was taken.
@@ -204,7 +209,8 @@ class ArchiverSupervisor:
         """
         self._pruned_at, awaited = time.monotonic(), self._unread.blocking_id(listing.unreadable)
         recorded = archive.Archive(remote, config.folder, keys=config.signing_keys())
-        found = RecoveryPoints(listing, recorded.list_segments())
+        self._archived.add(self._uploads.take_new())
+        found = RecoveryPoints(listing, self._archived.segments(recorded))
         self.needed_backups, old = found.plan_pruning(
             found.retention_cutoff(config.archive_retention)
         )
@@ -222,7 +228,7 @@ class ArchiverSupervisor:
                 f"backup {min(gone)} no longer exists, but the archived changes must be replayed "
                 "onto it",
             )
-        if removed := recorded.delete(old):
+        if removed := self._archived.delete(recorded, old):
             log.info("Deleted %d archive segments that were older than archive-retention", removed)
 
 

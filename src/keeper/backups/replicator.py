@@ -7,11 +7,9 @@ during a round, because both units store the same objects under the same names.
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 import logging
 import math
-import shutil
 import time
 from typing import TYPE_CHECKING, Any
 
@@ -21,18 +19,16 @@ from backup.catalog import compression
 from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
-from backup.pitr import archive
-from backup.pitr.recovery_points import RecoveryPoints
+from backup.pitr import journal
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
-from backup.secondary import ArchiveDiff
 from keeper.backups import retention
 from keeper.backups.retention import UnreadableManifests
-from machine import files
+from keeper.backups.segment_copier import SegmentCopier, staging_folder
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Generator, Iterable
+    from collections.abc import Iterable
 
 
 log = logging.getLogger("etcd-keeper")
@@ -65,7 +61,12 @@ class Replicator:
     """Starts rounds of copying, and remembers the result of the last round."""
 
     def __init__(self, cache: pathlib.Path) -> None:
-        """Create the replicator, which caches the secondary remote's manifests in `cache`."""
+        """Create the replicator, which caches the secondary remote's manifests in `cache`.
+
+        The archiver's journal is next to that directory.
+        """
+        self._segments = SegmentCopier(cache.with_name(journal.FILE))
+        self._sync_at = 0.0  # the monotonic time until which a round copies only new segments
         self._cache = cache
         self._task = background.Task("secondary-copy")
         self._seen = ("", "", False)
@@ -89,6 +90,7 @@ class Replicator:
                 self._failures, self._next = 0, 0.0
             changed = seen != self._seen and not self._failures
             if changed or not 0 < self._next - now < 2 * _LIST_INTERVAL:
+                self._sync_at = self._sync_at if seen == self._seen else 0.0
                 self._seen = seen
                 self._task.start(lambda: self._run_round(job), lambda why: self._fail(job, why))
         return self._status_fields
@@ -101,7 +103,13 @@ class Replicator:
         """Run one round, record its result, and schedule the next round."""
         began = time.monotonic()
         try:
-            self._status_fields = self._sync(job)
+            brief = job.elected and job.config.export_fingerprint and began < self._sync_at
+            if brief and not self._more and self._segments.copy_new(job.config):
+                reached = self._segments.reached
+                self._status_fields = {**self._status_fields, "changes_copied_at": reached}
+            else:
+                self._status_fields = self._sync(job)
+                self._sync_at = began + _LIST_INTERVAL
         except (RemoteError, OSError) as error:
             log.warning("Cannot update the copies on the secondary remote: %s", error)
             self._fail(job, str(error))
@@ -114,7 +122,8 @@ class Replicator:
             self._next = time.time() + (0.0 if self._more else delay)
 
     def _fail(self, job: CopyJob, message: str) -> None:
-        self._failures += 1
+        self._failures, self._sync_at = self._failures + 1, 0.0
+        self._segments.forget()
         self._next = schedule.next_retry_time(time.time(), self._failures, job.config.interval)
         self._status_fields = {**_status_fields(), **self._status_fields, "copy_error": message}
 
@@ -142,7 +151,10 @@ class Replicator:
             # Do this even if archiving is off, so that old segments expire as on the primary.
             restoring = retention.restore_in_progress(job.config)
             keep_old = bool(self._unread.blocking_id(copies.unreadable)) or restoring
-            changes, copied, reached = _copy_segments(job, remote, copies, keep_old)
+            changes, copied = self._segments.sync(
+                job.config, remote, job.cluster, copies, keep_old
+            )
+            reached = self._segments.reached
             copies = dataclasses.replace(
                 copies, archive_bases=changes.needed | job.primary.archive_bases
             )
@@ -219,7 +231,7 @@ def _copy(job: CopyJob, remote: rclone.Remote, manifest: Manifest) -> None:
     """
     config = job.config
     pace = schedule.rate_limits(manifest.stored_size, config.interval).transfer
-    with _staging_folder(config, manifest.stored_size, manifest.id) as folder:
+    with staging_folder(config, manifest.stored_size, manifest.id) as folder:
         path = folder / manifest.file
         config.catalog(config.root().with_rate_limit(pace)).get(manifest, path)
         found = compression.digest(path)
@@ -233,59 +245,6 @@ def _copy(job: CopyJob, remote: rclone.Remote, manifest: Manifest) -> None:
         if pin := job.primary.pins.get(manifest.id):
             catalog.pin(manifest.id, pin)
         log.info("Copied backup %s to %s", manifest.id, catalog.remote.location)
-
-
-def _copy_segments(
-    job: CopyJob, remote: rclone.Remote, copies: Listing, keep_old: bool
-) -> tuple[ArchiveDiff, int, float]:
-    """Copy the next batches of segments, and prune expired segments on the secondary remote.
-
-    Nothing is pruned if `keep_old` is set. The caller sets it while a restore may be downloading
-    segments. It also sets it while a backup is unreadable, because a restore may have to replay
-    the old segments onto that backup.
-
-    Returns:
-        The difference between the two remotes' archives before copying, the number of segments
-        copied, and the Unix time up to which the secondary remote has the changes.
-
-    Raises:
-        RemoteError: a remote cannot be read or written.
-    """
-    config = job.config
-    root, keys = config.root(), config.signing_keys()
-    copy = archive.Archive(remote, config.folder, keys=keys)
-    recorded = archive.Archive(root, config.folder, keys=keys).list_segments()
-    have = copy.list_segments()
-    since = RecoveryPoints(copies, have).retention_cutoff(config.archive_retention)
-    changes = secondary.diff_archives(recorded, have, copies, since)
-    copied: list[archive.Segment] = []
-    for batch in changes.next_batches:
-        size = sum(segment.size for segment in batch)
-        pace = schedule.rate_limits(size, config.interval).transfer
-        source = archive.Archive(root.with_rate_limit(pace), config.folder)
-        target = archive.Archive(remote.with_rate_limit(pace), config.folder)
-        with _staging_folder(config, size, "archive segments") as folder:
-            if intact := source.download_intact(batch, folder):
-                target.upload_all(intact, folder)
-        copied += intact
-    if not keep_old:
-        copy.delete(changes.old)
-    mine = [s.ended for s in (*have, *copied) if s.cluster_id == job.cluster]
-    return changes, len(copied), max(mine, default=0.0)
-
-
-@contextlib.contextmanager
-def _staging_folder(config: keeper_files.Config, size: int, what: str) -> Generator[pathlib.Path]:
-    """Provide a temporary folder for `size` bytes, or raise `RemoteError` if they do not fit."""
-    folder = config.own_workdir / "copy"
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    try:
-        if files.space_problem(folder, size):
-            message = f"not enough disk space on this unit to copy {what}"
-            raise RemoteError(error_map.Kind.FULL, message)
-        yield folder
-    finally:
-        shutil.rmtree(folder, ignore_errors=True)
 
 
 def _status_fields(

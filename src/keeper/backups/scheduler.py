@@ -22,7 +22,7 @@ from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
 from backup.catalog.owner import Heartbeat
 from backup.catalog.repository import Catalog
-from backup.pitr import auth_history
+from backup.pitr import auth_history, journal
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
 from cluster.model.view import Fault
@@ -130,7 +130,7 @@ class BackupScheduler:
         self._swept = 0.0
         self._heartbeat_at = 0.0
         self._cluster, self._version = 0, ""  # as reported by this unit's member
-        self._verifier = Verifier()
+        self._verifier = Verifier(status.with_name(journal.FILE))
         # The smallest backlog of expired backups awaiting deletion, since that backlog was last
         # empty.
         self._fewest_overdue = 0

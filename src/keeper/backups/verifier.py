@@ -19,7 +19,7 @@ from backup import keeper_files, schedule, verify, worker
 from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
-from backup.pitr import archive
+from backup.pitr import archive, journal
 from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
@@ -27,6 +27,7 @@ from backup.verify import InconclusiveError, VerificationError
 from machine import files
 
 if TYPE_CHECKING:
+    import pathlib
     import subprocess
     from collections.abc import Sequence
 
@@ -49,7 +50,8 @@ class Verifier:
             is not empty from `start` until the result is taken.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, journal_file: pathlib.Path | None = None) -> None:
+        self._journal = journal_file
         self.not_before = 0.0
         self.failed_id = ""
         self.backups_in_use: frozenset[str] = frozenset()
@@ -147,7 +149,8 @@ class Verifier:
             verified = verify_backup(config, catalog, manifest, self._track_child)
             if config.archive_interval:
                 listing = listing.with_backup(verified)
-                verify_archive(config, root, catalog, listing, verified, self._track_child)
+                recent = journal.read(self._journal) if self._journal else ()
+                verify_archive(config, root, catalog, listing, verified, self._track_child, recent)
         except (errors.EtcdError, RemoteError, OSError) as error:
             if not self._cancelled:  # `close` has already logged a cancellation
                 log.warning("Cannot verify backup %s: %s", manifest.id, error)
@@ -215,12 +218,13 @@ def verify_archive(
     listing: Listing,
     manifest: Manifest,
     started: worker.Started | None = None,
+    recent: tuple[archive.Segment, ...] = (),
 ) -> Manifest:
     """Roll the previous backup forward to a verified backup, and check that their data is equal.
 
     `remote` is the root of the remote, and `listing` is the content of `catalog`. `started` is
     called with the child process that does the work. Return `manifest`, marked if the archive
-    could be verified.
+    could be verified. The archive is listed only if this unit's `recent` uploads are not enough.
 
     Raises:
         errors.EtcdError: the child process was killed.
@@ -231,8 +235,11 @@ def verify_archive(
     if _revision_already_verified(ours, manifest):
         return _mark_archive_verified(catalog, manifest)
     recorded = archive.Archive(remote, config.folder, keys=config.signing_keys())
-    found = RecoveryPoints(listing, recorded.list_segments(manifest.cluster_id))
-    plan = found.plan_roll_forward(manifest.revision, manifest.cluster_id)
+    target = manifest.revision, manifest.cluster_id
+    plan = RecoveryPoints(listing, recent).plan_roll_forward(*target)
+    if plan is None or plan.base not in ours:
+        found = RecoveryPoints(listing, recorded.list_segments(manifest.cluster_id))
+        plan = found.plan_roll_forward(*target)
     if plan is None or not manifest.hash:
         log.info(
             "Skipping the verification of the archive: it has no unbroken history from an "
@@ -242,12 +249,13 @@ def verify_archive(
         return manifest
     began, folder = time.monotonic(), config.own_workdir / "proof-fetched"
     try:
-        digest = archive.chain_digest(plan.segments)
-        worker.verify_archive(config, plan.base, digest, manifest, folder, plan.cost, started)
+        worker.verify_archive(
+            config, plan.base, plan.segments, manifest, folder, plan.cost, started
+        )
     except VerificationError as error:
         if set(plan.segments) <= set(recorded.list_segments(manifest.cluster_id)):
             raise
-        gone = "segments expired under archive-retention while the archive was being verified"
+        gone = "segments were deleted, or expired under archive-retention, before being verified"
         raise InconclusiveError(gone) from error
     finally:
         remove_work_files(config)

@@ -21,6 +21,7 @@ from backup.standby import follower as followers
 from backup.standby import status as statuses
 from backup.standby.follower import Follower
 from backup.standby.status import Status
+from backup.standby.tracker import SegmentTracker
 from keeper import mode_file
 from keeper.backups import verifier
 
@@ -49,6 +50,7 @@ class StandbyTasks:
         self._status_file = status
         self._lock = threading.Lock()
         self._survey: Survey | None = None
+        self._tracker = SegmentTracker()
         self._listed_at = self._retry_at = -math.inf
         self._retry_delay = _RETRY[0]
         self._damaged: set[str] = set()
@@ -73,9 +75,13 @@ class StandbyTasks:
         # A shortfall usually ends with a new backup, so look for one more often then.
         period = _LIST_INTERVAL if self.status.backup and not self._shortfall else _IDLE
         in_full = began - self._listed_at >= period
+        if self._shortfall or self.status.remote_error:
+            self._tracker.doubt()
         try:
             cache = self._status_file.with_name(keeper_files.MANIFEST_CACHE.name)
-            self._survey = survey = follower.survey(None if in_full else earlier, cache)
+            self._survey = survey = follower.survey(
+                None if in_full else earlier, cache, self._tracker
+            )
             follower.fetch_changes(survey)
         except _ERRORS as error:
             self._listed_at = -math.inf

@@ -255,3 +255,14 @@ def test_order_is_found_in_an_earlier_folder_of_the_second_remote(site, standby,
         mode_file.write(Mode(), known)
         primary_link.PrimaryLink(list, site.folder / "keeper.json", list, copy=True).check()
         assert (root.read_fence() is not None) is fenced
+
+
+@pytest.mark.slow
+def test_standby_follows_the_index_without_listing(site, standby, monkeypatch):
+    site.config = dataclasses.replace(site.config, export_fingerprint="export")
+    site.start_archiver(site.back_up())
+    site.wait_archived(site.online.put("/second", "x"))
+    standby.follow()
+    monkeypatch.delattr(rclone.Remote, "scan")
+    site.wait_archived(last := site.online.put("/third", "x"))
+    assert (standby.follow(), standby.tasks.status.revision) == ("", last)

@@ -1,0 +1,203 @@
+"""What a primary and its standby ask of the remote, with a small and with a large archive.
+
+A real member, archiver and standby do one hour's work at the default intervals, without the waits.
+The database is tiny, so that the snapshots do not hide the listings. The archive's older segments
+have valid names and one byte of content, because nothing replays them.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import hashlib
+import os
+import pathlib
+import statistics
+import tempfile
+import time
+from typing import TYPE_CHECKING
+from unittest import mock
+
+import archive_site
+import backup_parts as parts
+
+from backup.catalog import write_access
+from backup.catalog.owner import Heartbeat
+from backup.pitr import archive, journal
+from backup.standby import updates
+from backup.standby.credentials import Primary
+from backup.standby.documents import Documents, Notice
+from backup.standby.follower import Follower
+from backup.standby.tracker import SegmentTracker
+from benchmarks.support import counted_store
+from benchmarks.support.counted_store import BYTES
+from benchmarks.support.figures import MIB, Benchmark, Figure, log
+from functional import signing
+from keeper.backups import verifier
+from keeper.standby import primary as primary_link
+from machine import processes, waiting
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+_SMALL, _LARGE = 600, 60_000
+_INTERVAL = 10  # seconds between segments
+_HOUR, _HOURS_PER_MONTH = 3600, 720
+_POLLS_PER_MINUTE = 12
+_UNITS = 3
+_CPU = "cpu"
+_Cost = dict[str, float]
+
+
+def _cpu_seconds() -> float:
+    """Return the CPU time of this thread and of rclone, but not of the server's threads."""
+    return time.thread_time() + sum(os.times()[2:4])
+
+
+class _Run:
+    """A primary whose archive has `count` segments."""
+
+    def __init__(self, site: archive_site.Site, store: counted_store.Store, count: int):
+        self._site, self._totals, self._count = site, store.totals, count
+        self._journal = site.folder / journal.FILE
+        self._documents = Documents(site.remote, archive_site.FOLDER, site.keys)
+        self._began, cluster = time.time(), site.online.status().cluster_id
+        folder = f"{archive_site.FOLDER}/{archive.FOLDER}"
+        digest = hashlib.sha256(b"x").hexdigest()[:32]
+        for number in reversed(range(count)):
+            at = self._began - (number + 1) * _INTERVAL
+            old = archive.Segment(cluster, 2, 1, at - _INTERVAL, at, digest)
+            store.objects[f"{folder}/{old.signed(site.keys, at).name}"] = b"x", at
+        site.config = dataclasses.replace(site.config, export_fingerprint="export")
+        site.online.put("/first", "x")
+        self._documents.write_notice(Notice("export", sequence=1))
+        update = updates.Update(1, "export", site.keys, _INTERVAL, "", (), os.urandom(1000))
+        updates.upload(site.remote.child(archive_site.FOLDER), update)
+        site.archiving.ensure(
+            dataclasses.replace(site.config, archive_interval=0.01), site.back_up(verified=True)
+        )
+        self._archive_write()
+
+    def _archive_write(self) -> None:
+        revision = self._site.online.put(f"/key/{time.time()}", os.urandom(1024))
+
+        def uploaded() -> bool:
+            waiting_files = any((self._site.folder / "archive").glob("*/*.seg"))
+            return not waiting_files and f"-{revision:016}-" in self._journal.read_text()
+
+        waiting.wait_until(lambda: self._journal.exists() and uploaded(), 900, 0.03)
+        assert uploaded()
+
+    def _charge(self, cost: _Cost, work: Callable[[], object], times: float = 1) -> None:
+        """Do the work once, and add `times` its cost."""
+        before, cpu = self._totals.copy(), _cpu_seconds()
+        work()
+        for kind, amount in {**(self._totals - before), _CPU: _cpu_seconds() - cpu}.items():
+            cost[kind] = cost.get(kind, 0) + times * amount
+
+    def primary_hour(self) -> _Cost:
+        """Return the cost of one hour on all units of the primary."""
+        site, cost = self._site, _Cost()
+        catalog = site.config.catalog(site.remote, site.folder / "manifests")
+        listing = catalog.read()
+
+        def prune(retention: float) -> None:
+            config = dataclasses.replace(site.config, archive_retention=retention)
+            site.archiving.prune(config, listing, site.remote)
+
+        def back_up() -> None:
+            made = verifier.verify_backup(site.config, catalog, site.back_up())
+            found, recent = catalog.read(), journal.read(self._journal)
+            done = verifier.verify_archive(
+                site.config, site.remote, catalog, found, made, recent=recent
+            )
+            assert done.archive_verified_at
+
+        # This pruning lists the archive. Count the hour's share, if later ones reuse the listing.
+        lifetime = journal.listing_lifetime(self._count)
+        self._charge(cost, lambda: prune(0), lifetime and _HOUR / lifetime)
+        for _ in range(_HOUR // _INTERVAL):
+            self._charge(cost, self._archive_write)
+        self._charge(cost, back_up)
+        listing, cutoff = catalog.read(), self._began - self._count * _INTERVAL + _HOUR
+        self._charge(cost, lambda: prune(time.time() - cutoff))
+        assert abs(cost["DELETE"] - _HOUR // _INTERVAL) < 10
+        self._charge(cost, catalog.read, 6 * _UNITS)
+        beat = Heartbeat(time.time(), write_access.HEARTBEAT)
+        self._charge(cost, lambda: catalog.write_heartbeat(beat), _HOUR / write_access.HEARTBEAT)
+        checks = _UNITS * _HOUR / primary_link.POLL_INTERVAL
+        self._charge(cost, self._documents.read_promotion, checks)
+        return cost
+
+    def standby_poll(self) -> _Cost:
+        """Return the mean cost of a poll during a minute, as the median of three minutes."""
+        site, tracker = self._site, SegmentTracker()
+        primary = Primary(archive_site.FOLDER, site.keys, _INTERVAL)
+        follower, survey = Follower(site.remote, primary, site.folder / "standby"), None
+
+        def poll() -> None:
+            nonlocal survey
+            survey = follower.survey(survey, site.folder / "standby-manifests", tracker)
+            follower.fetch_changes(survey)
+
+        follower.fetch_backup(site.catalog.read().manifests[0])
+        poll()
+        minutes = [_Cost() for _ in range(3)]
+        for cost in minutes:
+            survey = None  # One poll in a minute also reads the backups and the documents.
+            for number in range(_POLLS_PER_MINUTE):
+                if number % 2:
+                    self._archive_write()
+                self._charge(cost, poll, 1 / _POLLS_PER_MINUTE)
+        point = follower.mirror.point()
+        assert point and point.revision == site.online.revision()
+        return {kind: statistics.median(m.get(kind, 0) for m in minutes) for kind in minutes[0]}
+
+
+def _measure_with(count: int) -> tuple[_Cost, _Cost]:
+    with contextlib.ExitStack() as stack:
+        path = f"{parts.DEBIAN_RCLONE.parent}:{os.environ['PATH']}"
+        stack.enter_context(mock.patch.object(processes, "PATH", path))
+        folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        store = stack.enter_context(counted_store.serve())
+        site = archive_site.Site(folder, signing.Authority(folder / "ca"), store.remote)
+        stack.callback(site.close)
+        run = _Run(site, store, count)
+        hour, poll = run.primary_hour(), run.standby_poll()
+        log(f"With {count} segments: an hour {hour}, a poll {poll}")
+        return hour, poll
+
+
+def _requests(cost: _Cost) -> float:
+    return sum(amount for kind, amount in cost.items() if kind not in (BYTES, _CPU))
+
+
+def measure() -> Iterator[Figure]:
+    """Compare the two sizes, and scale the large one, which is a busy week, to a month."""
+    (small_hour, small_poll), (hour, poll) = map(_measure_with, (_SMALL, _LARGE))
+    size, against = f"with {_LARGE:,} segments", f"with {_SMALL}"
+    for what, large, small, goal in (
+        ("a primary's hour", hour, small_hour, 2),
+        ("a standby's poll", poll, small_poll, 1.2),
+    ):
+        counts, kib = map(_requests, (large, small)), (large[BYTES] / 1024, small[BYTES] / 1024)
+        yield Figure(
+            f"Requests of {what} {size}", next(counts), next(counts), goal, "requests", against
+        )
+        yield Figure(f"Traffic of {what} {size}", *kib, goal, "KiB", against)
+    yield Figure(
+        f"CPU time of a standby's poll {size}", poll[_CPU], small_poll[_CPU], 1.2, "s", against
+    )
+    for who, cost, times in (
+        ("a primary of three units", hour, _HOURS_PER_MONTH),
+        ("one standby unit", poll, _HOURS_PER_MONTH * 60 * _POLLS_PER_MINUTE),
+    ):
+        for kinds in (("PUT", "LIST"), ("GET", "HEAD", "DELETE")):
+            count = times * sum(cost.get(kind, 0) for kind in kinds) / 1e6
+            yield Figure(f"A month of {who}: {', '.join(kinds)}", count, unit="million requests")
+        yield Figure(f"A month of {who}: traffic", times * cost[BYTES] / MIB / 1024, unit="GiB")
+
+
+BENCHMARKS = (
+    Benchmark("remote-traffic", "requests and bytes of a primary and its standby", measure),
+)

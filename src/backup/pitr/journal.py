@@ -1,0 +1,131 @@
+"""The journal: a local file with the segments that the running archiver has uploaded.
+
+With it, the keeper's routine work seldom has to list a large archive. The file has one line with a
+name and a size for each upload. It is deleted whenever it could be incomplete.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from backup.pitr.archive import Segment
+from machine import files
+
+if TYPE_CHECKING:
+    import pathlib
+    from collections.abc import Collection, Sequence
+
+    from backup.pitr.archive import Archive
+
+FILE = "uploads"
+"""The journal's name, next to the archiver's status file."""
+_MAX_BYTES = 2 << 20  # about 13,000 lines; the older half is then dropped
+_ONE_REQUEST = 1000  # objects in one page of an S3 listing
+_SEGMENTS_PER_HOUR = 2500
+_MAX_AGE = 86400.0
+
+
+def append(path: pathlib.Path, segment: Segment) -> None:
+    """Record an upload."""
+    try:
+        with path.open("a") as file:
+            file.write(f"{segment.name} {segment.size}\n")
+        if path.stat().st_size > _MAX_BYTES:
+            files.write(path, path.read_text()[_MAX_BYTES // 2 :].partition("\n")[2], 0o600)
+    except OSError:
+        discard(path)
+
+
+def discard(path: pathlib.Path) -> None:
+    """Delete the journal, so that its readers list the archive."""
+    with contextlib.suppress(OSError):
+        path.unlink()
+
+
+def read(path: pathlib.Path) -> tuple[Segment, ...]:
+    """Return the segments in the journal, oldest first."""
+    return _parse(_lines(path))
+
+
+def _lines(path: pathlib.Path) -> list[str]:
+    return files.read_or_empty(path).split("\n")[:-1]  # The last line may be unfinished.
+
+
+def _parse(lines: Sequence[str]) -> tuple[Segment, ...]:
+    parts = (line.partition(" ") for line in lines)
+    found = (Segment.parse(name, int(size)) for name, _, size in parts if size.isdecimal())
+    return tuple(filter(None, found))
+
+
+class Reader:
+    """Follows the journal as it grows."""
+
+    def __init__(self, path: pathlib.Path) -> None:
+        self._path = path
+        self._last: str | None = None
+
+    def take_new(self) -> tuple[Segment, ...] | None:
+        """Return the uploads since the previous call, or None if some may have been missed."""
+        lines, previous = _lines(self._path), self._last
+        self._last = lines[-1] if lines else None
+        if previous is None or previous not in lines:
+            return None
+        return _parse(lines[lines.index(previous) + 1 :])
+
+
+def listing_lifetime(count: int) -> float:
+    """Return the seconds for which a listing of `count` segments is reused.
+
+    The time grows with the archive, so that the cost per hour does not.
+    """
+    return 0.0 if count <= _ONE_REQUEST else min(3600 * count / _SEGMENTS_PER_HOUR, _MAX_AGE)
+
+
+class CachedListing:
+    """An archive's last listing, with this unit's uploads and deletions since.
+
+    Changes by anyone else appear after at most `listing_lifetime`.
+    """
+
+    def __init__(self) -> None:
+        self._packed = b""  # A third of the size of the objects, which are seldom needed.
+        self._added: list[Segment] = []
+        self._deleted: set[Segment] = set()
+        self._settings: object = None
+        self._expires = 0.0
+
+    def forget(self) -> None:
+        """Make the next call of `segments` list the archive."""
+        self._packed = b""
+
+    def add(self, uploaded: Sequence[Segment] | None) -> None:
+        """Record uploads. None means that they are unknown."""
+        if uploaded is None:
+            self.forget()
+        else:
+            self._added += uploaded
+
+    def delete(self, archive: Archive, segments: Collection[Segment]) -> int:
+        """Call `Archive.delete`, and record its result."""
+        count = archive.delete(segments)
+        self._deleted.update(sorted(segments, key=lambda each: each.ended)[:count])
+        return count
+
+    def segments(self, archive: Archive) -> tuple[Segment, ...]:
+        """Return the segments, like `Archive.list_segments`."""
+        settings = archive.remote.settings
+        if self._packed and settings == self._settings and time.monotonic() < self._expires:
+            known = msgspec.msgpack.decode(self._packed, type=list[Segment])
+            # An upload comes first, because it replaces a truncated object of the same name.
+            current = {*self._added, *known} - self._deleted
+            found = tuple(sorted(current, key=lambda each: each.name))
+        else:
+            found = archive.list_segments()
+            self._expires = time.monotonic() + listing_lifetime(len(found))
+        self._packed, self._settings = msgspec.msgpack.encode(found), settings
+        self._added, self._deleted = [], set()
+        return found

@@ -1,0 +1,136 @@
+"""Copies the change archive to the secondary remote, and prunes it there."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import shutil
+from typing import TYPE_CHECKING
+
+from backup import keeper_files, schedule, secondary
+from backup.pitr import index, journal
+from backup.pitr.archive import Archive, Segment
+from backup.pitr.recovery_points import RecoveryPoints
+from backup.remote import error_map, rclone
+from backup.remote.error_map import RemoteError
+from backup.secondary import ArchiveDiff
+from machine import files
+
+if TYPE_CHECKING:
+    import pathlib
+    from collections.abc import Generator, Iterable
+
+    from backup.catalog.listing import Listing
+
+log = logging.getLogger("etcd-keeper")
+
+
+class SegmentCopier:
+    """Remembers both archives between rounds. Its methods raise `RemoteError` and `OSError`."""
+
+    def __init__(self, journal_file: pathlib.Path) -> None:
+        self._uploads = journal.Reader(journal_file)
+        self._recorded, self._copied = journal.CachedListing(), journal.CachedListing()
+        self._cluster = 0
+        self._newest: list[Segment] = []  # of the current cluster, on the secondary remote
+
+    @property
+    def reached(self) -> float:
+        """The Unix time up to which the secondary remote has the changes, or 0."""
+        return max((each.ended for each in self._newest), default=0.0)
+
+    def forget(self) -> None:
+        """Make the next `sync` list both archives."""
+        self._recorded.forget()
+        self._copied.forget()
+
+    def sync(
+        self,
+        config: keeper_files.Config,
+        remote: rclone.Remote,
+        cluster: int,
+        copies: Listing,
+        keep_old: bool,
+    ) -> tuple[ArchiveDiff, int]:
+        """Copy the next batches of segments, and prune expired segments on the secondary remote.
+
+        Nothing is pruned if `keep_old` is set. The caller sets it while a restore may be
+        downloading segments. It also sets it while a backup is unreadable, because a restore may
+        have to replay the old segments onto that backup.
+
+        Returns:
+            The difference between the archives before copying, and the number of segments copied.
+        """
+        keys, self._cluster = config.signing_keys(), cluster
+        copy = Archive(remote, config.folder, keys=keys)
+        self._take_uploads()
+        recorded = self._recorded.segments(Archive(config.root(), config.folder, keys=keys))
+        have = self._copied.segments(copy)
+        since = RecoveryPoints(copies, have).retention_cutoff(config.archive_retention)
+        changes = secondary.diff_archives(recorded, have, copies, since)
+        copied = self._copy(config, remote, changes)
+        self._record_newest(config, remote, (*copied, *have))
+        if not keep_old:
+            self._copied.delete(copy, changes.old)
+        return changes, len(copied)
+
+    def copy_new(self, config: keeper_files.Config) -> bool:
+        """Copy the archiver's uploads since the last round. Return False if `sync` is needed."""
+        new, remote = self._take_uploads(), config.copy_root()
+        if new is None or remote is None:
+            return False
+        copied = self._copy(config, remote, ArchiveDiff(frozenset(), new, ()))
+        self._record_newest(config, remote, (*copied, *self._newest))
+        return len(copied) == len(new)
+
+    def _take_uploads(self) -> tuple[Segment, ...] | None:
+        new = self._uploads.take_new()
+        self._recorded.add(new)
+        if new is None:
+            self._copied.forget()  # Another unit may have been elected meanwhile.
+        return new
+
+    def _copy(
+        self, config: keeper_files.Config, remote: rclone.Remote, changes: ArchiveDiff
+    ) -> list[Segment]:
+        copied: list[Segment] = []
+        for batch in changes.next_batches:
+            size = sum(segment.size for segment in batch)
+            pace = schedule.rate_limits(size, config.interval).transfer
+            source = Archive(config.root().with_rate_limit(pace), config.folder)
+            with staging_folder(config, size, "archive segments") as folder:
+                if intact := source.download_intact(batch, folder):
+                    Archive(remote.with_rate_limit(pace), config.folder).upload_all(intact, folder)
+            if len(intact) < len(batch):
+                self._recorded.forget()  # The others may have been pruned since the listing.
+            copied += intact
+        self._copied.add(copied)
+        return copied
+
+    def _record_newest(
+        self, config: keeper_files.Config, remote: rclone.Remote, stored: Iterable[Segment]
+    ) -> None:
+        """Remember the newest copies, and write their index if a standby may follow them."""
+        own = {each for each in stored if each.cluster_id == self._cluster}
+        before = self._newest
+        self._newest = sorted(own, key=lambda each: (each.last, each.ended))[-index.LENGTH :]
+        if config.export_fingerprint and self._newest != before:
+            content = index.render(self._newest, config.signing_keys())
+            try:
+                Archive(remote, config.folder).remote.put_bytes(index.FILE, content)
+            except RemoteError as error:
+                log.debug("Cannot write the archive's index on the secondary remote: %s", error)
+
+
+@contextlib.contextmanager
+def staging_folder(config: keeper_files.Config, size: int, what: str) -> Generator[pathlib.Path]:
+    """Provide a temporary folder for `size` bytes, or raise `RemoteError` if they do not fit."""
+    folder = config.own_workdir / "copy"
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    try:
+        if files.space_problem(folder, size):
+            message = f"not enough disk space on this unit to copy {what}"
+            raise RemoteError(error_map.Kind.FULL, message)
+        yield folder
+    finally:
+        shutil.rmtree(folder, ignore_errors=True)
