@@ -9,6 +9,7 @@ from backup.pitr import recovery_points
 from cluster.model import repair
 from hook.certificates import db_clients
 from hook.lifecycle import upgrade
+from hook.standby import export
 from tls import ca, issued, renewal, revocation, scrapers
 
 COLUMNS = ("Subject", "Lifetime or growth", "What happens")
@@ -101,7 +102,15 @@ ROWS = (
         "A standby's export",
         "Does not expire",
         "Renewed through the remote. After `rotate-ca domain=client`, the standby "
-        "[asks for a new one](../how-to/standby.md#keep-the-export-current).",
+        "[asks for a new one](../how-to/standby.md#keep-the-export-current). "
+        f"Bounded to {export.MAX_LENGTH:,} characters. If only one side has been "
+        "refreshed from d2d8de25, the standby announces a new signing key "
+        f"{signing.ACTIVATION_DELAY / 86400:.0f} days ahead.",
+    ),
+    (
+        "A standby's copy of the data",
+        "Grows with each write",
+        "Bounded to one backup and the changes since.",
     ),
     (
         "Backups",

@@ -90,6 +90,8 @@ class Store:
             self.put(local / name, name)
 
     def get_bytes(self, name: str, _: int = 0) -> bytes:
+        if self._place + name not in self.objects:
+            raise RemoteError(error_map.Kind.NOT_FOUND, f"{name} does not exist")
         return self.objects[self._place + name]
 
     def peek(self, name: str, _: int) -> bytes:

@@ -9,6 +9,7 @@ import base64
 import dataclasses
 import pathlib
 import secrets
+import time
 
 import pytest
 
@@ -142,6 +143,9 @@ def test_new_ca_key_needs_exactly_one_new_export(primary):
 
 
 def test_largest_export_fits_in_a_juju_secret(primary):
+    for years in (9, 18, 27):
+        renewed = primary.peers.authorities().renewed(time.time() + years * 365 * DAY)
+        primary.peers.replace_authorities(renewed)
     primary.peers.rotate("client")
     primary.finish_takeover(CA.create("old"))
     serials = {f"1{secrets.token_hex(19)}": 4_000_000_000 for _ in range(2000)}

@@ -34,11 +34,6 @@ class Store(memory_store.Store):
         self.listings.append(prefix)
         super().scan(prefix, on_entry)
 
-    def get_bytes(self, name: str, _: int = 0) -> bytes:
-        if self._place + name not in self.objects:
-            raise RemoteError(error_map.Kind.NOT_FOUND, name)
-        return super().get_bytes(name)
-
 
 class Site:
     """An archiver's uploads, and a standby that follows them."""
