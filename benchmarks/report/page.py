@@ -37,7 +37,7 @@ _SIZING_ROWS = (
 )
 _INTRODUCTION = """\
 `make bench` compares the charm with the same work done by hand, in the same run. It records a
-figure here only if the machine was idle when the run began. `make bench BENCH=list` prints all
+time here only if the machine was idle when the run began. `make bench BENCH=list` prints all
 benchmarks, including any that have no figure here.
 
 All members, the clients and the S3 server run in containers on one host, and share its cores and
