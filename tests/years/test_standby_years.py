@@ -10,7 +10,12 @@ from years.clients import DbClient, TarballClient
 from years.events import Pause
 from years.member import LockedOutError
 from years.standby import NotFollowingError, Standby
-from years.world import START, YEAR
+from years.world import START, YEAR, World
+
+
+@pytest.fixture
+def world(tmp_path, monkeypatch) -> World:
+    return World(tmp_path, monkeypatch, seed=1, units=1)
 
 
 @pytest.mark.parametrize("years", [1.6, pytest.param(12, marks=pytest.mark.slow)])

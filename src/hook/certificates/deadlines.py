@@ -187,6 +187,8 @@ def _of_earlier_ca(node: Node) -> Iterator[Deadline]:
 
     The charm cannot see which copy a client holds, so the operator confirms the restarts.
     """
+    if node.peers.generation() is None and not operator_clients.scraper_certificates(node):
+        return  # No client uses a standby's own CA.
     if (authorities := node.peers.authorities()) is None:
         return
     client = authorities.client
