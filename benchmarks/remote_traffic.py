@@ -96,7 +96,7 @@ class _Run:
             cost[kind] = cost.get(kind, 0) + times * amount
 
     def primary_hour(self) -> _Cost:
-        """Return the cost of one hour on all units of the primary."""
+        """Return the cost of one hour of archiving, backup, verification and pruning."""
         site, cost = self._site, _Cost()
         catalog = site.config.catalog(site.remote, site.folder / "manifests")
         listing = catalog.read()
@@ -122,12 +122,18 @@ class _Run:
         listing, cutoff = catalog.read(), self._began - self._count * _INTERVAL + _HOUR
         self._charge(cost, lambda: prune(time.time() - cutoff))
         assert abs(cost["DELETE"] - _HOUR // _INTERVAL) < 10
+        return cost
+
+    def add_checks(self, cost: _Cost) -> None:
+        """Add an hour of the primary's periodic checks. Each is done once and multiplied."""
+        site = self._site
+        site.archiving.close()  # Its uploads would be multiplied too.
+        catalog = site.config.catalog(site.remote, site.folder / "manifests")
         self._charge(cost, catalog.read, 6 * _UNITS)
         beat = Heartbeat(time.time(), write_access.HEARTBEAT)
         self._charge(cost, lambda: catalog.write_heartbeat(beat), _HOUR / write_access.HEARTBEAT)
         checks = _UNITS * _HOUR / primary_link.POLL_INTERVAL
         self._charge(cost, self._documents.read_promotion, checks)
-        return cost
 
     def standby_poll(self) -> _Cost:
         """Return the mean cost of a poll during a minute, as the median of three minutes."""
@@ -164,6 +170,7 @@ def _measure_with(count: int) -> tuple[_Cost, _Cost]:
         stack.callback(site.close)
         run = _Run(site, store, count)
         hour, poll = run.primary_hour(), run.standby_poll()
+        run.add_checks(hour)
         log(f"With {count} segments: an hour {hour}, a poll {poll}")
         return hour, poll
 

@@ -89,9 +89,11 @@ class StandbyTasks:
         else:
             self._listed_at = began if in_full else self._listed_at
             self._report(follower, survey, earlier)
-        # A long archive takes long to list. Spend at most half of the time on that.
+        # A long archive takes long to list. Spend at most half of the time on that, but do not
+        # add to the lag after the one slower poll of each minute.
         taken = time.monotonic() - began
-        return max(min(follower.primary.interval / 2, _LIST_INTERVAL) - taken, taken)
+        rest = 0.1 if self._listed_at == began and taken < (period - _IDLE) / 2 else taken
+        return max(min(follower.primary.interval / 2, _LIST_INTERVAL) - taken, rest)
 
     def _report(self, follower: Follower, survey: Survey, earlier: Survey | None) -> None:
         point, notice, primary = follower.mirror.point(), survey.notice, follower.primary

@@ -30,7 +30,7 @@ from etcd.offline import snapshot
 from keeper import mode_file
 from keeper.standby import primary as primary_link
 from keeper.standby import tasks
-from support import keeper_config
+from support import fake_unit, keeper_config
 
 
 class Standby:
@@ -58,7 +58,7 @@ class Standby:
 
     def preview(self):
         """Return what `promote` would do, apart from noticing that the primary is running."""
-        return actions._preview(self.follower, rehearsal=True)
+        return actions._preview(self.follower, fake_unit.Peers(), rehearsal=True)
 
 
 @pytest.fixture
@@ -104,7 +104,7 @@ def test_standby_rebuilds_every_archived_write_without_writing(site, standby):
     status = standby.tasks.status
     assert status.revision == last and status.proven_at and status.lag(time.time()) < 120
     assert standby.preview().obstacles == []
-    (obstacle,) = actions._preview(standby.follower, rehearsal=False).obstacles
+    (obstacle,) = actions._preview(standby.follower, fake_unit.Peers(), rehearsal=False).obstacles
     assert "the primary may be running" in obstacle
     standby.follower.mirror.build(site.folder / "built.db")
     assert snapshot.verify(site.folder / "built.db").revision == last
