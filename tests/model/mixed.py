@@ -218,6 +218,8 @@ class Operator:
                 world.remove_unit(name)
                 for _ in range(8):
                     world.full_hook(name)
+            for name in list(world.machines) * 8:  # These had not learned the role yet.
+                world.full_hook(name)
             if world.machines:
                 raise Violation(f"{min(world.machines)} cannot be removed")
         return not world.machines or super().healthy()
