@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 NOTICE_DAYS = 35
 """How early a deadline is announced. This leaves a margin over the 30 days that are promised."""
-_SHORT_NOTICE = 0.2  # fraction of a lifetime; less than `renewal.FRACTION`
+SHORT_NOTICE = 0.2  # fraction of a lifetime; less than `renewal.FRACTION`
 
 
 @dataclasses.dataclass(frozen=True, order=True)
@@ -46,7 +46,7 @@ def if_not_renewed(start: float, end: float, subject: str, remedy: str) -> Deadl
 
     A short-lived certificate gets less notice, so that it is announced only once it is overdue.
     """
-    notice = min(NOTICE_DAYS * certificate.DAY, (end - start) * _SHORT_NOTICE)
+    notice = min(NOTICE_DAYS * certificate.DAY, (end - start) * SHORT_NOTICE)
     return Deadline(end, subject, remedy, notice)
 
 

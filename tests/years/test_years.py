@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-
 import pytest
 
 from cluster.model import rotation_record
@@ -13,15 +11,7 @@ from years.easyrsa import EasyRsa
 from years.events import Elections, Outage, Pause
 from years.growth import Backups, Sizes
 from years.member import LockedOutError
-from years.world import World
-
-SEED = int(os.environ.get("SEED") or "1", 36)
-
-
-@pytest.fixture
-def world(tmp_path, monkeypatch) -> World:
-    """A cluster of one unit."""
-    return World(tmp_path, monkeypatch, SEED, units=1)
+from years.world import SEED, World
 
 
 def test_one_unit_lasts_twelve_years(world):

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
 DAY, YEAR = 86400, 365 * 86400
 START = 1_800_000_000.0
+SEED = int(os.environ.get("SEED") or "1", 36)
 PROMISE = 30 * DAY
 _ALERT = re.compile(r'^etcd_charm_deadline_days\{subject="(.*)",remedy="(.*)"\}', re.MULTILINE)
 

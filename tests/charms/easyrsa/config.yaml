@@ -12,3 +12,7 @@ options:
     description: >-
       Lifetime in days of the certificates issued from now on. The real charm has no such option,
       and signs for 825 days with easy-rsa 3.0.9.
+  server-seconds:
+    type: int
+    default: 0
+    description: If not 0, the lifetime in seconds of the server certificates issued from now on.

@@ -18,6 +18,7 @@ from keeper import metrics
 from keeper.monitor import Reachability
 from relations import cos
 from support import keeper_config
+from tls.deadline import Deadline
 
 PROMTOOL = pathlib.Path(__file__).resolve().parents[3] / "build" / "prometheus" / "promtool"
 TOPOLOGY = {"juju_model": "m", "juju_model_uuid": "12345678-9", "juju_application": "etcd"}
@@ -46,6 +47,7 @@ class Scenario:
         fault: the fault that each unit's watchdog reports.
         task_problem: why a background task of each keeper keeps failing.
         paused: the charm is paused.
+        deadline: the days until an expiry that needs the operator.
     """
 
     units: int = 3
@@ -60,6 +62,7 @@ class Scenario:
     fault: Fault = Fault.NONE
     task_problem: str = ""
     paused: bool = False
+    deadline: float = 40
 
     def pages(self, minute: int) -> dict[int, str]:
         """Return each unit's metrics page in this minute."""
@@ -101,6 +104,7 @@ class Scenario:
             faults=[self.fault],
             tasks={"fencing": self.task_problem},
             paused=self.paused,
+            deadlines=[Deadline(NOW + self.deadline * 86400, "a CA", 'Run `juju "x"`')],
         )
 
     @property
@@ -417,3 +421,7 @@ class Archives:
 def test_unverified_archive_fires_alert(tmp_path, monkeypatch, archives, expected):
     monkeypatch.setattr(sys.modules[__name__], "MINUTES", 11 * 60)
     assert firing(tmp_path, archives, expected, 11 * 60 - 1) == ""
+
+
+def test_deadline_fires_alert_over_30_days_ahead(tmp_path):
+    assert firing(tmp_path, Scenario(1, deadline=31), {"EtcdExpiryNeedsAction"}, MINUTES - 1) == ""

@@ -76,6 +76,7 @@ def test_client_rotation_lists_issued_certificates(tmp_path):
     assert ": server, client, gateway." in found["certificates"]
     first, *people = found["clients"].splitlines()
     assert "gives you 1d " in first
+    assert "gives you 1d " in found["client-restarts"]
     assert people == ["operator, 12 days old, serial ab"]
 
 

@@ -25,6 +25,8 @@ from hook.context.settings import Settings, SettingsError
 from hook.context.unit import Observation
 from hook.unit_status import UnitStatus
 from keeper.maintenance import store
+from machine import files
+from support import fake_unit
 
 DEGRADED = UnitStatus("degraded", "waiting", "NOSPACE")
 HEALTHY = UnitStatus("healthy", "active", "Healthy")
@@ -187,3 +189,17 @@ def test_retention_reaches_the_keeper(mode, retention, options):
 def test_invalid_window_option_is_rejected():
     with pytest.raises(SettingsError, match="auto-defrag-window"):
         parse_options({"auto-defrag-window": "at night"})
+
+
+@pytest.mark.parametrize(
+    ("copies", "free", "noted"), [(2, 9, True), (1, 9, False), (2, 1e9, False)]
+)
+def test_retained_data_is_noted_when_it_crowds_the_disk(
+    tmp_path, monkeypatch, copies, free, noted
+):
+    node = fake_unit.create(tmp_path)
+    for number in range(copies):
+        (folder := node.root.kept_dir / str(number)).mkdir(parents=True)
+        (folder / "db").write_bytes(b"x" * 10_000)
+    monkeypatch.setattr(files, "free_bytes", lambda _: free)
+    assert maintenance.describe_retained(node).endswith("/kept/0`") is noted

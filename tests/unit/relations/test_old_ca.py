@@ -198,3 +198,12 @@ def test_supplied_peer_name_outlives_its_certificate(unit: Unit, later: dict[str
         assert unit.disk.load("peer").common_name == "allowed"
     unit.ensure(later, Phase.SWITCHING)
     assert unit.disk.load("peer").common_name == "etcd-0"
+
+
+@credentials
+def test_server_leaves_the_old_ca_before_it_expires(unit: Unit, given, monkeypatch):
+    unit.ensure(given)
+    assert unit.presents_old() == {"server"}
+    monkeypatch.setattr("time.time", lambda: certificate.validity(OLD.cert)[1] - 1800)
+    unit.ensure(given)
+    assert not unit.presents_old()

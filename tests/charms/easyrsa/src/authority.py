@@ -13,6 +13,11 @@ EASYRSA = pathlib.Path("/usr/share/easy-rsa/easyrsa")
 TIMEOUT = 300.0
 DAYS = 825
 """The lifetime of the real charm's certificates. Its CA is valid for ten years."""
+# easy-rsa takes only whole days, so this wrapper gives openssl the exact expiry.
+_SHORT_OPENSSL = """#!/bin/sh
+[ "$1" = ca ] && set -- "$@" -enddate "$(date -u -d '{seconds} seconds' +%y%m%d%H%M%SZ)"
+exec openssl "$@"
+"""
 _NAME = re.compile(r"[A-Za-z0-9_.-]{1,64}")
 
 
@@ -22,12 +27,14 @@ class Authority:
     Args:
         root: holds `pki`, and `asked` with the SANs that each certificate was issued for.
         days: the lifetime of new certificates.
+        server_seconds: if not 0, the lifetime of new server certificates.
     """
 
-    def __init__(self, root: pathlib.Path, days: int = DAYS):
+    def __init__(self, root: pathlib.Path, days: int = DAYS, server_seconds: int = 0):
         self._pki = root / "pki"
         self._asked = root / "asked"
         self._days = days
+        self._server_seconds = server_seconds
 
     def ca(self) -> str:
         """Return the CA certificate as PEM, after creating the CA if necessary."""
@@ -92,6 +99,11 @@ class Authority:
             "EASYRSA_BATCH": "1",
             "EASYRSA_REQ_CN": cn or "ChangeMe",
         }
+        if self._server_seconds and "build-serverClient-full" in arguments:
+            wrapper = self._pki.parent / "openssl"
+            wrapper.write_text(_SHORT_OPENSSL.format(seconds=self._server_seconds))
+            wrapper.chmod(0o700)
+            environment["EASYRSA_OPENSSL"] = str(wrapper)
         done = subprocess.run(
             [str(EASYRSA), "--batch", *arguments],
             cwd=self._pki.parent,

@@ -36,7 +36,8 @@ def main() -> None:
         juju.status("blocked", f"fault must be one of {', '.join(filter(None, FAULTS))}, or empty")
         return
     days = int(config.get("validity-days", authority.DAYS))
-    ours = Answers(authority.Authority(ROOT, days), authority.Authority(ROOT / "other"), fault)
+    signer = authority.Authority(ROOT, days, int(config.get("server-seconds", 0)))
+    ours = Answers(signer, authority.Authority(ROOT / "other"), fault)
     for relation in juju.relations(ENDPOINT):
         ours.publish(relation)
     juju.status("active", f"Simulated fault: {fault}" if fault else "Certificate authority ready")

@@ -1,0 +1,13 @@
+"""A cluster on a simulated clock."""
+
+from __future__ import annotations
+
+import pytest
+
+from years.world import SEED, World
+
+
+@pytest.fixture
+def world(tmp_path, monkeypatch) -> World:
+    """A cluster of one unit."""
+    return World(tmp_path, monkeypatch, SEED, units=1)
