@@ -42,6 +42,7 @@ class EasyRsa(Participant):
     def obey(self, announcement: str) -> None:
         if found := re.search(r"'client_cert_requests=(.*)'", announcement):
             (name,) = json.loads(found[1])
+            assert re.fullmatch(r"[\w.-]+", name), "EasyRSA uses the name for a file"
             self._client = self._ca.sign(name, (), Usage.CLIENT, DAYS).cert
             answer = json.dumps({name: {"cert": self._client.decode()}})
             self.relation.remote_unit["etcd_0.processed_client_requests"] = answer

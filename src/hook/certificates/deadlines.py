@@ -220,7 +220,7 @@ def _of_provided_client(node: Node, relation: Certificates) -> Iterator[Deadline
         with contextlib.suppress(certificate.CertificateError):
             provided.append(inventory.details(pem)[0])
     if newest := max(provided, key=lambda each: each.not_after, default=None):
-        name = f"client-{wording.format_time(newest.not_after, '%Y%m%d')}"
+        name = time.strftime("client-%Y%m%d", time.gmtime(newest.not_after))
         request = json.dumps({name: {"sans": []}}, separators=(",", ":"))
         yield deadline.if_not_renewed(
             newest.not_before,

@@ -19,6 +19,23 @@ CA_DUE = 600  # seconds after which a CA is due
 STARTED = "systemctl show etcd --property=InvocationID"
 
 
+def request_announced_certificate(cluster: Cluster) -> None:
+    """Check the status and the metric, and run the command that replaces a client certificate."""
+    cluster.says("etcd/0", "the server certificate expires on")
+    fetch = (
+        "import ssl, urllib.request as r; "
+        f"c = ssl.create_default_context(cafile='{TLS}/ca.pem'); c.verify_flags = 0; "
+        f"c.load_cert_chain('{TLS}/cert.pem', '{TLS}/key.pem'); "
+        "print(r.urlopen('https://127.0.0.1:2381/metrics', context=c).read().decode())"
+    )
+    page = cluster.shell("etcd/0", shlex.join(["python3", "-c", fetch]))
+    assert 'deadline_days{subject="the client certificate from easyrsa"' in page
+    announced = cluster.run("certificates").results["deadlines"]
+    (command,) = re.findall(r"`juju (exec .*)`", announced)
+    cluster.juju.cli(*shlex.split(command))
+    eventually(lambda: "processed_client_requests" in cluster.juju.cli("show-unit", "etcd/0"))
+
+
 def test_easyrsa_renews_twice_without_a_failed_request(
     juju_model, etcd_charm, easyrsa_charm, tmp_path
 ):
@@ -32,6 +49,7 @@ def test_easyrsa_renews_twice_without_a_failed_request(
         cluster = Cluster(juju).wait_healthy(1, 600)
         client = client_trust.easyrsa_client(cluster, tmp_path)
         eventually(lambda: client_trust.gateway_access(cluster, client) == {True})
+        request_announced_certificate(cluster)
         started, address = cluster.everywhere(STARTED), (cluster.address("etcd/0"), 2379)
         served: list[str] = []
 
@@ -45,19 +63,6 @@ def test_easyrsa_renews_twice_without_a_failed_request(
         assert cluster.everywhere(STARTED) == started
         print(f"{len(served)} requests, each on a new connection")
 
-        cluster.says("etcd/0", "the server certificate expires on")
-        fetch = (
-            "import ssl, urllib.request as r; "
-            f"c = ssl.create_default_context(cafile='{TLS}/ca.pem'); c.verify_flags = 0; "
-            f"c.load_cert_chain('{TLS}/cert.pem', '{TLS}/key.pem'); "
-            "print(r.urlopen('https://127.0.0.1:2381/metrics', context=c).read().decode())"
-        )
-        page = cluster.shell("etcd/0", shlex.join(["python3", "-c", fetch]))
-        assert 'deadline_days{subject="the client certificate from easyrsa"' in page
-        announced = cluster.run("certificates").results["deadlines"]
-        (command,) = re.findall(r"`juju (exec .*)`", announced)
-        juju.cli(*shlex.split(command))
-        eventually(lambda: "processed_client_requests" in juju.cli("show-unit", "etcd/0"))
         assert not cluster.failed_hooks()
 
 
