@@ -90,6 +90,9 @@ class Sites:
     def stored_files(self) -> str:
         return "\n".join(str(path.relative_to(self.store)) for path in self.store.rglob("*.*"))
 
+    def last_archived(self) -> int:
+        return max(map(int, re.findall(r"/\d+-(\d+)-[^/]*\.seg", self.stored_files())))
+
     def assert_serves_old_client(self, cluster: Cluster) -> None:
         with Client(cluster.endpoints(), self.shop, timeout=20) as client:
             assert [kv.value for kv in client.get_prefix("/shop/kept")] == [b"yes"]
@@ -169,11 +172,10 @@ def test_rehearsal_leaves_the_primary_alone(sites: Sites):
 def test_promotion_keeps_clients_and_archived_writes(sites: Sites):
     primary, standby = sites.primary, sites.standby
     with load.Load(primary.endpoints(), sites.admin) as writes:
-        time.sleep(2 * INTERVAL)
+        eventually(lambda: writes.writes and sites.last_archived() > writes.writes[0].revision)
         assert "the primary may be running" in standby.refusal("promote", confirm=True)
         primary.kill("etcd/0")
-    archived = max(map(int, re.findall(r"/\d+-(\d+)-[^/]*\.seg", sites.stored_files())))
-    assert archived > writes.writes[0].revision
+    archived = sites.last_archived()
     sites.follow("Promote")
     standby.wait_healthy(3)
     assert writes.survived(archived, standby.endpoints()) == archived
