@@ -33,7 +33,7 @@ class Promotion:
     """What a standby must do between starting its cluster and letting clients in.
 
     Attributes:
-        required: clients must wait until it is written. This is False if the operator was told
+        required: clients must wait until it is written. This is False if `promote` reported
             that the standby cannot write to the remote.
         overrides: the order that was on the remote during the `promote` action, if any.
     """

@@ -1,6 +1,8 @@
 """The modes in which each action, hook phase and keeper task runs. `cluster.plan` has the rules.
 
-A row has one cell for each `Stage`, in order, and one for the pause. A missing row or cell is an
+A row has one cell for each `Stage`, in order, and one for the pause. In the headings, `new` is
+no-cluster, `pre` before-takeover, `tko` takeover, `sby` standby, `pro` promotion and `rep`
+replaced. A missing row or cell is an
 error, so each new case must be decided. The cells are:
 
     y  it runs

@@ -112,7 +112,7 @@ def _list_problems(view: View) -> list[str]:
         for m in members
         if m.learner or not m.healthy
     ]
-    # A voter that died before it published its name cannot be told from an old member.
+    # A voter that died before it published its name looks like an old member.
     problems += [
         "if it is lost, run " + wording.action_command(view, f"member-remove member={m.id:x}")
         for m in queries.old_members(view)
