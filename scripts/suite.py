@@ -32,8 +32,8 @@ HOME = ROOT / "build" / "home"
 AUTOGROUP = pathlib.Path("/proc/self/autogroup")
 TEST_NICENESS = -10
 """Gives the tests nine times the CPU weight of a normal session; see `raised_priority`."""
-CLUSTERS = min(4, max(1, (os.cpu_count() or 1) // 2))
-"""How many clusters the long suites run at once. Each needs two cores, or its hooks are slow."""
+CLUSTERS = min(4, os.cpu_count() or 1)
+"""How many test files the long suites run at once. Each keeps about one core busy."""
 
 
 @dataclasses.dataclass(frozen=True)
