@@ -1,4 +1,4 @@
-# Three etcd units whose server certificates come from EasyRSA. See docs/how-to/bundle.md.
+# Three etcd units whose server certificates come from EasyRSA. See docs/how-to/deploy.md.
 #
 #   charmcraft pack --platform ubuntu@24.04:amd64
 #   juju deploy ./bundle.yaml

@@ -43,56 +43,29 @@ nav:
   - Home: index.md
   - tutorial.md
   - How-to guides:
-      - Deployment:
+      - The cluster:
           - how-to/deploy.md
-          - how-to/bundle.md
-          - how-to/terraform.md
           - how-to/scale.md
-          - how-to/replace-machine.md
-          - how-to/zones.md
           - how-to/storage.md
-          - how-to/grow-storage.md
           - how-to/networks.md
-          - how-to/expose.md
-          - how-to/load-balancer.md
-      - Monitoring and maintenance:
           - how-to/monitor.md
-          - how-to/check-machine.md
-          - how-to/usage.md
-          - how-to/progress.md
-          - how-to/report.md
-          - how-to/pause.md
-          - how-to/defragment.md
+          - how-to/maintain.md
           - how-to/full-database.md
-          - how-to/lease-checkpoints.md
-          - how-to/extra-settings.md
       - Clients and certificates:
           - how-to/client-certificates.md
-          - how-to/authentication.md
           - how-to/relate-application.md
           - how-to/kubernetes.md
-          - how-to/kubernetes-events.md
           - how-to/patroni.md
-          - how-to/external-ca.md
-          - how-to/rotate-ca.md
-      - Backups:
-          - how-to/backups-s3.md
-          - how-to/backups-rclone.md
-          - how-to/manage-backups.md
-          - how-to/encrypt-backups.md
-          - how-to/second-remote.md
-      - Recovery:
+          - how-to/change-ca.md
+      - Backups and recovery:
+          - how-to/backups.md
           - how-to/undelete.md
-          - how-to/undelete-namespace.md
           - how-to/restore.md
-          - how-to/restore-point-in-time.md
           - how-to/recover-quorum-loss.md
           - how-to/recover-total-loss.md
           - how-to/standby.md
-      - Updates and migration:
-          - how-to/upgrade-etcd.md
-          - how-to/refresh.md
-          - how-to/update-machines.md
+      - Upgrades and migration:
+          - how-to/upgrade.md
           - how-to/take-over.md
           - how-to/migrate-classic.md
           - how-to/migrate.md

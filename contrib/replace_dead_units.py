@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Replace the etcd units whose machines have died. See docs/how-to/replace-machine.md.
+"""Replace the etcd units whose machines have died. See docs/how-to/scale.md.
 
 A charm cannot add or remove units, so this runs wherever the `juju` command works. It needs the
 Python package jubilant. Each poll makes at most one change, and depends only on what Juju and etcd

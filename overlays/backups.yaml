@@ -1,5 +1,5 @@
 # Hourly backups and point-in-time restore, in an S3 bucket. Afterwards, give s3-integrator the
-# endpoint and the credentials, as docs/how-to/bundle.md describes.
+# endpoint and the credentials, as docs/how-to/deploy.md describes.
 #
 #   juju deploy ./bundle.yaml --overlay ./overlays/backups.yaml
 applications:

@@ -1,4 +1,4 @@
-# One address for all clients. See docs/how-to/load-balancer.md.
+# One address for all clients. See docs/how-to/networks.md.
 #
 #   juju deploy ./bundle.yaml --overlay ./overlays/load-balancer.yaml
 applications:

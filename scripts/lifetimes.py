@@ -66,7 +66,7 @@ ROWS = (
         "EasyRSA's client certificate",
         "Set by EasyRSA",
         "Announced while `trust-client-authority` is on, until you "
-        "[request another](../how-to/kubernetes-events.md#renew-the-client-certificate).",
+        "[request another](../how-to/kubernetes.md#renew-the-client-certificate).",
     ),
     (
         "A client certificate from before a takeover, or from a replaced primary's relation",

@@ -32,7 +32,12 @@ def test_events_go_to_the_second_cluster(
     control_plane.install()
     main, events = Cluster(juju), Cluster(juju, "etcd-events")
     (tmp_path / "easyrsa.charm").symlink_to(easyrsa_charm)
-    follow("how-to/kubernetes-events.md", Shell(juju, tmp_path, etcd_charm), main)
+    follow(
+        "how-to/kubernetes.md",
+        Shell(juju, tmp_path, etcd_charm),
+        main,
+        "Keep Kubernetes events in a separate cluster",
+    )
     tls = TLSFiles(*(tmp_path / name for name in ("ca.crt", "client.crt", "client.key")))
     flags = [f"--cacert={tls.ca}", f"--cert={tls.cert}", f"--key={tls.key}"]
 

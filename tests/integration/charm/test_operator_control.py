@@ -37,7 +37,7 @@ def shell(cluster: Cluster, etcd_charm: pathlib.Path, tmp_path: pathlib.Path) ->
 
 
 def test_pause_leaves_a_stopped_member_alone(cluster: Cluster, shell: Shell):
-    follow("how-to/pause.md", shell, cluster)
+    follow("how-to/maintain.md", shell, cluster, "Pause the automation")
     cluster.wait_healthy(3)
     assert "Paused" not in cluster.says("etcd/1", "Healthy")
 
@@ -46,7 +46,7 @@ def test_settings_wait_for_the_end_of_a_pause(cluster: Cluster, shell: Shell):
     before = cluster.everywhere(STARTED)
     cluster.juju.config("etcd", {"paused": True, "extra-settings": "--max-walls=10"})
     cluster.says("etcd/0", "has no setting max-walls")
-    follow("how-to/extra-settings.md", shell, cluster)
+    follow("how-to/maintain.md", shell, cluster, "Change another etcd setting")
     for unit in before:
         cluster.says(unit, "Paused, would restart")
     assert cluster.run("health").results["paused"] == "true"
@@ -62,7 +62,7 @@ def test_settings_wait_for_the_end_of_a_pause(cluster: Cluster, shell: Shell):
 
 
 def test_check_machine_measures_disk_and_peers(cluster: Cluster, shell: Shell):
-    follow("how-to/check-machine.md", shell, cluster)
+    follow("how-to/monitor.md", shell, cluster, "Check a machine")
     found = cluster.run("check-machine", "etcd/1", duration="1s").results
     assert int(found["fsync"]["count"]) > 0 and " on /" in found["disk"]
     assert {name: float(ms) > 0 for name, ms in found["round-trip-ms"].items()} == {
@@ -103,7 +103,8 @@ def running(*argv: object, **options):
 
 
 def test_outside_prometheus_loads_the_files(cluster: Cluster, shell: Shell):
-    follow("how-to/monitor.md", shell, cluster)
+    for section in ("Use a Prometheus outside Juju", "Check by hand"):
+        follow("how-to/monitor.md", shell, cluster, section)
     folder = shell.home / "etcd-prometheus"
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
@@ -139,13 +140,13 @@ def test_outside_prometheus_loads_the_files(cluster: Cluster, shell: Shell):
 
 
 def test_expose_guide_reaches_the_cluster(cluster: Cluster, shell: Shell):
-    follow("how-to/expose.md", shell, cluster)
+    follow("how-to/networks.md", shell, cluster, "Expose the cluster")
     names = "openssl x509 -noout -ext subjectAltName -in /etc/etcd/tls/server/cert.pem"
     eventually(lambda: "etcd-0.etcd.example.com" in cluster.shell("etcd/0", names))
 
 
 def test_volume_guide_keeps_the_data(cluster: Cluster, shell: Shell):
-    follow("how-to/grow-storage.md", shell, cluster)
+    follow("how-to/storage.md", shell, cluster, "Grow the data volume")
     data = "grep ^data-dir /etc/etcd/etcd.conf.yaml"
     eventually(lambda: "/var/lib/juju/storage/data/" in cluster.shell("etcd/0", data))
     assert cluster.wait_healthy(3).get("kept", "etcd/0") == "yes"
