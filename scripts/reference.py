@@ -90,15 +90,21 @@ def actions() -> Iterator[str]:
 
 
 def modes() -> Iterator[str]:
-    """Yield the table of actions against modes."""
+    """Yield a table of the actions that some modes refuse. Equal rows are combined."""
     from cluster.model.mode import Stage
     from cluster.modes.table import ACTIONS
 
-    words = {"y": "yes", "-": "no", "p": "preview"}
-    limited = {name: row for name, row in ACTIONS.items() if not row.always}
-    rows = [(f"`{name}`", *(words[cell] for cell in row.cells)) for name, row in limited.items()]
-    rows.append(("All others", *["yes"] * (len(Stage) + 1)))
-    yield table(("Action", *(stage.value for stage in Stage), "paused"), rows)
+    names = [stage.value for stage in Stage]
+    suffixes = {"y": "", "p": " (preview)"}
+    in_pause = {"y": "yes", "-": "no", "p": "preview"}
+    groups: dict[tuple[str, str], list[str]] = {}
+    for action, row in ACTIONS.items():
+        if not row.always:
+            cells = zip(names, row.cells[:-1], strict=True)
+            allowed = ", ".join(name + suffixes[cell] for name, cell in cells if cell != "-")
+            groups.setdefault((allowed, in_pause[row.cells[-1]]), []).append(f"`{action}`")
+    rows = [(", ".join(group), *key) for key, group in groups.items()]
+    yield table(("Action", "Runs in", "While paused"), [*rows, ("All others", "any role", "yes")])
 
 
 def options() -> Iterator[str]:
@@ -115,11 +121,11 @@ def statuses() -> Iterator[str]:
 
     for key, reason in reasons.REASONS.items():
         yield f"## {key}"
-        yield f"Status: `{reason.status}`. Messages:"
         yield "\n".join(("```text", *reason.messages, "```"))
-        yield paragraph(f"Cause: {reason.cause}")
-        yield paragraph(f"What the charm does: {reason.charm}")
-        yield paragraph(f"What to do: {reason.operator or 'Nothing.'}")
+        response = re.sub(r"^It ", "The charm ", reason.charm)
+        yield paragraph(f"Status: `{reason.status}`. {reason.cause} {response}")
+        if reason.operator:
+            yield paragraph(f"**Remedy:** {reason.operator}")
 
 
 def relations() -> Iterator[str]:
@@ -150,25 +156,34 @@ def relations() -> Iterator[str]:
 
 
 def admin_commands() -> Iterator[str]:
-    """Yield a section for each command of etcd-admin."""
+    """Yield a table of etcd-admin's commands, and one of the arguments that no action has."""
     from commands import etcd_admin
+    from commands.framework import registry
 
+    rows: list[tuple[str, str]] = []
+    extras: dict[tuple[str, str], list[str]] = {}
     for parser in _command_parsers(etcd_admin.build_parser()):
-        vars(parser)["color"] = False  # Python 3.14 colours the usage on a terminal.
-        usage = " ".join(parser.format_usage().split()).removeprefix("usage: ")
-        usage = usage.replace(" [-h]", "").replace(" [-o {table,json}]", "")
-        description = parser.description or ""
-        yield f"## {parser.prog.partition(' ')[2]}"
-        yield paragraph(f"{description[:1].upper()}{description[1:].rstrip('.')}.")
-        yield f"```text\n{usage}\n```"
-        rows = [
-            (f"`{each.option_strings[-1] if each.option_strings else each.metavar or each.dest}`",
-             each.help)
+        path = parser.get_default("command")
+        command = registry.COMMANDS[path]
+        arguments = [
+            each.dest.upper() if each.required else f"[{each.dest.upper()}]"
             for each in parser._actions
-            if each.help and each.dest not in ("help", "output")
-        ]  # fmt: skip
-        if rows:
-            yield table(("Argument", "Description"), rows)
+            if each.dest in command.positional
+        ]
+        link = f"[`{command.action}`](actions.md#{command.action})"
+        action = link if command.action else f"None. {parser.description}"
+        rows.append((f"`{' '.join((path, *arguments))}`", action))
+        for each in parser._actions:
+            if each.dest in command.extra:
+                name = ", ".join(each.option_strings) or each.dest.upper()
+                extras.setdefault((f"`{name}`", each.help or ""), []).append(f"`{path}`")
+    yield "## Commands"
+    yield table(("Command", "Action"), rows)
+    yield "## Additional arguments"
+    yield table(
+        ("Argument", "Commands", "Description"),
+        ((name, ", ".join(paths), text) for (name, text), paths in extras.items()),
+    )
 
 
 def _command_parsers(parser: argparse.ArgumentParser) -> list[argparse.ArgumentParser]:
@@ -250,8 +265,7 @@ PAGES = {
     "statuses": statuses,
     "relations": relations,
     "etcd-admin": admin_commands,
-    "metrics": metrics,
-    "alerts": alerts,
+    "metrics": lambda: ("## Metrics", *metrics(), "## Alerts", *alerts()),
     "limits": limit_tables,
     "lifetimes": lifetime_table,
 }

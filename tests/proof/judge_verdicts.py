@@ -71,7 +71,7 @@ class Bounds:
         advice: how long destructive advice may stay in a status after the cluster has recovered.
         quiet: the final period in which all responding members must belong to one cluster.
         fence: how long machines of an older generation may keep serving once they are reachable
-            again. They need this time to detect the newer one (docs/explanation/generations.md).
+            again. They need this time to detect the newer one (docs/explanation/architecture.md).
     """
 
     deaf: float = 10.0

@@ -21,7 +21,7 @@ class Reason:
         status: the Juju status: active, waiting, maintenance or blocked.
         messages: the messages that it shows. `…` stands for variable text.
         cause: what has happened.
-        charm: what the charm does about it.
+        charm: what the charm does about it, "" for nothing. A leading "It" means the charm.
         operator: what the operator should do, "" for nothing.
     """
 
@@ -81,7 +81,7 @@ REASONS: Mapping[str, Reason] = {
         "active",
         ("Healthy with … known peers", "Healthy with … known peers; …"),
         "Every unit runs a healthy voter, there are no other members, and no alarm is armed.",
-        "Nothing.",
+        "",
     ),
     "degraded": Reason(
         "waiting",
