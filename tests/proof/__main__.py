@@ -129,7 +129,8 @@ def main() -> int:
         if pathlib.Path(os.environ["MINIJUJU_HOME"]).exists():
             subprocess.run(["minijuju", "down"], check=False, timeout=600, capture_output=True)
     if wanted.whole:
-        page.write(runner.ROOT / "docs", rows)
+        titles = {name: case.title for name, case in cases.CASES.items()}
+        page.write(runner.ROOT / "docs", rows, titles)
     return 1 if any(row.findings for row in rows) else 0
 
 

@@ -27,11 +27,13 @@ class Case:
 
     Attributes:
         name: the name for `make proof PROOF="case NAME"`.
+        title: the scenario, as the manual describes it.
         promise: the property that must hold.
         run: the script, from the deployment to the last wait.
     """
 
     name: str
+    title: str
     promise: str
     run: Callable[[labs.Lab], None]
 
@@ -323,91 +325,109 @@ CASES = {
     for case in (
         Case(
             "split-brain",
+            "A frozen majority returns after a recovery",
             "a paused majority that returns after `recover` stops acknowledging writes",
             functools.partial(split_brain, hurt="pause", undo="resume"),
         ),
         Case(
             "split-brain-cut",
+            "A cut-off majority returns after a recovery",
             "a partitioned majority that returns after `recover` stops acknowledging writes",
             functools.partial(split_brain, hurt="cut", undo="heal"),
         ),
         Case(
             "same-revisions",
+            "One snapshot is restored twice",
             "no watch silently continues across two restores of the same snapshot",
             same_revisions,
         ),
         Case(
             "total-loss-twice",
+            "All machines are lost twice",
             "no watch silently continues across two recoveries from the same backup",
             total_loss_twice,
         ),
         Case(
             "leaving-replaced",
+            "Two units are replaced while one is down",
             "a leaving unit stays until its replacements have joined",
             leaving_replaced,
         ),
         Case(
             "leaving-healthy",
+            "A unit leaves while another is down",
             "removing a unit while another is down does not cost the quorum",
             leaving_healthy,
         ),
         Case(
             "unconfirmed",
+            "A restore is rolled back",
             "clients cannot reach a restored cluster that can still be rolled back",
             unconfirmed,
         ),
         Case(
             "undecided",
+            "Two members fail during a restore",
             "a restore is confirmed or rolled back before its deadline",
             undecided,
         ),
         Case(
             "no-data-left",
+            "The survivor freezes during its recovery",
             "a new unit does not report total loss while another unit is recovering",
             no_data_left,
         ),
         Case(
             "late-hook",
+            "A hook stalls while a member joins",
             "a paused hook does not remove a member that joined during the pause",
             late_hook,
         ),
         Case(
             "split-brain-rotated",
+            "A replaced majority returns after a CA rotation",
             "a removed majority stops although the peer CA was replaced while it was cut off",
             rotation_cases.split_brain_after_rotation,
         ),
         Case(
             "auth-survives",
+            "Authentication is enabled after the last backup",
             "neither automatic recovery nor a point-in-time restore disables authentication",
             archive_cases.auth_survives,
         ),
         Case(
             "last-writes",
+            "A replaced cluster's last write is restored",
             "every revision that a replaced cluster acknowledged can be restored",
             archive_cases.last_writes,
         ),
         Case(
             "loss-after-restore",
+            "All machines are lost after a restore",
             "recovery from total loss keeps the writes that were archived after a restore",
             archive_cases.loss_after_restore,
         ),
         Case(
             "diverged-member",
+            "A member's data diverges",
             "a member with different data is named and replaced, and its data is kept",
             member_cases.diverged_member,
         ),
         Case(
             "hung-member",
+            "The raft leader hangs",
             "a raft leader that serves no reads is named and restarted",
             member_cases.hung_member,
         ),
         Case(
             "takeover",
+            "A takeover has a fault in each phase",
             "a takeover loses no write and no quorum, with a fault in each phase",
             takeover_cases.takeover,
         ),
         Case(
             "promotion",
+            "A standby replaces its lost primary",
             "a promoted standby has every archived write, and the primary stops when it returns",
             standby_cases.promotion,
         ),

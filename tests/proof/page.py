@@ -13,7 +13,7 @@ from proof.judge import Figures
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
 NOTHING = Figures(0, 0, 0.0, 0.0, None)
 """The figures of a run that ended before its traffic started."""
@@ -94,39 +94,49 @@ def table(rows: Iterable[Row]) -> str:
 
 def markdown(rows: Iterable[Row]) -> str:
     """Return the results as a Markdown table."""
-    lines = [HEAD, ("---",) * len(HEAD), *(row.cells for row in rows)]
+    return _markdown(HEAD, (row.cells for row in rows))
+
+
+def _markdown(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    lines = [head, ("---",) * len(head), *rows]
     return "".join(f"| {' | '.join(line)} |\n" for line in lines)
 
 
-def write(docs: pathlib.Path, rows: Sequence[Row]) -> None:
-    """Write `proof.md` and its plot `proof.svg`."""
+def write(docs: pathlib.Path, rows: Sequence[Row], titles: Mapping[str, str]) -> None:
+    """Write `proof.md` and its plot `proof.svg`. `titles` describes each case, by its name."""
     clear = sum(not row.findings for row in rows)
     minutes = sum(row.seconds for row in rows) / 60
+    pairs = [row for row in rows if row.label.fault]
+    cases = [
+        dataclasses.replace(row, label=Label(titles[row.label.action], "", ""))
+        for row in rows
+        if not row.label.fault
+    ]
+    scenarios = [(row.label.action, *row.cells[3:]) for row in cases]
     (docs / "proof.md").write_text(
         "# Fault test results\n\n"
-        "`make proof EXHAUSTIVE=1` generates this page.\n"
-        "In each run, a fault is injected into an operation\n"
-        "of the charm, while clients write, read and watch on every member. A checker then\n"
-        "tests whether every response that the clients received is consistent with etcd's\n"
-        "order of revisions.\n"
+        "`make proof EXHAUSTIVE=1` generates this page. Each run injects faults while clients\n"
+        "write, read and watch on every member. A run is `clear` if every response was\n"
+        "consistent with etcd's order of revisions.\n"
         "\n"
-        "- The *moment* says when the fault was injected: before the operation, or after the\n"
-        "  named step of the charm. A `scripted` run follows a fixed scenario instead.\n"
-        "  `(not reached)` means that the fault was injected although the step had not run.\n"
-        "- The *verdict* `clear` means that the checker found no violation.\n"
         "- *Healthy after* is the time from the first fault or command until all units stayed\n"
         "  `active`.\n"
         "- A *failed request* got an error or no response.\n"
-        "- The *longest gap* is the longest time without an acknowledged write. It is\n"
-        "  measured on the clients that can use every member.\n\n"
-        "All machines and clients share one host, and several runs may share it too. The times\n"
-        "depend on that load. For speed, see [Performance](reference/performance.md).\n\n"
+        "- The *longest gap* is the longest time without an acknowledged write, for clients\n"
+        "  that can use every member.\n\n"
+        "The times depend on load, because all machines, clients and parallel runs share one\n"
+        "host. For speed, see [Performance](reference/performance.md).\n\n"
         f"{len(rows)} runs took {minutes:.0f} minutes in total, and {clear} of them were clear."
         "\n\n"
-        "![Longest gap of each action, seconds](proof.svg)\n\n"
-        f"{markdown(rows)}"
+        "![Longest gap of each run, seconds](proof.svg)\n\n"
+        "## Scenarios\n\n"
+        f"{_markdown(('scenario', *HEAD[3:]), scenarios)}\n"
+        "## One fault during an operation\n\n"
+        "The *moment* of the fault is before the operation, or after the named step of the\n"
+        "charm. `(not reached)` means that this step had not run.\n\n"
+        f"{markdown(pairs)}"
     )
-    (docs / "proof.svg").write_text(plot(rows))
+    (docs / "proof.svg").write_text(plot([*cases, *pairs]))
 
 
 def plot(rows: Iterable[Row]) -> str:
@@ -134,7 +144,7 @@ def plot(rows: Iterable[Row]) -> str:
     gaps: dict[str, list[Row]] = collections.defaultdict(list)
     for row in rows:
         gaps[row.label.action].append(row)
-    left, right, step, top = 170, 620, 22, 30
+    left, right, step, top = 300, 650, 22, 30
     longest = max([row.figures.longest_write_gap for its in gaps.values() for row in its] + [1.0])
     scale = (right - left) / longest
     height = top + step * len(gaps) + 30
