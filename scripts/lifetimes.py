@@ -104,7 +104,7 @@ ROWS = (
         "Renewed through the remote. After `rotate-ca domain=client`, the standby "
         "[asks for a new one](../how-to/standby.md#keep-the-export-current). "
         f"Bounded to {export.MAX_LENGTH:,} characters. If only one side has been "
-        "refreshed from d2d8de25, the standby announces a new signing key "
+        "refreshed from 0.4.0, the standby announces a new signing key "
         f"{signing.ACTIVATION_DELAY / 86400:.0f} days ahead.",
     ),
     (

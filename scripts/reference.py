@@ -125,7 +125,7 @@ def statuses() -> Iterator[str]:
         response = re.sub(r"^It ", "The charm ", reason.charm)
         yield paragraph(f"Status: `{reason.status}`. {reason.cause} {response}")
         if reason.operator:
-            yield paragraph(f"**Remedy:** {reason.operator}")
+            yield paragraph(f"Remedy: {reason.operator}")
 
 
 def relations() -> Iterator[str]:

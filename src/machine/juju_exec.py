@@ -70,6 +70,8 @@ def schedule_hook(seconds: float, unit: str, charm_dir: pathlib.Path) -> None:
 def trigger_hook() -> None:
     """Run the charm at once, by creating a file that systemd watches. This needs no privileges.
 
+    The keeper cannot ask systemd directly, which may reject a service without `CAP_SYS_ADMIN`.
+
     Raises:
         errors.ToolError: the file cannot be written.
     """

@@ -283,7 +283,7 @@ REASONS: Mapping[str, Reason] = {
         "This application's standby was promoted, and has ordered it to stop through the remote.",
         "It keeps etcd stopped.",
         "Point all clients to the promoted application, and then remove this one. "
-        "If the promotion was a mistake, run `juju run APP/leader reinstate`.",
+        "If the promotion was a mistake, run `juju run etcd/leader reinstate`.",
     ),
     "standby": Reason(
         "active",
@@ -304,7 +304,7 @@ REASONS: Mapping[str, Reason] = {
         "The standby lacks some of its primary's data, or cannot check whether it does.",
         "It keeps what it has, and keeps trying.",
         "Fix the cause that the message names. If the primary is lost, run "
-        "`juju run APP/leader promote` to see what a promotion would restore.",
+        "`juju run etcd/leader promote` to see what a promotion would restore.",
     ),
     "promotion-blocked": Reason(
         "blocked",
@@ -461,10 +461,11 @@ REASONS: Mapping[str, Reason] = {
             "This machine already has an etcd …",
             "… does not own its machine's etcd…",
         ),
-        "The machine has an etcd that does not belong to this unit.",
+        "The machine has an etcd process, data or configuration that is not this unit's.",
         "It leaves that etcd alone.",
         "Move the unit to another machine: run `juju add-unit etcd`, then "
-        "`juju remove-unit UNIT`.",
+        "`juju remove-unit UNIT`. Or follow the message to move that etcd aside and import its "
+        "data.",
     ),
     "machine-tool": Reason(
         "blocked",

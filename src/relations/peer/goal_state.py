@@ -95,6 +95,8 @@ def is_leader() -> bool:
 def read_unjoined_databag(relation: int, unit: str) -> dict[str, str]:
     """Return the databag of a unit whose `relation-joined` hook has not run on this unit yet.
 
+    Juju lists a new peer several hooks late, so reading its databag early speeds up the bootstrap.
+
     Juju does not cache such a databag between hooks, so the content is current. The result is {}
     if the unit has not entered the relation with the ID `relation`.
     """
