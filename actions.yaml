@@ -553,7 +553,7 @@ compact:
     automatically (auto-defrag) or by the defrag action.
   params:
     revision:
-      type: integer
+      type: [string, integer]
       minimum: 0
       default: 0
       description: |

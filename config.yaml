@@ -385,3 +385,25 @@ options:
       restored from the newest backup that this application signed and verified, plus the changes
       archived since. If this option is false, or if there is no such backup, the units stay blocked
       until you run the restore action.
+  channel:
+    type: string
+    default: auto
+    description: |
+      The classic etcd charm's snap channel, such as 3.4/stable. It selects no release. The health
+      action says when it differs from the running version.
+  management_port:
+    type: int
+    default: 2380
+    description: The classic name of peer-port.
+  heartbeat_interval:
+    type: int
+    default: 100
+    description: The classic name of heartbeat-interval.
+  election_timeout:
+    type: int
+    default: 1000
+    description: The classic name of election-timeout.
+  snapshot_count:
+    type: string
+    default: auto
+    description: The classic name of snapshot-count.

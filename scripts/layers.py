@@ -17,7 +17,7 @@ ROOT = pathlib.Path(__file__).resolve().parents[1]
 LAYERS = {
     "": "charm, launch > commands > hook > keeper > relations > backup > etcd > tls > cluster"
     " > machine > progress > background > values > errors",
-    "commands": "actions, etcd_admin > diagnostics, roles, security"
+    "commands": "actions, etcd_admin > classic, diagnostics, roles, security"
     " > backups, members, recovery > framework",
     "hook": "run > maintenance > reconcile, unit_status"
     " > standby > access > backups > certificates, lifecycle > context",

@@ -11,6 +11,7 @@ from typing import Any
 
 import ops
 
+from commands import classic
 from commands.backups import backup_commands, undelete_action
 from commands.diagnostics import actions as diagnostic_actions
 from commands.diagnostics import machine, usage
@@ -75,7 +76,10 @@ def _run(host: ActionHost) -> dict[str, Any]:
     """Check an action's parameters, call its function, and return the action's results."""
     params = host.params
     keywords = parameters.as_keywords(parameters.schemas(host.action), params)
+    keywords = classic.convert_keywords(host.action, keywords)
     registry.check_mode(host.action, host, keywords)
     with progress_status.reporting(host.charm.unit, host.log):
         result = registry.ACTIONS[host.action](host, **keywords)
-    return result.as_results(params.get("format")) if isinstance(result, CommandResult) else result
+    if isinstance(result, CommandResult):
+        return classic.add_results(host, result).as_results(params.get("format"))
+    return result

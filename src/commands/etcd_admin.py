@@ -71,6 +71,7 @@ _RESTORE_FLAGS = {
     "timeout": {"type": "string", "default": "1h", "description": "Time limit for --wait."},
     "yes": _YES,
 }
+_REVISION = {**parameters.schemas("compact")["revision"], "type": "integer"}
 _FILE = {"type": "string", "x-allow-empty": True, "description": "The file to create."}
 
 
@@ -88,7 +89,7 @@ def _certificates(_: AdminHost) -> CommandResult:
     return cluster_commands.certificates(store.Store())
 
 
-@registry.command("compact", "compact REVISION", yes=_YES)
+@registry.command("compact", "compact REVISION", revision=_REVISION, yes=_YES)
 def _compact(host: AdminHost, revision: int, physical: bool, yes: bool) -> CommandResult:
     """Discard the history of all keys before a revision."""
     if _must_ask(yes):

@@ -282,19 +282,22 @@ def etcd(monkeypatch: pytest.MonkeyPatch) -> FakeEtcd:
     return made
 
 
-@pytest.mark.parametrize(("params", "answer"), [({"revision": 0}, "9"), ({"revision": 7}, "7")])
+@pytest.mark.parametrize(("params", "answer"), [({}, "9"), ({"revision": "7"}, "7")])
 def test_compact_returns_the_revision(
     context: testing.Context, etcd: FakeEtcd, params: dict, answer: str
 ):
     context.run(context.on.action("compact", params={"physical": True, **params}), state())
-    assert context.action_results == {"compacted": answer}
+    assert context.action_results == {
+        "compacted": answer,
+        "output": f"compacted revision {answer}",
+    }
 
 
 @pytest.mark.parametrize(
-    ("revision", "expected"), [(10, "latest revision is 9"), (3, "already compacted")]
+    ("revision", "expected"), [("10", "latest revision is 9"), ("3", "already compacted")]
 )
 def test_compact_rejects_invalid_revision(
-    context: testing.Context, etcd: FakeEtcd, revision: int, expected: str
+    context: testing.Context, etcd: FakeEtcd, revision: str, expected: str
 ):
     params = {"revision": revision, "physical": True}
     with pytest.raises(testing.ActionFailed) as caught:
@@ -323,6 +326,7 @@ def test_defrag_locks_member_and_returns_a_table(
     assert context.action_results is not None
     assert context.action_results["reclaimed"] == "5"
     assert "RECLAIMED" in context.action_results["members"]
+    assert context.action_results["output"] == "Finished defragmenting etcd member[etcd-0]"
 
 
 def test_alarm_list_matches_etcd_admin(
@@ -332,5 +336,5 @@ def test_alarm_list_matches_etcd_admin(
     monkeypatch.setattr(AdminConfig, "read", lambda: AdminConfig(()))
     monkeypatch.setattr(AdminConfig, "client", lambda _: contextlib.nullcontext(etcd))
     admin = etcd_admin._run_command(etcd_admin.build_parser().parse_args(["alarm", "list"]))
-    assert context.action_results == {"alarms": admin.text}
+    assert context.action_results == {"alarms": admin.text, "output": "memberID:10 alarm:NOSPACE"}
     assert admin.text == "NOSPACE on a"

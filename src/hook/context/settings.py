@@ -16,7 +16,16 @@ from backup.catalog import repository
 from backup.remote import settings as remote_settings
 from cluster.maintenance.model import Options
 from cluster.model.view import Policy
-from values import addresses, durations, etcd_options, options, sans, setting_values, windows
+from values import (
+    addresses,
+    classic_options,
+    durations,
+    etcd_options,
+    options,
+    sans,
+    setting_values,
+    windows,
+)
 from values.etcd_options import EtcdOptions
 from values.invalid import InvalidValueError
 from values.options import Raw, Value
@@ -167,8 +176,9 @@ class Settings(EtcdOptions):
         Raises:
             SettingsError: a value is invalid, or two values conflict.
         """
+        given = raw
         try:
-            raw = _canonical(raw)
+            raw = _canonical(classic_options.translate(given, OPTIONS.values()))
             values = {field: option.read(raw) for field, option in OPTIONS.items()}
             client_urls = _CLIENT_ADDRESS.check(
                 _CLIENT_ADDRESS.text(raw), lambda text: addresses.parse(text, values["port"])
@@ -183,7 +193,7 @@ class Settings(EtcdOptions):
             notice=_retention_notice(raw),
             requested_fingerprint=_fingerprint(raw),
         )
-        _check_conflicts(settings)
+        _check_conflicts(settings, given)
         return settings
 
     @property
@@ -316,7 +326,7 @@ def _choose(raw: Raw, agreed: Raw, refused: Mapping[str, str], application: str)
             f"Set other values with `juju config {application}`"
         )
     changed = [key for key in ETCD if kept.raw.get(key) != wanted.raw.get(key)]
-    new, old = (_assignments(each.raw, changed) for each in (wanted, kept))
+    new, old = (_assignments(each.raw, changed, raw) for each in (wanted, kept))
     problem = (
         f"etcd cannot start with {new}: {reason}. Still using the previous options. "
         f"Set another value, or run `juju config {application} {old}`"
@@ -359,14 +369,20 @@ def _keep_agreed_spelling(settings: Settings, agreed: Raw) -> Settings:
 def _previous(raw: Raw, agreed: Raw) -> Settings | None:
     # A record from an earlier charm revision lacks the later options, which had their defaults.
     later = {"extra-settings": "", "lease-checkpoints": False}
+    merged = classic_options.drop_classic_names({**raw, **later, **agreed})
     try:
-        return Settings.parse({**raw, **later, **agreed}) if agreed else None
+        return Settings.parse(merged) if agreed else None
     except SettingsError:
         return None
 
 
-def _assignments(raw: Raw, keys: Sequence[str]) -> str:
-    return " ".join(f"{key}={shlex.quote(str(raw[key]))}" for key in keys)
+def _assignments(values: Raw, keys: Sequence[str], given: Raw) -> str:
+    """Return arguments for `juju config`, under the names that the operator used in `given`."""
+    return " ".join(
+        f"{name}={shlex.quote(str(values[key]))}"
+        for key in keys
+        for name in classic_options.list_names_in_use(given, OPTIONS[ETCD[key]])
+    )
 
 
 def _fingerprint(raw: Raw) -> str:
@@ -404,11 +420,15 @@ def _retention_notice(raw: Raw) -> str:
     )
 
 
-def _check_conflicts(settings: Settings) -> None:
+def _check_conflicts(settings: Settings, given: Raw) -> None:
     """Raise SettingsError if two valid options cannot be combined."""
+    peer_port, election, heartbeat = (
+        classic_options.list_names_in_use(given, OPTIONS[field])[0]
+        for field in ("peer_port", "election_ms", "heartbeat_ms")
+    )
     ports = {
         "port": settings.port,
-        "peer-port": settings.peer_port,
+        peer_port: settings.peer_port,
         "metrics-port": settings.metrics_port,
     }
     for (one, first), (other, second) in itertools.combinations(ports.items(), 2):
@@ -420,7 +440,7 @@ def _check_conflicts(settings: Settings) -> None:
         raise SettingsError(f"Invalid s3-encryption or s3-kms-key-id: {problem}")
     if settings.election_ms < 5 * settings.heartbeat_ms:  # etcd would not start
         raise SettingsError(
-            f"election-timeout={settings.election_ms} is less than five times "
-            f"heartbeat-interval={settings.heartbeat_ms}. Set election-timeout to at least "
+            f"{election}={settings.election_ms} is less than five times "
+            f"{heartbeat}={settings.heartbeat_ms}. Set {election} to at least "
             f"{5 * settings.heartbeat_ms}"
         )

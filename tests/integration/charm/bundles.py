@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Any
 import yaml
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     import jubilant
 
 ROOT = pathlib.Path(__file__).parents[3]
@@ -23,7 +25,11 @@ def pack(name: str, folder: pathlib.Path) -> str:
 
 
 def deploy(
-    juju: jubilant.Juju, folder: pathlib.Path, overlay: str, applications: dict[str, Any]
+    juju: jubilant.Juju,
+    folder: pathlib.Path,
+    overlay: str,
+    applications: dict[str, Any],
+    relations: Sequence[list[str]] = (),
 ) -> None:
     """Deploy bundle.yaml with one of its overlays.
 
@@ -32,9 +38,11 @@ def deploy(
         folder: a folder for temporary files.
         overlay: the name of a file in overlays/.
         applications: the settings to override, by application. EasyRSA's are added.
+        relations: the pairs of endpoints to relate in addition.
     """
     local = folder / "local.yaml"
     easyrsa = {"easyrsa": {"charm": pack("easyrsa", folder)}}
-    local.write_text(yaml.safe_dump({"applications": {**easyrsa, **applications}}))
+    overrides = {"applications": {**easyrsa, **applications}, "relations": list(relations)}
+    local.write_text(yaml.safe_dump(overrides))
     overlays = ("--overlay", str(ROOT / "overlays" / overlay), "--overlay", str(local))
     juju.cli("deploy", str(ROOT / "bundle.yaml"), *overlays)

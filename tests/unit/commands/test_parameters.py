@@ -47,7 +47,7 @@ ADMIN_TEXTS = [
     (path, name)
     for path, command in registry.COMMANDS.items()
     for name in command.schemas
-    if (command.action, name) in TEXTS
+    if (command.action, name) in TEXTS and "string" in parameters.types(command.schemas[name])
 ]
 
 

@@ -16,7 +16,7 @@ from etcd.server import config as etcd_config
 from hook.context import settings as charm_settings
 from hook.context.settings import Settings, SettingsError
 from support import keeper_config
-from values import etcd_options, options
+from values import classic_options, etcd_options, options
 
 OPTIONS = yaml.safe_load((pathlib.Path(__file__).parents[4] / "config.yaml").read_text())[
     "options"
@@ -28,6 +28,7 @@ RANGES = {each.name: each.limits for each in charm_settings.OPTIONS.values() if 
 def test_every_option_is_declared_with_its_default():
     declared = {each.name: each.default for each in charm_settings.OPTIONS.values()}
     read_elsewhere = {"client-address", "rclone-config", "standby-of", "take-over-credentials"}
+    read_elsewhere |= {classic_options.CHANNEL, *classic_options.ALIASES.values()}
     assert OPTIONS.keys() ^ declared.keys() == read_elsewhere
     assert all(declared.get(name, default) == default for name, default in DEFAULTS.items())
 
@@ -251,7 +252,7 @@ def test_description_states_the_limits(name):
         assert re.search(rf"(?<![0-9]){bound}(?![0-9])", described), (bound, described)
 
 
-@pytest.mark.parametrize("name", sorted(OPTIONS))
+@pytest.mark.parametrize("name", sorted(classic_options.drop_classic_names(OPTIONS)))
 def test_description_states_the_unit(name):
     option = OPTIONS[name]
     chosen = ("log-level", "tls-min-version")

@@ -1,0 +1,75 @@
+"""Translates the classic etcd charm's option names into this charm's.
+
+Juju does not tell a charm whether an option was set or only has its default, and an exported
+bundle may list the defaults too. So an option that has its default counts as unset, under either
+name. The classic names are never recorded and never part of a fingerprint: moving a value from
+one name to the other restarts nothing.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import TYPE_CHECKING
+
+from values import durations
+from values.invalid import InvalidValueError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from values.options import Option, Raw, Value
+
+CHANNEL = "channel"
+"""The classic charm's snap channel. It selects nothing, and only `health` reads it."""
+ALIASES = {
+    "peer-port": "management_port",
+    "heartbeat-interval": "heartbeat_interval",
+    "election-timeout": "election_timeout",
+    "snapshot-count": "snapshot_count",
+}
+"""The classic name of each option that has one."""
+
+
+def translate(raw: Raw, declared: Iterable[Option]) -> Raw:
+    """Return the options with each classic value moved to this charm's name for it.
+
+    Raises:
+        InvalidValueError: a classic value is invalid, or the two names have different values.
+    """
+    result = drop_classic_names(raw)
+    for option in declared:
+        if (value := _read_alias(raw, option)) is None:
+            continue
+        alias, own = ALIASES[option.name], raw.get(option.name, option.default)
+        dataclasses.replace(option, name=alias).check(value, option.parse)
+        if own not in (option.default, value):
+            raise InvalidValueError(
+                f"{alias}={value} conflicts with {option.name}={own}. They are two names for one "
+                "setting, so reset one of them"
+            )
+        result[option.name] = value
+    return result
+
+
+def drop_classic_names(raw: Raw) -> dict[str, Value]:
+    """Return the options without the classic ones."""
+    return {key: value for key, value in raw.items() if key not in (CHANNEL, *ALIASES.values())}
+
+
+def list_names_in_use(raw: Raw, option: Option) -> list[str]:
+    """Return the names that the operator must set to change an option, for use in messages."""
+    if _read_alias(raw, option) is None:
+        return [option.name]
+    both = raw.get(option.name, option.default) != option.default
+    return [ALIASES[option.name], *([option.name] if both else [])]
+
+
+def _read_alias(raw: Raw, option: Option) -> Value | None:
+    """Return the unchecked value under an option's classic name, or None if it is unset."""
+    value = raw.get(ALIASES.get(option.name, ""))
+    if not isinstance(value, str):
+        return None if value == option.default else value
+    # Only snapshot_count is a text. Its default is auto.
+    if value.strip().lower() in ("auto", ""):
+        return None
+    return durations.whole_number(value) or value
