@@ -2,22 +2,18 @@
 
 health:
   description: |
-    Report the cluster's health: members, raft leader, latency of each endpoint, alarms, raft term
-    and index, database size and quota, days until certificates expire, age of the backups, etcd
-    versions, and the charm's recent automatic repairs. The result key summary is written for
-    people, and the other keys are for scripts. The result key reason names the cause of the unit's
-    status, as listed in docs/reference/statuses.md. The keys role, operations and paused give the
-    mode; see docs/reference/modes.md.
-    Start with this action. For the details of each member, use member-list and endpoint-status.
+    Report the members, raft state, latency, alarms, database size, certificate expiry, backup age,
+    etcd versions and recent automatic repairs. The result key summary is for people, and the others
+    are for scripts. The key reason names the cause of the unit's status. The keys role, operations
+    and paused give the mode. For details, use member-list and endpoint-status.
   additionalProperties: false
 
 check-machine:
   description: |
-    Check whether this unit's machine is good enough for etcd. The action measures how long fsync
-    takes on the data volume, and the round trip to each other unit. It compares them with etcd's
-    guidance and with heartbeat-interval and election-timeout. It writes less than 5 MiB, is safe
-    on a running member, and works before there is a cluster. Returns ok, summary (what to change),
-    disk, fsync and round-trip-ms. For the state of the cluster, use health instead.
+    Measure fsync on this unit's data volume and the round trip to each other unit, and compare them
+    with etcd's guidance, heartbeat-interval and election-timeout. The action writes less than 5
+    MiB, is safe on a running member, and needs no cluster. Returns ok, summary (what to change),
+    disk, fsync and round-trip-ms.
   params:
     duration:
       type: [string, integer]
@@ -28,59 +24,53 @@ check-machine:
 snapshot:
   description: |
     Save a snapshot on this unit and verify its hash. Returns snapshot.path, snapshot.size (in
-    bytes), snapshot.sha256, snapshot.revision and copy.cmd (a command that downloads the file). Use
-    it to take a file off the unit. For a copy on the backup remote, use create-backup.
+    bytes), snapshot.sha256, snapshot.revision, snapshot.version and copy.cmd (a download command).
+    For a copy on the backup remote, use create-backup.
   params:
     target:
       type: string
       default: /home/ubuntu/etcd-snapshots
       description: |
-        Absolute path of the directory to save the snapshot in. It is created if it is missing.
+        Absolute path of the output directory, which is created if it is missing.
     keys-version:
       type: [string, integer]
       default: v3
       x-allow-empty: true
       description: |
-        The etcd API version of the keys to save. Only v3 is supported. The parameter exists so that
-        scripts written for the classic etcd charm keep working.
+        Accepted for scripts written for the classic etcd charm. Only v3 is supported.
   additionalProperties: false
 
 restore:
   description: |
-    Replace the data of every member with the data from a backup, a point in time or a snapshot
-    file. Run it on the leader. Before it stops etcd, the charm verifies the new data and checks
-    that it fits in quota-backend-bytes. If the restore fails, the previous data is put back. The
-    action returns once the restore has started: follow the restore with juju status. The result key
-    generation is a counter that rises with every restore or recovery. The key authentication says
-    whether etcd's authentication will be on or off afterwards, and warning is set if the restore
-    turns it off. The action also returns the keys revision and units. Unless you restore a file, it
-    returns backup-id and backup-time too. To get deleted keys back and keep all other data, use
-    undelete instead. If quorum is lost but a unit still has its data, use recover, which keeps the
-    writes since the last backup.
+    Replace all data with a backup, a point in time or a snapshot file. Run it on the leader. Before
+    it stops etcd, the charm verifies the new data and checks that it fits in quota-backend-bytes. A
+    failed restore puts the previous data back. The action returns once the restore has started, so
+    follow juju status. Returns revision, units, generation (which rises with each restore or
+    recovery), authentication (its state afterwards), a warning if that turns off, and backup-id and
+    backup-time unless you restore a file. To get only deleted keys back, use undelete. If quorum is
+    lost but a unit has its data, use recover, which keeps the writes since the last backup.
   params:
     path:
       type: string
       x-allow-empty: [backup-id, time, revision]
       description: |
-        Absolute path of a file or folder on this unit that holds one etcd database. This can be a
-        snapshot, or a copied data directory, whose write-ahead log is then applied. It may be
-        packed with gzip, zstd, xz, bzip2, tar or zip; the charm recognises the format by the file's
-        content. If you give none of path, backup-id, time and revision, the charm restores the file
-        that is attached as the Juju resource named snapshot.
+        Absolute path on this unit of a snapshot, or of a copied data directory, whose write-ahead
+        log is then applied. It may be packed with gzip, zstd, xz, bzip2, tar or zip. Without path,
+        backup-id, time or revision, the charm restores the Juju resource named snapshot.
     backup-id:
       type: string
       x-allow-empty: [path, time, revision]
       description: |
-        The backup to restore. Give an ID from list-backups, "latest" for the newest backup, or
-        "proven" for the newest verified backup.
+        An ID from list-backups, "latest" for the newest backup, or "proven" for the newest verified
+        backup.
     time:
       type: [string, number]
       minimum: 1
       x-allow-empty: [path, backup-id, revision]
       description: |
         The point in time. Give a date and time with a time zone (2026-12-18T19:00:00Z), a Unix
-        time, or an age such as 10m or "2 hours ago". Requires the charm option archive=true.
-        list-backups shows which times can be restored.
+        time, or an age such as 10m or "2 hours ago". It needs the option archive=true, and
+        list-backups shows the available times.
     revision:
       type: integer
       minimum: 1
@@ -90,29 +80,26 @@ restore:
       type: string
       x-allow-empty: [path]
       description: |
-        To restore from another cluster's backups, give the name of that cluster's folder in the
-        same backup storage. The parameter applies together with backup-id, time or revision. By
-        default, this cluster's folder is used.
+        Another cluster's folder in the same backup storage, to use with backup-id, time or
+        revision.
     target:
       type: string
       default: ""
       x-allow-empty: true
       description: |
-        Absolute path of the directory in which each unit keeps the data that the restore replaces.
-        If empty, the replaced data goes to the folder kept/ next to the data directory.
+        Absolute path of the directory in which each unit keeps the replaced data. The default is
+        kept/, next to the data directory.
     skip-backup:
       type: boolean
       default: false
       description: |
-        Delete the data that the restore replaces, once the restored cluster is healthy. By default,
-        each unit keeps that data.
+        Delete the replaced data once the restored cluster is healthy.
     allow-missing-hash:
       type: boolean
       default: false
       description: |
-        Accept a database file that lacks the hash which etcd appends to snapshots, such as a copy
-        of member/snap/db. You do not need this parameter for a database inside a folder or a packed
-        file, such as the classic etcd charm's tarball.
+        Accept a database file without a snapshot's hash, such as a copy of member/snap/db. A
+        database inside a folder, a tar file or a zip file does not need this.
     dry-run:
       type: boolean
       default: false
@@ -122,20 +109,18 @@ restore:
 
 generate-client-certificates:
   description: |
-    Create a private key and a client certificate signed by the cluster's client CA. The action
-    packs them into /home/ubuntu/etcd_client_credentials.tar.gz, together with the server CA
-    certificate and a README. Returns common-name, serial, expires, access (what the user may do)
-    and copy.cmd (a command that downloads the file). If you give prefix, read-only or json-gateway,
-    the action also creates the etcd user.
+    Issue a client certificate from the cluster's client CA, and pack it into
+    /home/ubuntu/etcd_client_credentials.tar.gz with its key, the server CA and a README. Returns
+    common-name, serial, expires, access (what the user may do) and copy.cmd (a download command).
+    With prefix, read-only or json-gateway, the action also creates the etcd user.
   params:
     common-name:
       type: [string, number, boolean]
       description: |
-        Common name of the certificate: 1 to 64 characters, without a slash. When authentication is
-        on, this name is the client's etcd user. CN=alice and /CN=alice both mean alice. Quote a
-        name that YAML would read as a number: 'common-name="123"'. The default name is "operator".
-        If the cluster was first deployed with an early revision of this charm, the default name is
-        "client". Applications on the db relation also use the name "client".
+        The certificate's common name and etcd user: 1 to 64 characters, without a slash. CN=alice
+        and /CN=alice both mean alice. Quote a number: 'common-name="123"'. The default is
+        "operator", or "client" in a cluster first deployed with an early charm revision.
+        Applications on the db relation also use "client".
     validity-days:
       type: integer
       minimum: 1
@@ -151,9 +136,8 @@ generate-client-certificates:
     prefix:
       type: string
       description: |
-        Limit the user to the keys that start with this text, such as /app/. The limit is enforced
-        while authentication is on. All certificates of one user must have the same limits. Without
-        this parameter, the user may access all keys.
+        Limit the user to keys with this prefix, such as /app/, while authentication is on. All
+        certificates of one user must have the same limits.
     read-only:
       type: boolean
       default: false
@@ -162,27 +146,24 @@ generate-client-certificates:
       type: boolean
       default: false
       description: |
-        Issue credentials for a client of etcd's JSON gateway, such as Patroni, APISIX or curl. The
-        client gets a certificate without a common name, and a password for the etcd user that the
-        common-name parameter names. The password appears only in the tarball, not in the action's
-        results. With this parameter, run the action on the leader.
+        Issue credentials for a client of etcd's JSON gateway, such as Patroni, APISIX or curl: a
+        certificate without a common name, and a password for the user in common-name. The password
+        appears only in the tarball. Run this on the leader.
     metrics:
       type: boolean
       default: false
       description: |
-        Issue a certificate for a Prometheus outside Juju. It can read the metrics on metrics-port,
-        and cannot connect to etcd. The tarball is /home/ubuntu/etcd_prometheus.tar.gz, and also
-        holds the scrape configuration, the alert rules and the dashboard. The default common name
-        is "prometheus". With this parameter, run the action on the leader.
+        Issue a certificate that can only read metrics-port, for a Prometheus outside Juju. The
+        tarball, /home/ubuntu/etcd_prometheus.tar.gz, also holds the scrape configuration, alert
+        rules and dashboard. The default common name is "prometheus". Run this on the leader.
   additionalProperties: false
 
 package-client-credentials:
   description: |
-    Create client credentials in the file layout of the classic etcd charm. The tarball
-    /home/ubuntu/etcd_credentials.tar.gz holds the folder etcd_credentials with client.crt,
-    client.key, ca.crt and README.txt. Each run issues a new certificate with the common name
-    "client" and an RSA key. Use it only for scripts that expect this layout, and otherwise use
-    generate-client-certificates. Both actions return the same result keys.
+    Issue a new certificate with the common name "client" and an RSA key, in the classic etcd
+    charm's layout. /home/ubuntu/etcd_credentials.tar.gz holds the folder etcd_credentials with
+    client.crt, client.key, ca.crt and README.txt. Prefer generate-client-certificates, which
+    returns the same keys.
   params:
     validity-days:
       type: integer
@@ -207,11 +188,9 @@ certificates:
 
 list-client-certificates:
   description: |
-    List the unexpired client certificates that generate-client-certificates and
-    package-client-credentials have issued. Each row has the serial number, common name, issue and
-    expiry dates, issuing unit and state. The state "believed" means that etcd accepts the
-    certificate. The other states are "revoked", and "replaced" for a certificate whose CA has been
-    rotated.
+    List the unexpired client certificates that actions have issued, with serial number, common
+    name, dates, issuing unit and state. The state is "believed" (etcd accepts it), "revoked", or
+    "replaced" (its CA was rotated).
   params:
     format:
       type: string
@@ -222,9 +201,8 @@ list-client-certificates:
 
 revoke-client-certificate:
   description: |
-    Revoke a certificate that list-client-certificates shows. All members then reject new
-    connections that use the certificate. A revocation cannot be undone; to give the client access
-    again, issue a new certificate. Run it on the leader.
+    Make all members reject new connections with a certificate from list-client-certificates. This
+    cannot be undone. Run it on the leader.
   params:
     serial:
       type: string
@@ -241,11 +219,10 @@ revoke-client-certificate:
 
 check-authentication:
   description: |
-    Show whether etcd's authentication is on. Also show which permissions each issued certificate
-    and each related application has when authentication is on. Run this action before you turn
-    authentication on; it changes nothing. Returns the keys authentication, clients and affected.
-    The key affected lists the users whose certificates stop working with etcd's JSON gateway once
-    authentication is on.
+    Show the permissions that each issued certificate and related application has with
+    authentication on. Run it before you turn authentication on. Returns authentication (the current
+    state), clients, and affected (the users whose certificates would stop working with etcd's JSON
+    gateway).
   params:
     format:
       type: string
@@ -276,13 +253,11 @@ rotate-ca:
 
 finish-rotation:
   description: |
-    End the waiting period of a CA change now. The option authority-overlap sets this period, which
-    gives clients time to switch to the new CA. Use the action once every client trusts the new CA
-    and has a new certificate. Members then switch to the new CA and stop trusting the old CA,
-    restarting one at a time. The action also ends the wait for an etcd-client application in
-    another model to confirm a change, and revokes the certificates that etcd-client applications
-    have replaced. If the status asks you to restart clients, it confirms that you have. Run it on
-    the leader.
+    End the wait that authority-overlap sets, once every client trusts the new CA and has a new
+    certificate. Members then switch to the new CA and drop the old one, restarting one at a time.
+    The action also ends the wait for an etcd-client application in another model, and revokes the
+    certificates that etcd-client applications have replaced. If the status asks you to restart
+    clients, it confirms that you have. Run it on the leader.
   additionalProperties: false
 
 member-list:
@@ -300,10 +275,8 @@ member-list:
 
 endpoints:
   description: |
-    Print the endpoints that clients should use. If the cluster has a stable address, from a load
-    balancer or the client-address option, the action prints that address. Otherwise it prints the
-    addresses of the voting members. The action works without quorum. The output is in the result
-    key endpoints.
+    Return the addresses for clients in the key endpoints: the load balancer or client-address if
+    there is one, or else the voting members. The action works without quorum.
   params:
     format:
       type: string
@@ -318,8 +291,7 @@ endpoints:
       default: ""
       x-allow-empty: true
       description: |
-        The DNS domain of the records that format=srv prints. If empty, the records have names that
-        are relative to the DNS zone.
+        The DNS domain for format=srv. By default, names are relative to the zone.
     members:
       type: boolean
       default: false
@@ -343,21 +315,18 @@ endpoint-status:
 
 usage:
   description: |
-    Show what fills the database. For each key prefix, a table gives the number of keys, their
-    current size, the size of their history, the write rate and the number of leases. The action
-    also forecasts when the database will reach quota-backend-bytes. It reads this unit's database
-    file, so it works even under a NOSPACE alarm and without quorum. Returns usage (the table),
-    revision, keys and forecast. The results db-size, db-in-use, quota, live-bytes and history-bytes
-    are in bytes. If the database will reach its quota within a year, the action also returns
-    seconds-to-quota.
+    Show what fills the database: each prefix's keys, size, history, write rate and leases. The
+    action reads this unit's database file, so it works under a NOSPACE alarm and without quorum.
+    Returns usage (the table), revision, keys, forecast and, in bytes, db-size, db-in-use, quota,
+    live-bytes and history-bytes. It adds seconds-to-quota if the database will be full within a
+    year.
   params:
     prefix:
       type: [string, integer]
       default: ""
       x-allow-empty: true
       description: |
-        Show only keys with this prefix. The depth parameter then counts only the parts of a key
-        that follow the prefix.
+        Show only keys with this prefix, and count depth from its end.
     depth:
       type: integer
       minimum: 1
@@ -394,16 +363,16 @@ usage:
 
 report:
   description: |
-    Save a tarball on this unit for a support request: statuses, health, members, recent logs,
-    configuration and metrics. It holds no etcd keys or values, and no secrets. It also works while
-    etcd is down. Returns path, size (in bytes), message and command (a command that downloads the
-    file). If some parts of the report could not be collected, the result key missing lists them.
+    Save a tarball for a support request, with statuses, health, members, logs, configuration and
+    metrics, but no etcd keys, values or secrets. It works while etcd is down. Returns path, size
+    (in bytes), message, command (a download command) and missing (any parts that could not be
+    collected).
   params:
     target:
       type: string
       default: /home/ubuntu
       description: |
-        Absolute path of the directory to save the report in. It is created if it is missing.
+        Absolute path of the output directory, which is created if it is missing.
     since:
       type: [string, integer]
       default: 1d
@@ -414,20 +383,18 @@ report:
 
 debug:
   description: |
-    Another name for the report action, for users of the classic etcd charm. The two are identical;
-    prefer report.
+    The classic etcd charm's name for report.
   params:
     target:
       type: string
       default: /home/ubuntu
       description: |
-        Absolute path of the directory to save the report in. It is created if it is missing.
+        See report.
     since:
       type: [string, integer]
       default: 1d
       description: |
-        How far back the logs go, such as 2h or 7d. The report holds at most 20000 lines of each
-        log.
+        See report.
   additionalProperties: false
 
 member-remove:
@@ -449,28 +416,26 @@ move-leader:
       default: ""
       x-allow-empty: true
       description: |
-        The new raft leader, as a unit name (etcd/1), a member name (etcd-1) or a member ID. If
-        empty, the most up-to-date voting member is chosen.
+        The new raft leader, as a unit name (etcd/1), member name (etcd-1) or member ID. The default
+        is the most up-to-date voting member.
   additionalProperties: false
 
 recover:
   description: |
-    Rebuild the cluster from one surviving unit's data after a majority of the members is
-    permanently lost. Run it on the leader. First remove the lost units with juju remove-unit
-    --force, or else the recovery waits for those units to stop their members. Without confirm=true,
-    the action only shows what would be lost and which other members can be reached. Make sure that
-    the unreachable members are powered off. If a majority of the old members is still running, it
-    keeps accepting writes until it makes contact with the new cluster. Those writes are lost. If
-    the surviving unit's write-ahead log is damaged, the writes after the damage may be lost. If no
-    unit has the data, or to go back to earlier data, use restore instead.
+    Rebuild the cluster from one unit's data after a majority of the members is permanently lost.
+    Run it on the leader. First remove the lost units with juju remove-unit --force, or the recovery
+    waits for them. Without confirm=true, the action only shows what would be lost and which members
+    can be reached. Make sure that the others are powered off: a running majority accepts writes
+    until it contacts the new cluster, and those writes are lost. Writes after any damage in the
+    unit's write-ahead log may be lost too. If no unit has the data, or to go back in time, use
+    restore.
   params:
     unit:
       type: string
       default: ""
       x-allow-empty: true
       description: |
-        The unit whose data is used, such as etcd/0. If empty, the unit with the newest data is
-        used.
+        The unit whose data is used, such as etcd/0. The default is the newest data.
     confirm:
       type: boolean
       default: false
@@ -547,10 +512,9 @@ alarm-disarm:
 
 compact:
   description: |
-    Discard the history of all keys before a revision, in the whole cluster. This cannot be undone.
-    A watcher that has not yet reached that revision gets a compaction error. etcd can reuse the
-    freed space, but the database file does not shrink until it is defragmented, either
-    automatically (auto-defrag) or by the defrag action.
+    Discard the history of all keys before a revision, in the whole cluster. This cannot be undone,
+    and watchers that are behind that revision get an error. etcd reuses the freed space, but the
+    file shrinks only when it is defragmented.
   params:
     revision:
       type: [string, integer]
@@ -578,8 +542,8 @@ defrag:
       default: ""
       x-allow-empty: true
       description: |
-        Defragment only this member, given as a unit name (etcd/1), a member name (etcd-1) or a
-        member ID. If empty, all members are defragmented.
+        Defragment only this member, given as a unit name (etcd/1), member name (etcd-1) or member
+        ID.
     format:
       type: string
       x-choices: [table, json]
@@ -618,9 +582,8 @@ downgrade:
 
 pre-upgrade-check:
   description: |
-    Run the checks that an upgrade or a downgrade must pass, and show their results. Nothing is
-    changed. Run it on the leader. This is the same as running upgrade or downgrade without
-    confirm=true.
+    Run only the checks of an upgrade or a downgrade, as those actions do without confirm=true. Run
+    it on the leader.
   additionalProperties: false
 
 pause-upgrade:
@@ -642,9 +605,8 @@ create-backup:
       type: boolean
       default: false
       description: |
-        Take ownership of a backup folder that belongs to another application. This application's
-        backup-retention option then applies to the other application's backups too, and may delete
-        them. Use take-over only if the other application is permanently gone.
+        Take over the backup folder of an application that is permanently gone. This application's
+        backup-retention may then delete the backups in it.
   additionalProperties: false
 
 list-backups:
@@ -670,10 +632,9 @@ list-backups:
 
 preview:
   description: |
-    Show the changes to keys just before and after a point in time, with revision, time and key. The
-    changes come from the archive, which the option archive=true turns on. Use this action to find
-    the last revision before a mistake, then pass that revision to restore or undelete. Nothing is
-    changed. If you know the keys but not the time, use history.
+    Show the changes just before and after a point in time, with revision, time and key. It needs
+    archive=true. Use it to find the last revision before a mistake, for restore or undelete. If you
+    know the keys but not the time, use history.
   params:
     time:
       type: [string, number]
@@ -681,7 +642,8 @@ preview:
       x-allow-empty: [revision]
       description: |
         The point in time. Give a date and time with a time zone (2026-12-18T19:00:00Z), a Unix
-        time, or an age such as 10m or "2 hours ago".
+        time, or an age such as 10m or "2 hours ago". It needs the option archive=true, and
+        list-backups shows the available times.
     revision:
       type: integer
       minimum: 1
@@ -708,17 +670,16 @@ preview:
 
 history:
   description: |
-    Show the most recent changes to keys, with revision, time and key. The changes come from the
-    archive, which the option archive=true turns on. The result key truncated says whether earlier
-    changes were left out because there were more than the count parameter allows. Nothing is
-    changed. To see all changes around a known time, use preview. For the net difference between
-    then and now, use diff-backup.
+    Show the most recent changes to keys, with revision, time and key. It needs archive=true. The
+    result key truncated says whether count left out earlier changes. For the changes around a known
+    time, use preview. For the net difference, use diff-backup.
   params:
     prefix:
       type: string
       default: ""
       x-allow-empty: true
-      description: Include only keys with this prefix. If empty, all keys are included.
+      description: |
+        Include only keys with this prefix.
     since:
       type: [string, number]
       minimum: 1
@@ -748,9 +709,8 @@ history:
 
 diff-backup:
   description: |
-    Show which keys were added, changed and deleted since a point in time, or since a snapshot file
-    was taken. For the comparison, the old data is restored into a temporary etcd on this unit. The
-    cluster is not changed. To see each single change and its time, use history.
+    Show which keys were added, changed and deleted since a point in time or a snapshot file. The
+    old data is restored into a temporary etcd on this unit. To see each single change, use history.
   params:
     time:
       type: [string, number]
@@ -758,7 +718,8 @@ diff-backup:
       x-allow-empty: [revision, path]
       description: |
         The point in time. Give a date and time with a time zone (2026-12-18T19:00:00Z), a Unix
-        time, or an age such as 10m or "2 hours ago".
+        time, or an age such as 10m or "2 hours ago". It needs the option archive=true, and
+        list-backups shows the available times.
     revision:
       type: integer
       minimum: 1
@@ -767,7 +728,8 @@ diff-backup:
       type: string
       default: ""
       x-allow-empty: true
-      description: Include only keys with this prefix. If empty, all keys are included.
+      description: |
+        Include only keys with this prefix.
     count:
       type: integer
       minimum: 0
@@ -779,9 +741,8 @@ diff-backup:
       default: ""
       x-allow-empty: true
       description: |
-        The path of a snapshot on this unit to compare the cluster with, in any format that the
-        restore action accepts. If you also give time or revision, path instead names the output
-        file, as save-to does.
+        A snapshot on this unit, in any format that restore accepts. With time or revision, path
+        instead means save-to.
     save-to:
       type: string
       default: ""
@@ -810,7 +771,8 @@ undelete:
       x-allow-empty: [revision]
       description: |
         The point in time. Give a date and time with a time zone (2026-12-18T19:00:00Z), a Unix
-        time, or an age such as 10m or "2 hours ago".
+        time, or an age such as 10m or "2 hours ago". It needs the option archive=true, and
+        list-backups shows the available times.
     revision:
       type: integer
       minimum: 1
@@ -821,29 +783,25 @@ undelete:
     namespace:
       type: [string, integer]
       description: |
-        Restore a Kubernetes namespace and everything in it. If you give no time or revision, the
-        namespace is restored as it was just before its deletion began. If the API server's
-        --etcd-prefix is not /registry, also set the prefix parameter to the value of that flag.
+        Restore a Kubernetes namespace and everything in it, by default as it was just before its
+        deletion began. If the API server's --etcd-prefix is not /registry, give it as prefix.
     include:
       type: [string, array]
       items: {type: string}
       description: |
-        Restore only keys that match one of these shell-style patterns, such as /registry/secrets/*.
-        Separate the patterns with commas. A * also matches slashes. Kubernetes events and
-        leader-election leases are skipped, unless the prefix parameter or one of these patterns
-        names their path, such as /registry/events/.
+        Restore only keys that match one of these comma-separated shell patterns, such as
+        /registry/secrets/*. A * also matches slashes. Kubernetes events and leader-election leases
+        are skipped, unless prefix or a pattern names their path, such as /registry/events/.
     exclude:
       type: [string, array]
       items: {type: string}
       description: |
-        Skip keys that match one of these patterns. The patterns have the same syntax as in the
-        include parameter.
+        Skip keys that match one of these patterns, written as for include.
     save-to:
       type: string
       x-allow-empty: true
       description: |
-        Absolute path of a new file on the unit. The action lists all restored and skipped keys in
-        that file.
+        Absolute path of a new file on the unit that lists all restored and skipped keys.
     confirm:
       type: boolean
       default: false
@@ -861,8 +819,8 @@ verify-backup:
       default: latest
       x-allow-empty: true
       description: |
-        The backup to verify. Give an ID from list-backups, "latest" for the newest backup, or
-        "proven" for the newest verified backup. An empty value means "latest".
+        An ID from list-backups, "latest" for the newest backup, or "proven" for the newest verified
+        backup.
   additionalProperties: false
 
 delete-backup:
@@ -879,8 +837,8 @@ delete-backup:
 
 pin-backup:
   description: |
-    Protect a backup from deletion until you run unpin-backup. The rules in the backup-retention
-    option never delete a pinned backup, and do not count it towards their limits.
+    Protect a backup from deletion until you run unpin-backup. It does not count towards the limits
+    of backup-retention.
   params:
     backup-id:
       type: string
@@ -894,7 +852,7 @@ pin-backup:
 
 unpin-backup:
   description: |
-    Undo pin-backup, so that the rules in the backup-retention option may delete the backup again.
+    Undo pin-backup, so that backup-retention may delete the backup again.
   params:
     backup-id:
       type: string

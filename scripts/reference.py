@@ -6,6 +6,7 @@ after the line `MARKER`.
 
 from __future__ import annotations
 
+import collections
 import pathlib
 import re
 import sys
@@ -16,7 +17,7 @@ import yaml
 
 if TYPE_CHECKING:
     import argparse
-    from collections.abc import Iterable, Iterator, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Sequence
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 FOLDER = ROOT / "docs" / "reference"
@@ -45,9 +46,11 @@ def escape(text: str) -> str:
     return "`".join(parts)
 
 
-def paragraph(text: str) -> str:
-    """Return text wrapped at 100 columns."""
-    return textwrap.fill(escape(text), 100, break_long_words=False, break_on_hyphens=False)
+def paragraph(text: str, indent: str = "") -> str:
+    """Return text wrapped at 100 columns. `indent` starts each line after the first."""
+    return textwrap.fill(
+        escape(text), 100, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False
+    )
 
 
 def table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
@@ -67,26 +70,67 @@ def default(schema: dict[str, Any]) -> str:
     return f"`{str(value).lower() if isinstance(value, bool) else value}`"
 
 
-def describe(schema: dict[str, Any]) -> str:
-    """Return a parameter's description, and say when the parameter may be empty."""
+def describe_empty(schema: dict[str, Any]) -> str:
+    """Return a sentence on when a parameter may be empty, unless its default already says so."""
     allowed = schema.get("x-allow-empty")
     if isinstance(allowed, list):
-        return f"{schema['description']} May be empty if you give {' or '.join(allowed)}."
-    return schema["description"] + (" May be empty." if allowed else "")
+        return f"May be empty if you give {' or '.join(allowed)}."
+    return "May be empty." if allowed and schema.get("default") != "" else ""
+
+
+def describe_parameters(action: dict[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yield each parameter's name, and a text with its name, default and description."""
+    for name, schema in action.get("params", {}).items():
+        note = f" ({default(schema)})" if "default" in schema else ""
+        note = " (required)" if name in action.get("required", ()) else note
+        yield name, f"`{name}`{note}: {schema['description'].strip()}"
+
+
+def bullets(items: Iterable[str]) -> str:
+    """Return a Markdown list."""
+    return "\n".join(paragraph(f"- {item}", indent="  ") for item in items)
+
+
+def grouped(
+    groups: dict[str, str], declared: dict[str, Any], describe: Callable[[Any], Iterable[str]]
+) -> Iterator[str]:
+    """Yield a section for each group, with a subsection for each of its actions or options.
+
+    Raises:
+        ValueError: a declared name is not in exactly one group, or a group has an unknown name.
+    """
+    listed = " ".join(groups.values()).split()
+    if wrong := {n for n in (*declared, *listed) if listed.count(n) != 1 or n not in declared}:
+        raise ValueError(f"Correct the groups of {sorted(wrong)} in scripts/reference_groups.py")
+    for heading, names in groups.items():
+        yield f"## {heading}"
+        for name in names.split():
+            yield f"### {name}"
+            yield from describe(declared[name])
 
 
 def actions() -> Iterator[str]:
-    """Yield a section for each action."""
-    for name, action in sorted(load("actions.yaml").items()):
-        yield f"## {name}"
+    """Yield the actions by task, and then the parameters that three or more of them share."""
+    import reference_groups
+
+    declared = load("actions.yaml")
+    uses = collections.Counter(
+        text for action in declared.values() for _, text in describe_parameters(action)
+    )
+    common = sorted(text for text, count in uses.items() if count >= 3)
+
+    def describe(action: dict[str, Any]) -> Iterator[str]:
         yield paragraph(action["description"])
-        required = action.get("required", [])
-        rows = [
-            (f"`{key}`", "required" if key in required else default(each), describe(each))
-            for key, each in action.get("params", {}).items()
-        ]
-        if rows:
-            yield table(("Parameter", "Default", "Description"), rows)
+        if "params" in action:
+            yield bullets(
+                (f"[`{name}`](#common-parameters)." if text in common else text)
+                + f" {describe_empty(action['params'][name])}"
+                for name, text in describe_parameters(action)
+            )
+
+    yield from grouped(reference_groups.ACTIONS, declared, describe)
+    yield "## Common parameters"
+    yield bullets(common)
 
 
 def modes() -> Iterator[str]:
@@ -108,11 +152,14 @@ def modes() -> Iterator[str]:
 
 
 def options() -> Iterator[str]:
-    """Yield a section for each configuration option."""
-    for name, option in sorted(load("config.yaml")["options"].items()):
-        yield f"## {name}"
-        yield f"Type: {option['type']}. Default: {default(option)}."
+    """Yield the configuration options by task."""
+    import reference_groups
+
+    def describe(option: dict[str, Any]) -> Iterator[str]:
+        yield f"Default: {default(option)} ({option['type']})."
         yield paragraph(option["description"])
+
+    yield from grouped(reference_groups.OPTIONS, load("config.yaml")["options"], describe)
 
 
 def statuses() -> Iterator[str]:

@@ -35,6 +35,12 @@ def test_reference_page_is_current(name: str):
     assert stored == reference.render(name), "run .venv/bin/python scripts/reference.py"
 
 
+@pytest.mark.parametrize("names", ["a", "a b b", "a b c"])
+def test_reference_needs_each_name_in_exactly_one_group(names: str):
+    with pytest.raises(ValueError, match="reference_groups"):
+        list(reference.grouped({"Task": names}, {"a": "", "b": ""}, list))
+
+
 def test_ports_page_has_the_transfer_ports():
     first, last = peer_transfer.PORTS[0], peer_transfer.PORTS[-1]
     assert f"{first} to {last}" in (ROOT / "docs/reference/ports.md").read_text()
