@@ -110,14 +110,14 @@ def grouped(
 
 
 def actions() -> Iterator[str]:
-    """Yield the actions by task, and then the parameters that three or more of them share."""
+    """Yield the actions by task, and then the optional parameters that three or more share."""
     import reference_groups
 
     declared = load("actions.yaml")
     uses = collections.Counter(
         text for action in declared.values() for _, text in describe_parameters(action)
     )
-    common = sorted(text for text, count in uses.items() if count >= 3)
+    common = sorted(text for text, count in uses.items() if count >= 3 and "(required)" not in text)
 
     def describe(action: dict[str, Any]) -> Iterator[str]:
         yield paragraph(action["description"])
