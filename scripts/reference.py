@@ -117,7 +117,9 @@ def actions() -> Iterator[str]:
     uses = collections.Counter(
         text for action in declared.values() for _, text in describe_parameters(action)
     )
-    common = sorted(text for text, count in uses.items() if count >= 3 and "(required)" not in text)
+    common = sorted(
+        text for text, count in uses.items() if count >= 3 and "(required)" not in text
+    )
 
     def describe(action: dict[str, Any]) -> Iterator[str]:
         yield paragraph(action["description"])

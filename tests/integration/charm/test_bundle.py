@@ -39,7 +39,7 @@ def test_bundle_takes_backups_and_serves_classic_users(juju, etcd_charm, tmp_pat
     bundles.deploy(juju, tmp_path, "backups.yaml", applications, [["etcd:db", f"{CLIENT}:db"]])
     cluster = Cluster(juju).wait_healthy(1)
     own_ca = cluster.shell("etcd/0", ISSUER.format("client"))
-    eventually(lambda: cluster.shell("etcd/0", ISSUER.format("server")) != own_ca)
+    eventually(lambda: cluster.shell("etcd/0", ISSUER.format("server")) != own_ca, timeout=300)
     listing = "etcd-admin backup list -o json"
     eventually(lambda: '"id"' in cluster.shell("etcd/0", listing, ok=False), every=5)
     assert cluster.shell("s3-integrator/0", "find /srv/s3/data/etcd-backups -type f")
