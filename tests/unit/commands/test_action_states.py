@@ -383,6 +383,7 @@ def test_etcd_admin_and_action_return_the_same_result(
     assert admin.data["backups"] == results["backups"] == f"Backups are off; {ARCHIVED}"
     assert admin.data["cluster-version"] == results["cluster-version"] == "3.5.0"
     assert admin.data["version"] == results["version"]
+    assert ("cluster is healthy" in results.pop("output")) is admin.ok
     assert set(results) - set(admin.data) <= {"summary", "quota", "endpoint", "certificate-days"}
     if all(member.name != "etcd-0" for member in found.members):
         return
