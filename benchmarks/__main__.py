@@ -42,7 +42,8 @@ def select(words: Sequence[str]) -> list[Benchmark | SharedBenchmark]:
     known = {key: each for each in BENCHMARKS for key in (each.name, *each.letters)}
     if unknown := [word for word in words if word not in known]:
         raise ValueError(f"Unknown benchmark: {', '.join(unknown)}. Run `make bench BENCH=list`.")
-    return list(dict.fromkeys(known[word] for word in words)) or list(BENCHMARKS)
+    whole = [each for each in BENCHMARKS if not (isinstance(each, Benchmark) and each.partial)]
+    return list(dict.fromkeys(known[word] for word in words)) or whole
 
 
 @dataclasses.dataclass

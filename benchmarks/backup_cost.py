@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import collections
 import dataclasses
-import json
 import os
 import pathlib
 import statistics
@@ -12,9 +11,7 @@ import tempfile
 import time
 from typing import TYPE_CHECKING
 
-import bucket
-
-from benchmarks.support import deployment, writers
+from benchmarks.support import deployment, manual_backup, scheduled_backup, writers
 from benchmarks.support.figures import MIB, Benchmark, Figure, format_size, log, stopwatch
 from benchmarks.support.process_usage import PeakMemory
 from etcd.client.api import Client
@@ -29,31 +26,6 @@ _SMALL, _LARGE = 64, 1024  # MiB
 _ROUNDS = {_SMALL: 3, _LARGE: 2}
 _TIME_GOALS = {_LARGE: 1.1}  # At the small size, the hook's own start-up dominates.
 _MEMORY_LIMIT = 100  # MiB
-_SCHEDULER_FILE = "/tmp/scheduler.py"
-# A resident process that takes a scheduled backup, as the keeper does, whenever it is asked to.
-_SCHEDULER = """\
-import dataclasses, pathlib
-from keeper.backups import scheduler
-from backup import keeper_files, worker
-config = dataclasses.replace(keeper_files.Config.read(), workdir="/var/lib/etcd/due")
-with worker.cluster_from_config(config).client() as client:
-    while True:
-        interval = float(pathlib.Path("/tmp/due").read_text())
-        config = dataclasses.replace(config, interval=interval)
-        manifest = scheduler.back_up(config, client, config.root())
-        pathlib.Path("/tmp/done").write_text(manifest.id)
-"""
-_KEEPER_PRIORITY = (
-    "-p Nice=10 -p IOSchedulingClass=best-effort -p IOSchedulingPriority=7 "
-    "-p CPUWeight=20 -p IOWeight=20"
-)
-_BY_HAND = (
-    "export ETCDCTL_API=3 TLS=/etc/etcd/tls/client; "
-    "etcdctl --cacert=$TLS/ca.pem --cert=$TLS/cert.pem --key=$TLS/key.pem "
-    "--endpoints=https://127.0.0.1:2379 snapshot save /var/lib/etcd/manual.db >/dev/null 2>&1 && "
-    "rclone --config /root/manual.conf copyto /var/lib/etcd/manual.db vault:backups/manual.db; "
-    "code=$?; rm -f /var/lib/etcd/manual.db; exit $code"
-)
 
 
 def measure() -> Iterator[Figure]:
@@ -67,7 +39,8 @@ def measure() -> Iterator[Figure]:
     ):
         leader = cluster.raft_leader()
         unit = next(name for name in cluster.units() if name != leader)
-        _start_scheduler(cluster, unit, address)
+        manual_backup.configure(cluster, address)
+        scheduled_backup.start(cluster, unit)
         tls = deployment.client_certificate(cluster, pathlib.Path(folder))
         memory: dict[int, float] = {}
         with Client(cluster.endpoints(), tls, timeout=60) as client:
@@ -82,22 +55,6 @@ def measure() -> Iterator[Figure]:
     yield Figure(name, large, memory[_SMALL], 1.2, "MiB", f"at {_SMALL} MiB", size=_LARGE)
 
 
-def _start_scheduler(cluster: Cluster, unit: str, bucket_address: str) -> None:
-    config = bucket.CONFIG.format(address=bucket_address, port=bucket.PORT)
-    with tempfile.NamedTemporaryFile("w") as file:
-        file.write(_SCHEDULER)
-        file.flush()
-        cluster.juju.scp(file.name, f"{unit}:{_SCHEDULER_FILE}")
-    cluster.shell(unit, f"echo '{config}' >/root/manual.conf; mkfifo /tmp/due /tmp/done")
-    charm = json.loads(cluster.shell(unit, "cat /etc/etcd/keeper.json"))["charm_dir"]
-    cluster.shell(
-        unit,
-        f"systemd-run --quiet {_KEEPER_PRIORITY} --setenv=PYTHONPATH={charm}/lib:{charm}/src "
-        f"{charm}/venv/bin/python {_SCHEDULER_FILE}",
-    )
-    _time_scheduled(cluster, unit)  # The first backup also imports modules.
-
-
 def _compare(cluster: Cluster, unit: str, client: Client, size: int) -> Iterator[Figure]:
     """Compare backup methods by their duration and by their effect on write latency.
 
@@ -110,7 +67,7 @@ def _compare(cluster: Cluster, unit: str, client: Client, size: int) -> Iterator
         if size == _SMALL or not scheduled:  # A large scheduled backup takes minutes.
             os.sync()
             with writers.record_latencies(client, writes["a scheduled backup"]):
-                scheduled.append(_time_scheduled(cluster, unit))
+                scheduled.append(scheduled_backup.take(cluster, unit))
             os.sync()
             with writers.record_latencies(client, writes["idle"]):
                 # Measure idle latency for as long as the backup took, so that a rare stall is
@@ -118,9 +75,8 @@ def _compare(cluster: Cluster, unit: str, client: Client, size: int) -> Iterator
                 time.sleep(scheduled[-1])
         with writers.record_latencies(client, writes["`create-backup`"]):
             action.append(_time_action(cluster, unit))
-        with writers.record_latencies(client, writes["a backup by hand"]), stopwatch() as seconds:
-            cluster.shell(unit, _BY_HAND)
-            manual.append(seconds())
+        with writers.record_latencies(client, writes["a backup by hand"]):
+            manual.append(manual_backup.take(cluster, unit, compress=False))
     baseline, idle = statistics.median(manual), writers.p99(writes.pop("idle"))
     yield Figure("`create-backup`", statistics.median(action), baseline, _TIME_GOALS.get(size))
     yield Figure("A scheduled backup", statistics.median(scheduled), baseline)
@@ -135,20 +91,11 @@ def _peak_memory(cluster: Cluster, unit: str) -> float:
 
     A scheduled backup and the `create-backup` action are both measured. The larger peak counts.
     """
-    with PeakMemory(_SCHEDULER_FILE.encode()) as scheduled:
-        _time_scheduled(cluster, unit, interval=60)  # A short interval allows a faster backup.
+    with PeakMemory(scheduled_backup.FILE.encode()) as scheduled:
+        scheduled_backup.take(cluster, unit, interval=60)  # A short interval makes it faster.
     with PeakMemory() as action:
         _time_action(cluster, unit)
     return max(scheduled.mib, action.mib)
-
-
-def _time_scheduled(cluster: Cluster, unit: str, interval: float = 86400) -> float:
-    """Return how many seconds a scheduled backup takes if `backup-interval` is `interval`."""
-    with stopwatch() as seconds:
-        cluster.shell(
-            unit, f"timeout 900 sh -c 'echo {interval} > /tmp/due; cat /tmp/done' | grep -q ."
-        )
-        return seconds()
 
 
 def _time_action(cluster: Cluster, unit: str) -> float:

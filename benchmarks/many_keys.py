@@ -3,31 +3,48 @@
 from __future__ import annotations
 
 import collections
+import functools
 import os
 import statistics
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from cluster_under_test import ETCDCTL
 
 from benchmarks import add_unit, restore_time
-from benchmarks.support import figures, kubernetes_data, shared_cluster
+from benchmarks.support import (
+    figures,
+    kubernetes_data,
+    manual_backup,
+    scheduled_backup,
+    shared_cluster,
+    steady_load,
+    writers,
+)
 from benchmarks.support.figures import MIB, Benchmark, Figure, log, stopwatch
+from benchmarks.support.process_usage import PeakMemory
+from benchmarks.support.shared_cluster import Cost
 from etcd.client.api import Client
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
-    from benchmarks.support.shared_cluster import Cost, SharedCluster
+    from benchmarks.support.shared_cluster import SharedCluster
 
 KEYS = (50_000, 500_000)
 _RUNS = 3
 _MEMORY_LIMIT = 200.0  # MiB
-_MANUAL_RESTORE, _MANUAL_DOWNTIME, _READ_ALL = "restore by hand", "downtime by hand", "etcdctl get"
-_BASELINES = {
-    figures.FILE_RESTORE: (_MANUAL_RESTORE, 1.3, "by hand"),
-    figures.DOWNTIME: (_MANUAL_DOWNTIME, None, "by hand"),
-    figures.USAGE: (_READ_ALL, 2.0, "`etcdctl get` of all keys"),
+_WRITE_RATE = 50  # writes per second during a backup
+_LATENCY = "Write latency (p99) during a scheduled backup"
+_UNITS = {_LATENCY: "ms", figures.DATABASE_SIZE: "MiB", figures.MEMBER_MEMORY: "MiB"}
+_AGAINST = {figures.USAGE: "`etcdctl get` of all keys"}
+_GOALS = {
+    figures.BACKUP: 1.0,
+    figures.VERIFICATION: 1.1,
+    _LATENCY: 1.0,
+    figures.FILE_RESTORE: 1.3,
+    figures.USAGE: 2.0,
 }
+_T = TypeVar("_T")
 _OPERATIONS = (
     *(figures.BACKUP, figures.VERIFICATION, figures.FILE_RESTORE),
     *(figures.ADD_UNIT, figures.USAGE, figures.UNDELETE),
@@ -35,62 +52,70 @@ _OPERATIONS = (
 
 
 class _Runs:
-    """The measurements at one size."""
+    """The measurements at one size, and their baselines, by the name of the figure."""
 
-    def __init__(self) -> None:
-        self._values: dict[str, list[float]] = collections.defaultdict(list)
-        self.memory: dict[str, float] = collections.defaultdict(float)
+    def __init__(self, keys: int) -> None:
+        self.keys = keys
+        self.values: dict[str, list[float]] = collections.defaultdict(list)
+        self._baselines: dict[str, list[float]] = collections.defaultdict(list)
+        self._memory = 0.0
 
     def add(self, name: str, value: float) -> None:
         log(f"{name}: {value:.1f}")
-        self._values[name].append(value)
+        self.values[name].append(value)
+
+    def add_baseline(self, name: str, value: float) -> None:
+        log(f"{name}, baseline: {value:.1f}")
+        self._baselines[name].append(value)
 
     def add_cost(self, name: str, cost: Cost) -> None:
         self.add(name, cost.seconds)
-        self.memory[name] = max(self.memory[name], cost.memory)
+        self._memory = max(self._memory, cost.memory)
 
     def median(self, name: str) -> float:
-        return statistics.median(self._values[name])
+        return statistics.median(self.values[name])
+
+    def to_figures(self) -> Iterator[Figure]:
+        for name in self.values:
+            baseline = statistics.median(others) if (others := self._baselines[name]) else None
+            goal = _GOALS.get(name)
+            unit, against = _UNITS.get(name, "s"), _AGAINST.get(name, "by hand")
+            yield Figure(name, self.median(name), baseline, goal, unit, against, keys=self.keys)
+        name = "Peak memory of the charm in any of these"
+        yield Figure(name, self._memory, _MEMORY_LIMIT, 1, "MiB", "limit", keys=self.keys)
 
 
-def measure() -> Iterator[Figure]:
-    """Measure each operation three times at both sizes, and compare the medians."""
-    measured: list[_Runs] = []
+def measure(*steps: Callable[[SharedCluster, _Runs], None]) -> Iterator[Figure]:
+    """Run the steps at both sizes, and compare the medians. Each step measures three times."""
+    small, large = map(_Runs, KEYS)
     with shared_cluster.deploy(()) as shared:
-        for before, keys in zip((0, *KEYS), KEYS, strict=False):
-            log(f"Writing {keys:,} keys")
-            with Client(shared.cluster.endpoints(), shared.tls, timeout=120) as client:
-                kubernetes_data.write_objects(client, before, keys)
+        cluster, leader = shared.cluster, shared.cluster.leader()
+        manual_backup.configure(cluster, shared.bucket_address)
+        scheduled_backup.start(cluster, leader)
+        for before, runs in ((0, small), (small.keys, large)):
+            log(f"Writing {runs.keys:,} keys")
+            with Client(cluster.endpoints(), shared.tls, timeout=120) as client:
+                kubernetes_data.write_objects(client, before, runs.keys)
             os.sync()
-            measured.append(runs := _Runs())
-            _measure_online(shared, runs)
-            _measure_restores(shared, runs)
-            # Add units after the restores, so that etcd sends them a snapshot at both sizes. A
-            # cluster that was never restored may send its raft log instead.
-            for _ in range(_RUNS):
-                runs.add_cost(figures.ADD_UNIT, add_unit.add_and_remove_once(shared))
-            yield from _figures(runs, keys)
-    (small, large), against = measured, f"at {KEYS[0]:,} keys"
-    for name in _OPERATIONS:
+            runs.add(figures.DATABASE_SIZE, cluster.status(leader)["dbSize"] / MIB)
+            for step in steps:
+                step(shared, runs)
+            yield from runs.to_figures()
+    against = f"at {small.keys:,} keys"
+    for name in (name for name in _OPERATIONS if name in large.values):
         times = large.median(name), small.median(name)
         yield Figure(f"Growth: {name}", *times, KEYS[1] / KEYS[0], against=against, keys=KEYS[1])
 
 
-def _measure_online(shared: SharedCluster, runs: _Runs) -> None:
-    """Measure the operations that leave the history in place."""
+def _measure_reads(shared: SharedCluster, runs: _Runs) -> None:
+    """Measure `usage` and `undelete`."""
     cluster, leader = shared.cluster, shared.cluster.leader()
     read_all = f"{ETCDCTL} --command-timeout=600s get --prefix '' > /dev/null"
-    runs.add(figures.DATABASE_SIZE, cluster.status(leader)["dbSize"] / MIB)
     for run in range(_RUNS):
         runs.add_cost(figures.USAGE, shared.run_action("usage", sample=0)[1])
         with stopwatch() as seconds:
             cluster.shell(leader, read_all)
-        runs.add(_READ_ALL, seconds())
-
-        backup_id, cost = shared.create_backup()
-        runs.add_cost(figures.BACKUP, cost)
-        _, cost = shared.run_action("verify-backup", backup_id=backup_id)
-        runs.add_cost(figures.VERIFICATION, cost)
+        runs.add_baseline(figures.USAGE, seconds())
 
         with Client(cluster.endpoints(), shared.tls, timeout=120) as client:
             count = client.count(prefix="/registry/")
@@ -101,13 +126,44 @@ def _measure_online(shared: SharedCluster, runs: _Runs) -> None:
         runs.add_cost(figures.UNDELETE, cost)
 
 
+def _measure_backups(shared: SharedCluster, runs: _Runs) -> None:
+    """Take and verify backups on one unit, alternately by hand and with the charm."""
+    cluster, unit = shared.cluster, shared.cluster.leader()
+    for _ in range(_RUNS):
+        seconds, p99 = _under_load(
+            shared, lambda: manual_backup.take(cluster, unit, compress=True)
+        )
+        runs.add_baseline(figures.BACKUP, seconds)
+        runs.add_baseline(_LATENCY, p99)
+        (backup_id, cost), _ = _under_load(shared, shared.create_backup)
+        runs.add_cost(figures.BACKUP, cost)
+        os.sync()
+        runs.add_baseline(figures.VERIFICATION, manual_backup.verify(cluster, unit))
+        os.sync()
+        _, cost = shared.run_action("verify-backup", backup_id=backup_id)
+        runs.add_cost(figures.VERIFICATION, cost)
+        if runs.keys == KEYS[-1]:  # A small backup by hand is too short for a percentile.
+            with PeakMemory(scheduled_backup.FILE.encode()) as peak:
+                seconds, p99 = _under_load(shared, lambda: scheduled_backup.take(cluster, unit))
+            runs.add_cost(figures.SCHEDULED_BACKUP, Cost(seconds, peak.mib))
+            runs.add(_LATENCY, p99)
+
+
+def _under_load(shared: SharedCluster, work: Callable[[], _T]) -> tuple[_T, float]:
+    """Return the result of `work`, and the p99 latency in milliseconds of writes meanwhile."""
+    os.sync()
+    endpoints = shared.cluster.endpoints()
+    result, writes = steady_load.write_during(work, endpoints, shared.tls, _WRITE_RATE)
+    return result, writers.p99(writes)
+
+
 def _measure_restores(shared: SharedCluster, runs: _Runs) -> None:
     """Restore one snapshot, alternately by hand and with the charm."""
     path = shared.run_action("snapshot")[0]["snapshot"]["path"]
     for _ in range(_RUNS):
         manual = restore_time.restore_file_by_hand(shared, path)
-        runs.add(_MANUAL_RESTORE, manual.seconds)
-        runs.add(_MANUAL_DOWNTIME, manual.downtime)
+        runs.add_baseline(figures.FILE_RESTORE, manual.seconds)
+        runs.add_baseline(figures.DOWNTIME, manual.downtime)
         cost = restore_time.restore_once(shared, path=path)
         runs.add_cost(figures.FILE_RESTORE, cost)
         runs.add(figures.DOWNTIME, cost.downtime)
@@ -115,17 +171,24 @@ def _measure_restores(shared: SharedCluster, runs: _Runs) -> None:
     shared.cluster.shell(shared.cluster.leader(), f"rm {path}")
 
 
-def _figures(runs: _Runs, keys: int) -> Iterator[Figure]:
-    for name in (figures.DATABASE_SIZE, figures.MEMBER_MEMORY):
-        yield Figure(name, runs.median(name), unit="MiB", keys=keys)
-    for name in (*_OPERATIONS, figures.DOWNTIME):
-        other, goal, against = _BASELINES.get(name, ("", None, ""))
-        baseline = runs.median(other) if other else None
-        yield Figure(name, runs.median(name), baseline, goal, against=against, keys=keys)
-    log(f"Peak memory in MiB: {dict(runs.memory)}")
-    peak = max(runs.memory.values())
-    name = "Peak memory of the charm in any of these"
-    yield Figure(name, peak, _MEMORY_LIMIT, 1, "MiB", "limit", keys=keys)
+def _measure_joins(shared: SharedCluster, runs: _Runs) -> None:
+    """Add units. Run this after a restore, or etcd may send its raft log and not a snapshot."""
+    for _ in range(_RUNS):
+        runs.add_cost(figures.ADD_UNIT, add_unit.add_and_remove_once(shared))
 
 
-BENCHMARKS = (Benchmark("many-keys", "six operations on 50,000 and 500,000 small keys", measure),)
+BENCHMARKS = (
+    Benchmark(
+        "many-keys",
+        "six operations on 50,000 and 500,000 small keys",
+        functools.partial(
+            measure, _measure_reads, _measure_backups, _measure_restores, _measure_joins
+        ),
+    ),
+    Benchmark(
+        "backup-restore",
+        "only the backups, verifications and restores of many-keys",
+        functools.partial(measure, _measure_backups, _measure_restores),
+        partial=True,
+    ),
+)

@@ -9,10 +9,9 @@ import tempfile
 import time
 from typing import TYPE_CHECKING
 
-import bucket
 from cluster_under_test import eventually
 
-from benchmarks.support import deployment, figures
+from benchmarks.support import deployment, figures, manual_backup
 from benchmarks.support.figures import Figure, log
 from benchmarks.support.process_usage import PeakMemory
 from benchmarks.support.shared_cluster import Cost, SharedBenchmark
@@ -77,9 +76,8 @@ def measure_s3(shared: SharedCluster) -> Iterator[Figure]:
     charm, cluster = restore_from_s3(shared), shared.cluster
     folder = json.loads(cluster.shell(cluster.leader(), "cat /etc/etcd/keeper.json"))["folder"]
     source = f"vault:backups/{folder}/snapshots/{shared.backup_id()}.db"
-    config = bucket.CONFIG.format(address=shared.bucket_address, port=bucket.PORT)
-    cluster.everywhere(f"echo '{config}' >/root/manual.conf")
-    download = f"rclone --config=/root/manual.conf copyto {source} {_FILE}"
+    manual_backup.configure(cluster, shared.bucket_address)
+    download = f"{manual_backup.RCLONE} copyto {source} {_FILE}"
     manual = _restore_by_hand(shared, lambda unit: cluster.shell(unit, download))
     yield Figure(figures.S3_RESTORE, charm.seconds, manual.seconds, _TIME_GOALS.get(shared.size))
 

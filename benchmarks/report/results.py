@@ -50,11 +50,13 @@ def load(path: pathlib.Path) -> list[Result]:
 def record(path: pathlib.Path, benchmark: str, command: str, figures: Sequence[Figure]) -> None:
     """Save `figures` as a benchmark's results in the file `path`.
 
-    They replace that benchmark's earlier results for the same database sizes. All other results
-    are kept.
+    They replace that benchmark's earlier results for the same database sizes, and any result with
+    the same title. All other results are kept.
     """
     sizes = {figure.size for figure in figures}
     kept = [r for r in load(path) if r.benchmark != benchmark or r.figure.size not in sizes]
+    titles = {figure.title for figure in figures}
+    kept = [result for result in kept if result.figure.title not in titles]
     today = datetime.datetime.now(datetime.timezone.utc).date().isoformat()
     new = [Result(benchmark, command, describe_hardware(), today, figure) for figure in figures]
     ordered = sorted([*kept, *new], key=lambda result: (result.benchmark, result.figure.size))

@@ -19,6 +19,7 @@ DOWNTIME = "Time without writes during a restore"
 MEMBER_MEMORY = "Memory of one member after a restore"
 DATABASE_SIZE = "Size of the database"
 BACKUP = "Backup to S3"
+SCHEDULED_BACKUP = "Scheduled backup, which is rate-limited"
 VERIFICATION = "Verification of a backup"
 ADD_UNIT = "Joining of a new unit"
 USAGE = "`usage`"
@@ -100,12 +101,14 @@ class Benchmark:
         summary: what the benchmark measures, for `make bench BENCH=list`.
         measure: the function that runs the benchmark and yields its figures.
         letters: one-letter aliases for `name`, one per character. New benchmarks need none.
+        partial: another benchmark includes this one, so it runs only if it is named.
     """
 
     name: str
     summary: str
     measure: Callable[[], Iterator[Figure]]
     letters: str = ""
+    partial: bool = False
 
 
 def format_size(mib: int) -> str:

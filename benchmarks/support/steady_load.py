@@ -6,6 +6,7 @@ time for a request than etcd does. So it builds the HTTP/2 frames itself (RFC 91
 
 from __future__ import annotations
 
+import concurrent.futures
 import contextlib
 import gc
 import itertools
@@ -16,7 +17,7 @@ import ssl
 import struct
 import time
 import urllib.parse
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 import hpack
 
@@ -25,10 +26,12 @@ from etcd import protowire
 from etcd.client import https
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
     from tls.pem_files import TLSFiles
 
+_T = TypeVar("_T")
+_LONGEST_WORK = 1800.0  # seconds
 _VALUE_SIZE = 1024  # bytes, as in `etcdctl check perf`
 _RANDOM_BYTES = 256  # in each value, so that it compresses about as well as a document
 _DRAIN_TIMEOUT = 60.0  # seconds to wait for the last responses
@@ -47,10 +50,13 @@ class SteadyLoad:
         self._connections = [_Connection(url, tls) for url in endpoints]
         self._key_numbers = itertools.count()
 
-    def write(self, rate: int, seconds: float) -> list[Write]:
+    def write(
+        self, rate: int, seconds: float, until: Callable[[], bool] = lambda: False
+    ) -> list[Write]:
         """Put `rate` new keys per second, and wait for the last response.
 
         Latency counts from when a write was due, so a late client cannot hide a slow member.
+        The writes end early if `until` returns True.
 
         Raises:
             OSError: a write failed.
@@ -60,6 +66,9 @@ class SteadyLoad:
         with _without_garbage_collection():
             began = time.monotonic()
             for number, connection in zip(range(count), itertools.cycle(self._connections)):
+                if until():
+                    count = number
+                    break
                 due = began + number / rate
                 while (early := due - time.monotonic()) > 0:
                     writes += self._receive(early)
@@ -78,6 +87,19 @@ class SteadyLoad:
         """Close the connections."""
         for connection in self._connections:
             connection.socket.close()
+
+
+def write_during(
+    work: Callable[[], _T], endpoints: Sequence[str], tls: TLSFiles, rate: int
+) -> tuple[_T, list[Write]]:
+    """Put `rate` keys per second while `work` runs. Return its result, and the writes."""
+    with (
+        contextlib.closing(SteadyLoad(endpoints, tls)) as load,
+        concurrent.futures.ThreadPoolExecutor(1) as pool,
+    ):
+        result = pool.submit(work)
+        writes = load.write(rate, _LONGEST_WORK, until=result.done)
+    return result.result(), writes
 
 
 @contextlib.contextmanager

@@ -34,6 +34,13 @@ def test_partial_run_keeps_other_figures(bench, tmp_path):
     assert stored == [("second", 0, 5), ("third", 64, 8), ("first", 1024, 40)]
 
 
+def test_figure_of_two_benchmarks_is_stored_once(bench, tmp_path):
+    path = tmp_path / "results.json"
+    bench.results.record(path, "whole", "first", restores(bench, (64, 10), (1024, 40)))
+    bench.results.record(path, "part", "second", restores(bench, (64, 8)))
+    assert [result.figure.value for result in bench.results.load(path)] == [8, 40]
+
+
 @pytest.mark.parametrize(
     ("points", "size", "expected"),
     [

@@ -1,0 +1,52 @@
+"""Take a scheduled backup on demand, with the keeper's code and at the keeper's priority."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from typing import TYPE_CHECKING
+
+from benchmarks.support.figures import stopwatch
+
+if TYPE_CHECKING:
+    from cluster_under_test import Cluster
+
+FILE = "/tmp/scheduler.py"
+# A resident process that takes a scheduled backup, as the keeper does, whenever it is asked to.
+_SCHEDULER = """\
+import dataclasses, pathlib
+from keeper.backups import scheduler
+from backup import keeper_files, worker
+while True:
+    interval = float(pathlib.Path("/tmp/due").read_text())
+    config = keeper_files.Config.read()
+    config = dataclasses.replace(config, workdir="/var/lib/etcd/due", interval=interval)
+    with worker.cluster_from_config(config).client() as client:
+        manifest = scheduler.back_up(config, client, config.root())
+    pathlib.Path("/tmp/done").write_text(manifest.id)
+"""
+_KEEPER_PRIORITY = (
+    "-p Nice=10 -p IOSchedulingClass=best-effort -p IOSchedulingPriority=7 "
+    "-p CPUWeight=20 -p IOWeight=20"
+)
+
+
+def start(cluster: Cluster, unit: str) -> None:
+    """Start the resident process on a unit, and take a first backup, which imports modules."""
+    charm = json.loads(cluster.shell(unit, "cat /etc/etcd/keeper.json"))["charm_dir"]
+    cluster.shell(
+        unit,
+        f"echo {shlex.quote(_SCHEDULER)} >{FILE}; mkfifo /tmp/due /tmp/done; "
+        f"systemd-run --quiet {_KEEPER_PRIORITY} --setenv=PYTHONPATH={charm}/lib:{charm}/src "
+        f"{charm}/venv/bin/python {FILE}",
+    )
+    take(cluster, unit)
+
+
+def take(cluster: Cluster, unit: str, interval: float = 3600) -> float:
+    """Take a backup as with a `backup-interval` of `interval` seconds. Return its duration."""
+    with stopwatch() as seconds:
+        cluster.shell(
+            unit, f"timeout 900 sh -c 'echo {interval} > /tmp/due; cat /tmp/done' | grep -q ."
+        )
+        return seconds()
