@@ -92,12 +92,15 @@ def verify_snapshot(
     manifest: Manifest | None = None,
     cluster: Callable[[int], responses.HashKV | None] | None = None,
     limits: Limits | None = None,
+    *,
+    trailer_checked: bool = False,
 ) -> Verification:
     """Restore a snapshot into a temporary etcd on loopback, and check its contents.
 
     The snapshot must be uncompressed. `directory` is created and removed, and its disk needs room
     for two copies of the snapshot. `cluster` returns the cluster's hash at a revision; None skips
-    the comparison. By default, `limits` are derived from the snapshot's size.
+    the comparison. By default, `limits` are derived from the snapshot's size. The snapshot's
+    trailing hash is checked, unless `trailer_checked` says that the caller has done that.
 
     Raises:
         VerificationError: the snapshot cannot be restored, or holds the wrong data.
@@ -110,7 +113,10 @@ def verify_snapshot(
         # Hash the cluster while the backup is being restored. That saves time, and the cluster is
         # less likely to have compacted the revision.
         live = pool.submit(lambda: cluster(snapshot.revision(path)) if cluster else None)
-        with _temporary_etcd(path, directory, limits, started) as (client, monitor):
+        with _temporary_etcd(path, directory, limits, started, trailer_checked) as (
+            client,
+            monitor,
+        ):
             # Read the revision from the file. The temporary etcd's revision may already be higher,
             # because it rises when restored leases expire.
             revision = snapshot.revision(path)
@@ -224,7 +230,11 @@ class _LimitMonitor:
 
 @contextlib.contextmanager
 def _temporary_etcd(
-    path: pathlib.Path, directory: pathlib.Path, limits: Limits, started: float
+    path: pathlib.Path,
+    directory: pathlib.Path,
+    limits: Limits,
+    started: float,
+    trailer_checked: bool = False,
 ) -> Generator[tuple[Client, _LimitMonitor]]:
     """Run a one-member etcd from a snapshot. Yield a client of it, and its monitor."""
     remove_directory(directory)
@@ -233,7 +243,10 @@ def _temporary_etcd(
         stack.callback(remove_directory, directory)
         etcd_directory = directory / _ETCD_DIRECTORY
         etcd_directory.mkdir()
-        config = temporary.make_config("proof", etcd_directory, token=secrets.token_hex(16))
+        # etcd's check at start-up would hash all keys, although it has no peer to compare with.
+        config = temporary.make_config(
+            "proof", etcd_directory, token=secrets.token_hex(16), compare=False
+        )
         peer_url = config.advertise_peer_urls[0]
         for each in dataclasses.astuple(config.server_tls):
             each.chmod(0o644)
@@ -242,7 +255,9 @@ def _temporary_etcd(
         # because the parent directory is private.
         os.fchmod(folder, 0o777)
         try:
-            snapshot.restore_untrusted(path, folder, "proof", config.token, peer_url)
+            snapshot.restore_untrusted(
+                path, folder, "proof", config.token, peer_url, trailer_checked
+            )
         except errors.TargetError as error:
             raise InconclusiveError(f"the backup could not be verified: {error}") from error
         except errors.ToolError as error:

@@ -238,36 +238,38 @@ def _work(request: dict[str, Any], send: Callable[[dict[str, Any]], None]) -> di
     manifest = Manifest.from_json(request["manifest"])
     if request["work"] == "archive":
         return _roll_forward(request, manifest, path)
+    fetched = _fetch(request, manifest, path)
     found = verify.verify_snapshot(
-        _fetch(request, manifest, path),
+        fetched.path,
         pathlib.Path(request["directory"]),
         manifest,
         functools.partial(cluster.majority_hash, manifest.cluster_id),
         Limits(**request["limits"]),
+        trailer_checked=fetched.trailer_checked,
     )
     return dataclasses.asdict(found)
 
 
 def _fetch(
     request: dict[str, Any], backup: Manifest, directory: pathlib.Path, revision: int = 0
-) -> pathlib.Path:
+) -> fetch.Fetched:
     """Download a backup at a limited rate. With `revision`, replay the archive up to it."""
     config = keeper_files.Config.from_json(request["config"])
     rate = schedule.rate_limits(backup.size, config.interval).transfer
     remote = config.root().with_rate_limit(rate)
     source = fetch.source_of(config.folder, backup)
     if not revision:
-        return fetch.fetch(source, directory, remote).path
+        return fetch.fetch(source, directory, remote)
     chain = tuple(filter(None, (archive.Segment.parse(*s) for s in request["segments"].items())))
     point = source.to_point_in_time(revision=revision, segments=archive.chain_digest(chain))
-    return fetch.fetch(point, directory, remote, keys=config.signing_keys(), listed=chain).path
+    return fetch.fetch(point, directory, remote, keys=config.signing_keys(), listed=chain)
 
 
 def _roll_forward(
     request: dict[str, Any], target: Manifest, directory: pathlib.Path
 ) -> dict[str, Any]:
     base = Manifest.from_json(request["base"])
-    path = _fetch(request, base, directory, target.revision)
+    path = _fetch(request, base, directory, target.revision).path
     if not kv_hash.matches_hash(path, target.revision, target.hash_compacted, target.hash):
         raise VerificationError(
             f"replaying the archive from backup {base.id} does not reproduce backup {target.id}. "

@@ -175,7 +175,13 @@ class Operations:
         cluster_hash = functools.partial(self.cluster.majority_hash, manifest.cluster_id)
         with create.work_directory(self.workdir) as folder:
             fetched = fetch.fetch(stored, folder / "fetched", remote)
-            found = verify.verify_snapshot(fetched.path, folder / "proof", manifest, cluster_hash)
+            found = verify.verify_snapshot(
+                fetched.path,
+                folder / "proof",
+                manifest,
+                cluster_hash,
+                trailer_checked=fetched.trailer_checked,
+            )
         if may_write:
             hashed, sign = (found.hash, found.compacted), manifest.id in listing.authentic
             catalog = self._catalog(remote)

@@ -17,6 +17,7 @@ import progress
 from backup.remote import error_map
 from backup.remote import process as remote_process
 from backup.remote.error_map import RemoteError
+from etcd.storage.snapshot_hash import SnapshotHasher
 from machine import files, processes
 
 if TYPE_CHECKING:
@@ -35,24 +36,27 @@ _DECOMPRESS = {"zstd": ("-q", "-d", "-c"), "gzip": ("-d", "-c")}
 
 @dataclasses.dataclass(frozen=True)
 class Digest:
-    """A file's size in bytes and its SHA-256."""
+    """A file's size in bytes and its SHA-256.
+
+    `trailer_checked` means that the file is a snapshot, and its trailing hash was found to match.
+    """
 
     size: int
     sha256: str
+    trailer_checked: bool = False
 
 
 def digest(path: pathlib.Path) -> Digest:
     """Return the size and SHA-256 of a file."""
-    hashed, size = hashlib.sha256(), 0
+    hasher = SnapshotHasher()
     with (
         path.open("rb") as file,
         progress.phase("Checking the SHA-256", path.stat().st_size) as phase,
     ):
         while block := file.read(_CHUNK):
-            hashed.update(block)
-            size += len(block)
-            phase.update(size)
-    return Digest(size, hashed.hexdigest())
+            hasher.update(block)
+            phase.update(hasher.size)
+    return Digest(hasher.size, hasher.sha256, hasher.trailer_matches)
 
 
 def copy(path: pathlib.Path, target: pathlib.Path, limit: int, *, sha256: bool = True) -> Digest:
@@ -144,16 +148,16 @@ def _pipe_through(
     # If the pipe holds a whole chunk, the tool can keep working while this process hashes.
     with contextlib.suppress(OSError):
         fcntl.fcntl(process.stdout, fcntl.F_SETPIPE_SZ, _CHUNK)
-    hashed, size = hashlib.sha256(), 0
+    hasher = SnapshotHasher()
     try:
         with target.open("wb") as file:
             while block := process.stdout.read(_CHUNK):
-                if (size := size + len(block)) > limit:
+                hasher.update(block)
+                if hasher.size > limit:
                     raise RemoteError(
                         error_map.Kind.CORRUPT,
                         f"{source.name} decompresses to more than the expected {limit} bytes",
                     )
-                hashed.update(block)
                 file.write(block)
         code = process.wait(timeout=60 + source.stat().st_size / _MIN_RATE)
     except OSError as error:
@@ -173,4 +177,4 @@ def _pipe_through(
         raise RemoteError(
             error_map.Kind.CORRUPT, f"{source.name} is damaged: {tool} cannot process it"
         )
-    return Digest(size, hashed.hexdigest())
+    return Digest(hasher.size, hasher.sha256, hasher.trailer_matches)

@@ -57,13 +57,15 @@ TLS = tuple[pathlib.Path, pathlib.Path, pathlib.Path]
 class Fetched:
     """A snapshot on the local disk whose content has been checked.
 
-    `size` is in bytes. `manifest` is None unless the snapshot comes from a remote.
+    `size` is in bytes. `manifest` is None unless the snapshot comes from a remote. For
+    `trailer_checked`, see `compression.Digest`.
     """
 
     path: pathlib.Path
     size: int
     sha256: str
     manifest: Manifest | None = None
+    trailer_checked: bool = False
 
 
 def source_of(folder: str, manifest: Manifest) -> RemoteBackup:
@@ -179,7 +181,7 @@ def _fetch_stored(
             raise
         finally:
             stored.unlink(missing_ok=True)
-    return Fetched(target, found.size, found.sha256, manifest)
+    return Fetched(target, found.size, found.sha256, manifest, found.trailer_checked)
 
 
 def _is_downloaded(target: pathlib.Path, manifest: Manifest) -> bool:

@@ -110,13 +110,15 @@ class Follower:
         """Download a backup and verify it in a temporary etcd. Only then replace the mirror's."""
         source = fetch.source_of(self.primary.folder, manifest)
         with create.work_directory(self._workdir) as folder:
-            path = fetch.fetch(source, folder / "fetched", self._remote).path
-            found = verify.verify_snapshot(path, folder / "proof", manifest)
+            fetched = fetch.fetch(source, folder / "fetched", self._remote)
+            found = verify.verify_snapshot(
+                fetched.path, folder / "proof", manifest, trailer_checked=fetched.trailer_checked
+            )
             comparable = manifest.hash and manifest.hash_compacted == found.compacted
             if comparable and manifest.hash != found.hash:
                 raise verify.VerificationError("its data does not have the hash in its manifest")
-            path.chmod(0o600)
-            self.mirror.replace_backup(manifest, path)
+            fetched.path.chmod(0o600)
+            self.mirror.replace_backup(manifest, fetched.path)
 
     def prove(self) -> Point:
         """Rebuild the newest state and start a temporary etcd on it. Return that state."""

@@ -8,7 +8,6 @@ from __future__ import annotations
 import concurrent.futures
 import contextlib
 import dataclasses
-import hashlib
 import os
 import shutil
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -17,11 +16,11 @@ import errors
 import progress
 from cluster.analysis import queries
 from cluster.model import versions
-from etcd.client import snapshot_stream
 from etcd.offline import etcdutl
 from etcd.server import service, temporary
-from etcd.storage import bbolt, bbolt_writer
+from etcd.storage import bbolt, bbolt_writer, snapshot_hash
 from etcd.storage.bbolt import FormatError
+from etcd.storage.snapshot_hash import SnapshotHasher
 from machine import files, untrusted
 from machine.untrusted import InputError
 
@@ -101,8 +100,8 @@ def verify(
                 f"{path} is truncated: it has {size} bytes, but should have at least "
                 f"{file.meta.size}"
             )
-        hashed = size % snapshot_stream.SNAPSHOT_BLOCK == snapshot_stream.SNAPSHOT_HASH
-        if not hashed and size % snapshot_stream.SNAPSHOT_BLOCK:
+        hashed = snapshot_hash.has_trailer(size)
+        if not hashed and size % snapshot_hash.BLOCK:
             raise errors.SnapshotError(
                 f"{path} is truncated: the SHA-256 at its end is incomplete"
             )
@@ -243,7 +242,12 @@ def restore(
 
 
 def restore_untrusted(
-    snapshot: pathlib.Path, folder: int, name: str, token: str, peer_url: str
+    snapshot: pathlib.Path,
+    folder: int,
+    name: str,
+    token: str,
+    peer_url: str,
+    skip_hash_check: bool = False,
 ) -> None:
     """Restore an untrusted snapshot into `data` within an open directory, for inspection.
 
@@ -261,6 +265,8 @@ def restore_untrusted(
         os.fchmod(file.fileno(), 0o644)  # safe: only root can enter its directory
         source, target = f"/proc/self/fd/{file.fileno()}", f"/proc/self/fd/{folder}/data"
         command = _restore_command(source, target, name, f"{name}={peer_url}", token, peer_url)
+        if skip_hash_check:
+            command.append("--skip-hash-check")
         failure = f"{snapshot.name} cannot be restored"
         database = files.descriptor_path(folder) / "data/member/snap/db"
         with progress.file_phase("Restoring into a temporary etcd", database, size):
@@ -341,20 +347,16 @@ def _opened(path: pathlib.Path) -> Generator[bbolt.File]:
 
 def _hash(path: pathlib.Path, size: int, hashed: bool) -> str:
     """Return the SHA-256 of the whole file, and check its trailing hash if it has one."""
-    left = size - snapshot_stream.SNAPSHOT_HASH if hashed else size
-    digest = hashlib.sha256()
+    hasher = SnapshotHasher()
     with path.open("rb") as file, progress.phase("Checking the SHA-256", size) as phase:
-        while left > 0 and (block := file.read(min(_CHUNK, left))):
-            digest.update(block)
-            left -= len(block)
-            phase.update(size - left)
-        tail = file.read(snapshot_stream.SNAPSHOT_HASH) if hashed else b""
-    if left > 0:
+        while block := file.read(min(_CHUNK, size - hasher.size)):
+            hasher.update(block)
+            phase.update(hasher.size)
+    if hasher.size < size:
         raise errors.SnapshotError(f"{path} became shorter while it was read")
-    if hashed and digest.digest() != tail:
+    if hashed and not hasher.trailer_matches:
         raise errors.BadHashError(f"{path} is damaged: it does not match its hash")
-    digest.update(tail)
-    return digest.hexdigest()
+    return hasher.sha256
 
 
 def check_free_space(folder: pathlib.Path, needed: int) -> None:

@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING
 import errors
 from cluster.model import versions
 from cluster.model.view import Member
-from etcd.client import snapshot_stream
 from etcd.client.api import Client
 from etcd.datadir import inspection
 from etcd.offline import snapshot
@@ -26,7 +25,7 @@ from etcd.release import downgrade
 from etcd.server import config as etcd_config
 from etcd.server import service, temporary
 from etcd.server.temporary import TemporaryEtcdError
-from etcd.storage import bbolt, wal
+from etcd.storage import bbolt, snapshot_hash, wal
 from machine import files
 
 if TYPE_CHECKING:
@@ -195,7 +194,7 @@ def _copy(
         (member / "snap" / earlier_raft_snapshot[0]).write_bytes(earlier_raft_snapshot[1])
     _copy_sparse(snapshot_file, member / "snap" / "db")
     with (member / "snap" / "db").open("r+b") as database:
-        database.truncate(snapshot_file.stat().st_size - snapshot_stream.SNAPSHOT_HASH)
+        database.truncate(snapshot_file.stat().st_size - snapshot_hash.TRAILER)
     (member / "wal").mkdir()
     for path in wal.log_files(data_dir):
         with contextlib.suppress(FileNotFoundError):

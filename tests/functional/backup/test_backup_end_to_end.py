@@ -336,6 +336,24 @@ def test_verify_rejects_file_that_is_not_a_snapshot(tmp_path):
     assert not (tmp_path / "proof").exists()
 
 
+def test_verify_rejects_wrong_trailer_that_the_manifest_covers(backed, local, tmp_path):
+    good = fetch.fetch(stored(backed[0]), tmp_path / "good", local)
+    assert good.trailer_checked
+    good.path.write_bytes(good.path.read_bytes()[:-4] + b"flaw")
+    packed = compression.compress(good.path, tmp_path / "packed", backed[0].compression)
+    manifest = dataclasses.replace(
+        backed[0],
+        sha256=compression.digest(good.path).sha256,
+        stored_sha256=packed.sha256,
+        stored_size=packed.size,
+    )
+    Catalog(local, "other").publish(manifest, tmp_path / "packed")
+
+    bad = fetch.fetch(fetch.source_of("other", manifest), tmp_path / "bad", local)
+    with pytest.raises(VerificationError, match="expected sha256"):
+        verify.verify_snapshot(bad.path, tmp_path / "proof", trailer_checked=bad.trailer_checked)
+
+
 def test_verify_rejects_snapshot_whose_hash_differs_from_cluster(etcd, backed, local, tmp_path):
     manifest, _ = backed
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", local)

@@ -49,7 +49,7 @@ def test_stream_does_not_burst_after_a_stall(clock):
 def test_verification_compares_with_hash_of_member_majority(tmp_path, monkeypatch):
     compared = []
 
-    def compare(*given):
+    def compare(*given, **_):
         compared.append(given[3](10))
         return Verification(10, 1, 1, -1, matched=None, seconds=1.0, memory=0)
 
@@ -59,7 +59,7 @@ def test_verification_compares_with_hash_of_member_majority(tmp_path, monkeypatc
     monkeypatch.setattr(worker.Cluster, "client", lambda _: online)
     monkeypatch.setattr(worker.os, "nice", lambda _: None)
     monkeypatch.setattr(verify, "verify_snapshot", compare)
-    monkeypatch.setattr(worker, "_fetch", lambda *_: tmp_path)
+    monkeypatch.setattr(worker, "_fetch", lambda *_: worker.fetch.Fetched(tmp_path, 1, ""))
     manifest = memory_store.add(memory_store.Store(), 0, 10, size=8 << 30, cluster_id=7)
     request = {"work": "prove", "path": str(tmp_path), "tls": ("", "", ""), "local": "here"}
     request |= {"endpoints": (), "directory": "", "manifest": manifest.to_json()}

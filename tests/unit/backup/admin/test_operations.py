@@ -111,7 +111,7 @@ def test_verifying_a_backup_keeps_its_archive_verification_time(tmp_path, monkey
         keys=keys,
     )
 
-    def verify_meanwhile(*_: object) -> Verification:
+    def verify_meanwhile(*_: object, **__: object) -> Verification:
         memory_store.folder(store, keys).write_manifest(
             dataclasses.replace(made, archive_verified_at=5.0)
         )

@@ -8,8 +8,7 @@ import struct
 
 import pytest
 
-from etcd.client import snapshot_stream
-from etcd.storage import bbolt, bbolt_compact
+from etcd.storage import bbolt, bbolt_compact, snapshot_hash
 from etcd.storage.bbolt import FormatError
 from fuzzing import targets
 
@@ -32,7 +31,7 @@ def test_copy_keeps_rows_and_appends_hash(snapshot, tmp_path):
     size, sha256 = bbolt_compact.copy_live_pages(snapshot, tmp_path / "live.db")
     content = (tmp_path / "live.db").read_bytes()
     assert (size, sha256) == (len(content), hashlib.sha256(content).hexdigest())
-    assert size % snapshot_stream.SNAPSHOT_BLOCK == snapshot_stream.SNAPSHOT_HASH
+    assert size % snapshot_hash.BLOCK == snapshot_hash.TRAILER
     assert content[-32:] == hashlib.sha256(content[:-32]).digest()
     assert size < snapshot.stat().st_size
     assert rows(tmp_path / "live.db") == rows(snapshot) and any(rows(snapshot))

@@ -28,7 +28,7 @@ PROOF = Verification(200, 1, 99, -1, matched=None, seconds=1.0, memory=0)
 @pytest.fixture
 def store(store: memory_store.Store, monkeypatch: pytest.MonkeyPatch) -> memory_store.Store:
     monkeypatch.setattr(worker, "verify_backup", lambda *_: PROOF)
-    monkeypatch.setattr(verify, "verify_snapshot", lambda *_: PROOF)
+    monkeypatch.setattr(verify, "verify_snapshot", lambda *_, **__: PROOF)
     return store
 
 
