@@ -105,7 +105,7 @@ variable "revision" {
 }
 
 variable "storage_directives" {
-  description = "Storage for the data, such as { data = \"20G\" }. Without it, the data is on the root disk."
+  description = "Storage for the data, such as { data = \"POOL,20G\" }. Without it, the data is on the root disk."
   type        = map(string)
   default     = {}
   nullable    = false
