@@ -2,12 +2,14 @@
 
 Nothing is inherited from the caller. Otherwise a user's working directory, PATH, PYTHONPATH,
 LD_PRELOAD or ETCDCTL_* would affect programs that run as root. No other module starts a process.
+Each program is started by its absolute path.
 """
 
 from __future__ import annotations
 
 import contextlib
 import ctypes
+import errno
 import os
 import pathlib
 import pwd
@@ -116,7 +118,7 @@ def run(
     """
     user = worker_user() if unprivileged else None
     result = subprocess.run(
-        _as_user(arguments, user),
+        _as_user(_resolve_program(arguments, environment), user),
         stdin=DEVNULL,
         capture_output=True,
         timeout=timeout,
@@ -187,7 +189,7 @@ def start(
     """
     user = worker_user() if unprivileged else None
     return subprocess.Popen(
-        _as_user(arguments, user),
+        _as_user(_resolve_program(arguments, environment), user),
         stdin=stdin,
         stdout=stdout,
         stderr=stderr,
@@ -286,6 +288,19 @@ def proxies() -> tuple[tuple[str, str], ...]:
 
 def _environment(more: Mapping[str, str] | None) -> dict[str, str]:
     return {"PATH": PATH, "LANG": "C.UTF-8", **(more or {})}
+
+
+def _resolve_program(arguments: Sequence[str], environment: Mapping[str, str] | None) -> list[str]:
+    """Return a command with the absolute path of its program, looked up on the child's PATH.
+
+    Raises:
+        FileNotFoundError: the program is not on that PATH, or has a relative path.
+    """
+    name, *rest = arguments
+    program = shutil.which(name, path=_environment(environment)["PATH"]) or name
+    if not os.path.isabs(program):
+        raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), name)
+    return [program, *rest]
 
 
 def worker_user() -> pwd.struct_passwd | None:

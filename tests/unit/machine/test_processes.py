@@ -104,6 +104,20 @@ def test_run_inherits_nothing_from_the_caller(trap_marker):
     assert not trap_marker.exists()
 
 
+def test_programs_start_by_absolute_path(trap_marker):
+    assert processes.run(["true"], 10).args == ["/usr/bin/true"]
+    with processes.start(["true"]) as process:
+        assert process.args == ["/usr/bin/true"]
+    for name in ("no-such-program", "./true", "bin/true"):
+        with pytest.raises(FileNotFoundError):
+            processes.run([name], 10)
+    assert not trap_marker.exists()
+
+
+def test_hook_tool_is_found_on_the_path_of_the_hook(trap_marker):
+    assert processes.hook_tool(["true"], 10).args == [f"{os.environ['PATH']}/true"]
+
+
 def test_backup_worker_ignores_caller_modules(trap_marker):
     cluster = worker.Cluster(
         (), "https://127.0.0.1:1", pem_files.TLSFiles(*[pathlib.Path("/no")] * 3)
