@@ -68,7 +68,7 @@ core: pack ## Run the tests on real machines that are part of make test
 core-package: pack ## Run the everyday operations on real machines with etcd-source=package
 	@$(AS_ROOT) $(PYTHON) scripts/suite.py run core-package $(PYTEST)
 
-dist-check: pack ## Test make dist, or the steps of it that need neither Ubuntu nor a tag
+dist-check: machines ## Run make dist in a fresh clone, and follow the tutorial with its charm
 	@$(AS_ROOT) $(PYTHON) scripts/suite.py run dist-check $(PYTEST)
 
 integration: pack ## Run all tests of the packed charm and of minijuju on real machines
@@ -96,8 +96,8 @@ endif
 docs: setup ## Build the manual in build/docs; warnings and broken links are errors
 	@$(AS_OWNER) $(PYTHON) -m mkdocs build --strict --site-dir build/docs
 
-lock: setup ## Pin the Python packages (LOCK=--upgrade takes the newest versions)
-	@PATH="$$PATH:$(CURDIR)/build/tools/bin" $(PYTHON) scripts/lock.py $(LOCK)
+lock: setup ## Pin the Python packages in uv.lock (LOCK=--upgrade takes the newest versions)
+	@$(AS_OWNER) uv lock $(LOCK)
 
 etcd-version: setup ## Pin another etcd release for the charm and the tests (VERSION=3.6.19)
 	@$(AS_OWNER) $(PYTHON) scripts/releases.py pin "$(VERSION)"

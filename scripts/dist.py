@@ -2,6 +2,7 @@
 
 The files are the charm for this machine's Ubuntu release and architecture, under the given name,
 and an empty file for each resource. An empty `etcd` resource makes the charm run its own etcd.
+On Debian, the charm is for Ubuntu 24.04; see base_image.py.
 """
 
 from __future__ import annotations
@@ -16,11 +17,12 @@ import zipfile
 from typing import TYPE_CHECKING
 
 import audit
+import base_image
 import pack
 import releases
 import yaml
 
-from minijuju.machines import image_recipe, system
+from minijuju.machines import system
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -83,10 +85,36 @@ def check_support(
         print(f"WARNING {outdated}", file=sys.stderr)
 
 
+def read_platform(packed: pathlib.Path) -> tuple[str, str]:
+    """Return the Ubuntu release and the architecture that a packed charm declares to Juju."""
+    with zipfile.ZipFile(packed) as charm:
+        (base,) = yaml.safe_load(charm.read("manifest.yaml"))["bases"]
+    return base["channel"], base["architectures"][0]
+
+
+def check_base(packed: pathlib.Path) -> None:
+    """Raise `system.Error` unless a charm's Python packages fit the platform that it declares."""
+    release, architecture = read_platform(packed)
+    base = base_image.BASES[release]
+    machine = {"amd64": "x86_64", "arm64": "aarch64"}[architecture]
+    platforms = {"any", f"manylinux2014_{machine}"}
+    platforms |= {f"manylinux_2_{minor}_{machine}" for minor in range(base.glibc[1] + 1)}
+    with zipfile.ZipFile(packed) as charm:
+        for name in (each for each in charm.namelist() if each.endswith(".dist-info/WHEEL")):
+            built_for = re.findall(r"^Tag: \S+-(\w+)", charm.read(name).decode(), re.MULTILINE)
+            right_python = name.startswith(f"venv/lib/python{base.python}/")
+            if not right_python or platforms.isdisjoint(built_for):
+                raise system.Error(
+                    f"{os.path.dirname(name)} ({', '.join(built_for)}) does not fit Ubuntu "
+                    f"{release} on {architecture}. Nothing was written. Run this on that system."
+                )
+
+
 def write_files(packed: pathlib.Path, name: str, tag: str, folder: pathlib.Path) -> pathlib.Path:
     """Write the charm under another name, and its resources, into `folder`. Return the charm."""
     folder.mkdir(exist_ok=True)
-    target = folder / f"{name}_{packed.name.partition('_')[2]}"
+    release, architecture = read_platform(packed)
+    target = folder / f"{name}_ubuntu-{release}-{architecture}.charm"
     pack.copy_charm(packed, target, lambda metadata: metadata.update(name=name))
     with zipfile.ZipFile(target, "a") as charm:
         entry = zipfile.ZipInfo("version")  # `juju status` shows it as the charm's version.
@@ -113,11 +141,9 @@ def main() -> int:
         tag = read_tag(ROOT)
         bundled = [releases.pinned(minor) for minor in releases.BUNDLED]
         check_support(bundled, releases.published(), allow_outdated=options.allow_outdated)
-        if image_recipe.read(ROOT).distribution != "ubuntu":
-            raise system.Error(
-                "Run this on Ubuntu. A charm's Python packages fit only the system that packs it."
-            )
-        print(write_files(pack.pack_locked(ROOT), name, tag, ROOT / "dist"))
+        packed = pack.pack_locked(ROOT, dist=True)
+        check_base(packed)
+        print(write_files(packed, name, tag, ROOT / "dist"))
     except (system.Error, releases.BuildError) as error:
         print(f"ERROR {error}", file=sys.stderr)
         return 1

@@ -24,6 +24,7 @@ import zipfile
 from collections.abc import Callable, Iterator
 from typing import Any
 
+import base_image
 import releases
 import yaml
 
@@ -41,12 +42,12 @@ INPUTS = (
     "lxd-profile.yaml",
     "metadata.yaml",
     "pyproject.toml",
-    "requirements/charm.txt",
     "requirements/etcd",
     "scripts/go_toolchain.py",
     "scripts/releases.py",
     "scripts/sbom.py",
     "src",
+    "uv.lock",
 )
 KEPT = 4
 """How many packed charms the cache holds."""
@@ -59,7 +60,7 @@ TOOL = """\
 set -e
 [ -x /opt/charmcraft/bin/charmcraft ] || {
     rm -rf /opt/charmcraft/*
-    python3 -m venv --system-site-packages /opt/charmcraft
+    /usr/bin/python3 -m venv --system-site-packages /opt/charmcraft
     /opt/charmcraft/bin/pip install --quiet "$0"
 }
 ln -sf /opt/charmcraft/bin/craftctl /usr/local/bin/
@@ -104,23 +105,26 @@ def digest(charm: pathlib.Path, recipe: image_recipe.Recipe) -> str:
     return total.hexdigest()[:16]
 
 
-def pack(charm: pathlib.Path, *, demo: bool = False) -> pathlib.Path:
+def pack(charm: pathlib.Path, *, demo: bool = False, dist: bool = False) -> pathlib.Path:
     """Pack the charm in a directory, or take it from the cache. Return the file's path.
 
     With `demo`, the charm carries only the etcd release that new clusters run. It cannot upgrade
     an older cluster, so it stays in the cache, where it is not mistaken for the full charm.
 
+    With `dist`, the charm is packed with the Python of its Ubuntu base, even on Debian. It also
+    stays in the cache, because Debian's usual machines cannot run it.
+
     Raises:
         system.Error: it could not be packed; the message names the log.
     """
-    recipe = image_recipe.read(ROOT)
+    recipe = base_image.ensure() if dist else image_recipe.read(ROOT)
     name = _charm_name(charm)
     result = charm / f"{name}_{platform(recipe).replace('@', '-')}-{recipe.architecture}.charm"
     cached = BUILD / "charms" / f"{name}-{'demo-' if demo else ''}{digest(charm, recipe)}.charm"
     if not cached.exists():
         _build(charm, name, recipe, cached, demo=demo)
     os.utime(cached)
-    if demo:
+    if demo or dist:
         return cached
     if not (result.exists() and result.samefile(cached)):
         part = result.with_suffix(".part")
@@ -186,11 +190,13 @@ def _build(
     _say(f"Packing {name} with charmcraft, a minute the first time")
     begun = time.monotonic()
     project, built = BUILD / "projects" / name, releases.host_cache()
+    usual = image_recipe.read(ROOT).digest
+    tools = BUILD / f"tools-{usual}"  # charmcraft itself runs on the same Python in both images.
     for pattern in ("root-*", "tools-*"):
         for old in BUILD.glob(pattern):
-            if not old.name.endswith(recipe.digest):
+            if not old.name.endswith((usual, recipe.digest)):
                 shutil.rmtree(old, ignore_errors=True)
-    for folder in (target.parent, BUILD / "cache", BUILD / f"tools-{recipe.digest}", built):
+    for folder in (target.parent, BUILD / "cache", tools, built):
         folder.mkdir(parents=True, exist_ok=True)
     _copy(charm, project)
     if demo:
@@ -201,7 +207,7 @@ def _build(
         "/root/project": project,
         "/root/.cache": BUILD / "cache",
         f"/root/{releases.COPY_CACHE}": built,
-        "/opt/charmcraft": BUILD / f"tools-{recipe.digest}",
+        "/opt/charmcraft": tools,
     }
     command = ["bash", "-c", TOOL, CHARMCRAFT, f"{platform(recipe)}:{recipe.architecture}"]
     with (
@@ -254,12 +260,12 @@ def _say(text: str) -> None:
     print(text, file=sys.stderr, flush=True)
 
 
-def pack_locked(charm: pathlib.Path, *, demo: bool = False) -> pathlib.Path:
+def pack_locked(charm: pathlib.Path, *, demo: bool = False, dist: bool = False) -> pathlib.Path:
     """Run `pack`, after any other process that is packing has finished."""
     BUILD.mkdir(parents=True, exist_ok=True)
     with (BUILD / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        return pack(charm, demo=demo)
+        return pack(charm, demo=demo, dist=dist)
 
 
 def main() -> int:

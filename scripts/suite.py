@@ -97,7 +97,7 @@ SUITES = {
         uses_juju=True,
         env={"ETCD_SOURCE": "package"},
     ),
-    "dist-check": Suite(["tests/publishing"], workers=1),
+    "dist-check": Suite(["tests/publishing"], timeout=2400, workers=1, uses_juju=True),
     "integration": Suite(
         ["tests/integration", _CONFORMANCE], timeout=2400, workers=CLUSTERS, uses_juju=True
     ),

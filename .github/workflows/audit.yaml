@@ -35,21 +35,22 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - run: pipx run pip-audit==2.10.1 --strict --disable-pip --requirement requirements/charm.txt
+      - run: pipx run uv export --quiet --frozen --no-dev --no-emit-workspace --output-file charm.txt
+      - run: pipx run pip-audit==2.10.1 --strict --disable-pip --requirement charm.txt
 
-  python-updates:
-    name: Python updates
+  tool-updates:
+    name: Build tool updates
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - run: make lock LOCK=--upgrade
-      # Some package is newer almost every week. A failure for that would hide the other jobs'.
-      - name: Report newer packages
+      # Some tool is newer almost every week. A failure for that would hide the other jobs'.
+      - name: Report newer versions of the tools that uv.lock does not pin
         run: |
-          if changes=$(git diff requirements | grep -E '^(\+\+\+|[-+][a-z])'); then
-            printf '%s\n' '```diff' "$changes" '```' >>"$GITHUB_STEP_SUMMARY"
-            echo "::warning::Newer Python packages exist. Run: make lock LOCK=--upgrade"
-          fi
+          grep -ohE '[a-z-]+==[0-9.]+' charmcraft.yaml scripts/pack.py .github/workflows/audit.yaml |
+            while read -r pin; do
+              newest=$(pipx run uv pip compile --quiet --no-deps --no-header --no-annotate - <<<"${pin%==*}")
+              [ "$newest" = "$pin" ] || echo "::warning::$pin is pinned, and $newest exists."
+            done

@@ -25,8 +25,8 @@ PATIENCE = 400
 def cluster(juju, etcd_charm, easyrsa_charm, pack_charm, charms, tmp_path_factory) -> Cluster:
     """Three units, an application that writes, and two CAs that are not related yet."""
     python = (image.ensure() / "usr/bin/python3").readlink().name.removeprefix("python")
-    files = packing.libraries(
-        ROOT / "requirements/charm-tls.txt", tmp_path_factory.mktemp("charm-tls"), python
+    files = packing.locked_libraries(
+        ROOT, "charm-tls", tmp_path_factory.mktemp("charm-tls"), python
     )
     juju.deploy(etcd_charm, "etcd", num_units=3)
     juju.deploy(easyrsa_charm, "easyrsa")

@@ -1,34 +1,61 @@
-"""`make dist`, and the steps of it that need neither Ubuntu nor a tag."""
+"""`make dist` in a fresh clone of the current commit, and the tutorial with the resulting charm.
+
+The files stay in build/dist-check/.
+"""
 
 from __future__ import annotations
 
 import pathlib
+import shutil
 import subprocess
+import tempfile
 import zipfile
 
+import base_image
 import dist
-import pack
 import pytest
 import releases
 import yaml
+from cluster_under_test import Cluster
+from reader import Shell, follow
 
-from minijuju.machines import image_recipe, system
+from minijuju.machines import build_root, image, image_recipe
 
 NAME = "etcd-dist-check"
+TAG = "dist-check"
+FOLDER = dist.ROOT / "build" / "dist-check"
+IMPORTS = (
+    "import charm, keeper.service, commands.etcd_admin, ssl, _cffi_backend, cryptography.x509, "
+    "google_crc32c.cext, google._upb._message, grpc, markupsafe._speedups, msgspec, yaml._yaml"
+)
 
 
-def check_files(folder: pathlib.Path, tag: str) -> None:
-    """Assert that the folder has the whole charm under its new name, and empty resources."""
-    (file,) = folder.glob(f"{NAME}_*.charm")
-    with zipfile.ZipFile(file) as charm, zipfile.ZipFile(pack.pack_locked(dist.ROOT)) as packed:
-        assert charm.testzip() is None
-        assert sorted(charm.namelist()) == sorted({*packed.namelist(), "version"})
-        assert charm.getinfo("dispatch").external_attr >> 16 & 0o100
-        assert charm.read("version").decode() == f"{tag}\n"
-        metadata = yaml.safe_load(charm.read("metadata.yaml"))
-    assert metadata["name"] == NAME
-    for resource in metadata["resources"].values():
-        assert (folder / resource["filename"]).read_bytes() == b""
+@pytest.fixture(scope="module")
+def recipe() -> image_recipe.Recipe:
+    """The recipe of the image that has the Python of the charm's base."""
+    if image_recipe.read(dist.ROOT).distribution != "ubuntu" and not shutil.which("micromamba"):
+        pytest.skip("make dist needs Ubuntu or micromamba")
+    return base_image.ensure()
+
+
+@pytest.fixture(scope="module")
+def charm(recipe) -> pathlib.Path:
+    """The charm from `make dist`. Only the temporary clone gets a tag."""
+    shutil.rmtree(FOLDER, ignore_errors=True)
+    FOLDER.mkdir(parents=True)
+    with tempfile.TemporaryDirectory(dir=FOLDER) as clone:
+        # Let root read another user's checkout.
+        reader = "--upload-pack=git -c 'safe.directory=*' upload-pack"
+        for command in (
+            ["git", "clone", "--quiet", "--no-tags", "--depth=1", reader, dist.ROOT.as_uri(), "."],
+            ["git", "tag", TAG],
+            # A later patch of etcd should fail only test_bundled_releases_are_supported.
+            ["make", "dist", f"NAME={NAME}", "ALLOW_OUTDATED=yes"],
+        ):
+            subprocess.run(command, cwd=clone, check=True, timeout=2000)
+        shutil.copytree(f"{clone}/dist", FOLDER, dirs_exist_ok=True)
+    (file,) = FOLDER.glob(f"{NAME}_ubuntu-*.charm")
+    return file
 
 
 def test_bundled_releases_are_supported():
@@ -38,21 +65,32 @@ def test_bundled_releases_are_supported():
     dist.check_support(bundled, published)
 
 
-def test_packed_charm_is_renamed(tmp_path: pathlib.Path):
-    dist.write_files(pack.pack_locked(dist.ROOT), NAME, "1.2.3", tmp_path)
-    check_files(tmp_path, "1.2.3")
+def test_make_dist_writes_the_files(charm: pathlib.Path):
+    python = base_image.BASES[dist.read_platform(charm)[0]].python
+    bytecode = f"src/__pycache__/charm.cpython-{python.replace('.', '')}.pyc"
+    with zipfile.ZipFile(charm) as archive:
+        assert archive.testzip() is None
+        assert {"LICENSE", "icon.svg", "sbom.cdx.json", bytecode} <= set(archive.namelist())
+        assert archive.getinfo("dispatch").external_attr >> 16 & 0o100
+        assert archive.read("version").decode() == f"{TAG}\n"
+        metadata = yaml.safe_load(archive.read("metadata.yaml"))
+    assert metadata["name"] == NAME
+    for resource in metadata["resources"].values():
+        assert (FOLDER / resource["filename"]).read_bytes() == b""
 
 
-def test_make_dist_writes_the_files():
-    if image_recipe.read(dist.ROOT).distribution != "ubuntu":
-        pytest.skip("make dist itself needs Ubuntu and a tag")
-    try:
-        tag = dist.read_tag(dist.ROOT)
-    except system.Error:
-        pytest.skip("make dist itself needs a clean checkout of a tag")
-    try:
-        subprocess.run(["make", "dist", f"NAME={NAME}"], cwd=dist.ROOT, check=True, timeout=800)
-        check_files(dist.ROOT / "dist", tag)
-    finally:
-        for file in dist.ROOT.glob(f"dist/{NAME}_*.charm"):
-            file.unlink()
+def test_charm_imports_with_the_python_of_its_base(charm, recipe, tmp_path):
+    shutil.unpack_archive(charm, tmp_path, "zip")
+    script = 'ln -s "$(which python3)" venv/bin/python && PYTHONPATH=lib:src venv/bin/python "$@"'
+    command = ["sh", "-c", script, "sh", "-c", IMPORTS]
+    with build_root.writable(image.ensure(recipe)) as root:
+        assert root.run(command, binds={"/charm": tmp_path}, cwd="/charm").returncode == 0
+
+
+def test_charm_runs_the_tutorial(charm, recipe, juju, on_minijuju, tmp_path, monkeypatch):
+    if on_minijuju:
+        monkeypatch.setenv("MINIJUJU_SUITE", recipe.suite)
+        juju.cli("up", include_model=False)  # This selects the image for new machines.
+    cluster = Cluster(juju)
+    follow("tutorial.md", Shell(juju, tmp_path, charm), cluster)
+    assert cluster.failed_hooks() == []

@@ -112,7 +112,9 @@ def test_charmcraft_pulls_only_the_charm_files(tmp_path):
         "LICENSE",
         "icon.svg",
         "lib/a",
-        "requirements/charm.txt",
+        "pyproject.toml",
+        "uv.lock",
+        "requirements/etcd/3.6/go.mod",
         "scripts/releases.py",
         "src/charm.py",
     ):
@@ -131,9 +133,11 @@ def test_charmcraft_pulls_only_the_charm_files(tmp_path):
         "LICENSE",
         "icon.svg",
         "lib",
+        "pyproject.toml",
         "requirements",
         "scripts",
         "src",
+        "uv.lock",
     ]
 
 
@@ -151,12 +155,13 @@ def test_packed_bytecode_is_hash_based(tmp_path):
         path.chmod(0o600)  # as in a clone with a umask of 077
     py_compile.compile(str(site / "theirs.py"))
     script = read("charmcraft.yaml")["parts"]["charm"]["override-build"]
+    script = script.partition("craftctl default")[2]  # This test installs no packages.
     (tmp_path / "scripts").mkdir()
     (tmp_path / "scripts" / "releases.py").touch()  # This test builds no etcd.
     (tmp_path / "scripts" / "sbom.py").touch()
     script = script.replace("scripts/", f"{tmp_path}/scripts/")
     subprocess.run(
-        ["/bin/bash", "-euo", "pipefail", "-c", f"craftctl() {{ :; }}\n{script}"],
+        ["/bin/bash", "-euo", "pipefail", "-c", script],
         env={
             "CRAFT_PART_INSTALL": str(tmp_path),
             "CRAFT_ARCH_BUILD_FOR": "amd64",

@@ -69,10 +69,33 @@ def test_only_a_clean_tag_is_accepted(tmp_path: pathlib.Path):
         dist.read_tag(tmp_path)
 
 
-def test_files_have_the_name_and_the_tag(tmp_path: pathlib.Path):
-    packed, folder = tmp_path / "etcd_ubuntu-24.04-arm64.charm", tmp_path / "dist"
-    with zipfile.ZipFile(packed, "w") as archive:
+def write_charm(folder: pathlib.Path, python: str = "3.12", platform: str = "any") -> pathlib.Path:
+    """Write a charm for Ubuntu 24.04 on arm64, with one Python package."""
+    with zipfile.ZipFile(packed := folder / "packed.charm", "w") as archive:
         archive.write(dist.ROOT / "metadata.yaml", "metadata.yaml")
+        archive.writestr("manifest.yaml", "bases: [{channel: '24.04', architectures: [arm64]}]")
+        wheel = f"venv/lib/python{python}/site-packages/a-1.dist-info/WHEEL"
+        archive.writestr(wheel, f"Tag: py3-none-{platform}\n")
+    return packed
+
+
+@pytest.mark.parametrize(
+    ("python", "platform"),
+    [
+        ("3.13", "any"),
+        ("3.12", "manylinux_2_41_aarch64"),
+        ("3.12", "manylinux_2_28_x86_64"),
+        ("3.12", "linux_aarch64"),
+    ],
+)
+def test_package_for_another_base_is_rejected(tmp_path: pathlib.Path, python, platform):
+    dist.check_base(write_charm(tmp_path, "3.12", "manylinux_2_39_aarch64"))
+    with pytest.raises(system.Error):
+        dist.check_base(write_charm(tmp_path, python, platform))
+
+
+def test_files_have_the_name_and_the_tag(tmp_path: pathlib.Path):
+    packed, folder = write_charm(tmp_path), tmp_path / "dist"
     written = dist.write_files(packed, "etcd-cluster", "v1.0", folder)
     assert written.name == "etcd-cluster_ubuntu-24.04-arm64.charm"
     with zipfile.ZipFile(written) as charm:

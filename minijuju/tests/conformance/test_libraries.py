@@ -14,13 +14,13 @@ from minijuju.testing import packing
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-REQUIREMENTS = pathlib.Path(__file__).parents[3] / "requirements"
+ROOT = pathlib.Path(__file__).parents[3]
 PYTHON = "3.12"
 """The Python version of these charms' first base. minijuju's image has its own version."""
 STATUS_TIMEOUT = 120.0
 """How long to wait for a status, in seconds. Each event of these charms takes a second or two."""
 LIBRARIES = {"reactive": "charm-reactive", "data": "charm-data", "tls": "charm-tls"}
-"""The requirements file of each charm."""
+"""The dependency group of each charm."""
 PAIRS = {
     "reactive": ("speaker:source", "hearer:sink"),
     "data": ("server:server", "client:client"),
@@ -41,9 +41,7 @@ def related(
     if prober.on_minijuju:
         python = (image.ensure() / "usr/bin/python3").readlink().name.removeprefix("python")
     for number, (name, group) in enumerate(LIBRARIES.items()):
-        files = packing.libraries(
-            REQUIREMENTS / f"{group}.txt", tmp_path_factory.mktemp(group), python
-        )
+        files = packing.locked_libraries(ROOT, group, tmp_path_factory.mktemp(group), python)
         charm = pack_charm(charms / name, files=files)
         for side, endpoint in enumerate(PAIRS[name]):
             application = endpoint.partition(":")[0]

@@ -45,7 +45,7 @@ def requirer_module(tmp_path_factory):
     target = tmp_path_factory.mktemp("library")
     python = f"{sys.version_info.major}.{sys.version_info.minor}"
     try:
-        packing.libraries(ROOT / "requirements/charm-data.txt", target, python)
+        packing.locked_libraries(ROOT, "charm-data", target, python)
     except (OSError, subprocess.SubprocessError) as error:
         pytest.skip(f"cannot install dpcharmlibs-interfaces: {error}")
     with pytest.MonkeyPatch.context() as patch:

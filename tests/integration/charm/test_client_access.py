@@ -64,7 +64,7 @@ def cluster(juju, etcd_charm, pack_charm, on_minijuju, tmp_path_factory) -> Clus
     if on_minijuju:
         python = (image.ensure() / "usr/bin/python3").readlink().name.removeprefix("python")
     target = tmp_path_factory.mktemp("library")
-    library = packing.libraries(ROOT / "requirements/charm-data.txt", target, python)
+    library = packing.locked_libraries(ROOT, "charm-data", target, python)
     for app, name, files in (("old", "v0", packing.vendored()), ("new", "v1", library)):
         config = {"prefix": f"/{app}/", **new_certificate(app)}
         charm = pack_charm(CHARMS / f"requirer-{name}", files=files)

@@ -24,8 +24,8 @@ def cluster(juju, etcd_charm, pack_charm, charms, on_minijuju, tmp_path_factory)
     python = PYTHON
     if on_minijuju:
         python = (image.ensure() / "usr/bin/python3").readlink().name.removeprefix("python")
-    files = packing.libraries(
-        ROOT / "requirements/charm-tls.txt", tmp_path_factory.mktemp("charm-tls"), python
+    files = packing.locked_libraries(
+        ROOT, "charm-tls", tmp_path_factory.mktemp("charm-tls"), python
     )
     juju.deploy(pack_charm(charms / "tls", files=files), "authority")
     juju.deploy(etcd_charm, "etcd", num_units=2)

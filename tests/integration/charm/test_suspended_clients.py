@@ -20,8 +20,8 @@ def cluster(juju, etcd_charm, pack_charm, on_minijuju, tmp_path_factory) -> Clus
     config = {"upgrade-policy": "none", "extra-settings": "metrics=extensive,max-wals=10"}
     juju.deploy(released_charms.pack("d2d8de25", etcd_charm), "etcd", config=config)
     python = (image.ensure() / "usr/bin/python3").readlink().name.removeprefix("python")
-    requirements = access.ROOT / "requirements/charm-data.txt"
-    library = packing.libraries(requirements, tmp_path_factory.mktemp("library"), python)
+    target = tmp_path_factory.mktemp("library")
+    library = packing.locked_libraries(access.ROOT, "charm-data", target, python)
     config = {"prefix": "/new/", **access.new_certificate("new")}
     requirer = pack_charm(access.CHARMS / "requirer-v1", files=library)
     juju.deploy(requirer, "new", to="0", config=config)

@@ -7,6 +7,7 @@ import pathlib
 import platform
 import shutil
 import subprocess
+import tempfile
 import zipfile
 from typing import TYPE_CHECKING, Any
 
@@ -48,7 +49,6 @@ def libraries(wanted: pathlib.Path, target: pathlib.Path, python: str) -> dict[s
         target: an empty directory to install the packages in.
         python: the Python version of the machines.
     """
-    uv = [shutil.which("uv") or str(pathlib.Path("build/tools/bin/uv").absolute()), "--quiet"]
     fits = [
         "--python-version",
         python,
@@ -56,12 +56,27 @@ def libraries(wanted: pathlib.Path, target: pathlib.Path, python: str) -> dict[s
         f"{platform.machine()}-manylinux_2_28",
     ]
     install = ["pip", "install", "--target", target, "--require-hashes", *fits, "-r", wanted]
-    subprocess.run([*uv, *install], check=True, timeout=300)
+    subprocess.run([*_uv_command(), *install], check=True, timeout=300)
     return {
         f"venv/{path.relative_to(target)}": path.read_bytes()
         for path in sorted(target.rglob("*"))
         if path.is_file() and "__pycache__" not in path.parts
     }
+
+
+def locked_libraries(
+    project: pathlib.Path, group: str, target: pathlib.Path, python: str
+) -> dict[str, bytes]:
+    """Return `libraries` for a dependency group, at the versions in a project's `uv.lock`."""
+    with tempfile.TemporaryDirectory() as folder:
+        wanted = pathlib.Path(folder) / "requirements.txt"
+        export = ["export", "--frozen", "--project", project, "--only-group", group, "-o", wanted]
+        subprocess.run([*_uv_command(), *export], check=True, timeout=60)
+        return libraries(wanted, target, python)
+
+
+def _uv_command() -> list[str]:
+    return [shutil.which("uv") or str(pathlib.Path("build/tools/bin/uv").absolute()), "--quiet"]
 
 
 def pack(
