@@ -1,4 +1,4 @@
-name: Files for Charmhub
+name: Release to Charmhub
 
 on:
   push:
@@ -33,3 +33,36 @@ jobs:
         with:
           name: dist-${{ matrix.runner }}
           path: dist
+
+  juju:
+    uses: ./.github/workflows/juju.yaml
+
+  release:
+    name: Release to edge
+    needs: [dist, juju]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: dist-*
+          merge-multiple: true
+      - run: sudo snap install --classic charmcraft
+      - name: Upload and release
+        shell: bash # with pipefail
+        env:
+          CHARM_NAME: ${{ vars.CHARM_NAME }}
+          CHARMCRAFT_AUTH: ${{ secrets.CHARMCRAFT_AUTH }}
+        run: |
+          revision_of() { charmcraft "$@" --format=json | jq --exit-status .revision; }
+          # Charmhub accepts a resource only after a charm that declares it.
+          revisions=()
+          for charm in *.charm; do
+            revisions+=("$(revision_of upload "$charm")")
+          done
+          etcd=$(revision_of upload-resource "$CHARM_NAME" etcd --filepath=etcd.tar.gz)
+          snapshot=$(revision_of upload-resource "$CHARM_NAME" snapshot --filepath=snapshot.db)
+          for revision in "${revisions[@]}"; do
+            charmcraft release "$CHARM_NAME" --revision="$revision" --channel=edge \
+              --resource="etcd:$etcd" --resource="snapshot:$snapshot"
+          done

@@ -110,7 +110,12 @@ def _agent_version(
 
 @pytest.fixture(scope="module")
 def juju(juju: jubilant.Juju, on_minijuju: bool) -> jubilant.Juju:
-    """Return pytest-jubilant's model, with SSH access to its machines."""
+    """Return pytest-jubilant's model, with SSH access to its machines.
+
+    $MODEL_CONSTRAINTS sets the model's constraints, such as `arch=arm64`.
+    """
+    if constraints := os.environ.get("MODEL_CONSTRAINTS"):
+        juju.cli("set-model-constraints", *constraints.split())
     entering.admit(juju, on_minijuju)
     return juju
 

@@ -1,0 +1,76 @@
+name: Real Juju
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_call:
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  pack:
+    name: Pack on ${{ matrix.runner }}
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 45
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: sudo snap install --classic concierge
+      - run: sudo concierge prepare --preset crafts
+      - run: charmcraft pack --platform "ubuntu@24.04:$(dpkg --print-architecture)"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: charm-${{ matrix.runner }}
+          path: "*.charm"
+
+  test:
+    name: ${{ matrix.case.covers }} on ${{ matrix.runner }}
+    needs: pack
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+        case: # A unit test checks that these tests exist, and that no endpoint is missing.
+          - covers: cluster certificates
+            tests: test_core.py
+          - covers: refresh
+            tests: test_core_refresh.py
+          - covers: db etcd-client
+            tests: test_client_access.py
+          - covers: s3-credentials
+            tests: test_s3_relation.py::test_backups_continue_after_key_rotation
+          - covers: haproxy-route-tcp
+            tests: test_stable_address.py::test_clients_get_load_balancer_address
+          - covers: cos-agent
+            tests: test_observability.py::test_agent_scrapes_cluster_metrics
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the refresh test packs a released commit
+          persist-credentials: false
+      - uses: actions/download-artifact@v4
+        with:
+          name: charm-${{ matrix.runner }}
+      - name: Bootstrap Juju on LXD
+        run: |
+          sudo snap install --classic concierge
+          sudo concierge prepare --preset machine --juju-channel 3.6/stable --extra-debs etcd-client
+      - run: make setup
+      - name: Run the tests
+        env:
+          JUJU_BINARY: /snap/bin/juju
+          TESTS: tests/integration/charm/${{ matrix.case.tests }}
+        run: |
+          # The Juju snap cannot read /tmp, and Juju asks for amd64 machines by default.
+          mkdir -p "$HOME/tmp"
+          TMPDIR="$HOME/tmp" MODEL_CONSTRAINTS="arch=$(dpkg --print-architecture)" \
+            .venv/bin/python scripts/suite.py run integration "$TESTS" -n0
