@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 import errors
 from backup import keeper_files
-from cluster.model.view import Fault
+from cluster.model.view import Fault, Member
 from etcd.client.api import Client
 from etcd.client.comparison import Comparison
 from etcd.faults import consistency, fault_reports, stall
@@ -24,7 +24,7 @@ from machine import processes
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
 
 log = logging.getLogger("etcd-keeper")
@@ -42,6 +42,7 @@ _HASH_INTERVAL = 600.0  # minimum seconds between two comparisons of hashes
 # The time that the last hashing took, multiplied by this factor, is the minimum interval before
 # hashes are compared again.
 _HASH_COST = 1000
+_HASH_RATE = 500e6  # bytes per second that a comparison is assumed to cover, until one has run
 _RECHECK = 10  # while a fault is reported, hashes are compared this many times as often
 
 
@@ -80,11 +81,12 @@ class StallWatchdog:
         self._samples: collections.deque[stall.Sample] = collections.deque()
         self._pid = 0
         self._began = 0.0
+        self._size = 0  # of the database, when the member last reported it
 
     def check(self) -> float:
         """Check once, and return the seconds until the next check."""
         config = _read_config(self._config)
-        sample = _sample_if_stalled(config) if config else None
+        sample = self._sample_if_stalled(config) if config else None
         pid = fault_reports.ready_pid() if sample else 0
         if pid != self._pid:
             self._samples.clear()
@@ -104,24 +106,39 @@ class StallWatchdog:
             return Fault.NONE
         return stall.diagnose(samples[0], sample, sample.at - self._began)
 
+    def _sample_if_stalled(self, config: keeper_files.Config) -> stall.Sample | None:
+        """Return a sample if a request to this unit's member times out, otherwise None.
 
-def _sample_if_stalled(config: keeper_files.Config) -> stall.Sample | None:
-    """Return data for diagnosing a stall if a request to this unit's member times out, else None.
+        A learner and a member without a leader never serve reads, so they are not stalled.
+        """
+        with Client([config.local], config.tls, _DEADLINE) as online:
+            began = time.monotonic()
+            try:
+                status = online.status(config.local)
+            except errors.EtcdError:
+                timed_out = time.monotonic() - began >= _DEADLINE
+                return (
+                    stall.take_sample(online, config.local, None, self._size)
+                    if timed_out
+                    else None
+                )
+            self._size = status.db_size
+            if status.learner or not status.leader:
+                return None
+            if online.read_revisions({status.member_id: config.local}, _DEADLINE):
+                return None
+            return stall.take_sample(online, config.local, status)
 
-    A learner and a member without a leader never serve reads, so they do not count as stalled.
+
+def first_hash_delay(voters: Sequence[Member], member_id: int) -> float:
+    """Return the seconds from the keeper's start to its first comparison of hashes.
+
+    Each unit gets a different delay. A refresh starts all keepers together, and the cluster serves
+    no writes while all its members are hashing.
     """
-    with Client([config.local], config.tls, _DEADLINE) as online:
-        began = time.monotonic()
-        try:
-            status = online.status(config.local)
-        except errors.EtcdError:
-            timed_out = time.monotonic() - began >= _DEADLINE
-            return stall.take_sample(online, config.local, None) if timed_out else None
-        if status.learner or not status.leader:
-            return None
-        if online.read_revisions({status.member_id: config.local}, _DEADLINE):
-            return None
-        return stall.take_sample(online, config.local, status)
+    interval = max(_HASH_INTERVAL, _HASH_COST * max(m.size for m in voters) / _HASH_RATE)
+    position = sum(member.id < member_id for member in voters)
+    return interval * (1 + position / len(voters))
 
 
 class DataWatchdog:
@@ -137,7 +154,7 @@ class DataWatchdog:
         self._config = config
         self._status = status
         self._hashed_at = time.monotonic()
-        self._hash_interval = _HASH_INTERVAL
+        self._hash_interval = 0.0  # unknown until the first comparison
         self._suspicious = False
 
     def check(self) -> float:
@@ -162,11 +179,12 @@ class DataWatchdog:
         elif len(comparison.voters) == 1:
             fault = Fault.NONE
         else:
-            fault = self._compare_hashes(comparison) if self._hash_due(comparison) else None
+            due = self._hash_due(comparison, here.member_id)
+            fault = self._compare_hashes(comparison) if due else None
         if fault is not None:
             fault_reports.write(fault_reports.DATA, fault_reports.Report(fault, here.member_id))
 
-    def _hash_due(self, comparison: Comparison) -> bool:
+    def _hash_due(self, comparison: Comparison, member_id: int) -> bool:
         """Return whether to compare the members' data hashes now.
 
         They are compared at regular intervals, and also at the first sign of different data: a
@@ -177,7 +195,8 @@ class DataWatchdog:
         )
         new_sign, self._suspicious = suspicious and not self._suspicious, suspicious
         reported = fault_reports.read(fault_reports.DATA).fault is not Fault.NONE
-        interval = self._hash_interval / (_RECHECK if reported else 1)
+        interval = self._hash_interval or first_hash_delay(comparison.voters, member_id)
+        interval /= _RECHECK if reported else 1
         return new_sign or time.monotonic() - self._hashed_at >= interval
 
     def _compare_hashes(self, comparison: Comparison) -> Fault | None:

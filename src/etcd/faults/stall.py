@@ -32,7 +32,7 @@ class Sample:
     Attributes:
         at: monotonic seconds.
         applied: its applied raft index, or 0 if it did not report its status.
-        size: bytes of its database, or 0 if it did not report its status.
+        size: bytes of its database, as last reported, or 0 if that is unknown.
         syncs: total seconds and count of WAL syncs, and of database commits. Empty if the member
             did not serve its metrics.
         receiving: it is receiving a snapshot from the raft leader.
@@ -47,9 +47,11 @@ class Sample:
     working: bool = False
 
 
-def take_sample(client: Client, endpoint: str, status: responses.EndpointStatus | None) -> Sample:
+def take_sample(
+    client: Client, endpoint: str, status: responses.EndpointStatus | None, last_size: int = 0
+) -> Sample:
     """Return a sample of the member at `endpoint`, with as much as it still reports."""
-    applied, size = (status.raft_applied, status.db_size) if status else (0, 0)
+    applied, size = (status.raft_applied, status.db_size) if status else (0, last_size)
     try:
         page = client.metrics(endpoint)
     except errors.EtcdError:
@@ -81,7 +83,12 @@ def diagnose(older: Sample, newer: Sample, stalled_for: float) -> Fault:
     """
     if newer.receiving:
         return Fault.BUSY
-    if newer.working and stalled_for < _TASK_TIMEOUT + newer.size / queries.DISK_READ_RATE:
+    read_time = newer.size / queries.DISK_READ_RATE
+    if newer.working and stalled_for < _TASK_TIMEOUT + read_time:
+        return Fault.BUSY
+    # A write that waits for a hash holds a lock which the metrics page and the status need too.
+    # So a member that reports nothing may be hashing, for as long as that can take.
+    if not newer.syncs and stalled_for < read_time:
         return Fault.BUSY
     for (seconds_before, count_before), (seconds, count) in zip(
         older.syncs, newer.syncs, strict=False
