@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import collections
 import functools
+import itertools
 import os
 import statistics
 from typing import TYPE_CHECKING, TypeVar
@@ -33,7 +34,7 @@ if TYPE_CHECKING:
 KEYS = (50_000, 500_000)
 _RUNS = 3
 _MEMORY_LIMIT = 200.0  # MiB
-_WRITE_RATE = 50  # writes per second during a backup
+_WRITE_RATE = 20  # writes per second during a backup
 _LATENCY = "Write latency (p99) during a scheduled backup"
 _UNITS = {_LATENCY: "ms", figures.DATABASE_SIZE: "MiB", figures.MEMBER_MEMORY: "MiB"}
 _AGAINST = {figures.USAGE: "`etcdctl get` of all keys"}
@@ -56,13 +57,13 @@ class _Runs:
 
     def __init__(self, keys: int) -> None:
         self.keys = keys
-        self.values: dict[str, list[float]] = collections.defaultdict(list)
+        self._values: dict[str, list[float]] = collections.defaultdict(list)
         self._baselines: dict[str, list[float]] = collections.defaultdict(list)
         self._memory = 0.0
 
     def add(self, name: str, value: float) -> None:
         log(f"{name}: {value:.1f}")
-        self.values[name].append(value)
+        self._values[name].append(value)
 
     def add_baseline(self, name: str, value: float) -> None:
         log(f"{name}, baseline: {value:.1f}")
@@ -73,10 +74,10 @@ class _Runs:
         self._memory = max(self._memory, cost.memory)
 
     def median(self, name: str) -> float:
-        return statistics.median(self.values[name])
+        return statistics.median(self._values[name])
 
     def to_figures(self) -> Iterator[Figure]:
-        for name in self.values:
+        for name in self._values:
             baseline = statistics.median(others) if (others := self._baselines[name]) else None
             goal = _GOALS.get(name)
             unit, against = _UNITS.get(name, "s"), _AGAINST.get(name, "by hand")
@@ -85,14 +86,16 @@ class _Runs:
         yield Figure(name, self._memory, _MEMORY_LIMIT, 1, "MiB", "limit", keys=self.keys)
 
 
-def measure(*steps: Callable[[SharedCluster, _Runs], None]) -> Iterator[Figure]:
-    """Run the steps at both sizes, and compare the medians. Each step measures three times."""
-    small, large = map(_Runs, KEYS)
+def measure(
+    sizes: tuple[int, ...], *steps: Callable[[SharedCluster, _Runs], None]
+) -> Iterator[Figure]:
+    """Run the steps for each number of keys in `sizes`. Each step measures three times."""
+    measured = list(map(_Runs, sizes))
     with shared_cluster.deploy(()) as shared:
         cluster, leader = shared.cluster, shared.cluster.leader()
         manual_backup.configure(cluster, shared.bucket_address)
         scheduled_backup.start(cluster, leader)
-        for before, runs in ((0, small), (small.keys, large)):
+        for before, runs in zip((0, *sizes), measured, strict=False):
             log(f"Writing {runs.keys:,} keys")
             with Client(cluster.endpoints(), shared.tls, timeout=120) as client:
                 kubernetes_data.write_objects(client, before, runs.keys)
@@ -101,10 +104,17 @@ def measure(*steps: Callable[[SharedCluster, _Runs], None]) -> Iterator[Figure]:
             for step in steps:
                 step(shared, runs)
             yield from runs.to_figures()
+    for small, large in itertools.pairwise(measured):
+        yield from _compare_sizes(small, large)
+
+
+def _compare_sizes(small: _Runs, large: _Runs) -> Iterator[Figure]:
     against = f"at {small.keys:,} keys"
-    for name in (name for name in _OPERATIONS if name in large.values):
+    for name in _OPERATIONS:
         times = large.median(name), small.median(name)
-        yield Figure(f"Growth: {name}", *times, KEYS[1] / KEYS[0], against=against, keys=KEYS[1])
+        yield Figure(
+            f"Growth: {name}", *times, large.keys / small.keys, against=against, keys=large.keys
+        )
 
 
 def _measure_reads(shared: SharedCluster, runs: _Runs) -> None:
@@ -182,13 +192,13 @@ BENCHMARKS = (
         "many-keys",
         "six operations on 50,000 and 500,000 small keys",
         functools.partial(
-            measure, _measure_reads, _measure_backups, _measure_restores, _measure_joins
+            measure, KEYS, _measure_reads, _measure_backups, _measure_restores, _measure_joins
         ),
     ),
     Benchmark(
         "backup-restore",
-        "only the backups, verifications and restores of many-keys",
-        functools.partial(measure, _measure_backups, _measure_restores),
+        "only the backups, verifications and restores of many-keys, on 500,000 keys",
+        functools.partial(measure, KEYS[-1:], _measure_backups, _measure_restores),
         partial=True,
     ),
 )

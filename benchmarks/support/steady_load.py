@@ -44,10 +44,13 @@ _INITIAL_WINDOW = 65535  # bytes
 
 
 class SteadyLoad:
-    """One connection to each member. The writes go to the members in turn."""
+    """One connection to each member. The writes go to the members in turn.
 
-    def __init__(self, endpoints: Sequence[str], tls: TLSFiles) -> None:
-        self._connections = [_Connection(url, tls) for url in endpoints]
+    Without `strict`, a write that etcd rejects or times out counts as one that took a minute.
+    """
+
+    def __init__(self, endpoints: Sequence[str], tls: TLSFiles, *, strict: bool = True) -> None:
+        self._connections = [_Connection(url, tls, strict) for url in endpoints]
         self._key_numbers = itertools.count()
 
     def write(
@@ -94,7 +97,7 @@ def write_during(
 ) -> tuple[_T, list[Write]]:
     """Put `rate` keys per second while `work` runs. Return its result, and the writes."""
     with (
-        contextlib.closing(SteadyLoad(endpoints, tls)) as load,
+        contextlib.closing(SteadyLoad(endpoints, tls, strict=False)) as load,
         concurrent.futures.ThreadPoolExecutor(1) as pool,
     ):
         result = pool.submit(work)
@@ -115,7 +118,8 @@ def _without_garbage_collection() -> Iterator[None]:
 class _Connection:
     """An HTTP/2 connection that can only send `Put` requests."""
 
-    def __init__(self, url: str, tls: TLSFiles) -> None:
+    def __init__(self, url: str, tls: TLSFiles, strict: bool) -> None:
+        self._strict = strict
         parts = urllib.parse.urlsplit(url)
         context = https.context(tls.ca, tls.cert, tls.key)
         context.set_alpn_protocols(["h2"])
@@ -188,7 +192,10 @@ class _Connection:
             elif kind == _GOAWAY or (
                 stream in self._due and (kind == _RESET or flags & _END_STREAM)
             ):
-                raise ConnectionError("A member rejected a write")
+                if self._strict or kind == _GOAWAY:
+                    raise ConnectionError("A member rejected a write")
+                del self._due[stream]
+                yield Write(0, now, _DRAIN_TIMEOUT)
         self._send()
 
 
