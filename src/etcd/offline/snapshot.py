@@ -144,6 +144,7 @@ def _status(path: pathlib.Path) -> dict[str, Any]:
     command = [*etcdutl.program(), "snapshot", "status", str(path.absolute()), "--write-out=json"]
     try:
         with progress.phase("Checking every page"):
+            _read_ahead(path)
             completed = etcdutl.run(command, f"Cannot check {path}", path.stat().st_size)
     except errors.ToolError as error:
         if not error.output or temporary.is_resource_error(error.output):  # not the file's fault
@@ -155,6 +156,17 @@ def _status(path: pathlib.Path) -> dict[str, Any]:
         return untrusted.json_object(completed.stdout)
     except InputError as error:
         raise errors.ToolError(f"Cannot check {path}", completed.stdout) from error
+
+
+def _read_ahead(path: pathlib.Path) -> None:
+    """Load a file into the page cache. `etcdutl` reports any error in reading it.
+
+    `etcdutl` visits the pages in the order of the tree, which takes several times as long if each
+    must come from the disk.
+    """
+    with contextlib.suppress(OSError), open(path, "rb", opener=files.regular_file_opener) as file:
+        while file.read(_CHUNK):
+            pass
 
 
 def revision(path: pathlib.Path) -> int:

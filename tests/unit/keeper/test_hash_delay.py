@@ -16,5 +16,5 @@ from keeper import watchdog
 def test_first_comparisons_do_not_overlap_on_slow_disks(count, size):
     voters = [types.SimpleNamespace(id=number * 7919, size=size) for number in range(count)]
     delays = sorted(watchdog.first_hash_delay(voters, member.id) for member in voters)
-    comparison = 30 + count * size / queries.DISK_READ_RATE
+    comparison = 30 + queries.quorum(count) * size / queries.DISK_READ_RATE
     assert all(later - earlier > comparison for earlier, later in itertools.pairwise(delays))
