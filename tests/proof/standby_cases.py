@@ -14,6 +14,8 @@ def promotion(lab: labs.Lab) -> None:
     lab.deploy(3, archive=True, archive_interval="2s")
     lab.use_backups(address)
     lab.begin()
+    # Juju does not repeat a killed hook that the charm scheduled, but update-status follows.
+    lab.juju.model_config({"update-status-hook-interval": "1m"})
     standby = lab.deploy_standby(address)
     lab.pass_time(10)
     lab.chaos("kill", *lab.units(), undo="start")
