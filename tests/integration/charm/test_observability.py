@@ -13,6 +13,14 @@ from cluster_under_test import Cluster, eventually
 
 UNITS = 3
 OBSERVER = pathlib.Path(__file__).parents[2] / "charms" / "observer"
+NOT_EXPORTED = {
+    "etcd_charm_deadline_days",
+    "etcd_standby_export_outdated",
+    "etcd_standby_interval_seconds",
+    "etcd_standby_lag_seconds",
+    "etcd_standby_problem",
+}
+"""The alerts' metrics that exist only once an expiry is announced, or only on a standby."""
 
 
 @pytest.fixture(scope="module")
@@ -63,7 +71,7 @@ def test_alert_rules_use_only_exported_metrics(cluster: Cluster):
         "etcd_backup_",
         "etcd_archive_",
     )  # These metrics exist only with a backup or an archive.
-    assert {name for name in named if not name.startswith(later)} <= there
+    assert {name for name in named if not name.startswith(later)} - there == NOT_EXPORTED
     dashboard = json.loads(lzma.decompress(base64.b64decode(config["dashboards"][0])))
     assert dashboard["panels"]
 
