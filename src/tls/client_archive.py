@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
 
 _HOME = pathlib.Path("/home/ubuntu")
+SCRAPER_PATH = _HOME / "etcd_prometheus.tar.gz"
 PATH = _HOME / "etcd_client_credentials.tar.gz"
 CLASSIC_PATH = _HOME / "etcd_credentials.tar.gz"
 """Where the classic charm's `package-client-credentials` writes its tarball."""

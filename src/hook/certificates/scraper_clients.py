@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from hook.context.unit import Node
     from tls.issued import IssuedCertificate
 
-PATH = client_archive.PATH.with_name("etcd_prometheus.tar.gz")
+PATH = client_archive.SCRAPER_PATH
 _README = """\
 Files for a Prometheus that monitors an etcd cluster. Keep client.key secret. It can read the
 metrics, but no keys or values.
