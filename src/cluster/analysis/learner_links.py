@@ -68,7 +68,10 @@ def describe_failure(view: View) -> str:
     members = {member.id: member for member in view.etcd.members or ()}
     target = members[failed[0].target]
     sources = [wording.member_label(members[x.source]) for x in failed if x.target == target.id]
+    advice = "Check for a firewall or a proxy"
+    if not target.learner and not target.healthy:
+        advice += f". If {wording.member_label(target)} is down, bring it back or remove its unit"
     return (
         f"Still a learner: {wording.join_names(sorted(sources))} cannot connect to the peer port "
-        f"{target.peer_urls[0].removeprefix('https://')}. Check for a firewall or a proxy"
+        f"{target.peer_urls[0].removeprefix('https://')}. {advice}"
     )

@@ -358,6 +358,8 @@ class Backups:
                     "backup-id=ID`"
                 )
         proven = ", none verified by this application" if settings.recover_total_loss else ""
+        if settings.archive:
+            other = f". To include archived changes, give a revision from list-backups{other}"
         return None, (
             f"the folder {self.folder} has {len(listing.manifests)} backups{proven}. To restore "
             f"the latest, run `juju run {application}/leader restore backup-id=latest`{other}"
