@@ -9,6 +9,7 @@ one name to the other restarts nothing.
 from __future__ import annotations
 
 import dataclasses
+import re
 from typing import TYPE_CHECKING
 
 from values import durations
@@ -62,6 +63,14 @@ def list_names_in_use(raw: Raw, option: Option) -> list[str]:
         return [option.name]
     both = raw.get(option.name, option.default) != option.default
     return [ALIASES[option.name], *([option.name] if both else [])]
+
+
+def rename_in_advice(advice: str, raw: Raw, declared: Iterable[Option]) -> str:
+    """Rewrite each `name=number` in a message with the names that the operator uses."""
+    for option in declared:
+        assignments = " ".join(rf"{name}=\1" for name in list_names_in_use(raw, option))
+        advice = re.sub(rf"\b{option.name}=(\d+)", assignments, advice)
+    return advice
 
 
 def _read_alias(raw: Raw, option: Option) -> Value | None:

@@ -10,8 +10,9 @@ from cluster.analysis.machine_check import Measurements, percentile
 from cluster.model import generation
 from commands.framework import registry
 from commands.framework.action_base import ActionHost, RefusedError
+from hook.context.settings import OPTIONS
 from machine import latency, procfs
-from values import durations
+from values import classic_options, durations
 from values.invalid import InvalidValueError
 
 if TYPE_CHECKING:
@@ -38,6 +39,8 @@ def _check_machine(host: ActionHost, duration: str) -> dict[str, Any]:
         found, settings.heartbeat_ms, settings.election_ms, node.application
     )
     advice = [problem.replace(" UNIT ", f" {node.unit} ") for problem in problems]
+    given = host.charm.model.config
+    advice = [classic_options.rename_in_advice(each, given, OPTIONS.values()) for each in advice]
     unknown = [u.name for u in node.peers.units() if u.name not in (node.unit, *found.round_trips)]
     notes = [f"{unit} has no address yet, so it was not measured" for unit in unknown]
     verdict = advice or ["This machine is good enough for etcd. Nothing needs to change"]

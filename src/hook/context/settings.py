@@ -316,6 +316,8 @@ def _choose(raw: Raw, agreed: Raw, refused: Mapping[str, str], application: str)
         if (kept := _previous(raw, agreed)) is None:
             raise
         problem = f"{error}. Still using the previous options"
+        with contextlib.suppress(InvalidValueError):
+            raw = classic_options.translate(raw, OPTIONS.values())
         return dataclasses.replace(kept, problem=problem, requested_fingerprint=_fingerprint(raw))
     if (reason := refused.get(wanted.fingerprint)) is None:
         return wanted

@@ -7,7 +7,9 @@ import pathlib
 import pytest
 import yaml
 
+from hook.context import settings
 from hook.context.settings import Settings, SettingsError, resolve
+from values import classic_options
 
 OPTIONS = yaml.safe_load((pathlib.Path(__file__).parents[4] / "config.yaml").read_text())
 DEFAULTS = {key: each["default"] for key, each in OPTIONS["options"].items() if "default" in each}
@@ -95,3 +97,18 @@ def test_suggested_command_undoes_a_value_that_etcd_rejects(alias, value, name, 
         key, text = word.split("=")
         given[key] = type(DEFAULTS[key])(text)
     assert_same(parse(given), parse({}))
+
+
+@each_alias
+def test_typo_in_another_option_keeps_the_requested_fingerprint(alias, value, name):
+    found = resolve(DEFAULTS | {alias: value, "backup-interval": "typo"}, OWN_DEFAULTS, {}, "etcd")
+    assert found.requested_fingerprint == parse({name: int(value)}).fingerprint
+
+
+def test_advice_uses_the_names_that_are_set():
+    given, advice = (
+        DEFAULTS | {"election_timeout": 2000},
+        "heartbeat-interval=3 election-timeout=9",
+    )
+    renamed = classic_options.rename_in_advice(advice, given, settings.OPTIONS.values())
+    assert renamed == "heartbeat-interval=3 election_timeout=9"
