@@ -195,8 +195,8 @@ class DataWatchdog:
         )
         new_sign, self._suspicious = suspicious and not self._suspicious, suspicious
         reported = fault_reports.read(fault_reports.DATA).fault is not Fault.NONE
-        interval = self._hash_interval or first_hash_delay(comparison.voters, member_id)
-        interval /= _RECHECK if reported else 1
+        first = _HASH_INTERVAL if reported else first_hash_delay(comparison.voters, member_id)
+        interval = (self._hash_interval or first) / (_RECHECK if reported else 1)
         return new_sign or time.monotonic() - self._hashed_at >= interval
 
     def _compare_hashes(self, comparison: Comparison) -> Fault | None:

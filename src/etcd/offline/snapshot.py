@@ -10,6 +10,7 @@ import contextlib
 import dataclasses
 import os
 import shutil
+import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import errors
@@ -165,7 +166,8 @@ def _read_ahead(path: pathlib.Path) -> None:
     must come from the disk.
     """
     with contextlib.suppress(OSError), open(path, "rb", opener=files.regular_file_opener) as file:
-        while file.read(_CHUNK):
+        deadline = time.monotonic() + path.stat().st_size / SLOW_DISK
+        while time.monotonic() < deadline and file.read(_CHUNK):
             pass
 
 
