@@ -28,8 +28,8 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 HOME = ROOT / "build" / "home"
 """The home of the controller, which the other suites also use. It is removed afterwards."""
 OUT = ROOT / "build" / "proof"
-LANES = min(4, max(1, (os.cpu_count() or 1) // 2))
-"""The default number of concurrent runs. Each needs two cores, or its hooks are slow."""
+LANES = min(4, os.cpu_count() or 1)
+"""The default number of concurrent runs. Each keeps about one core busy."""
 GROUP = 5
 """The maximum number of pairs that share one cluster."""
 

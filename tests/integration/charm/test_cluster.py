@@ -256,8 +256,8 @@ def test_snapshot_is_restored_on_every_member(cluster: Cluster, tmp_path: pathli
 @pytest.mark.parametrize(
     ("make", "words"),
     [
-        ("rm -f {}", "no such"),
-        ("echo hello > {}", "not a snapshot"),
+        ("rm -f {}", "no file"),
+        ("echo hello > {}", "not an etcd snapshot"),
         ("head -c 9000 $(ls /home/ubuntu/etcd-snapshots/*.db | head -1) > {}", "truncated"),
     ],
 )
@@ -268,7 +268,7 @@ def test_invalid_snapshot_changes_nothing(cluster: Cluster, make: str, words: st
     cluster.shell(leader, make.format("/root/bad.db"))
     message = cluster.refusal("restore", leader, path="/root/bad.db")
     assert "\n" not in message
-    print(message, words)
+    assert words in message
     assert cluster.members(leader)["header"]["cluster_id"] == before
     cluster.agree(UNITS)
 

@@ -28,7 +28,7 @@ def test_no_write_is_lost_during_scaling(cluster: Cluster, tmp_path: pathlib.Pat
         cluster.wait_healthy(4)
         cluster.juju.add_unit("etcd")
         cluster.wait_healthy(5)
-        leaving = {cluster.raft_leader(), cluster.leader(), *cluster.units()}
+        leaving = dict.fromkeys([cluster.raft_leader(), cluster.leader(), *cluster.units()])
         cluster.juju.remove_unit(*list(leaving)[:2])
         cluster.wait_healthy(3)
     cluster.check(3, load)
