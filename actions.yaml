@@ -898,8 +898,8 @@ promote:
       type: boolean
       default: false
       description: |
-        Promote despite the obstacles in the preview: the primary may be running, the remote cannot
-        be read or shows writes that cannot be restored, or another standby was promoted.
+        Promote despite the obstacles in the preview, such as a primary that may be running, writes
+        that cannot be restored, or revocations that have not arrived.
     rehearsal:
       type: boolean
       default: false

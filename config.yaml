@@ -172,8 +172,9 @@ options:
     type: string
     default: 7d
     description: |
-      How far back you can restore, as a duration with a unit, from 1s to 365d. 0 keeps changes
-      forever. The backup that the oldest time needs is kept despite backup-retention.
+      How far back you can restore, as a duration with a unit, from 1s to 365d. 0 sets no time
+      limit. The archive holds at most 120,000 segments, which is 14 days of steady writes at the
+      default interval. The backup that the oldest time needs is kept despite backup-retention.
   backup-bandwidth:
     type: int
     default: 0
@@ -326,8 +327,8 @@ options:
     default: false
     description: |
       Whether to restore automatically when no unit has data. The charm uses the newest backup that
-      this application signed and verified, plus the archive. If false, or without such a backup,
-      the units wait for the restore action.
+      this application signed, preferring a verified one, plus the archive. If false, or if no
+      backup was verified, the units wait for the restore action.
   channel:
     type: string
     default: auto
