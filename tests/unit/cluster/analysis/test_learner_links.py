@@ -42,6 +42,16 @@ def test_failing_link_blocks_promotion_and_is_named(base: View, link: Link, targ
     assert url(target).removeprefix("https://") in plan.message
 
 
+def test_dead_voter_is_named_as_a_possible_cause():
+    blocked = lacking(ORDINARY, INBOUND._replace(source=INBOUND.target, target=INBOUND.source))
+    members = [
+        dataclasses.replace(m, healthy=m.id != INBOUND.source) for m in blocked.etcd.members
+    ]
+    dead = dataclasses.replace(blocked, etcd=dataclasses.replace(blocked.etcd, members=members))
+    assert "remove its unit" not in learner_links.describe_failure(later(blocked))
+    assert "remove its unit" in learner_links.describe_failure(later(dead))
+
+
 def test_leader_does_not_promote_over_a_failing_link():
     leader = view(etcd=etcd(0, 0, LEARNER, 2))
     assert (do(later(leader)), do(later(lacking(leader, INBOUND)))) == (["Promote"], [])
