@@ -27,6 +27,8 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Callable, Generator
 
+    from backup.restore.fetch import Fetched
+
 
 _ETCD_DIRECTORY = "etcd"  # the subdirectory for the temporary etcd, which runs as `etcd-worker`
 _REMOVE_TIMEOUT = 300.0  # seconds
@@ -86,6 +88,31 @@ class InconclusiveError(errors.EtcdError):
     """A verification ran out of disk space, memory or time. The backup may still be good."""
 
 
+def verify_backup(
+    download: Callable[[], Fetched],
+    directory: pathlib.Path,
+    manifest: Manifest,
+    cluster: Callable[[int], responses.HashKV | None],
+    limits: Limits | None = None,
+) -> Verification:
+    """Download a backup and verify it. See `verify_snapshot` for the arguments and errors.
+
+    The cluster is hashed meanwhile. That saves time, and the cluster is less likely to have
+    compacted the backup's revision.
+    """
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        live = pool.submit(cluster, manifest.revision)
+        fetched = download()
+        return verify_snapshot(
+            fetched.path,
+            directory,
+            manifest,
+            lambda _: live.result(),
+            limits,
+            trailer_checked=fetched.trailer_checked,
+        )
+
+
 def verify_snapshot(
     path: pathlib.Path,
     directory: pathlib.Path,
@@ -109,31 +136,27 @@ def verify_snapshot(
     """
     limits = limits or Limits.of(path.stat().st_size)
     started = time.monotonic()
-    with concurrent.futures.ThreadPoolExecutor(1) as pool:
-        # Hash the cluster while the backup is being restored. That saves time, and the cluster is
-        # less likely to have compacted the revision.
-        live = pool.submit(lambda: cluster(snapshot.revision(path)) if cluster else None)
-        with _temporary_etcd(path, directory, limits, started, trailer_checked) as (
-            client,
-            monitor,
-        ):
-            # Read the revision from the file. The temporary etcd's revision may already be higher,
-            # because it rises when restored leases expire.
-            revision = snapshot.revision(path)
-            if manifest is not None and revision != manifest.revision:
-                raise VerificationError(
-                    f"{path.name} restores to revision {revision}, but its manifest says that it "
-                    f"has revision {manifest.revision}"
-                )
-            left = max(1.0, limits.seconds - (time.monotonic() - started))
-            with progress.phase("Comparing hashes"):
-                served = served_revision(client, revision)
-                found = client.hash_kv(client.endpoints[0], served, timeout=left)
-                keys = client.count(served)
-                matched = _compare(path, revision, found, live.result())
-            # Poll the memory use once more, because a short verification may have been polled only
-            # once, at its start.
-            memory = monitor.check(force=True)
+    with _temporary_etcd(path, directory, limits, started, trailer_checked) as (
+        client,
+        monitor,
+    ):
+        # Read the revision from the file. The temporary etcd's revision may already be higher,
+        # because it rises when restored leases expire.
+        revision = snapshot.revision(path)
+        if manifest is not None and revision != manifest.revision:
+            raise VerificationError(
+                f"{path.name} restores to revision {revision}, but its manifest says that it "
+                f"has revision {manifest.revision}"
+            )
+        left = max(1.0, limits.seconds - (time.monotonic() - started))
+        with progress.phase("Comparing hashes"):
+            served = served_revision(client, revision)
+            found = client.hash_kv(client.endpoints[0], served, timeout=left)
+            keys = client.count(served)
+            matched = _compare(path, revision, found, cluster(revision) if cluster else None)
+        # Poll the memory use once more, because a short verification may have been polled only
+        # once, at its start.
+        memory = monitor.check(force=True)
     seconds = time.monotonic() - started
     return Verification(
         revision, keys, found.hash, found.compact_revision, matched, seconds, memory

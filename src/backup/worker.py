@@ -238,14 +238,12 @@ def _work(request: dict[str, Any], send: Callable[[dict[str, Any]], None]) -> di
     manifest = Manifest.from_json(request["manifest"])
     if request["work"] == "archive":
         return _roll_forward(request, manifest, path)
-    fetched = _fetch(request, manifest, path)
-    found = verify.verify_snapshot(
-        fetched.path,
+    found = verify.verify_backup(
+        lambda: _fetch(request, manifest, path),
         pathlib.Path(request["directory"]),
         manifest,
         functools.partial(cluster.majority_hash, manifest.cluster_id),
         Limits(**request["limits"]),
-        trailer_checked=fetched.trailer_checked,
     )
     return dataclasses.asdict(found)
 

@@ -174,14 +174,8 @@ class Operations:
         stored = fetch.source_of(self.folder, manifest)
         cluster_hash = functools.partial(self.cluster.majority_hash, manifest.cluster_id)
         with create.work_directory(self.workdir) as folder:
-            fetched = fetch.fetch(stored, folder / "fetched", remote)
-            found = verify.verify_snapshot(
-                fetched.path,
-                folder / "proof",
-                manifest,
-                cluster_hash,
-                trailer_checked=fetched.trailer_checked,
-            )
+            download = functools.partial(fetch.fetch, stored, folder / "fetched", remote)
+            found = verify.verify_backup(download, folder / "proof", manifest, cluster_hash)
         if may_write:
             hashed, sign = (found.hash, found.compacted), manifest.id in listing.authentic
             catalog = self._catalog(remote)
