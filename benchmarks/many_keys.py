@@ -82,7 +82,8 @@ class _Runs:
             goal = _GOALS.get(name)
             unit, against = _UNITS.get(name, "s"), _AGAINST.get(name, "by hand")
             yield Figure(name, self.median(name), baseline, goal, unit, against, keys=self.keys)
-        name = "Peak memory of the charm in any of these"
+        scope = "any of these" if figures.BACKUP in self._values else "a verification"
+        name = f"Peak memory of the charm in {scope}"
         yield Figure(name, self._memory, _MEMORY_LIMIT, 1, "MiB", "limit", keys=self.keys)
 
 
@@ -113,7 +114,11 @@ def _compare_sizes(small: _Runs, large: _Runs) -> Iterator[Figure]:
     for name in _OPERATIONS:
         times = large.median(name), small.median(name)
         yield Figure(
-            f"Growth: {name}", *times, large.keys / small.keys, against=against, keys=large.keys
+            figures.GROWTH + name,
+            *times,
+            large.keys / small.keys,
+            against=against,
+            keys=large.keys,
         )
 
 
@@ -147,16 +152,28 @@ def _measure_backups(shared: SharedCluster, runs: _Runs) -> None:
         runs.add_baseline(_LATENCY, p99)
         (backup_id, cost), _ = _under_load(shared, shared.create_backup)
         runs.add_cost(figures.BACKUP, cost)
-        os.sync()
-        runs.add_baseline(figures.VERIFICATION, manual_backup.verify(cluster, unit))
-        os.sync()
-        _, cost = shared.run_action("verify-backup", backup_id=backup_id)
-        runs.add_cost(figures.VERIFICATION, cost)
+        _measure_verification(shared, runs, backup_id)
         if runs.keys == KEYS[-1]:  # A small backup by hand is too short for a percentile.
             with PeakMemory(scheduled_backup.FILE.encode()) as peak:
                 seconds, p99 = _under_load(shared, lambda: scheduled_backup.take(cluster, unit))
             runs.add_cost(figures.SCHEDULED_BACKUP, Cost(seconds, peak.mib))
             runs.add(_LATENCY, p99)
+
+
+def _measure_verification(shared: SharedCluster, runs: _Runs, backup_id: str) -> None:
+    os.sync()
+    seconds = manual_backup.verify(shared.cluster, shared.cluster.leader())
+    runs.add_baseline(figures.VERIFICATION, seconds)
+    os.sync()
+    runs.add_cost(figures.VERIFICATION, shared.run_action("verify-backup", backup_id=backup_id)[1])
+
+
+def _measure_verifications(shared: SharedCluster, runs: _Runs) -> None:
+    """Verify the same two backups repeatedly."""
+    manual_backup.take(shared.cluster, shared.cluster.leader(), compress=True)
+    backup_id, _ = shared.create_backup()
+    for _ in range(_RUNS):
+        _measure_verification(shared, runs, backup_id)
 
 
 def _under_load(shared: SharedCluster, work: Callable[[], _T]) -> tuple[_T, float]:
@@ -199,6 +216,12 @@ BENCHMARKS = (
         "backup-restore",
         "only the backups, verifications and restores of many-keys, on 500,000 keys",
         functools.partial(measure, KEYS[-1:], _measure_backups, _measure_restores),
+        partial=True,
+    ),
+    Benchmark(
+        "verify",
+        "only the verifications of many-keys, on 500,000 keys",
+        functools.partial(measure, KEYS[-1:], _measure_verifications),
         partial=True,
     ),
 )

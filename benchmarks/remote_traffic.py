@@ -38,7 +38,7 @@ from keeper.standby import primary as primary_link
 from machine import processes, waiting
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Sequence
 
 _SMALL, _LARGE = 600, 60_000
 _INTERVAL = 10  # seconds between segments
@@ -157,7 +157,7 @@ class _Run:
                 self._charge(cost, poll, 1 / _POLLS_PER_MINUTE)
         point = follower.mirror.point()
         assert point and point.revision == site.online.revision()
-        return {kind: statistics.median(m.get(kind, 0) for m in minutes) for kind in minutes[0]}
+        return _median(minutes)
 
 
 def _measure_with(count: int) -> tuple[_Cost, _Cost]:
@@ -175,13 +175,22 @@ def _measure_with(count: int) -> tuple[_Cost, _Cost]:
         return hour, poll
 
 
+def _measure_medians(count: int) -> tuple[_Cost, _Cost]:
+    hours, polls = zip(*(_measure_with(count) for _ in range(3)), strict=True)
+    return _median(hours), _median(polls)
+
+
+def _median(costs: Sequence[_Cost]) -> _Cost:
+    return {kind: statistics.median(each.get(kind, 0) for each in costs) for kind in costs[0]}
+
+
 def _requests(cost: _Cost) -> float:
     return sum(amount for kind, amount in cost.items() if kind not in (BYTES, _CPU))
 
 
 def measure() -> Iterator[Figure]:
     """Compare the two sizes, and scale the large one, which is a busy week, to a month."""
-    (small_hour, small_poll), (hour, poll) = map(_measure_with, (_SMALL, _LARGE))
+    (small_hour, small_poll), (hour, poll) = map(_measure_medians, (_SMALL, _LARGE))
     size, against = f"with {_LARGE:,} segments", f"with {_SMALL}"
     for what, large, small, goal in (
         ("a primary's hour", hour, small_hour, 2),

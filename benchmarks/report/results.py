@@ -12,7 +12,7 @@ import time
 from typing import TYPE_CHECKING
 
 from benchmarks import ROOT
-from benchmarks.support.figures import Figure
+from benchmarks.support.figures import GROWTH, Figure
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -51,11 +51,11 @@ def record(path: pathlib.Path, benchmark: str, command: str, figures: Sequence[F
     """Save `figures` as a benchmark's results in the file `path`.
 
     They replace that benchmark's earlier results for the same database sizes, and any result with
-    the same title. All other results are kept.
+    the same title or about its growth. All other results are kept.
     """
     sizes = {figure.size for figure in figures}
     kept = [r for r in load(path) if r.benchmark != benchmark or r.figure.size not in sizes]
-    titles = {figure.title for figure in figures}
+    titles = {prefix + figure.title for figure in figures for prefix in ("", GROWTH)}
     kept = [result for result in kept if result.figure.title not in titles]
     today = datetime.datetime.now(datetime.timezone.utc).date().isoformat()
     new = [Result(benchmark, command, describe_hardware(), today, figure) for figure in figures]

@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
 MIB = 1024**2
+GROWTH = "Growth: "  # starts the name of a figure that compares two sizes
 
 # The performance page plots or extrapolates the figures with these names.
 FILE_RESTORE = "Restore of three members from a file"

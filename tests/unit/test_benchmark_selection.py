@@ -28,7 +28,10 @@ def test_released_names_and_letters_are_accepted(cli):
 
 
 def test_no_name_selects_every_benchmark_once(cli):
-    assert {each.name for each in set(cli.BENCHMARKS) - set(cli.select([]))} == {"backup-restore"}
+    assert {each.name for each in set(cli.BENCHMARKS) - set(cli.select([]))} == {
+        "backup-restore",
+        "verify",
+    }
     assert len({each.name for each in cli.BENCHMARKS}) == len(cli.BENCHMARKS)
 
 
