@@ -24,8 +24,8 @@ LAYERS = {
     "keeper": "service > exporter > metrics > archiver, backups, auth_watch, disk_watch, fencing,"
     " hash_check, mode_file, monitor, maintenance,"
     " reporting, size_recorder, standby, systemd_unit, watchdog",
-    "backup": "admin, standby > create > source > worker > restore, secondary"
-    " > pitr, verify, keeper_files, archiver_status > catalog > remote, schedule",
+    "backup": "admin, standby > create > source > worker > verify > restore, secondary"
+    " > pitr, keeper_files, archiver_status > catalog > remote, schedule",
     "etcd": "admin, release, usage > faults, offline > server > changelog, datadir"
     " > client, storage > proto, protowire",
     "cluster": "loop > plan, access > pause, status > modes, takeover > rules > upgrade > ca"

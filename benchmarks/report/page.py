@@ -41,9 +41,13 @@ time here only if the machine was idle when the run began. `make bench BENCH=lis
 benchmarks, including any that have no figure here.
 
 All members, the clients and the S3 server run in containers on one host, and share its cores and
-its disk. Ratios therefore carry over to other hardware better than times do. The figures of
-`many-keys` are medians of three runs. The other restore and recovery figures each come from a
-single run, on values of 512 KiB, so expect them to vary.
+its disk. Ratios therefore carry over to other hardware better than times do. The figures for 50,000 and
+500,000 keys and those of `remote-traffic` are medians of three runs. The other restore and
+recovery figures each come from a single run, on values of 512 KiB, so expect them to vary.
+
+A backup by hand is `etcdctl snapshot save`, `zstd -1` and `rclone copy`. A client makes 20 writes
+per second during each backup of 500,000 keys. A verification by hand downloads that backup,
+restores it with `etcdutl`, starts etcd and hashes its keys.
 """
 _SIZING_NOTES = """\
 The data is like that of a Kubernetes cluster: objects of 1 to 4 KiB in 100 namespaces, of which
@@ -59,17 +63,19 @@ and the temporary etcd of a verification. The time for a new unit starts when it
 packages. The `undelete` finds the objects in the cluster's own history.
 """
 _CAUSES = """\
-**A restore takes longer than by hand** because the units agree on each step through Juju. Six
-hooks must run one after the other: the action, the preparation, one for each other unit's report,
-the switch to the new data, and the opening to clients. In a profile on a unit, a hook with nothing
-to do took 1.4 s of CPU time, most of it to import the charm, `ops` and gRPC. Here three units run
-each hook on two shared cores, so the hooks alone use up about the whole goal for 64 MiB. No hook
-takes a shortcut around the planner, so that the random histories cover the whole protocol.
+**`create-backup`** spends half of its time waiting for etcd to send the snapshot, and a third on
+compression, as a backup by hand does. A scheduled backup is slower on purpose.
 
-For a large file, the action also copies and verifies it before any unit may use it, and each unit
-checks every page of its own copy. The leader prepares from the action's copy, no unit copies its
-download again as `etcdutl` does, and the check runs while the copy is flushed to disk. None of
-this helps much while all units share the cores and the disk.
+**A verification takes longer than by hand** because it also compares the backup with a majority
+of the live members. This host drops idle files from its page cache, so each member needed 30 to 47
+seconds to hash 2.1 GiB from the disk.
+
+**A small restore takes longer than by hand** because the units agree on each step through Juju.
+Six hooks must run one after the other: the action, the preparation, one for each other unit's
+report, the switch to the new data, and the opening to clients. Most of a hook's time goes to
+importing the charm, `ops` and gRPC. For a large file, the action also copies and verifies it, and
+each unit checks every page of its own copy. In return, no unit copies its download again as
+`etcdutl` does.
 
 **Clients can wait longer than by hand** because they are let in only after the restore is
 confirmed. The units do not stop at the same instant. Once all members have started, the leader
@@ -89,10 +95,6 @@ The units then download the backup.
 
 **A takeover** adds a few hooks to the work by hand, which is a verified snapshot and one learner's
 join. That cost is fixed, so it matters only for a small database.
-
-**With many keys**, the hooks decide the time of the small restore. In the large one, each pass of
-SHA-256 adds about 9 seconds on these cores, and the shared disk makes the runs vary: from 107 to
-159 seconds with the charm, and from 89 to 133 by hand.
 
 **A new unit** is measured until it is a voter. Nearly all of that time is etcd's transfer of the
 database. The member serves clients once it has also loaded the database, which took 6 to 12
@@ -198,11 +200,17 @@ def estimate(measured: Sequence[Figure], size: int) -> str:
 def _figure_tables(recorded: Sequence[Result]) -> Iterator[str]:
     """Yield a table for each combination of command, hardware and date."""
     groups: dict[tuple[str, str, str], list[Figure]] = {}
-    for result in recorded:
+    for result in (each for each in recorded if not _is_in_sizing_table(each.figure)):
         groups.setdefault((result.command, result.hardware, result.date), []).append(result.figure)
     for (command, hardware, date), group in groups.items():
         yield _wrap(f"`{command}`, on {hardware}, {date}:")
-        yield _table(["Figure", "Result", "Baseline", "Ratio", "Goal"], list(map(_row, group)))
+        yield _table(["Figure", "Result", "Baseline", "Ratio"], list(map(_row, group)))
+
+
+def _is_in_sizing_table(figure: Figure) -> bool:
+    """Return whether the sizing table already shows all that a figure says."""
+    listed = figure.keys > 0 and figure.name in (figures.DATABASE_SIZE, *_SIZING_ROWS)
+    return figure.name.startswith(figures.GROWTH) or (listed and figure.baseline is None)
 
 
 def _row(figure: Figure) -> list[str]:
@@ -211,7 +219,6 @@ def _row(figure: Figure) -> list[str]:
         format_amount(figure.value, figure.unit),
         figure.describe_baseline(),
         "" if figure.ratio is None else f"{figure.ratio:.2f}",
-        figure.describe_goal(),
     ]
 
 
