@@ -41,7 +41,8 @@ time here only if the machine was idle when the run began. `make bench BENCH=lis
 benchmarks, including any that have no figure here.
 
 All members, the clients and the S3 server run in containers on one host, and share its cores and
-its disk. Ratios therefore carry over to other hardware better than times do. The figures for 50,000 and
+its disk. Ratios therefore carry over to other hardware better than times do.
+The figures for 50,000 and
 500,000 keys and those of `remote-traffic` are medians of three runs. The other restore and
 recovery figures each come from a single run, on values of 512 KiB, so expect them to vary.
 

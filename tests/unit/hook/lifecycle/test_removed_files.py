@@ -12,11 +12,16 @@ from hook.lifecycle import removal
 from machine import files
 from tls import client_archive
 
+# Read at import, before fixtures redirect some of the paths.
+REMOVED = (*removal.paths_to_remove(), files.MEMORY)
+PATHS = {
+    f"{module.__name__}.{name}": value
+    for module in (keeper_files, client_archive, scraper_clients)
+    for name, value in vars(module).items()
+    if isinstance(value, pathlib.Path) and not name.startswith("_")
+}
 
-@pytest.mark.parametrize("module", [keeper_files, client_archive, scraper_clients])
-def test_removal_covers_each_path_of_a_module(module):
-    public = (value for name, value in vars(module).items() if not name.startswith("_"))
-    paths = [value for value in public if isinstance(value, pathlib.Path)]
-    removed = (*removal.paths_to_remove(), files.MEMORY)
-    assert paths
-    assert [path for path in paths if not any(map(path.is_relative_to, removed))] == []
+
+@pytest.mark.parametrize("name", PATHS)
+def test_removal_deletes_the_path(name):
+    assert any(map(PATHS[name].is_relative_to, REMOVED))
