@@ -68,8 +68,9 @@ _CAUSES = """\
 compression, as a backup by hand does. A scheduled backup is slower on purpose.
 
 **A verification takes longer than by hand** because it also compares the backup with a majority
-of the live members. This host drops idle files from its page cache, so each member needed 30 to 47
-seconds to hash 2.1 GiB from the disk.
+of the live members. `verify` repeats its runs without a pause, so after the first run their
+databases are in the page cache. A member that must read its database from the disk hashes several
+times more slowly, and that then decides the total time.
 
 **A small restore takes longer than by hand** because the units agree on each step through Juju.
 Six hooks must run one after the other: the action, the preparation, one for each other unit's
@@ -98,8 +99,8 @@ The units then download the backup.
 join. That cost is fixed, so it matters only for a small database.
 
 **A new unit** is measured until it is a voter. Nearly all of that time is etcd's transfer of the
-database. The member serves clients once it has also loaded the database, which took 6 to 12
-seconds more. If the transfer takes over 20 seconds, the hook stops waiting and the member is
+database. The member serves clients once it has also loaded the database.
+If the transfer takes over 20 seconds, the hook stops waiting and the member is
 promoted after it has loaded. Expect more than the extrapolated time in that case.
 
 **`undelete` of Kubernetes objects** uses one transaction for each object, because a Kubernetes
