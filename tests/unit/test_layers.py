@@ -46,10 +46,10 @@ def test_sources_pass_layer_and_unused_code_checks():
         ),
         (
             {
-                "backup__pitr": "from backup import keeper_files",
-                "backup__keeper_files": "import backup.pitr",
+                "backup__restore": "from backup import secondary",
+                "backup__secondary": "import backup.restore",
             },
-            "import cycle: backup.pitr -> backup.keeper_files -> backup.pitr",
+            "import cycle: backup.restore -> backup.secondary -> backup.restore",
         ),
         (
             {
