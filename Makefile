@@ -28,7 +28,7 @@ demo: ## Deploy three units of etcd on this machine and show how to use them
 demo-down: ## Remove the demo
 	@$(AS_ROOT) tests/demo/demo down
 
-test: ## Run the checks that every change must pass (about 17 minutes)
+test: ## Run the checks that every change must pass (about 13 minutes)
 	@$(AS_ROOT) scripts/setup machines
 	@$(AS_ROOT) scripts/test
 
