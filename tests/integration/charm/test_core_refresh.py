@@ -22,3 +22,11 @@ def test_refresh_keeps_the_data(juju, etcd_charm: pathlib.Path):
     assert cluster.get("written") == "before the refresh"
     cluster.says(cluster.leader(), "`juju run etcd/leader upgrade confirm=true`")
     assert release.versions(cluster) == package
+
+    for form in (int, str):  # The classic charm took the revision as text.
+        cluster.put("written", "after the refresh")
+        revision = cluster.status(cluster.leader())["header"]["revision"]
+        compacted = cluster.run("compact", revision=form(revision))
+        assert f"compacted revision {revision}" in compacted.results["output"]
+    juju.config("etcd", {"channel": "3.1/stable"})
+    assert "3.1/stable" in cluster.run("health").results["channel-advice"]
