@@ -273,6 +273,9 @@ class Cluster:
         """Wait until a CA rotation has finished, so that `rotate-ca` can start another."""
 
         def over() -> bool:
+            # Check the status first: an action delays the leader's hooks, and so the rotation.
+            if f"rotating the {domain} CA" in self.units()[self.leader()].workload_status.message:
+                return False
             try:
                 return "run" in self.run("rotate-ca", domain=domain).results
             except jubilant.TaskError as error:
