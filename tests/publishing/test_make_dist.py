@@ -26,7 +26,8 @@ TAG = "dist-check"
 FOLDER = dist.ROOT / "build" / "dist-check"
 IMPORTS = (
     "import charm, keeper.service, commands.etcd_admin, ssl, _cffi_backend, cryptography.x509, "
-    "google_crc32c.cext, google._upb._message, grpc, markupsafe._speedups, msgspec, yaml._yaml"
+    "google_crc32c.cext, google._upb._message, grpc, markupsafe._speedups, msgspec, yaml._yaml; "
+    "import os; os.fstat(os.memfd_create('test', os.MFD_CLOEXEC))"
 )
 
 
