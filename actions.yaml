@@ -189,8 +189,8 @@ certificates:
 list-client-certificates:
   description: |
     List the unexpired client certificates that actions have issued, with serial number, common
-    name, dates, issuing unit and state. The state is "believed" (etcd accepts it), "revoked", or
-    "replaced" (its CA was rotated).
+    name, dates, issuing unit and state. The state is "believed" (etcd accepts it), "revoked",
+    "replaced" (its CA was rotated), or "metrics-only".
   params:
     format:
       type: string

@@ -126,21 +126,24 @@ def to_text(certificates: Iterable[IssuedCertificate]) -> str:
 def with_entry(
     known: Iterable[IssuedCertificate], new: IssuedCertificate
 ) -> tuple[IssuedCertificate, ...]:
-    """Return a unit's list of issued certificates with `new` added and expired entries removed."""
-    return latest((*known, new), _MAX_PER_UNIT, float(new.issued_at))
+    """Return a unit's list of issued certificates with `new` added and expired entries removed.
+
+    A full list loses its oldest entry, which the leader has copied to the application's list.
+    """
+    return (new, *latest(known, now=new.issued_at))[:_MAX_PER_UNIT]
 
 
 def latest(
-    certificates: Iterable[IssuedCertificate], most: int = _MAX_ENTRIES, now: float = 0.0
+    certificates: Iterable[IssuedCertificate], now: float = 0.0
 ) -> tuple[IssuedCertificate, ...]:
     """Return the unexpired certificates without duplicates, newest first.
 
-    If there are more than `most`, keep the certificates that expire last.
+    If there are more than `_MAX_ENTRIES`, keep the certificates that expire last.
 
     An earlier charm revision drops `access` when it copies an entry. So if a certificate has two
     entries, the entry with limited access is kept.
     """
     ordered = sorted(certificates, key=lambda each: each.access != FULL_ACCESS)
     unique = {each.serial: each for each in ordered if each.expires_at > now}
-    kept = sorted(unique.values(), key=lambda each: (-each.expires_at, each.serial))[:most]
+    kept = sorted(unique.values(), key=lambda each: (-each.expires_at, each.serial))[:_MAX_ENTRIES]
     return tuple(sorted(kept, key=lambda each: (-each.issued_at, each.serial)))

@@ -66,12 +66,15 @@ def test_name_is_sanitized():
     assert one.name.isprintable()
 
 
-def test_entry_limit_keeps_entries_that_expire_last():
+@pytest.mark.parametrize("expires_at", [4001, 9000])
+def test_full_unit_list_keeps_the_new_entry(expires_at):
     known = [IssuedCertificate(f"{n:x}", "x", n, 5000 + n, "etcd/0") for n in range(1, 200)]
-    new = IssuedCertificate("ffff", "new", 4000, 9000, "etcd/0")
-    kept = issued.with_entry(known, new)
-    assert len(kept) == 100
-    assert kept[0] == new
-    assert min(one.expires_at for one in kept) == 5101
+    new = IssuedCertificate("ffff", "new", 4000, expires_at, "etcd/0")
+    assert issued.with_entry(known, new) == (new, *reversed(known[100:]))
+
+
+def test_entry_limit_keeps_entries_that_expire_last():
+    known = [IssuedCertificate(f"{n:x}", "x", n, 5000 - n, "etcd/0") for n in range(1, 600)]
+    assert set(issued.latest(known)) == set(known[:500])
     assert issued.latest([SAMPLE, SAMPLE]) == (SAMPLE,)
     assert issued.latest([SAMPLE], now=2000.0) == ()
