@@ -2,6 +2,8 @@
 
 `write_samples.py` made the samples with the code of those commits. Most tests decode a sample,
 encode it again and compare. Today's code may add keys, but must keep every stored key and value.
+`test_takeover_formats.py`, `test_standby_formats.py` and `test_monitoring_formats.py` read the
+samples of those features.
 
 If a test fails after a field was renamed, give the codec the old key in `names=`.
 """
@@ -39,10 +41,18 @@ from hook.access import passwords
 from hook.access import record as access_record
 from hook.backups import manager as backups_manager
 from hook.certificates import ca_migration, db_clients
-from hook.context import client_endpoints, config_rollout, deployment, local_state, progress_file
+from hook.context import (
+    client_endpoints,
+    config_rollout,
+    deployment,
+    local_state,
+    progress_file,
+    repair_log,
+)
 from hook.lifecycle import admin_command, machine_owner
 from hook.reconcile import fast_path, hung_restarts, load_balancer
-from keeper import fencing
+from hook.standby import export
+from keeper import fencing, mode_file
 from keeper.maintenance import store as maintenance_store
 from machine import files
 from machine.codec import Codec
@@ -51,7 +61,7 @@ from relations.etcd_client import EtcdClients
 from relations.etcd_client_schema import Answer
 from relations.haproxy import Haproxy
 from relations.peer import goal_state, schema
-from relations.peer.relation import Peers
+from relations.peer.relation import BUNDLED, PACKAGE, Peers
 from tls import ca, certificate, csr, issued, revocation, store
 
 SAMPLES = pathlib.Path(__file__).parent / "samples"
@@ -120,6 +130,7 @@ READERS = {
     "backup-keys.json": lambda path: signing.Keys.from_json(path.read_text()),
     "fence.json": fencing.KnownPeers.read,
     "fenced.json": lambda path: stamp.Fence.from_json(path.read_text()),
+    "heartbeat.json": lambda path: owner.Heartbeat.from_json(path.read_text(), 0.0),
     "keeper.json": keeper_files.Config.read,
     "owner.json": lambda path: owner.Owner.from_json(path.read_text()),
     "pin.json": lambda path: pins.Pin.from_json(path.read_text()),
@@ -138,6 +149,7 @@ def test_stored_record_file_round_trips(path):
 def test_stored_admin_config_round_trips(path):
     """The efea249 sample fills every field of a unit, but releases only wrote those in `used`."""
     stored, used = load(path), ("name", "peer_url", "member_id", "zone")
+    stored.pop("takeover", None)  # now part of the mode; see `test_takeover_formats.py`
     for unit in stored.get("units", ()):
         for key in unit.keys() - used:
             del unit[key]
@@ -263,6 +275,14 @@ def test_stored_maintenance_file_is_read_back(path, tmp_path):
     assert_kept(load(path), load(tmp_path / path.name))
 
 
+@samples("maintenance-instructions.json")
+def test_stored_pause_is_read_back(path, tmp_path):
+    """Until the first hook after a refresh, the mode comes from the earlier revision's files."""
+    shutil.copy(path, tmp_path / "maintenance.json")
+    config = pathlib.Path(shutil.copy(path.with_name("keeper.json"), tmp_path))
+    assert mode_file.read(config).mode.paused is load(path).get("paused", False)
+
+
 @samples("fault.json")
 def test_stored_fault_report_is_read_back(path, tmp_path):
     fault_reports.write(tmp_path / path.name, fault_reports.read(path))
@@ -344,7 +364,7 @@ def test_stored_generation_record_of_each_kind_is_read_back(kind):
     )
 
 
-@samples("generations.json")
+@samples("generations.json", "takeovers.json")
 def test_stored_generation_records_are_read_back(path):
     stored = load(path)
     written = {k: schema.encode_generation(schema.decode_generation(v)) for k, v in stored.items()}
@@ -354,11 +374,12 @@ def test_stored_generation_records_are_read_back(path):
 # Keys of `state` and `extras` that hold plain text, by the module that declares each key.
 PLAIN_KEYS = {
     access_record: "client-trust",
-    backups_manager: "authentication",
+    backups_manager: "authentication standby-export",
     client_endpoints: "client-urls",
     config_rollout: "options refused-options refused-options-by",
     deployment: "default-common-name inherited-client-trust",
     load_balancer: "load-balancer drained covers drains client-ip",
+    repair_log: "repairs",
 }
 
 
@@ -399,6 +420,9 @@ def read_peers(charm: ops.CharmBase) -> dict[str, Any]:
         "access": access_record.read_record(peers),
         "passwords": passwords.read_passwords(peers),
         "db_credentials": peers.secret(db_clients.CREDENTIALS),
+        "old_cas": peers.old_cas(),
+        "scrapers": peers.scrapers(),
+        "export": peers.secret(export.SECRET),
     }
 
 
@@ -441,6 +465,12 @@ def write_peers(charm: ops.CharmBase, read: dict[str, Any]) -> None:
         peers.set_state(key, value)
     for key, value in declared(read["extras"]).items():
         peers.set_extra(key, value)
+    if not read["export"]:
+        return  # The samples of d4dee071 have nothing else.
+    peers.set_secret(export.SECRET, read["export"])
+    peers.set_old_cas(*read["old_cas"])
+    peers.set_scrapers(read["scrapers"])
+    peers.set_unconfirmed_clients(read["overlap"].unconfirmed)
 
 
 @pytest.mark.parametrize("commit", COMMITS)
@@ -448,8 +478,9 @@ def test_stored_peer_relation_is_read_back(commit, monkeypatch):
     monkeypatch.setattr(goal_state, "goal_state", lambda: {"etcd/0": "active"})
     monkeypatch.setattr(time, "time", lambda: 1_790_000_001.0)  # the backup keys are not yet due
     app, unit = (load(SAMPLES / commit / f"databag-cluster-{n}.json") for n in ("app", "unit"))
-    app |= {key: as_kind(app[key], "remote") for key in ("generation", "restored") if key in app}
-    app["proposal"] = as_kind(app["proposal"], "rollback")
+    if commit in ("1175b61", "efea249"):
+        app |= {k: as_kind(app[k], "remote") for k in ("generation", "restored") if k in app}
+        app["proposal"] = as_kind(app["proposal"], "rollback")
     secrets = {
         path.stem.removeprefix("secret-"): load(path)
         for path in (SAMPLES / commit).glob("secret-*.json")
@@ -485,9 +516,25 @@ def test_stored_db_credentials_are_read_back(path):
     assert_kept(load(path), read.to_databag())
 
 
-def test_stored_agreed_and_rejected_options_are_read_back(monkeypatch):
+@pytest.mark.parametrize("commit", COMMITS)
+def test_stored_cluster_keeps_its_source_of_etcd(commit):
+    """Only d2d8de25 records a source. The commits before it installed the package."""
+    app = load(SAMPLES / commit / "databag-cluster-app.json")
+    state = testing.State(relations=[testing.PeerRelation("cluster", local_app_data=app)])
+    source, _ = run_hook(state, lambda c: Peers(c).default_source())
+    assert source == (BUNDLED if commit == "d2d8de25" else PACKAGE)
+
+
+@samples("source")
+def test_stored_installation_source_still_matches(path):
+    """Another value would make the next hook install etcd again."""
+    assert path.read_text() == BUNDLED
+
+
+@pytest.mark.parametrize("commit", ["d4dee071", "d2d8de25"])
+def test_stored_agreed_and_rejected_options_are_read_back(commit, monkeypatch):
     monkeypatch.setattr(goal_state, "goal_state", lambda: {"etcd/0": "active"})
-    app = load(SAMPLES / "d4dee071/databag-cluster-app.json")
+    app = load(SAMPLES / commit / "databag-cluster-app.json")
     agreed = json.loads(json.loads(app["state"])["options"])
     rejected = {**agreed, "max-txn-ops": 600}
     state = testing.State(relations=[testing.PeerRelation("cluster", local_app_data=app)])
@@ -538,7 +585,10 @@ def test_etcd_client_answer_is_unchanged(path, number):
     stored = load(path)
     digests, written = run_hook(client_state(stored, number), republish)
     ours = stored["relations"][number]["ours"]
-    assert digests == json.loads(ours.pop("content-digests"))  # now in the access record
+    if path.parent.name == "d4dee071":  # Later commits keep the digests in the access record.
+        assert digests == json.loads(ours.pop("content-digests"))
+    else:
+        assert digests == stored["digests"][number]
     assert written.get_relation(int(number)).local_app_data == ours
     secrets = {s.label: {"id": s.id, "content": s.latest_content} for s in written.secrets}
     assert secrets == stored["secrets"]

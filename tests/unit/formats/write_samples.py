@@ -7,36 +7,39 @@ Every field gets a value that differs from its default and from the other fields
 which is later dropped, renamed or swapped makes a test fail. Private keys are placeholders.
 
 Existing samples stand for data on users' machines: do not edit or regenerate them. For a new
-release, add a function to `WRITERS`.
+release, add a function to `WRITERS`. If an earlier writer still fits, call it and list the changed
+Python names in `RENAMED`. Write the new formats in a module such as `added_in_d2d8de25.py`.
 """
 
 from __future__ import annotations
 
 import dataclasses
-import enum
-import importlib
-import itertools
 import json
 import os
 import pathlib
 import sys
 import tempfile
-import types
-import typing
 import unittest.mock
 from typing import Any
 
+import added_in_d2d8de25
 import ops
 import yaml
 from ops import testing
+from sample_tools import (
+    CLIENT_URL,
+    CLUSTER_ID,
+    CSR,
+    KEY,
+    MANIFEST,
+    MEMBER_ID,
+    NOW,
+    PEER_URL,
+    filled,
+    load,
+    save,
+)
 
-NOW = 1_790_000_000.0
-KEY = b"-----BEGIN PRIVATE KEY-----\nPLACEHOLDER\n-----END PRIVATE KEY-----\n"
-CSR = b"-----BEGIN CERTIFICATE REQUEST-----\nPLACEHOLDER\n-----END CERTIFICATE REQUEST-----\n"
-CLUSTER_ID = 0xCDF818194E3A8C32
-MEMBER_ID = 0x8E9E05C52164694D
-PEER_URL, CLIENT_URL = "https://192.0.2.1:2380", "https://192.0.2.1:2379"
-BACKUP_ID = "20260921T141320Z-g2-r77-0a1b2c"
 META = {
     "name": "etcd",
     "peers": {"cluster": {"interface": "etcd-cluster"}},
@@ -60,64 +63,20 @@ REMOTE = {
     "bandwidth": "10M",
     "environment": (("AWS_PROFILE", "backup"),),
 }
-MANIFEST = {
-    "id": BACKUP_ID,
-    "file": f"{BACKUP_ID}.db.gz",
-    "compression": "gzip",
-    "cluster_id": CLUSTER_ID,
-    "sha256": "a" * 64,
-    "stored_sha256": "b" * 64,
-    "taken_at": NOW,
+RENAMED = {
+    "d2d8de25": {
+        "Authorities": "ClusterCAs",
+        "Authority": "CA",
+        "Founder": "InitialMember",
+        "founders": "initial_members",
+        "lends": "release_offer",
+    },
 }
 
-_numbers = itertools.count(11)
 
-
-def load(name: str) -> Any:
-    """Import a module of the released commit."""
-    return importlib.import_module(name)
-
-
-def filled(kind: Any, **given: Any) -> Any:
-    """Return a dataclass instance in which no field has its default value."""
-    hints = typing.get_type_hints(kind)
-    values = {}
-    for field in dataclasses.fields(kind):
-        name = field.name
-        values[name] = given.pop(name) if name in given else _value(field, hints[name])
-        assert values[name] is None or values[name] != field.default, (kind, name)
-    assert not given, given
-    return kind(**values)
-
-
-def _value(field: dataclasses.Field[Any], hint: Any) -> Any:
-    origin, args = typing.get_origin(hint), typing.get_args(hint)
-    if origin in (types.UnionType, typing.Union):
-        return _value(field, args[0])
-    if origin is tuple:
-        return tuple(_value(field, args[0] if arg is ... else arg) for arg in args)
-    if origin is dict:
-        return {_value(field, args[0]): _value(field, args[1])}
-    if dataclasses.is_dataclass(hint):
-        return filled(hint)
-    if issubclass(hint, tuple):  # a NamedTuple
-        return hint(*(_value(field, each) for each in typing.get_type_hints(hint).values()))
-    if issubclass(hint, enum.Enum):
-        return list(hint)[-1]
-    number = next(_numbers)
-    return {
-        bool: field.default is not True,
-        int: number,
-        float: number + 0.5,
-        str: f"{field.name}-{number}",
-        types.NoneType: None,
-    }[hint]
-
-
-def save(name: str, content: str | dict[str, Any]) -> None:
-    if isinstance(content, dict):
-        content = json.dumps(content, indent=1, sort_keys=True) + "\n"
-    pathlib.Path(name).write_text(content)
+def renamed(name: str) -> str:
+    """Return the released commit's name for a class or a field of d4dee071."""
+    return RENAMED.get(COMMIT, {}).get(name, name)
 
 
 def save_databags(write: Any) -> None:
@@ -157,7 +116,7 @@ def save_tls_files(csr: Any, work: pathlib.Path) -> None:
 
 def new_ca(name: str) -> Any:
     module = "tls.authority" if COMMIT in ("1175b61", "efea249") else "tls.ca"
-    return load(module).Authority.create(name)
+    return getattr(load(module), renamed("Authority")).create(name)
 
 
 def ca_cert(name: str) -> bytes:
@@ -312,18 +271,24 @@ def write_efea249(work: pathlib.Path) -> None:
     notes.joined()
 
 
-def write_d4dee071(work: pathlib.Path) -> None:
+def write_d4dee071(
+    work: pathlib.Path, options: dict[str, Any] | None = None, publish_more: Any = None
+) -> None:
+    """Write the formats of d4dee071. A later commit adds `options` and `publish_more(peers)`."""
     view, signing = load("cluster.model.view"), load("backup.catalog.signing")
     keys = signing.Keys(
         (signing.Key("0a1b2c3d", "01" * 32, NOW), signing.Key("4e5f6a7b", "02" * 32, 1.0))
     )
-    unit = filled(
-        view.Unit,
-        **UNIT,
-        registered_peer_url="https://192.0.2.9:2380",
-        lends=filled(view.ReleaseOffer, url="https://192.0.2.1:2383/etcd.tar", sha256="c" * 64),
-    )
-    save_databags(lambda charm, db_id: publish_d4dee071(charm, db_id, unit, keys))
+    offer = filled(view.ReleaseOffer, url="https://192.0.2.1:2383/etcd.tar", sha256="c" * 64)
+    given = {"registered_peer_url": "https://192.0.2.9:2380", renamed("lends"): offer}
+    unit = filled(view.Unit, **UNIT, **given)
+
+    def publish(charm: ops.CharmBase, db_id: int) -> None:
+        publish_d4dee071(charm, db_id, unit, keys, options or {})
+        if publish_more:
+            publish_more(load("relations.peer.relation").Peers(charm))
+
+    save_databags(publish)
     save_client_relations()
     save_tls_files(load("tls.csr"), work)
     save_keeper_files(work)
@@ -371,22 +336,28 @@ def write_d4dee071(work: pathlib.Path) -> None:
     progress_file.write(filled(load("progress").Report))
 
 
-def publish_d4dee071(charm: ops.CharmBase, db_id: int, unit: Any, keys: Any) -> None:
+def publish_d4dee071(
+    charm: ops.CharmBase, db_id: int, unit: Any, keys: Any, changed_options: dict[str, Any]
+) -> None:
     """Fill the peer relation, the application's secrets and the `db` relation."""
     peers, db = load("relations.peer.relation").Peers(charm), load("relations.db")
     generation, ca, issued = load("cluster.model.generation"), load("tls.ca"), load("tls.issued")
     db_clients, to_text = load("hook.certificates.db_clients"), load("tls.revocation").to_text
 
     def record(source: str, kind: str, **given: str) -> Any:
-        founders = (generation.Founder("etcd/0", PEER_URL),)
+        member = getattr(generation, renamed("Founder"))("etcd/0", PEER_URL)
+        fields: dict[str, Any] = {renamed("founders"): (member,)}
+        if COMMIT != "d4dee071":
+            fields["takeover"] = None  # Only the source `takeover` has this record.
         detail = filled(getattr(generation, kind), **given)
         source = generation.Source(source)
-        return filled(generation.Generation, source=source, founders=founders, detail=detail)
+        return filled(generation.Generation, source=source, detail=detail, **fields)
 
     def rotating_ca(domain: str) -> Any:
         new, links = ca_cert(f"{domain} 2"), ca_cert(f"{domain} link")
         rotation = filled(load("cluster.model.rotation_record").Rotation, domain=domain)
-        return ca.Authority(ca_cert(domain), KEY, new, rotation, ca.Pair(new, KEY), links)
+        kind = getattr(ca, renamed("Authority"))
+        return kind(ca_cert(domain), KEY, new, rotation, ca.Pair(new, KEY), links)
 
     records = {
         "file": record("backup", "LocalFile", unit="etcd/1"),
@@ -422,7 +393,7 @@ def publish_d4dee071(charm: ops.CharmBase, db_id: int, unit: Any, keys: Any) -> 
         peers.set_state(key, db_clients._RECORD.to_json(filled(db_clients._Record)))
     pair = zip(db_clients._secret_keys(7), (ca_cert("client").decode(), KEY.decode()), strict=True)
     peers.set_secret(db_clients.CREDENTIALS, dict(pair))
-    cas = ca.Authorities(rotating_ca("peer"), rotating_ca("client"))
+    cas = getattr(ca, renamed("Authorities"))(rotating_ca("peer"), rotating_ca("client"))
     peers.set_secret("authorities", cas.to_secret())
     peers.ensure_authorities()
     peers.set_secret(load("backup.catalog.signing").SECRET, {"keys": keys.to_json()})
@@ -439,6 +410,7 @@ def publish_d4dee071(charm: ops.CharmBase, db_id: int, unit: Any, keys: Any) -> 
     balancer = load("hook.reconcile.load_balancer")
     declared = yaml.safe_load((SOURCE.parent / "config.yaml").read_text())["options"]
     options = {name: each["default"] for name, each in declared.items() if "default" in each}
+    options |= changed_options
     parse = load("hook.context.settings").Settings.parse
     agreed, refused = (parse({**options, "max-txn-ops": number}) for number in (500, 600))
     for key, value in {
@@ -475,6 +447,7 @@ def save_client_relations() -> None:
     rejection = model.Rejection(model.Refusal.PREFIX, "bad prefix", "choose another")
     context = testing.Context(ops.CharmBase, meta=META, app_name="etcd")
     state = testing.State(leader=True, relations=[*clients, haproxy])
+    digests = {}
     with (
         context(context.on.update_status(), state) as manager,
         unittest.mock.patch("cryptography.fernet.Fernet.generate_key", lambda: b"A" * 43 + b"="),
@@ -482,7 +455,10 @@ def save_client_relations() -> None:
         for client in load("relations.etcd_client").EtcdClients(manager.charm).relations():
             # The application in the other model gets only the key to encrypt its certificate.
             answers = [(each, answer) for each in client.requests() if client.id != 22]
-            client.publish(answers, [rejection])
+            if COMMIT == "d4dee071":
+                client.publish(answers, [rejection])
+            else:  # The caller stores the digests of the secrets.
+                digests[client.id] = client.publish(answers, [rejection], {})
         balancer = load("relations.haproxy").Haproxy(manager.charm)
         balancer.publish_address("192.0.2.1")
         balancer.publish_pool(load("cluster.analysis.routing").Pool(("192.0.2.1",), 2379), 443)
@@ -495,7 +471,8 @@ def save_client_relations() -> None:
         for each in clients
     }
     secrets = {s.label: {"id": s.id, "content": s.latest_content} for s in state.secrets}
-    save("etcd-client.json", {"relations": relations, "secrets": secrets})
+    stored = {"relations": relations, "secrets": secrets}
+    save("etcd-client.json", {**stored, "digests": digests} if digests else stored)
     route = state.get_relation(haproxy.id)
     save("haproxy.json", {"app": route.local_app_data, "unit": route.local_unit_data})
 
@@ -519,7 +496,17 @@ def save_keeper_files(work: pathlib.Path) -> None:
     save("enums.json", {kind.__name__: [each.value for each in kind] for kind in enums})
 
 
-WRITERS = {"1175b61": write_1175b61, "efea249": write_efea249, "d4dee071": write_d4dee071}
+def write_d2d8de25(work: pathlib.Path) -> None:
+    write_d4dee071(work, added_in_d2d8de25.OPTIONS, added_in_d2d8de25.publish)
+    added_in_d2d8de25.save_files(work)
+
+
+WRITERS = {
+    "1175b61": write_1175b61,
+    "efea249": write_efea249,
+    "d4dee071": write_d4dee071,
+    "d2d8de25": write_d2d8de25,
+}
 
 if __name__ == "__main__":
     COMMIT, source = sys.argv[1:]

@@ -1,0 +1,96 @@
+"""A standby and its primary must keep the files and records that a released commit wrote.
+
+`tests/unit/hook/test_standby_updates.py` reads the export, the notice and the promotion order.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import pathlib
+import shutil
+import types
+
+from ops import testing
+
+from backup import keeper_files
+from backup.standby import follower
+from backup.standby.mirror import Mirror, is_needed
+from backup.standby.status import Status
+from cluster.model.mode import Stage
+from hook.standby import export, publishing
+from keeper import mode_file
+from relations.peer.relation import Peers
+from unit.formats.test_stored_formats import assert_kept, keys_beside, load, run_hook, samples
+
+EXPORT = pathlib.Path(__file__).parents[1] / "hook" / "standby_samples" / "export.txt"
+
+
+@samples("standby-status.json")
+def test_stored_standby_status_is_read_back(path):
+    assert_kept(path.read_text(), Status.read(path).to_json())
+
+
+@samples("standby-primary.json")
+def test_stored_primary_is_read_back(path):
+    primary = follower.PRIMARY.read_json(path.read_text())
+    assert_kept(path.read_text(), follower.PRIMARY.to_json(primary))
+    assert primary.keys == keys_beside(path)
+
+
+@samples("standby-primary.json")
+def test_standby_without_role_record_keeps_its_primary(path, monkeypatch):
+    monkeypatch.setattr(keeper_files, "STANDBY", path)
+    state = testing.State(relations=[testing.PeerRelation("cluster")])
+    folder, _ = run_hook(state, lambda c: export.followed_folder(Peers(c)))
+    assert folder == load(path)["folder"]
+
+
+@samples("standby-primary.json")
+def test_standby_without_mode_file_keeps_its_role(path, tmp_path):
+    shutil.copy(path, tmp_path / "standby.json")
+    config = load(path.with_name("keeper.json")) | {"takeover": False}
+    (tmp_path / "keeper.json").write_text(json.dumps(config))
+    assert mode_file.read(tmp_path / "keeper.json").mode.stage is Stage.STANDBY
+
+
+@samples("standby")
+def test_stored_mirror_is_read_back(path):
+    point = Mirror(path.parent).point()
+    assert point is not None
+    (manifest,) = path.glob("*.json")
+    assert_kept(load(manifest), json.loads(point.base.to_json()))
+    (segment,) = point.chain
+    assert (point.revision, point.at) == (79, 1_790_000_001.5)
+    assert segment.matches(path / segment.name)
+    assert segment.is_authentic(keys_beside(path))
+    assert is_needed(segment, point.base)
+
+
+@samples("standby")
+def test_stored_mirror_yields_its_snapshot(path, tmp_path):
+    """The snapshot is a placeholder that no segment can be replayed onto, so copy no segments."""
+    shutil.copytree(path, tmp_path / path.name, ignore=shutil.ignore_patterns("*.seg"))
+    assert Mirror(tmp_path).build(tmp_path / "built").revision == 77
+    assert (tmp_path / "built").read_bytes() == b"PLACEHOLDER\n"
+
+
+@samples("secret-standby-export.json")
+def test_primary_keeps_the_folder_of_its_stored_export(path, monkeypatch):
+    """The standby still follows that folder if the primary now backs up to another."""
+
+    def record(charm):
+        peers = Peers(charm)
+        publishing.record_export(charm.model, types.SimpleNamespace(peers=peers), "renamed")
+        return peers.role_record().folders
+
+    released = export.Export.from_text(EXPORT.read_text())
+    monkeypatch.setattr(
+        export, "build", lambda *_: dataclasses.replace(released, folder="renamed")
+    )
+    content = dict.fromkeys(load(path), EXPORT.read_text())
+    secret = testing.Secret(content, label=path.stem.removeprefix("secret-"), owner="app")
+    app = load(path.with_name("databag-cluster-app.json"))
+    relation = testing.PeerRelation("cluster", local_app_data=app)
+    folders, _ = run_hook(testing.State(relations=[relation], secrets=[secret]), record)
+    assert folders == (released.folder, "renamed")

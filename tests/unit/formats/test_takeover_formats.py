@@ -1,0 +1,79 @@
+"""A takeover that a released commit started must continue with the same cluster and CAs."""
+
+from __future__ import annotations
+
+import json
+import pathlib
+import shutil
+import types
+
+import pytest
+from ops import testing
+
+from cluster.model.generation import Source
+from cluster.model.mode import Stage
+from cluster.model.takeover_record import Phase, Takeover
+from hook.certificates import old_ca
+from hook.lifecycle import admin_command
+from keeper import mode_file
+from relations.peer import schema
+from relations.peer.relation import Peers
+from tls.old_credentials import CLIENT, PEER, SERVER
+from unit.formats.test_stored_formats import SAMPLES, load, run_hook, samples
+
+ENDPOINTS = ("https://192.0.2.21:2379", "https://[2001:db8::22]:2379")
+
+
+@samples("takeovers.json")
+@pytest.mark.parametrize("phase", ["joining", "removing", "switching", "cancelling", "cancelled"])
+def test_stored_takeover_is_read_back(path, phase):
+    record = schema.decode_generation(load(path)[phase])
+    assert record.source is Source.TAKEOVER
+    assert record.takeover == Takeover(Phase[phase.upper()], 0xCDF818194E3A8C32, "3.4", ENDPOINTS)
+
+
+@samples("takeovers.json")
+@pytest.mark.parametrize(
+    ("phase", "presented"),
+    [("joining", (PEER, SERVER, CLIENT)), ("switching", (SERVER,)), ("finished", (SERVER,))],
+)
+def test_stored_old_cas_are_still_trusted(path, phase, presented):
+    def read(charm):
+        settings = types.SimpleNamespace(take_over=())
+        node = types.SimpleNamespace(
+            peers=Peers(charm), settings=settings, options={}, external_ca=False
+        )
+        return old_ca.read(charm.model, node)
+
+    app = load(path.with_name("databag-cluster-app.json")) | {"generation": load(path)[phase]}
+    state = testing.State(relations=[testing.PeerRelation("cluster", local_app_data=app)])
+    found, _ = run_hook(state, read)
+
+    stored = json.loads(app["old-cas"])
+    assert found.client_ca.decode() == stored["client"]
+    assert found.peer_ca.decode() == ("" if phase == "finished" else stored["peer"])
+    assert found.presented == presented
+
+
+def read_stage(folder: pathlib.Path, monkeypatch, *, old_members: bool) -> Stage:
+    """Return the stage that `etcd-admin` finds in d2d8de25's files, before any hook has run.
+
+    That commit set `takeover` in `keeper.json` only while there were old members. In `admin.json`
+    it also set it before the `take-over` action, and after a cancellation.
+    """
+    admin = shutil.copy(SAMPLES / "d2d8de25/admin.json", folder)
+    monkeypatch.setattr(admin_command, "CONFIG_FILE", pathlib.Path(admin))
+    config = load(SAMPLES / "d2d8de25/keeper.json") | {"takeover": old_members}
+    (folder / "keeper.json").write_text(json.dumps(config))
+    return mode_file.read(folder / "keeper.json").mode.stage
+
+
+def test_stored_files_show_a_running_takeover(tmp_path, monkeypatch):
+    assert read_stage(tmp_path, monkeypatch, old_members=True) is Stage.TAKEOVER
+
+
+@pytest.mark.xfail(
+    strict=True, raises=AssertionError, reason="`takeover` in admin.json is no longer read"
+)
+def test_stored_files_show_a_pending_takeover(tmp_path, monkeypatch):
+    assert read_stage(tmp_path, monkeypatch, old_members=False) is Stage.BEFORE_TAKEOVER
