@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from backup import create, keeper_files, worker
 from backup.admin.operations import BackupError, Operations
-from cluster.model.mode import Mode
+from cluster.model.mode import Mode, Stage
 from commands.framework import progress_bar
 from etcd.datadir.root import DataRoot
 from etcd.server import service
@@ -36,7 +36,10 @@ class AdminHost:
     @property
     def mode(self) -> Mode:
         """See `Host`."""
-        return mode_file.read().mode
+        mode = mode_file.read().mode
+        if self.config.takeover and mode.stage is Stage.OWN_CLUSTER:
+            return dataclasses.replace(mode, stage=Stage.BEFORE_TAKEOVER)
+        return mode
 
     @property
     def application(self) -> str:

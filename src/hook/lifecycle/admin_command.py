@@ -99,6 +99,8 @@ class AdminConfig:
         progress: the progress of a restore or a recovery.
         published: the endpoints that clients are given.
         identity: how to recognize the cluster, while `endpoints` includes old members.
+        takeover: a takeover is pending or running. Only release 0.4.0, which has no mode file,
+            sets this.
     """
 
     endpoints: tuple[str, ...]
@@ -108,6 +110,7 @@ class AdminConfig:
     progress: Progress = Progress()
     published: Endpoints = dataclasses.field(default_factory=Endpoints)
     identity: Identity | None = None
+    takeover: bool = False
 
     @classmethod
     def from_node(cls, node: Node) -> AdminConfig:

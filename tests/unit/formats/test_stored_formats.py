@@ -149,7 +149,6 @@ def test_stored_record_file_round_trips(path):
 def test_stored_admin_config_round_trips(path):
     """The efea249 sample fills every field of a unit, but releases only wrote those in `used`."""
     stored, used = load(path), ("name", "peer_url", "member_id", "zone")
-    stored.pop("takeover", None)  # now part of the mode; see `test_takeover_formats.py`
     for unit in stored.get("units", ()):
         for key in unit.keys() - used:
             del unit[key]

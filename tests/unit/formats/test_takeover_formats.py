@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import functools
 import json
 import pathlib
-import shutil
 import types
 
 import pytest
@@ -13,8 +13,9 @@ from ops import testing
 from cluster.model.generation import Source
 from cluster.model.mode import Stage
 from cluster.model.takeover_record import Phase, Takeover
+from commands.framework.admin_host import AdminHost
 from hook.certificates import old_ca
-from hook.lifecycle import admin_command
+from hook.lifecycle.admin_command import AdminConfig
 from keeper import mode_file
 from relations.peer import schema
 from relations.peer.relation import Peers
@@ -61,19 +62,17 @@ def read_stage(folder: pathlib.Path, monkeypatch, *, old_members: bool) -> Stage
     That commit set `takeover` in `keeper.json` only while there were old members. In `admin.json`
     it also set it before the `take-over` action, and after a cancellation.
     """
-    admin = shutil.copy(SAMPLES / "d2d8de25/admin.json", folder)
-    monkeypatch.setattr(admin_command, "CONFIG_FILE", pathlib.Path(admin))
     config = load(SAMPLES / "d2d8de25/keeper.json") | {"takeover": old_members}
     (folder / "keeper.json").write_text(json.dumps(config))
-    return mode_file.read(folder / "keeper.json").mode.stage
+    monkeypatch.setattr(
+        mode_file, "read", functools.partial(mode_file.read, folder / "keeper.json")
+    )
+    return AdminHost(AdminConfig.read(SAMPLES / "d2d8de25/admin.json")).mode.stage
 
 
 def test_stored_files_show_a_running_takeover(tmp_path, monkeypatch):
     assert read_stage(tmp_path, monkeypatch, old_members=True) is Stage.TAKEOVER
 
 
-@pytest.mark.xfail(
-    strict=True, raises=AssertionError, reason="`takeover` in admin.json is no longer read"
-)
 def test_stored_files_show_a_pending_takeover(tmp_path, monkeypatch):
     assert read_stage(tmp_path, monkeypatch, old_members=False) is Stage.BEFORE_TAKEOVER
