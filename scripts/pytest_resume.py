@@ -30,7 +30,9 @@ def pytest_configure(config: pytest.Config) -> None:
         return
     journal, other = Journal(config.option.journal), config.option.covered_by
     done = set(journal.read().select("passed", "skipped"))
-    covered = set(Journal(other).read().outcomes if other else ())
+    outcomes = Journal(other).read().outcomes if other else {}
+    # The other suite may have skipped a test for lack of something that this suite installs.
+    covered = {test for test, outcome in outcomes.items() if outcome != "skipped"}
     config.pluginmanager.register(Selector(done, covered))
     config.pluginmanager.register(Recorder(journal))
 

@@ -50,7 +50,8 @@ class Suite:
         sampled: the tests choose their faults with `sampling`.
         duplicates: files that `make test-all` leaves out, because another suite runs them in the
             same way.
-        covered_by: `make test-all` leaves out the tests that have the same ID in this suite.
+        covered_by: `make test-all` leaves out the tests that have the same ID in this suite,
+            unless it skipped them.
     """
 
     paths: list[str]

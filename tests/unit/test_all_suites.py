@@ -172,6 +172,12 @@ def test_failed_teardown_or_crash_repeats_the_file(project: Project, test: str, 
 
 
 @pytest.mark.slow
+def test_later_suite_runs_what_the_earlier_suite_skipped(project: Project):
+    project.order("b2", "pytest.skip('needs a release')")
+    assert project.run(SUITES="first second") == (0, "a b1 b2 b2 c")
+
+
+@pytest.mark.slow
 def test_keep_continues_after_fix_of_import_error(project: Project):
     (project.root / "test_b.py").write_text("import absent_module")
     assert project.run(PYTEST="-n1", SUITES="first") == (1, "a")
