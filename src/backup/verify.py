@@ -16,10 +16,11 @@ from typing import TYPE_CHECKING
 import errors
 import progress
 from backup.catalog.manifest import Manifest
+from cluster.model import versions
 from etcd.client import responses
 from etcd.client.api import Client
 from etcd.offline import snapshot
-from etcd.server import temporary
+from etcd.server import service, temporary
 from etcd.server.temporary import TemporaryEtcdError
 from machine import files, processes
 
@@ -85,7 +86,7 @@ class VerificationError(errors.EtcdError):
 
 
 class InconclusiveError(errors.EtcdError):
-    """A verification ran out of disk space, memory or time. The backup may still be good."""
+    """A verification lacked disk space, memory, time or a newer etcd. The backup may be good."""
 
 
 def verify_backup(
@@ -131,8 +132,9 @@ def verify_snapshot(
 
     Raises:
         VerificationError: the snapshot cannot be restored, or holds the wrong data.
-        InconclusiveError: there was not enough disk space, memory or time.
-        errors.EtcdError: the file is not a snapshot, or is from a newer etcd.
+        InconclusiveError: there was not enough disk space, memory or time, or the snapshot needs a
+            newer etcd.
+        errors.EtcdError: the file is not a snapshot.
     """
     limits = limits or Limits.of(path.stat().st_size)
     started = time.monotonic()
@@ -285,7 +287,7 @@ def _temporary_etcd(
             raise InconclusiveError(f"the backup could not be verified: {error}") from error
         except errors.ToolError as error:
             lacks = not error.output or temporary.is_resource_error(error.output)
-            raise (InconclusiveError if lacks else VerificationError)(str(error)) from error
+            raise _classify_failure(path, str(error), lacks) from error
         member = temporary.start(config, memory=limits.memory, folder=folder)
         try:
             monitor = _LimitMonitor(member.process, limits, started)
@@ -294,14 +296,33 @@ def _temporary_etcd(
                     member.await_healthy(client, monitor.check)
                 yield client, monitor
         except TemporaryEtcdError as error:
-            kind = InconclusiveError if error.machine else VerificationError
-            raise kind(f"etcd does not start from the restored backup: {error}") from error
+            message = f"etcd does not start from the restored backup: {error}"
+            raise _classify_failure(path, message, error.machine) from error
         except errors.UnreachableError as error:
             raise InconclusiveError(
                 f"the temporary etcd that was started from the backup does not respond: {error}"
             ) from error
         finally:
             member.stop(signal.SIGKILL)
+
+
+def _classify_failure(path: pathlib.Path, message: str, lacks_resources: bool) -> errors.EtcdError:
+    """Return the error for a snapshot that etcd could not restore or start from.
+
+    A snapshot is newer than the installed etcd after a downgrade, and on a standby whose primary
+    was upgraded first.
+    """
+    if lacks_resources:
+        return InconclusiveError(message)
+    with contextlib.suppress(errors.SnapshotError):
+        source, installed = snapshot.written_by(path), service.version()
+        if source > installed[:2]:
+            return InconclusiveError(
+                f"the backup is from etcd {versions.dotted(source)}, and the installed etcd "
+                f"{versions.dotted(installed)} cannot read it. This does not mean that the backup "
+                "is damaged. Upgrade etcd to use it"
+            )
+    return VerificationError(message)
 
 
 def _allocated(pid: int) -> int:

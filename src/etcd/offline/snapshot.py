@@ -203,6 +203,16 @@ def check_version(path: pathlib.Path, *, empty: bool = False) -> None:
         _check_version(path, _read_facts(path, file), service.version(), empty)
 
 
+def written_by(path: pathlib.Path) -> versions.MinorVersion:
+    """Return the minor version of etcd whose format a snapshot has.
+
+    Raises:
+        errors.SnapshotError: the file is not an etcd database.
+    """
+    with _opened(path) as file:
+        return _read_facts(path, file).written_by
+
+
 def restore(
     snapshot: pathlib.Path,
     directory: pathlib.Path,
@@ -325,11 +335,11 @@ def _read_facts(path: pathlib.Path, file: bbolt.File) -> _Facts:
 def _check_version(
     path: pathlib.Path, facts: _Facts, installed: tuple[int, int, int], empty: bool
 ) -> None:
-    if (written_by := facts.written_by) > installed[:2]:
+    if (source := facts.written_by) > installed[:2]:
         raise errors.SnapshotError(
-            f"{path} was taken from etcd {versions.dotted(written_by)}, but etcd "
+            f"{path} was taken from etcd {versions.dotted(source)}, but etcd "
             f"{versions.dotted(installed)} is installed. Before you restore it, "
-            f"{versions.restore_instructions(installed, written_by, empty=empty)}"
+            f"{versions.restore_instructions(installed, source, empty=empty)}"
         )
 
 

@@ -88,7 +88,8 @@ _REASONS: tuple[tuple[str, FailureKind, str], ...] = (
     (r"cannot assign requested address", FailureKind.ADDRESS,
      "the listen address does not belong to this machine"),
     (r"cannot be downgraded|is lower than determined cluster version|"
-     r"invalid downgrade|storage version.*(?:higher|unsupported)", FailureKind.NEWER,
+     r"invalid downgrade|storage version.*(?:higher|unsupported)|"
+     r'version "[\d.]+" is not supported', FailureKind.NEWER,
      "the data was written by a newer etcd than the one installed"),
     (r"has already been bootstrapped", FailureKind.MISMATCH,
      "a member with this name and address was already bootstrapped"),

@@ -198,7 +198,7 @@ def three(
 ) -> Iterator[list[Member]]:
     """A three-member cluster of the installed etcd, or of each requested release."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(service, "INSTALLED", getattr(request, "param", service.INSTALLED))
+        minors.install(patch, getattr(request, "param", service.INSTALLED))
         started = parts.cluster(tmp_path_factory.mktemp("three"), authority, members=3)
         yield started
         for each in started:

@@ -8,7 +8,6 @@ import archive_site
 import pytest
 
 from backup import verify
-from etcd.server import service
 from functional import minors
 from keeper.backups import verifier
 
@@ -19,7 +18,7 @@ pytestmark = pytest.mark.slow
 def test_point_in_time_is_restored(minor: str, tmp_path, authority, s3, monkeypatch):
     if not (minors.BUILD / f"etcd-{minor}" / "etcd").exists():
         pytest.skip(f"the distribution has no etcd {minor}")
-    monkeypatch.setattr(service, "INSTALLED", minors.BUILD / f"etcd-{minor}")
+    minors.install(monkeypatch, minors.BUILD / f"etcd-{minor}")
     with contextlib.closing(archive_site.Site(tmp_path, authority, s3)) as site:
         site.online.put("key", "in the backup")
         base = site.back_up()
@@ -29,7 +28,7 @@ def test_point_in_time_is_restored(minor: str, tmp_path, authority, s3, monkeypa
         site.online.delete("key")
         site.wait_archived(revision + 1)
 
-        monkeypatch.setattr(service, "INSTALLED", minors.BUILD / "etcd-bundled")
+        minors.install(monkeypatch, minors.BUILD / "etcd-bundled")
         assert verifier.verify_backup(site.config, site.catalog, base).verified_at
         rebuilt = site.snapshot_of(site.backups.select_point_in_time(revision, "")[0])
         with verify.serve_snapshot(rebuilt, tmp_path / "served") as client:

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture(params=minors.ASKED or None, ids=lambda folder: folder.name)
 def site(request, tmp_path, authority, local, monkeypatch) -> Iterator[archive_site.Site]:
-    monkeypatch.setattr(service, "INSTALLED", getattr(request, "param", service.INSTALLED))
+    minors.install(monkeypatch, getattr(request, "param", service.INSTALLED))
     made = archive_site.Site(tmp_path, authority, local)
     made.online.put("/first", "x")
     yield made

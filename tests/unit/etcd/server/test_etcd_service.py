@@ -538,6 +538,10 @@ def zap(level: str, message: str, **more: str | list[str]) -> str:
                           "cluster version")],
             FailureKind.NEWER,
         ),
+        (
+            [zap("fatal", "discovery failed", error='version "3.7.0" is not supported')],
+            FailureKind.NEWER,
+        ),
         (["etcd.service: Failed with result 'oom-kill'."], FailureKind.MEMORY),
         ([zap("fatal", "something nobody knows")], FailureKind.OTHER),
     ],
