@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 
 MIB = 1 << 20
 QUOTA = 8 * MIB
+ROOMY = 64 * MIB
 VALUE = b"x" * (MIB // 4)
 EAGER = Options(free_bytes=MIB)
 
@@ -111,6 +112,19 @@ class Site:
         self.members[-1].stop(signal.SIGKILL)
         self.keepers.pop()
 
+    def restart(self, numbers: list[int], quota: int) -> None:
+        """Start these members again with another quota, and wait for a raft leader."""
+        for number in numbers:
+            self.members[number].stop(signal.SIGKILL)
+            config = dataclasses.replace(self.members[number].config, quota_bytes=quota)
+            self.members[number] = temporary.start(config)
+
+        def has_leader():
+            with contextlib.suppress(errors.EtcdError):
+                return all(self.online.status(self.members[n].endpoint).leader for n in numbers)
+
+        archive_site.wait_until(has_leader)
+
     def fragment(self) -> None:
         for _ in range(16):
             self.online.put("history", VALUE)
@@ -130,7 +144,10 @@ def poll_until(keepers: list[Keeper], check: Callable[[], object]) -> None:
 
 
 def fill(online: Client, key: Callable[[int], str] = lambda _: "history") -> int:
-    """Write until etcd raises NOSPACE, and return the last revision."""
+    """Write until etcd raises NOSPACE, and return the last revision.
+
+    The values may take up as little as half of the file, depending on when etcd commits them.
+    """
     with contextlib.suppress(errors.NoSpaceError):
         for number in range(4 * QUOTA // len(VALUE)):
             online.put(key(number), VALUE)
@@ -178,27 +195,31 @@ def test_nospace_recovery_compacts_old_history(start, members):
 @pytest.mark.parametrize("dies_full", [False, True])
 def test_nospace_recovery_works_with_a_dead_member(start, monkeypatch, dies_full):
     monkeypatch.setattr(policy, "DOWN_WAIT", 0.5)
-    site = start(3)
-    member, keeper = site.members[-1], site.keepers[-1]
+    # The values alone must exceed the quota, or they might fit when the dead member catches up.
+    site = start(3, quota=ROOMY)
+    keeper = site.keepers[-1]
+    if not dies_full:
+        site.kill_last_member()
+    for _ in range(QUOTA // len(VALUE)):
+        site.online.put("history", VALUE)
     if dies_full:
-        fill(site.online)
-        site.online.arm(Alarm(site.online.status(member.endpoint).member_id, "NOSPACE"))
-    site.kill_last_member()
+        site.online.arm(Alarm(site.online.status(site.members[-1].endpoint).member_id, "NOSPACE"))
+        site.kill_last_member()
+    site.restart([0, 1], QUOTA)
     last = fill(site.online)
     site.until_writable()
-    site.members[-1] = temporary.start(member.config)
+    site.restart([2], QUOTA)
     site.keepers.append(keeper)
-    large = VALUE * 4
 
     def has_been_full():
         with contextlib.suppress(errors.UnreachableError):
-            return keeper.maintainer.report.recoveries or site.sizes()[-1] > QUOTA - len(large)
+            return keeper.maintainer.report.recoveries or site.sizes()[-1] > QUOTA
 
     # etcd checks the quota against its last commit, so the member may apply all the writes that
     # it missed without raising NOSPACE. It then raises the alarm at the next write.
     site.until(has_been_full)
     with contextlib.suppress(errors.NoSpaceError):
-        site.online.put("large", large)
+        site.online.put("next", "1")
     site.until(lambda: keeper.maintainer.report.recoveries)
     site.until_writable()
     assert site.online.has_revision(last - 4)
@@ -247,7 +268,7 @@ def test_database_full_of_live_keys_recovers_after_keys_are_deleted(start, monke
     monkeypatch.setattr(policy, "COMPACTION_GAP", 0.0)
     site = start()
     (keeper,) = site.keepers
-    fill(site.online, lambda number: f"/app/sessions/{number}")
+    written = fill(site.online, lambda number: f"/app/sessions/{number}") - 1
     site.until_state(State.FULL)
     for _ in range(3):
         keeper.maintainer.poll()
@@ -256,10 +277,10 @@ def test_database_full_of_live_keys_recovers_after_keys_are_deleted(start, monke
     assert not keeper.maintainer.report.started_at, (
         "no defragmentation must start, because it would free nothing"
     )
-    for number in range(16):
+    for number in range(1, written):
         site.online.delete(f"/app/sessions/{number}")
     site.until_writable()
-    assert site.online.get("/app/sessions/16")
+    assert site.online.get("/app/sessions/0")
 
 
 @pytest.mark.slow
@@ -267,10 +288,7 @@ def test_raising_the_quota_disarms_nospace_alarm(start):
     site = start()
     fill(site.online, lambda number: f"/live/{number}")
     site.until_state(State.FULL)
-    site.members[0].stop()
-    higher = dataclasses.replace(site.members[0].config, quota_bytes=2 * QUOTA)
-    site.members[0] = temporary.start(higher)
-    archive_site.wait_until(lambda: site.online.statuses()[0].status)
+    site.restart([0], 2 * QUOTA)
     site.until_writable()
     assert not site.keepers[0].maintainer.report.started_at
 
@@ -335,7 +353,7 @@ def test_compaction_waits_for_the_archive(tmp_path, authority, local, monkeypatc
 
 @pytest.mark.slow
 def test_followers_are_defragmented_first(start):
-    site = start(3)
+    site = start(3, quota=ROOMY)
     site.fragment()
     leader = site.online.members().by_id(site.online.leader())
     revision = site.online.revision()
@@ -355,7 +373,7 @@ def test_followers_are_defragmented_first(start):
 
 @pytest.mark.slow
 def test_dead_member_postpones_defrag(start):
-    site = start(3)
+    site = start(3, quota=ROOMY)
     site.fragment()
     site.kill_last_member()
     site.members.pop()
@@ -365,7 +383,7 @@ def test_dead_member_postpones_defrag(start):
 
 
 def test_single_member_is_defragmented_only_if_option_allows_it(start):
-    site = start()
+    site = start(quota=ROOMY)
     site.fragment()
     site.instruct(EAGER)
     site.until_state(State.SINGLE_MEMBER)
@@ -380,7 +398,7 @@ def test_single_member_is_defragmented_only_if_option_allows_it(start):
 @pytest.mark.slow
 def test_report_names_prefix_of_large_values_that_fill_database(start):
     """bbolt copies pages on write, so large values leave free pages even without history."""
-    site = start(quota=64 * MIB)
+    site = start(quota=ROOMY)
     (keeper,) = site.keepers
     names = (f"/app/uploads/{number}" for number in range(128))
 
