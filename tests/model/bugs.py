@@ -655,7 +655,6 @@ FIRST = {
     "lets the old cluster serve alongside the new": 300,
     "recovers from the oldest disk": 5700,
     "ignores units that have published nothing": 2200,
-    "restarts on an old view": 500,
     "rotates past a unit that has not reported": 500,
     "ignores other units' reports of quorum": 900,
     "writes after leadership lapsed": 5300,
@@ -669,8 +668,9 @@ WRITTEN = {
     "acts on a record that it read long ago",
     "counts departed members as voters",
     "ignores a unit that may have joined",
+    "restarts on an old view",
 }
-"""Bugs that about one random history in 100,000 exposes. Each has a written history."""
+"""Bugs that fewer than one random history in 10,000 exposes. Each has a written history."""
 
 
 def caught(name: str, limit: int, first: int | None = None) -> tuple[int, str]:

@@ -157,6 +157,10 @@ class _Player:
     def do_restore(self) -> None:
         self.history.op_restore()
 
+    def do_configure(self) -> None:
+        """Change an option that needs a restart of every member."""
+        self.history.op_stale()
+
     def do_attach(self, minors: str, fault: str = "") -> None:
         """Attach a release this many minor versions ahead, with an optional fault."""
         self.history.attach(int(minors), fault)
