@@ -60,6 +60,11 @@ def juju_model(on_minijuju: bool) -> Callable[[], contextlib.AbstractContextMana
         with jubilant.temp_model() as juju:
             juju.wait_timeout = 300
             entering.admit(juju, on_minijuju)
-            yield juju
+            try:
+                yield juju
+            except Exception:  # The model is gone by the time pytest reports the failure.
+                with contextlib.suppress(jubilant.CLIError):
+                    print(juju.cli("status"), juju.debug_log(limit=200), sep="\n")
+                raise
 
     return model
