@@ -51,7 +51,7 @@ class Suite:
         duplicates: files that `make test-all` leaves out, because another suite runs them in the
             same way.
         covered_by: `make test-all` leaves out the tests that have the same ID in this suite,
-            unless it skipped them.
+            except those that were skipped there.
     """
 
     paths: list[str]

@@ -86,7 +86,10 @@ class VerificationError(errors.EtcdError):
 
 
 class InconclusiveError(errors.EtcdError):
-    """A verification lacked disk space, memory, time or a newer etcd. The backup may be good."""
+    """A verification could not finish, so the backup may still be good.
+
+    It ran out of disk space, memory or time, or the backup needs a newer etcd.
+    """
 
 
 def verify_backup(
@@ -309,8 +312,8 @@ def _temporary_etcd(
 def _classify_failure(path: pathlib.Path, message: str, lacks_resources: bool) -> errors.EtcdError:
     """Return the error for a snapshot that etcd could not restore or start from.
 
-    A snapshot is newer than the installed etcd after a downgrade, and on a standby whose primary
-    was upgraded first.
+    The snapshot is not at fault if the machine lacks resources, or if a newer etcd wrote it. The
+    latter happens after a downgrade, and on a standby whose primary was upgraded first.
     """
     if lacks_resources:
         return InconclusiveError(message)

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 MIB = 1 << 20
 QUOTA = 8 * MIB
-ROOMY = 64 * MIB
+LARGE_QUOTA = 64 * MIB
 VALUE = b"x" * (MIB // 4)
 EAGER = Options(free_bytes=MIB)
 
@@ -195,8 +195,8 @@ def test_nospace_recovery_compacts_old_history(start, members):
 @pytest.mark.parametrize("dies_full", [False, True])
 def test_nospace_recovery_works_with_a_dead_member(start, monkeypatch, dies_full):
     monkeypatch.setattr(policy, "DOWN_WAIT", 0.5)
-    # The values alone must exceed the quota, or they might fit when the dead member catches up.
-    site = start(3, quota=ROOMY)
+    # Write a whole QUOTA of values first, so that the dead member is full when it returns.
+    site = start(3, quota=LARGE_QUOTA)
     keeper = site.keepers[-1]
     if not dies_full:
         site.kill_last_member()
@@ -268,7 +268,8 @@ def test_database_full_of_live_keys_recovers_after_keys_are_deleted(start, monke
     monkeypatch.setattr(policy, "COMPACTION_GAP", 0.0)
     site = start()
     (keeper,) = site.keepers
-    written = fill(site.online, lambda number: f"/app/sessions/{number}") - 1
+    last = fill(site.online, lambda number: f"/app/sessions/{number}")
+    key_count = last - 1  # An empty database is at revision 1.
     site.until_state(State.FULL)
     for _ in range(3):
         keeper.maintainer.poll()
@@ -277,7 +278,7 @@ def test_database_full_of_live_keys_recovers_after_keys_are_deleted(start, monke
     assert not keeper.maintainer.report.started_at, (
         "no defragmentation must start, because it would free nothing"
     )
-    for number in range(1, written):
+    for number in range(1, key_count):
         site.online.delete(f"/app/sessions/{number}")
     site.until_writable()
     assert site.online.get("/app/sessions/0")
@@ -353,7 +354,7 @@ def test_compaction_waits_for_the_archive(tmp_path, authority, local, monkeypatc
 
 @pytest.mark.slow
 def test_followers_are_defragmented_first(start):
-    site = start(3, quota=ROOMY)
+    site = start(3, quota=LARGE_QUOTA)
     site.fragment()
     leader = site.online.members().by_id(site.online.leader())
     revision = site.online.revision()
@@ -373,7 +374,7 @@ def test_followers_are_defragmented_first(start):
 
 @pytest.mark.slow
 def test_dead_member_postpones_defrag(start):
-    site = start(3, quota=ROOMY)
+    site = start(3, quota=LARGE_QUOTA)
     site.fragment()
     site.kill_last_member()
     site.members.pop()
@@ -383,7 +384,7 @@ def test_dead_member_postpones_defrag(start):
 
 
 def test_single_member_is_defragmented_only_if_option_allows_it(start):
-    site = start(quota=ROOMY)
+    site = start(quota=LARGE_QUOTA)
     site.fragment()
     site.instruct(EAGER)
     site.until_state(State.SINGLE_MEMBER)
@@ -398,7 +399,7 @@ def test_single_member_is_defragmented_only_if_option_allows_it(start):
 @pytest.mark.slow
 def test_report_names_prefix_of_large_values_that_fill_database(start):
     """bbolt copies pages on write, so large values leave free pages even without history."""
-    site = start(quota=ROOMY)
+    site = start(quota=LARGE_QUOTA)
     (keeper,) = site.keepers
     names = (f"/app/uploads/{number}" for number in range(128))
 

@@ -42,7 +42,7 @@ def test_unit_waits_for_quorum_and_ignores_the_twin(juju_model, etcd_charm, tmp_
         juju.ssh(first, f"sudo rm -r {HOME}/data")
         start_twin = old.start_command(first, first_at, alone, "new")
         # Keep the unit's raft messages away from the twin. Depending on their timing, it would
-        # crash, or give up its own cluster and follow the unit.
+        # stop responding, or give up its own cluster and follow the unit.
         listen = "--listen-peer-urls=https://"
         juju.ssh(first, start_twin.replace(f"{listen}{first_at}", f"{listen}127.0.0.1"))
         eventually(lambda: old.etcdctl("put written twin", check=False))

@@ -100,7 +100,7 @@ def test_snapshot_server_stops_after_restore(cluster: Cluster):
 
 def test_etcd_user_has_only_the_access_it_needs(cluster: Cluster):
     unit = cluster.leader()
-    # This creates the lock file. It is rejected while a scheduled backup takes its snapshot.
+    # A defrag creates the lock file. Retry, because it is rejected during a scheduled backup.
     eventually(lambda: "RECLAIMED" in cluster.shell(unit, "etcd-admin defrag", ok=False))
     shell = cluster.shell(unit, "getent passwd etcd").strip().rpartition(":")[2]
     assert shell.endswith(("/nologin", "/false"))
