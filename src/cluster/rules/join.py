@@ -25,22 +25,29 @@ def may_join(view: View) -> bool:
 
 
 def _needs_to_join(view: View) -> bool:
-    """Return whether this unit has no data and must join the running cluster as a learner.
+    """Return whether this unit has no data and must join the running cluster as a learner."""
+    return (
+        view.generation is not None
+        and _needs_member(view)
+        and not local_member.may_bootstrap(view, view.generation)
+    )
+
+
+def _needs_member(view: View) -> bool:
+    """Return whether this unit has no data, and is ready to start a member of the running cluster.
 
     The unit does not join while its databag says that it reaches no quorum. Other units could
     conclude from that report, and from its lack of data, that all data is lost. The report is
     withdrawn only when the current hook ends.
     """
-    generation = view.generation
     return (
-        generation is not None
+        view.generation is not None
         and view.ready
         and view.etcd.members is not None
         and view.disk.token is None
         and not view.published_no_quorum
         and queries.own_unit(view).peer_url is not None
         and not queries.is_preparing_restore(view)
-        and not local_member.may_bootstrap(view, generation)
     )
 
 
@@ -66,12 +73,14 @@ def obtain_release(view: View) -> Steps | None:
 
     Do nothing if this unit has prepared or retained data that it may still start, because that
     data needs the release that the unit has now.
+
+    An initial member that starts after the others also fetches their release, if it cannot
+    bootstrap with its own.
     """
-    if (
-        not _needs_to_join(view)
-        or rollout.blocks_joining(view)
-        or direct_switch.has_startable_data(view)
-    ):
+    needed = _needs_to_join(view) or (
+        _needs_member(view) and direct_switch.has_incompatible_release(view)
+    )
+    if not needed or rollout.blocks_joining(view) or direct_switch.has_startable_data(view):
         return None
     return release_transfer.fetch_release(view)
 

@@ -53,7 +53,8 @@ def start_generation(view: View) -> Steps | None:
         )
     if generation.token in view.disk.prepared:
         return (steps.Adopt(generation.token), steps.Start(compare=False))
-    if _must_prepare_again(view, generation) and not direct_switch.has_incompatible_release(view):
+    release_fits = direct_switch.may_prepare_again(view, generation.token)
+    if release_fits and _must_prepare_again(view, generation):
         return (steps.Prepare(generation),)
     if generation.confirmed or queries.reported_failure(view):
         return None

@@ -92,19 +92,37 @@ def may_join(view: View, release: str) -> bool:
     The release must have the members' minor version, or be a direct upgrade from it. During an
     upgrade or downgrade, the same must also hold for the older of the source and target versions,
     even if no member seems to run that version. etcd's cluster version can still be the older one,
-    and a unit may have rolled back without reporting that yet.
+    and a unit may have rolled back without reporting that yet. If all data is lost, the upgrade
+    has no members left, and sets no limit.
     """
+    return not _conflicting_release(view, release)
+
+
+def _conflicting_release(view: View, release: str) -> str:
+    """Return a release in use that keeps `release` from joining, or ""; see `may_join`."""
     record = rollout.current_record(view)
     answered = [member.version for member in view.etcd.members or () if member.version]
     in_use = [preflight.lowest_release(view), min(answered, key=versions.minor_of, default="")]
-    if record is not None and record.phase.in_progress:
+    if record is not None and record.phase.in_progress and not _only_backups_remain(view):
         in_use.append(record.to if record.is_downgrade else record.previous)
-    return all(_is_reachable(versions.minor_of(release), versions.parse(each)) for each in in_use)
+    minor = versions.minor_of(release)
+    return next((each for each in in_use if not _is_reachable(minor, versions.parse(each))), "")
 
 
 def has_incompatible_release(view: View) -> bool:
     """Return whether this unit has no data and its release cannot run alongside the others'."""
     return view.disk.token is None and not may_join(view, view.releases.active)
+
+
+def may_prepare_again(view: View, token: str) -> bool:
+    """Return whether this unit's release still fits the committed restore with this token.
+
+    The leader compared the releases before it committed the restore. But a unit that has lost its
+    disk since then may have taken a newly attached release.
+    """
+    others = [u for u in view.units if u.name != view.me and u.prepared == token]
+    own = Unit(view.me, release=view.releases.active)
+    return not has_incompatible_release(view) and not version_conflict([own, *others])
 
 
 def version_conflict(units: Iterable[Unit]) -> str:
@@ -132,10 +150,8 @@ def _is_reachable(to: versions.MinorVersion, runs: versions.Version | None) -> b
 
 def describe_incompatible(view: View) -> str:
     """Return the message for a unit whose release cannot join the members."""
-    here, others = (
-        upgrade_record.version_of(view.releases.active),
-        upgrade_record.version_of(preflight.lowest_release(view)),
-    )
+    in_use = _conflicting_release(view, view.releases.active) or preflight.lowest_release(view)
+    here, others = map(upgrade_record.version_of, (view.releases.active, in_use))
     return (
         f"etcd {here} cannot join members that run {others}. "
         "Attach a release that the members can upgrade to"

@@ -66,6 +66,14 @@ def test_unit_fetches_offer_and_joins() -> None:
     assert small.do(dataclasses.replace(view, releases=Releases(OLD, NEXT, NEXT))) == JOINS
 
 
+@pytest.mark.parametrize(("has", "step"), [("3.7.3-d", "RequestRelease"), (OLD, "Bootstrap")])
+def test_late_initial_member_gets_the_members_release(has: str, step: str) -> None:
+    view = newcomer(cluster(generation=small.record(0, 1, 2, 3)), has)
+    unstarted = dataclasses.replace(small.blank(3), name="etcd-3", learner=False)
+    etcd = dataclasses.replace(view.etcd, members=(*view.etcd.members, unstarted))
+    assert small.do(dataclasses.replace(view, etcd=etcd)) == [step]
+
+
 def test_local_release_needs_no_transfer():
     view = newcomer(in_phase(cluster(to=NEXT), Phase.ROLLING, 0), NEXT)
     view = dataclasses.replace(view, releases=Releases(NEXT, NEXT, OLD))

@@ -556,6 +556,25 @@ def test_incompatible_initial_member_fails_restore() -> None:
     assert "3.7.3" in step.reason and "3.5.35" in step.reason
 
 
+@pytest.mark.parametrize("phase", [phase for phase in Phase if phase.in_progress])
+def test_interrupted_upgrade_allows_restore_after_total_loss(phase: Phase) -> None:
+    upgrade = Upgrade(1, "3.4.30-p", OLD, phase, generation=1, goal=NEXT)
+    view = small.fresh(
+        2, generation=small.record(0, 1, 2), upgrade=upgrade, releases=Releases(NEXT, NEXT)
+    )
+    assert "3.4.30" in direct_switch.describe_incompatible(view)
+    assert small.do(restoring(view)) == ["Prepare"]
+
+
+@pytest.mark.parametrize(("own", "step"), [(NEXT, "Prepare"), ("3.7.3-d", "Fail")])
+def test_wiped_unit_prepares_again_only_with_a_close_release(own: str, step: str) -> None:
+    restored = small.record(0, 1, 2, source=generation.Source.BACKUP, confirmed=False)
+    view = small.fresh(2, generation=restored, releases=Releases(own, own))
+    for number in (0, 1):
+        view = small.changed(view, number, release=OLD, prepared=restored.token)
+    assert small.do(view) == [step]
+
+
 @pytest.mark.parametrize(("other", "withdrawn"), [(NEXT, False), ("3.7.3-d", True)])
 def test_distant_versions_withdraw_restore(other: str, withdrawn: bool) -> None:
     view = small.changed(restoring(cluster()), 1, prepared="next")
