@@ -176,6 +176,9 @@ class Join(Step):
 class CatchUp(Step):
     """Promote this unit's learner as soon as etcd allows, and wait briefly until it serves.
 
+    The learner must first publish its name. If its machine were lost before that, nothing would
+    show that the voter belonged to a unit, and it would never be removed.
+
     If the learner is not visibly connected to and from every voter, it is left to `Promote`.
     `size` is the bytes that the learner must receive, for the progress report; 0 if unknown.
     """

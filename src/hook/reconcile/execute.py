@@ -175,12 +175,13 @@ class Executor:
             self._node.client(others=True) as client,
             progress.relay(lambda: join_progress.measure(self._node.root.etcd_dir, step.size)),
         ):
-            membership = client.members()
-            member = membership.by_url(step.peer_url)
-            if member is None:
-                raise errors.NoSuchMemberError(f"no member has the peer URL {step.peer_url}")
+            url = step.peer_url
             while time.monotonic() < until and service.state() is Service.RUNNING:
-                if peer_links.has_all_connections(step.peer_url, membership.members):
+                membership = client.members()
+                member = membership.by_url(url)
+                if member is None:
+                    raise errors.NoSuchMemberError(f"no member has the peer URL {url}")
+                if member.name and peer_links.has_all_connections(url, membership.members):
                     with contextlib.suppress(errors.NotInSyncError):
                         client.promote(member.id)
                         break

@@ -37,7 +37,7 @@ class FakeEtcd:
         self.vacated: list[bool] = []
 
     def members(self) -> responses.Membership:
-        learner = Member(7, "", (URL,), learner=True)
+        learner = Member(7, "etcd-0", (URL,), learner=True)
         return responses.Membership((learner,), 1)
 
     def promote(self, member_id: int) -> None:
@@ -86,6 +86,17 @@ def test_catch_up_promotes_when_in_sync(monkeypatch: pytest.MonkeyPatch):
     etcd = FakeEtcd(refusals=3)
     fake_unit.executor(unit(etcd)).do(steps.CatchUp(URL))
     assert etcd.promoted == [7]
+
+
+@pytest.mark.parametrize(("names", "promoted"), [(["", ""], []), (["", "etcd-0"], [7])])
+def test_catch_up_waits_for_the_learners_name(monkeypatch, names, promoted):
+    states, etcd = iter((Service.RUNNING, Service.RUNNING, Service.STOPPED)), FakeEtcd()
+    learners = (Member(7, name, (URL,), learner=True) for name in names)
+    monkeypatch.setattr(etcd, "members", lambda: responses.Membership((next(learners),), 1))
+    monkeypatch.setattr(service, "state", lambda: next(states))
+    monkeypatch.setattr(service, "await_active", lambda _: None)
+    fake_unit.executor(unit(etcd)).do(steps.CatchUp(URL))
+    assert etcd.promoted == promoted
 
 
 @pytest.mark.parametrize("missing", ["", "inbound", "outbound"])
