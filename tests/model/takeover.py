@@ -524,8 +524,10 @@ class History(check.History):
         if world.is_ordinary:
             super().obey()
             return
-        for machine in [m for m in world.old if m.broken and world.phase is not Phase.REMOVING]:
-            world.retire(machine)
+        advised = any("etcdctl member remove" in plan.message for plan in world.ended.values())
+        if advised or world.phase is not Phase.REMOVING:
+            for machine in [m for m in world.old if m.broken]:
+                world.retire(machine)
         for name, plan in list(world.ended.items()):
             if "juju attach-resource" in plan.message:
                 self.offer("3.4.37-r")

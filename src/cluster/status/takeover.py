@@ -59,7 +59,10 @@ def _describe_withdrawal_wait(view: View) -> str:
     if own is None or not (blocked or not queries.may_remove(view, own)):
         return ""
     down = [m.name for m in queries.voters(view) if not queries.is_caught_up(view, m)]
-    return f"this member is needed for quorum. Bring back {', '.join(down) or 'the old members'}"
+    return (
+        f"this member is needed for quorum. Bring back {', '.join(down) or 'the old members'}. "
+        "If an old member is lost for good, remove it with `etcdctl member remove`"
+    )
 
 
 def _describe_own_member(view: View) -> tuple[str, str] | None:

@@ -145,11 +145,11 @@ STATUSES: list[tuple[View, State, str]] = [
     (changed(during(SWITCHING, 0, 1), 1, takeover=None), BUSY, "Finishing.*for etcd/1$"),
     (during(SWITCHING, 0, 1), BUSY, "Finishing.*for the leader$"),
     (during(CANCELLING), BUSY, "Cancelling.*for etcd/0 and etcd/1$"),
-    (during(CANCELLING, DOWN, 0, 1), BUSY, "Cancelling.*Bring back old0$"),
+    (during(CANCELLING, DOWN, 0, 1), BUSY, "Cancelling.*Bring back old0.*member remove"),
     (during(CANCELLING, etcd=silent()), BUSY, "Cancelling.*no quorum"),
     (dying(during(JOINING), 0), State.LEAVING, "^Leaving"),
     (dying(during(JOINING, 0, 1), 0, 1), State.LEAVING, "^Leaving"),
-    (dying(during(JOINING, DOWN, 0, 1), 0, 1), State.LEAVING, "Cannot leave.*Bring back old0$"),
+    (dying(during(JOINING, DOWN, 0, 1), 0, 1), State.LEAVING, "Cannot leave.*Bring back old0"),
     (dying(without_data(NO_QUORUM), 0), State.LEAVING, "Cannot leave.*no quorum"),
 ]
 
