@@ -350,6 +350,7 @@ class History:
             self.kill(machine)
 
     def kill(self, machine: simulator.Machine) -> None:
+        self.world.record_uptime(machine)
         machine.up = machine.running = machine.paused = machine.stands = False
         machine.since = {}
         machine.stop_serving()
@@ -822,13 +823,13 @@ def main() -> int:
         for seed, why in pool.imap_unordered(_play, jobs, chunksize=100):
             if why:
                 broken.append((seed, why))
+                if len(broken) <= 20:
+                    print(f"seed {seed}: {why}", flush=True)
     seconds = time.monotonic() - begin
     print(f"{options.histories} histories in {seconds:.0f} s, {len(broken)} broken")
     kinds = collections.Counter(why.split(":")[0][:60] for _, why in broken)
     for kind, count in kinds.most_common():
         print(f"  {count} {kind}")
-    for seed, why in sorted(broken)[:20]:
-        print(f"  seed {seed}: {why}")
     return 1 if broken else 0
 
 

@@ -259,6 +259,7 @@ class Machine:
     may_run: str = ""  # the release that a step has switched to
     offer: ReleaseOffer | None = None  # the release that it serves
     began: float = 0.0  # when its etcd started
+    stayed_up: str = ""  # the release that had run for `SOON` when the machine last lost power
     dies_at: float = 0.0  # 0 for an etcd that does not die by itself
     trusts: frozenset[str] = frozenset()  # the trusted CAs on its disk
     trusted_cas: frozenset[str] = frozenset()  # the CAs that its etcd loaded at start-up
@@ -586,6 +587,11 @@ class World:
                 raise Violation(f"{machine.name} starts {release} alongside {other.ran}")
         machine.ran, machine.may_run = release, ""
 
+    def record_uptime(self, machine: Machine) -> None:
+        """Record that the machine's release has stayed up, which a reboot does not undo."""
+        if machine.running and not machine.dies_at and self.now >= machine.began + SOON:
+            machine.stayed_up = machine.ran
+
     def die(self) -> None:
         """Crash the members whose release fails shortly after it starts."""
         for machine in self.machines.values() if self.faulty else ():
@@ -629,14 +635,7 @@ class World:
                 continue
             if self.now >= machine.caught_up_at:
                 data.index, data.members, data.content = best.index, best.members, best.content
-            name = generation.member_name(machine.name)
-            if (not record.started or record.name != name) and self.now >= machine.caught_up_at:
-                new = record.changed(name=name, started=True)
-                self.commit(
-                    machine,
-                    data.token,
-                    tuple(new if r is record else r for r in best.members),
-                )
+                self.publish_name(machine, data, record)
         for machine in list(self.machines.values()):
             data = machine.current
             if machine.running and data and self.chance.random() < 0.3:
@@ -644,6 +643,14 @@ class World:
                     self.commit(machine, data.token)
                 break
         self.fence()
+
+    def publish_name(self, machine: Machine, data: Data, record: Record) -> None:
+        """Add the name of a member that has caught up to the member list."""
+        name = generation.member_name(machine.name)
+        if not record.started or record.name != name:
+            new = record.changed(name=name, started=True)
+            members = tuple(new if r is record else r for r in data.members)
+            self.commit(machine, data.token, members)
 
     def fence(self) -> None:
         """Act as the keepers: stop an etcd whose data was replaced or whose unit is gone.
@@ -1403,7 +1410,7 @@ class World:
             if not (new and data and data.token == token and data.made_by != other.ran):
                 continue
             down = other.up and not other.running and hook.epoch == self.epoch
-            if down or self.now < other.began + SOON:
+            if down or (self.now < other.began + SOON and other.stayed_up != other.ran):
                 raise Violation(f"{machine.name} switches before {other.name} has stayed up")
         self.switch(machine, step.release)
 
@@ -1492,6 +1499,9 @@ class World:
         if token in self.downgrade_targets:
             raise Refused("incompatible with current running cluster")
         self.check_joiner(machine, hook)
+        if versions.minor_of(machine.releases.active) < self.versions.get(token, ()):
+            # The last member was upgraded after the observation. etcd exits without a raft log.
+            raise Refused("incompatible with current running cluster")
         machine.current = Data(token, record.id, 0, best.members, 0)
         machine.current.blocks_clients, machine.current.base = (
             step.generation.blocks_clients,
@@ -1528,6 +1538,7 @@ class World:
         if record is None or not record.learner or not machine.running:
             return
         data.index, data.members, data.content = best.index, best.members, best.content
+        self.publish_name(machine, data, record)
         self.do_Promote(machine, hook, steps.Promote(data.member))
 
     def change(self, machine: Machine) -> tuple[str, Data, list[Machine]]:
