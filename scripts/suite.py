@@ -69,6 +69,12 @@ def _charm_tests(*names: str) -> list[str]:
     return [f"tests/integration/charm/test_{name}.py" for name in names]
 
 
+def _integration_tests() -> list[str]:
+    """Return the files in reverse order, to start the long takeover and standby tests early."""
+    found = ROOT.glob("tests/integration/**/test_*.py")
+    return sorted((str(file.relative_to(ROOT)) for file in found), reverse=True)
+
+
 def _fault_tests() -> list[str]:
     longest = ("upgrade", "restore_killed", "minor_versions", "scheduled_backups", "ca_changes")
     first = [f"tests/faults/test_{name}.py" for name in longest]
@@ -100,7 +106,7 @@ SUITES = {
     ),
     "dist-check": Suite(["tests/publishing"], timeout=2400, workers=1, uses_juju=True),
     "integration": Suite(
-        ["tests/integration", _CONFORMANCE], timeout=2400, workers=CLUSTERS, uses_juju=True
+        [*_integration_tests(), _CONFORMANCE], timeout=2400, workers=CLUSTERS, uses_juju=True
     ),
     "juju-four": Suite(
         [_CONFORMANCE, *_charm_tests("cluster", "membership")],

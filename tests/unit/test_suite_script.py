@@ -14,23 +14,23 @@ import pytest
 ROOT = pathlib.Path(__file__).parents[2]
 
 
-INTEGRATION = ["tests/integration", "minijuju/tests/conformance"]
+FUNCTIONAL = ["tests/functional", "minijuju/tests/functional"]
 
 
 @pytest.mark.parametrize(
     ("arguments", "collected"),
     [
-        ([], INTEGRATION),
-        (["-k", "membership", "-x"], INTEGRATION),
-        (["-k", "scripts"], INTEGRATION),
+        ([], FUNCTIONAL),
+        (["-k", "membership", "-x"], FUNCTIONAL),
+        (["-k", "scripts"], FUNCTIONAL),
         (["tests/integration/charm/test_cluster.py", "-x"], []),
         (["tests/unit/test_suite_script.py::test_example"], []),
         (["minijuju/tests/conformance/test_installation.py"], []),
-        (["tests/no/such_file.py"], INTEGRATION),
+        (["tests/no/such_file.py"], FUNCTIONAL),
     ],
 )
 def test_named_files_replace_the_default_paths(arguments: list[str], collected: list[str]):
-    assert suite().select_paths("integration", arguments) == collected
+    assert suite().select_paths("functional", arguments) == collected
 
 
 def test_test_machines_bypass_the_proxy():
