@@ -25,6 +25,10 @@ ETCDCTL = (
 )
 
 
+class CommandError(AssertionError):
+    """A command failed on a unit."""
+
+
 @dataclasses.dataclass
 class Cluster:
     """The application `app` in a model."""
@@ -138,7 +142,7 @@ class Cluster:
             return self.juju.ssh(unit, f"sudo sh -c {shlex.quote(command)}")
         except jubilant.CLIError as error:
             if ok:
-                raise AssertionError(f"{command}: {error.stdout}{error.stderr}") from error
+                raise CommandError(f"{command}: {error.stdout}{error.stderr}") from error
             return f"{error.stdout}{error.stderr}"
 
     def everywhere(self, command: str) -> dict[str, str]:
@@ -301,12 +305,18 @@ class Cluster:
 
 
 def eventually(check: Callable[[], Any], timeout: float = 120, every: float = 1.0) -> Any:
-    """Poll `check` and return its first true result. `timeout` is in seconds on a fast machine."""
+    """Poll `check` and return its first true result. `timeout` is in seconds on a fast machine.
+
+    A command that fails is tried again, because the member may be restarting.
+    """
     until = time.monotonic() + PATIENCE * timeout
     while True:
-        found = check()
-        if found:
-            return found
+        try:
+            if found := check():
+                return found
+        except CommandError:
+            if time.monotonic() > until:
+                raise
         if time.monotonic() > until:
             raise AssertionError(f"not within {PATIENCE} times {timeout} s: {check}")
         time.sleep(every)

@@ -36,6 +36,14 @@ def peer_urls(cluster: Cluster) -> list[str]:
     return [url for m in cluster.members(cluster.leader())["members"] for url in m["peerURLs"]]
 
 
+def wait_rolled_back(cluster: Cluster) -> None:
+    """Wait until all members serve with the default peer port."""
+    eventually(lambda: all(url.endswith(":2380") for url in peer_urls(cluster)))
+    eventually(lambda: all(cluster.everywhere("ss -Hltn sport = :2380").values()))
+    eventually(lambda: all(map(cluster.serves, cluster.units())))
+    cluster.agree(3)
+
+
 def all_blocked(cluster: Cluster, *words: str) -> bool:
     """Return whether every unit is blocked with all of these words in its message."""
     return all(
@@ -67,7 +75,7 @@ def test_port_in_use_rejected_before_restart(
         lambda: cluster.everywhere("grep -v ^initial- /etc/etcd/etcd.conf.yaml") == files,
         timeout=60,
     )
-    cluster.agree(3)
+    wait_rolled_back(cluster)
     restarted = [u for u, pid in cluster.everywhere(PID).items() if before[u] != pid]
     assert unit not in restarted
     cluster.shell(unit, "systemctl stop squatter")
@@ -94,8 +102,7 @@ def test_port_change_is_rolled_back_if_port_is_taken_after_check(
             ),
             timeout=240,
         )
-        cluster.agree(3)
-        eventually(lambda: all(url.endswith(":2380") for url in peer_urls(cluster)), timeout=120)
+        wait_rolled_back(cluster)
     for unit in cluster.units():
         cluster.shell(unit, "systemctl stop late", ok=False)
     cluster.juju.config("etcd", reset="peer-port")
