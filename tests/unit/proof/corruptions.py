@@ -423,7 +423,15 @@ def _reaches(response: records.WatchResponse, revision: int) -> bool:
 
 
 def _compaction_errors(history: records.History) -> Iterator[records.WatchResponse]:
-    return (r for r in history.responses if r.canceled and r.compact_revision)
+    """Yield the "compacted" errors that are a watcher's first cancellation.
+
+    A watcher whose next read fails gets the error again. Dropping that repetition is no violation.
+    """
+    first: dict[str, records.WatchResponse] = {}
+    for response in history.responses:
+        if response.canceled:
+            first.setdefault(response.watcher, response)
+    return (r for r in first.values() if r.compact_revision)
 
 
 @_corruption(Verdict.FOOLED)

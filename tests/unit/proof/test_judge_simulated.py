@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import collections
+import dataclasses
 import functools
 
 import corruptions
@@ -54,6 +55,20 @@ def test_corrupted_history_is_reported(name: str) -> None:
             tried += 1
             assert verdict in verdicts(other), seed
     assert tried >= SEEDS // 3
+
+
+def test_fooled_watcher_skips_watchers_that_already_got_an_error() -> None:
+    history = _lossless_history(0, 40, ("restore",))
+    assert corruptions.fooled_watcher(history) is not None
+    canceled = {(r.watcher, r.connection) for r in history.responses if r.canceled}
+    responses = []
+    for response in history.responses:
+        if response.created and (response.watcher, response.connection) in canceled:
+            error = {"created": False, "canceled": True, "compact_revision": 1}
+            responses.append(dataclasses.replace(response, connection=-1, **error))
+        responses.append(response)
+    other = corruptions.fooled_watcher(dataclasses.replace(history, responses=tuple(responses)))
+    assert other is None, verdicts(other)
 
 
 @functools.cache
