@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import enum
+import itertools
 import json
 import re
 from typing import TYPE_CHECKING, Any
@@ -74,6 +75,7 @@ class Failure:
         return self.blames_data and self.kind is FailureKind.BAD_WAL
 
 
+_WAL_DAMAGED = "its write-ahead log is damaged"
 _REASONS: tuple[tuple[str, FailureKind, str], ...] = (
     # Match this pattern first. These errors quote URLs, whose text could match a later pattern.
     (r"member count is unequal|unmatched member while checking PeerURLs|"
@@ -110,7 +112,7 @@ _REASONS: tuple[tuple[str, FailureKind, str], ...] = (
     (r"crc mismatch|failed to (?:open|read|repair|create) WAL|wal: |walpb|tocommit\(|"
      r"cannot be repaired|Was the raft log corrupted|unexpected EOF.*wal|"
      r"discovery failed: proto:\W|cannot use none as id",  # some builds print a no-break space
-     FailureKind.BAD_WAL, "its write-ahead log is damaged"),
+     FailureKind.BAD_WAL, _WAL_DAMAGED),
     (r"cluster ID mismatch", FailureKind.FOREIGN, "its peers belong to another cluster"),
     (r"private key does not match|failed to find any PEM data|x509: |"
      r"open \S*\.(?:pem|crt|key): |no such file or directory.*\.pem|tls: failed",
@@ -120,6 +122,7 @@ _REMOVED = "the member has been permanently removed from the cluster"
 _HASH_MISMATCH = re.compile(r"data inconsistency|checkInitialHashKV failed")
 _LOST_ENTRIES = re.compile(r"tocommit\(\d+\) is out of range \[lastIndex\((\d{1,20})\)\]")
 _GO_CRASH = ("panic: ", "fatal error: ", "unexpected fault address", "[signal ")
+_BOOTSTRAP_FRAME = "go.etcd.io/etcd/server/v3/etcdserver.bootstrap("
 _OOM_KILL = re.compile(r"etcd\.service: .*(oom-kill|killed by the OOM killer)")
 _ATTEMPT_TIMEOUT = 10.0  # seconds to wait for a start that is in progress
 _STARTING = ("Starting etcd", f"Starting {service.UNIT}")
@@ -148,7 +151,20 @@ def parse_failure(lines: Sequence[str]) -> Failure | None:
             if re.search(pattern, text):
                 return _failure(kind, message, text, lines)
         fallback = fallback or text
+    if fallback.startswith("[signal SIGSEGV") and _crashed_in_bootstrap(lines):
+        return Failure(FailureKind.BAD_WAL, _WAL_DAMAGED)
     return _unclassified(fallback) if fallback else None
+
+
+def _crashed_in_bootstrap(lines: Sequence[str]) -> bool:
+    """Return whether etcd's function `bootstrap` is at the top of a stack trace.
+
+    etcd 3.7 crashes there, and logs no error, if the WAL has lost its first records.
+    """
+    return any(
+        line.startswith("goroutine ") and frame.startswith(_BOOTSTRAP_FRAME)
+        for line, frame in itertools.pairwise(lines)
+    )
 
 
 _PLAIN_ERROR = re.compile(r"[0-9-]{10} [0-9:.]+ [CE] \| (?:[a-z/]+: )?(.+)")

@@ -552,6 +552,24 @@ def test_exit_reason_is_classified(lines, kind):
     assert found is not None and found.kind is kind and found.message
 
 
+@pytest.mark.parametrize(
+    ("stack", "kind"),
+    [
+        (["bootstrap", "NewServer"], FailureKind.BAD_WAL),
+        (["bootstrapCluster", "bootstrap", "NewServer"], FailureKind.OTHER),
+    ],
+)
+def test_segmentation_fault_blames_the_wal_only_in_bootstrap(stack, kind):
+    lines = [
+        "panic: runtime error: invalid memory address or nil pointer dereference",
+        "[signal SIGSEGV: segmentation violation code=0x1 addr=0x0 pc=0xc79c90]",
+        "goroutine 1 [running]:",
+        *(f"go.etcd.io/etcd/server/v3/etcdserver.{name}(...)" for name in stack),
+    ]
+    found = exit_reason.parse_failure(lines)
+    assert found is not None and found.kind is kind
+
+
 def test_log_without_fatal_line_has_no_reason():
     assert (
         exit_reason.parse_failure([zap("info", "no space left on device is only mentioned")])
