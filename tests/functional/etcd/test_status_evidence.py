@@ -33,18 +33,19 @@ def test_probe_distinguishes_frozen_member_from_stopped_member(cluster):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("offset", "garbage"),
-    [(0, b"X" * 64), (0, bytes(512)), (1000, b"\xa5" * 600)],
+    ("start", "garbage"),
+    # Start within a record: etcd takes a bad length field for a torn write, and does not exit.
+    [(b"", b"X" * 64), (b"", bytes(512)), (b"key-7", b"\xa5" * 600)],
     ids=["header", "zeroed-header", "records"],
 )
-def test_status_for_damaged_wal_suggests_recover_action(cluster, offset: int, garbage: bytes):
+def test_status_for_damaged_wal_suggests_recover_action(cluster, start: bytes, garbage: bytes):
     online = cluster.bootstrap(1).client()
     for number in range(30):
         online.put(f"key-{number}", "value")
     (node,) = cluster.nodes
     node.stop()
     with wal.log_files(node.data_dir)[0].open("r+b") as file:
-        file.seek(offset)
+        file.seek(file.read(1 << 20).index(start))
         file.write(garbage)
     failure = exit_reason.parse_failure(node.start().wait_end())
     assert failure is not None and failure.blames_data, failure
