@@ -34,7 +34,8 @@ def test_probe_distinguishes_frozen_member_from_stopped_member(cluster):
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("start", "garbage"),
-    # Start within a record: etcd takes a bad length field for a torn write, and does not exit.
+    # The garbage begins where the WAL contains `start`; b"" is the beginning of the file. A fixed
+    # offset could hit a later record's length, which etcd treats as a torn write and survives.
     [(b"", b"X" * 64), (b"", bytes(512)), (b"key-7", b"\xa5" * 600)],
     ids=["header", "zeroed-header", "records"],
 )

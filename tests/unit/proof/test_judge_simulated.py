@@ -64,6 +64,7 @@ def test_fooled_watcher_skips_watchers_that_already_got_an_error() -> None:
     responses = []
     for response in history.responses:
         if response.created and (response.watcher, response.connection) in canceled:
+            # Give the watcher the same error on an earlier connection.
             error = {"created": False, "canceled": True, "compact_revision": 1}
             responses.append(dataclasses.replace(response, connection=-1, **error))
         responses.append(response)
