@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import os
 import time
+import types
 
 import archive_site
 import backup_parts as parts
@@ -305,3 +307,26 @@ def test_undelete_by_time_works_inside_an_archive_gap(archived):
     assert cluster.undelete(time_text=str(then), confirm=True)["restored"] == 700
     assert site.wait_for(lambda status: status.gap)
     assert site.operations.recovery_points().summary.endswith("1 gap")
+
+
+def test_undelete_pauses_between_encrypted_objects_of_different_resources(cluster, monkeypatch):
+    """Without a pause, the garbage collector may see a Pod first and delete its ReplicaSet."""
+    groups = [
+        ["deployments/shop/a"],
+        ["replicasets/shop/a"],
+        ["pods/shop/a", "pods/shop/b"],
+        ["example.com/widgets/shop/a"],
+        ["example.com/gadgets/shop/a"],
+        ["secrets/shop/a", "secrets/shop/b"],
+    ]
+    for name in ["namespaces/shop", *itertools.chain(*groups)]:
+        cluster.client.put(f"/registry/{name}", "k8s:enc:aescbc:v1:key:secret")
+    written = []
+
+    def record_new_keys(_seconds):
+        names = {key.decode().removeprefix("/registry/") for key in cluster.values()}
+        written.append(sorted(names.difference(*written)))
+
+    monkeypatch.setattr(writer, "time", types.SimpleNamespace(sleep=record_new_keys))
+    cluster.undelete("", namespace="shop", revision=cluster.delete_all(), confirm=True)
+    assert written == groups

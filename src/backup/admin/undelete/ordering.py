@@ -14,6 +14,10 @@ Two more rules apply to the contents of a namespace that is itself being restore
   each resource separately. If it saw a Pod before the Pod's ReplicaSet, it would check that
   ReplicaSet, remember that its Deployment was deleted, and delete the ReplicaSet again.
 
+Encrypted objects share one wave, because their owners are unknown. Any of them may own the next
+one, so this wave has a short pause wherever the resource changes. Objects of the same resource
+need none: one watch delivers them in order.
+
 If the namespace still exists, there are no pauses. They would only give the controllers time to
 create replacements for the dependents.
 """
@@ -30,6 +34,8 @@ _MAX_DEPTH = 6  # levels of ownership that are followed; this also ends a cycle 
 # owners cannot be read.
 _OPAQUE_WAVE = _MAX_DEPTH + 1
 _NAMESPACE_WAVE = _OPAQUE_WAVE + 1
+_WAVE_PAUSE = 2.0  # seconds
+_RESOURCE_PAUSE = 0.25  # seconds; shorter, because nearly every encrypted object may need it
 
 
 class Position(NamedTuple):
@@ -89,3 +95,13 @@ def assign_positions(objects: Sequence[StoredObject]) -> list[Position]:
         return known[item, levels]
 
     return [locate(each, _MAX_DEPTH) for each in objects]
+
+
+def choose_pause(previous_wave: int, previous_key: bytes, wave: int, key: bytes) -> float:
+    """Return how many seconds to wait between writing one key and the next."""
+    if wave != previous_wave:
+        return _WAVE_PAUSE
+    # Each key of this wave ends in /NAMESPACE/NAME.
+    if wave == _OPAQUE_WAVE and key.rsplit(b"/", 2)[0] != previous_key.rsplit(b"/", 2)[0]:
+        return _RESOURCE_PAUSE
+    return 0.0

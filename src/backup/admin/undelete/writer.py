@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import errors
 import progress
-from backup.admin.undelete import kubernetes
+from backup.admin.undelete import kubernetes, ordering
 from backup.admin.undelete.plan import Plan, Reason
 from etcd.client import bulk
 from etcd.client.bulk import NewKey
@@ -18,9 +18,6 @@ if TYPE_CHECKING:
 _MAX_KEYS = 128  # the most keys in one transaction; etcd's default for max-txn-ops
 _MAX_BYTES = 1 << 20  # the most bytes in one transaction; below etcd's default max-request-bytes
 _OVERHEAD = 40  # bytes that a key needs in a request, apart from its name and value
-# Seconds to pause after each group of keys, so that Kubernetes' controllers see owners before
-# their dependents. See `ordering`.
-_WAVE_PAUSE = 2.0
 _TOO_LARGE = ("request is too large", "larger than max")  # etcd's text, and gRPC's
 
 _Batch = dict[int, NewKey]  # maps a key's row number in the plan to the key and its value
@@ -45,20 +42,23 @@ class Writer:
             errors.EtcdError: the cluster failed. The keys that were written stay.
         """
         batch: _Batch = {}
-        size, current_wave, alone = 0, None, False
+        size, alone = 0, False
+        previous_wave, previous_key = 0, b""
         with progress.phase("Restoring keys", self._plan.count(), "keys") as phase:
             for done, (number, wave, entry) in enumerate(self._plan.iter_writes()):
                 full = len(batch) >= self._max_keys or size + _size(entry) > self._max_bytes
                 # End the batch both before and after a key that needs its own revision.
                 was_alone, alone = alone, _needs_own_revision(entry)
-                if batch and (full or alone or was_alone or wave != current_wave):
+                pause = ordering.choose_pause(previous_wave, previous_key, wave, entry.key)
+                if batch and (full or alone or was_alone or pause):
                     self._write(batch)
                     batch, size = {}, 0
                     phase.update(done)
-                    if wave != current_wave:
-                        time.sleep(_WAVE_PAUSE)
+                    if pause:
+                        time.sleep(pause)
                 batch[number] = entry
-                size, current_wave = size + _size(entry), wave
+                size += _size(entry)
+                previous_wave, previous_key = wave, entry.key
             self._write(batch)
 
     def _write(self, batch: _Batch) -> None:
