@@ -31,6 +31,8 @@ if TYPE_CHECKING:
 _POLL = 0.1  # seconds between health checks during start-up
 _STOP_TIMEOUT = 30  # seconds to wait for an exit before killing the process
 _EXIT_TIMEOUT = 1  # seconds that a crashing etcd may take to exit after a request failed
+_RESERVE_TIMEOUT = 1  # seconds for the connection that reserves a port
+_ANY_PORT = ("127.0.0.1", 0)
 _MACHINE_FAULTS = (
     FailureKind.DISK_FULL, FailureKind.MEMORY, FailureKind.ADDRESS
 )  # fmt: skip
@@ -257,12 +259,29 @@ def _rebase_paths(
 
 
 def free_ports(count: int) -> list[int]:
-    """Return loopback ports that are free at the moment."""
+    """Return free loopback ports, each reserved for a minute.
+
+    The server must bind with SO_REUSEADDR, as etcd and rclone do.
+    """
     with contextlib.ExitStack() as stack:
-        sockets = [stack.enter_context(socket.socket()) for _ in range(count)]
-        for each in sockets:
-            each.bind(("127.0.0.1", 0))
-        return [each.getsockname()[1] for each in sockets]
+        servers = [stack.enter_context(socket.create_server(_ANY_PORT)) for _ in range(count)]
+        for server in servers:
+            _reserve_port(server)
+        return [server.getsockname()[1] for server in servers]
+
+
+def _reserve_port(server: socket.socket) -> None:
+    """Leave a connection to `server` in TIME_WAIT, by closing the server's end first.
+
+    Linux then gives the port to no other program that asks for a free one. If a firewall blocks
+    the connection, the port stays unreserved, and the caller's own connection reports the error.
+    """
+    server.settimeout(_RESERVE_TIMEOUT)
+    with (
+        contextlib.suppress(OSError),
+        socket.create_connection(server.getsockname(), _RESERVE_TIMEOUT),
+    ):
+        server.accept()[0].close()
 
 
 def create_certificate(folder: pathlib.Path) -> pem_files.TLSFiles:

@@ -20,6 +20,7 @@ from backup.remote.selection import Choice
 from backup.restore import fetch
 from hook.backups.manager import Backups
 from keeper.backups import replicator, scheduler
+from support.ports import closed_port
 
 pytestmark = pytest.mark.slow
 
@@ -115,7 +116,7 @@ def test_backups_only_on_secondary_remote_are_found_by_id(
     assert (holding.settings, other.settings) == (copy.settings, s3.settings)
     assert fetch.fetch(stored, tmp_path / "got", holding).manifest.id == made
 
-    lost = rclone.Remote(parts.s3_settings(bucket, parts.port(), s3_server.ca))
+    lost = rclone.Remote(parts.s3_settings(bucket, closed_port(), s3_server.ca))
     alone = dataclasses.replace(own, remote=lost)
     listing = alone.recovery_points().listing
     assert [m.id for m in listing.manifests] == [made]
@@ -137,7 +138,7 @@ def test_archive_on_secondary_remote_is_used_when_primary_is_lost(
     status = unit.until(lambda s: s.changes_copied_at > written)
     assert status.copy_error == ""
     unit.keeper.close()
-    silent = rclone.Remote(parts.s3_settings(bucket, parts.port(), s3_server.ca))
+    silent = rclone.Remote(parts.s3_settings(bucket, closed_port(), s3_server.ca))
     folder = s3.child("here")
     folder.delete_all([entry.name for entry in folder.list()])
     for asked in (own, dataclasses.replace(own, remote=silent)):

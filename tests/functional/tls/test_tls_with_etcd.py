@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from etcd.server import temporary
 from support import waiting
 from tls import certificate, client_archive, store
 from tls.ca import ClusterCAs, Pair, Usage
@@ -27,12 +28,6 @@ pytestmark = pytest.mark.skipif(
 SANS = ["127.0.0.1", "localhost"]
 
 
-def free_port() -> int:
-    with socket.socket() as sock:
-        sock.bind(("127.0.0.1", 0))
-        return sock.getsockname()[1]
-
-
 class Etcd:
     """One member on loopback with certificates from a store, as the charm runs it."""
 
@@ -40,7 +35,7 @@ class Etcd:
         self.at = at
         self.cas = ClusterCAs.create("etcd")
         self.disk = store.Store(at / "tls", owner=None)
-        self.port, self.peer_port = free_port(), free_port()
+        self.port, self.peer_port = temporary.free_ports(2)
         self.url = f"https://127.0.0.1:{self.port}"
         peer = self.cas.peer.sign("etcd-0", SANS)
         self.disk.publish("peer", peer.cert, peer.key, self.cas.peer.ca)

@@ -13,9 +13,10 @@ import subprocess
 
 import pytest
 from cluster_under_test import Cluster, eventually
-from test_migration import binary, free_port, listening
+from test_migration import binary, listening
 from test_rollback import SPOIL
 
+from etcd.server import temporary
 from support import snapshot_archives
 
 KEYS = 50
@@ -26,8 +27,8 @@ ON_UNIT = "/home/ubuntu/etcd-snapshot.tar.gz"
 def tarball(tmp_path_factory) -> pathlib.Path:
     """The classic charm's snapshot of a running etcd 3.4."""
     folder = tmp_path_factory.mktemp("classic")
-    port = free_port()
-    url, peer_url = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{free_port()}"
+    port, peer_port = temporary.free_ports(2)
+    url, peer_url = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{peer_port}"
     environment = {**os.environ, "ETCDCTL_API": "3", "ETCD_UNSUPPORTED_ARCH": "arm64"}
     version = subprocess.check_output([binary("etcd"), "--version"], env=environment, text=True)
     assert "Version: 3.4." in version

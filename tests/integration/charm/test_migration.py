@@ -13,6 +13,8 @@ from typing import TYPE_CHECKING
 import pytest
 from cluster_under_test import Cluster, eventually
 
+from etcd.server import temporary
+
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
@@ -25,12 +27,6 @@ def binary(name: str) -> str:
     return str(found) if found.exists() else str(shutil.which(name))
 
 
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
-
-
 def listening(port: int) -> bool:
     with socket.socket() as probe:
         return probe.connect_ex(("127.0.0.1", port)) == 0
@@ -40,7 +36,7 @@ def listening(port: int) -> bool:
 def standalone(tmp_path_factory) -> Iterator[pathlib.Path]:
     """A folder with a snapshot, the database file and the data directory of a standalone etcd."""
     folder = tmp_path_factory.mktemp("bare")
-    client, peer = free_port(), free_port()
+    client, peer = temporary.free_ports(2)
     url = f"http://127.0.0.1:{client}"
     process = subprocess.Popen(
         [

@@ -6,7 +6,6 @@ import contextlib
 import json
 import pathlib
 import shutil
-import socket
 import subprocess
 import sys
 import urllib.request
@@ -15,6 +14,8 @@ import jubilant
 import pytest
 from cluster_under_test import Cluster, eventually, run_on_host
 from reader import Shell, follow
+
+from etcd.server import temporary
 
 ROOT = pathlib.Path(__file__).parents[3]
 PROMETHEUS = ROOT / "build" / "prometheus" / "prometheus"
@@ -106,9 +107,7 @@ def test_outside_prometheus_loads_the_files(cluster: Cluster, shell: Shell):
     for section in ("Use a Prometheus outside Juju", "Check by hand"):
         follow("how-to/monitor.md", shell, cluster, section)
     folder = shell.home / "etcd-prometheus"
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        address = f"127.0.0.1:{probe.getsockname()[1]}"
+    address = f"127.0.0.1:{temporary.free_ports(1)[0]}"
 
     def ask(path: str) -> dict:
         direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))

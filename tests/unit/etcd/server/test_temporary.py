@@ -1,7 +1,8 @@
-"""Starting a temporary etcd in a directory that an unprivileged user can write to."""
+"""The files and the ports of a temporary etcd."""
 
 from __future__ import annotations
 
+import socket
 from typing import TYPE_CHECKING
 
 from etcd.server import service, temporary
@@ -35,3 +36,18 @@ def test_start_does_not_follow_symlink_created_by_another_user(
     assert secret.read_text() == "key"
     assert secret.stat().st_mode & 0o777 == 0o600
     assert member.log.read_text() == "said\n"
+
+
+def test_free_ports_are_not_given_to_other_programs():
+    """Without a reservation, dozens of these servers would get one of the ports."""
+    reserved = set(temporary.free_ports(100))
+    assert len(reserved) == 100
+    for _ in range(5000):
+        with socket.create_server(("127.0.0.1", 0)) as other:
+            assert other.getsockname()[1] not in reserved
+
+
+def test_free_port_accepts_a_server():
+    address = ("127.0.0.1", *temporary.free_ports(1))
+    with socket.create_server(address), socket.create_connection(address, 5) as client:
+        assert client.getpeername() == address
