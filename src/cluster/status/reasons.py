@@ -240,7 +240,7 @@ REASONS: Mapping[str, Reason] = {
         "and disarms the alarm. Otherwise it changes nothing and takes no backups.",
         "Start any member that is down. If there is still no majority, compare the members with "
         "`juju run etcd/leader health`. Then run `juju remove-unit UNIT` for the unit with the "
-        "wrong data, or `juju run etcd/leader restore backup-id=latest`.",
+        "wrong data, or `juju run etcd/leader restore time=latest`.",
     ),
     "hung": Reason(
         "blocked",
@@ -341,7 +341,7 @@ REASONS: Mapping[str, Reason] = {
         "Every unit has reported that it has none of the cluster's data.",
         "It starts nothing until the operator chooses what to restore.",
         "If `juju storage` lists a disk with the data, run `juju attach-storage UNIT DISK`. "
-        "Otherwise run `juju run etcd/leader restore backup-id=latest`. If there is no backup, "
+        "Otherwise run `juju run etcd/leader restore time=latest`. If there is no backup, "
         "run `juju remove-application etcd` and deploy again for an empty cluster.",
     ),
     "takeover-blocked": Reason(
