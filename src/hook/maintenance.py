@@ -11,7 +11,6 @@ import errors
 from backup import keeper_files
 from cluster.maintenance import holds, messages
 from cluster.maintenance.model import State
-from cluster.model.view import Etcd
 from hook.unit_status import UnitStatus
 from keeper import mode_file
 from keeper.maintenance import store
@@ -19,7 +18,7 @@ from machine import files
 
 if TYPE_CHECKING:
     from hook.context.settings import Settings
-    from hook.context.unit import Node
+    from hook.context.unit import Node, ObservedNode
 
 
 def instruct_keeper(node: Node) -> None:
@@ -64,7 +63,7 @@ def describe_retained(node: Node) -> str:
     return ""
 
 
-def amend_status(node: Node, status: UnitStatus) -> UnitStatus:
+def amend_status(node: ObservedNode, status: UnitStatus) -> UnitStatus:
     """Return `status`, amended if automatic maintenance has a problem that needs the operator."""
     report = store.read_report(keeper_files.MAINTENANCE_REPORT)
     if not messages.needs_operator(report):
@@ -74,7 +73,7 @@ def amend_status(node: Node, status: UnitStatus) -> UnitStatus:
             return status
         note = messages.describe_skipped_defrag(report)
         return dataclasses.replace(status, message=f"{status.message}; {note}")
-    etcd = node.seen.etcd if node.seen else Etcd()
+    etcd = node.seen.etcd
     if status.reason != "degraded" or not any(alarm.kind == "NOSPACE" for alarm in etcd.alarms):
         return status
     down = [member.name for member in etcd.members or () if member.name and not member.healthy]

@@ -1,9 +1,9 @@
 """A full reconcile, as a fixed sequence of phases.
 
 ARCHITECTURE.md says what each phase leaves behind if the hook is killed. A phase returns what it
-found, and later phases get that as arguments. `Node` is frozen, so a phase that adds to it returns
-a new one. `Node.state` holds only the three facts that a hook can change: the unit's own record,
-the options in effect, and where the data is.
+found, and later phases get that as arguments. A phase that learns something about this unit
+returns a subclass of `Node` that holds it. `Node.state` holds only the three facts that a hook can
+change: the unit's own record, the options in effect, and where the data is.
 """
 
 from __future__ import annotations
@@ -29,6 +29,8 @@ from etcd.release import install
 from hook import maintenance, unit_status
 from hook.access import manager as access_manager
 from hook.access import record as access_record
+from hook.backups import fencing
+from hook.backups import manager as backup_manager
 from hook.backups.manager import Backups, Problem
 from hook.certificates import ca_migration, db_clients, deadlines, old_ca, operator_clients
 from hook.certificates import manager as certificate_manager
@@ -50,7 +52,7 @@ from machine import procfs
 
 if TYPE_CHECKING:
     from cluster.model.view import View
-    from hook.context.unit import Node
+    from hook.context.unit import Node, ObservedNode, PreparedNode
     from relations import certificates, cos, db, etcd_client, haproxy
 
 log = logging.getLogger(__name__)
@@ -108,7 +110,7 @@ def _in_every_mode(phase: _Phase) -> _Phase:
     return phase
 
 
-def observe(charm: Charm, node: Node) -> tuple[Node, View, Certificates]:
+def observe(charm: Charm, node: Node) -> tuple[PreparedNode, View, Certificates]:
     """Run the phases before the planner, and return what it would see. No step is executed."""
     fast_path.invalidate()
     certs = update_certificates(charm, node)
@@ -147,14 +149,14 @@ def update_certificates(charm: Charm, node: Node) -> Certificates:
 
 
 @_in_every_mode
-def configure_etcd(node: Node, certs: Certificates) -> tuple[Node, Problem | None]:
+def configure_etcd(node: Node, certs: Certificates) -> tuple[PreparedNode, Problem | None]:
     """Test and write the configuration for etcd's next start. etcd is not restarted.
 
     Returns:
-        The unit with `ready` and `reuse_addresses` set, and any problem with its storage.
+        The unit with its readiness, and any problem with its storage.
     """
     ready = certs.status.ready and install.await_packages()
-    node = dataclasses.replace(node, ready=ready, reuse_addresses=certs.unchanged)
+    node = unit_context.with_readiness(node, ready=ready, reuse_addresses=certs.unchanged)
     options_only = node.event is None or not certs.status.ready or node.is_routine
     config_rollout.apply_options(node, options_only=options_only)
     if node.is_periodic:
@@ -170,12 +172,12 @@ def configure_etcd(node: Node, certs: Certificates) -> tuple[Node, Problem | Non
 
 @_in_every_mode
 def run_planner(
-    charm: Charm, node: Node, keyring: Keyring, recover: str | None
-) -> tuple[Node, Plan]:
+    charm: Charm, node: PreparedNode, keyring: Keyring, recover: str | None
+) -> tuple[ObservedNode, Plan]:
     """Observe, plan and act. No other phase changes etcd's process, its data or its members.
 
     Returns:
-        The unit with `seen` set to the last observation, and the last plan.
+        The unit with the last observation, and the last plan.
     """
     # The loop can take minutes, so first make automatic maintenance wait for any new operation.
     with contextlib.suppress(OSError):  # `configure_tools` tries again, and reports the error.
@@ -194,7 +196,7 @@ def run_planner(
     etcd, before, now = view.etcd, view.generation, node.peers.generation()
     if before and now and before.token != now.token:  # This hook has replaced those members.
         etcd = dataclasses.replace(etcd, members=None)
-    return dataclasses.replace(node, seen=unit_context.Observation(etcd, view.disk)), plan
+    return unit_context.with_observation(node, etcd, view.disk), plan
 
 
 @dataclasses.dataclass(frozen=True)
@@ -215,11 +217,11 @@ class Clients:
 
 
 @_in_every_mode
-def serve_clients(charm: Charm, node: Node, certs: Certificates, plan: Plan) -> Clients:
+def serve_clients(charm: Charm, node: ObservedNode, certs: Certificates, plan: Plan) -> Clients:
     """Update the load balancer, the client relations, the revocations and etcd's users."""
     balancer, leader = LoadBalancer(node, charm.haproxy), node.peers.is_leader()
     balancer.publish_address()
-    address_changed = balancer.update()
+    address_changed = balancer.update(node.members)
     # Publish even in update-status if this unit's state has changed: Juju sends no event when etcd
     # becomes ready, or is promoted, between two hooks.
     idle = certs.unchanged and node.is_periodic and not plan.steps
@@ -243,7 +245,7 @@ def serve_clients(charm: Charm, node: Node, certs: Certificates, plan: Plan) -> 
 
 
 @_in_every_mode
-def configure_tools(charm: Charm, node: Node) -> Problem | None:
+def configure_tools(charm: Charm, node: ObservedNode) -> Problem | None:
     """Configure the keeper, `etcd-admin` and `cos-agent`. Return any problem to report."""
     problem = None
     try:
@@ -252,10 +254,12 @@ def configure_tools(charm: Charm, node: Node) -> Problem | None:
         if node.ready and (node.root.stamp() is not None or node.runs("follow_primary")):
             # An unreachable remote takes a minute to time out.
             with node.peers.tracking_leadership():
+                fencing.write_fence_config(node)
+                backup_manager.record_auth(node)
                 found = backups.configure_keeper()
             problem = problem or found
         maintenance.instruct_keeper(node)
-        admin_command.ensure(node.charm_dir, AdminConfig.from_node(node))
+        admin_command.ensure(node.charm_dir, AdminConfig.from_node(node, node.members))
         if node.settings.problem:
             problem = Problem(node.settings.problem, reason="configuration")
     except OSError as error:
@@ -270,7 +274,11 @@ def configure_tools(charm: Charm, node: Node) -> Problem | None:
 
 @_in_every_mode
 def report_status(
-    node: Node, plan: Plan, certs: CertificateStatus, clients: Clients, problem: Problem | None
+    node: ObservedNode,
+    plan: Plan,
+    certs: CertificateStatus,
+    clients: Clients,
+    problem: Problem | None,
 ) -> UnitStatus:
     """Choose the unit's status. If nothing is left to do, let `update-status` end early."""
     if problem and problem.transient and plan.status == "active":

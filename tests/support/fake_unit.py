@@ -20,7 +20,7 @@ from hook.backups.manager import Backups
 from hook.context.configurator import EtcdConfigurator
 from hook.context.hook_state import HookState
 from hook.context.settings import Settings
-from hook.context.unit import Node
+from hook.context.unit import Node, Observation, ObservedNode
 from hook.reconcile.execute import Executor
 from relations.peer import network
 from tls import store
@@ -179,7 +179,7 @@ class Peers:
         return known if self.keys is None else self.keys
 
 
-class Unit(Node):
+class Unit(ObservedNode):
     """A unit that uses the fake etcd client `online`. With None, the cluster is unreachable."""
 
     __setattr__ = object.__setattr__  # Tests replace methods and fields in place.
@@ -202,7 +202,7 @@ def create(
         folder: the test's folder. Nothing is created in it.
         peers: the peer relation, empty by default.
         online: the fake etcd client, or None for an unreachable cluster.
-        changes: any fields of `Node` and of `HookState`.
+        changes: any fields of `ObservedNode` and of `HookState`.
     """
     relation: Any = peers or Peers()
     defaults = {
@@ -213,6 +213,8 @@ def create(
     state = HookState(**{name: changes.pop(name, value) for name, value in defaults.items()})
     options = changes.pop("options", {})
     certificates = store.Store(folder / "tls", owner=None)
+    seen = Observation(view.Etcd(), view.Disk())
+    changes = {"ready": False, "reuse_addresses": False, "seen": seen, **changes}
     node = Unit(relation.name, relation, options, certificates, folder, state, **changes)
     node.online = online
     return node

@@ -30,7 +30,7 @@ from hook import run
 from hook.certificates import trust_state
 from hook.context import config_rollout, local_state
 from hook.context.hook_state import HookState
-from hook.context.unit import Node, Observation
+from hook.context.unit import Node, with_observation, with_readiness
 from hook.lifecycle import upgrade
 from hook.reconcile import fast_path
 from machine import files
@@ -145,8 +145,9 @@ class Application:
                 return
             if not member.loaded and node.peers.generation():
                 member.start()
+            node = with_readiness(node, ready=True, reuse_addresses=False)
             planned, seen = self._run_planner(member, node)
-            node = dataclasses.replace(node, seen=Observation(seen.etcd, seen.disk))
+            node = with_observation(node, seen.etcd, seen.disk)
             clients = run.serve_clients(charm, node, certs, planned)
             keys = node.peers.ensure_backup_keys(keeper_files.read_keys(keeper_files.KEYS))
             files.write(keeper_files.KEYS, keys.to_json(), 0o600)
@@ -171,7 +172,6 @@ class Application:
                 *(member.unit, charm.peers, self.options, member.disk, member.folder, state),
                 external_ca=charm.certificates.related,
                 event=ops.UpdateStatusEvent(charm.handle) if periodic else None,
-                ready=True,
             )
             yield charm, node
             after = manager.run()

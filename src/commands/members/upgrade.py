@@ -13,9 +13,9 @@ from commands.framework import registry
 from commands.framework.action_base import ActionHost, RefusedError
 from commands.framework.result import CommandResult
 from etcd.admin import formatting, membership
+from hook import run
 from hook.lifecycle import upgrade
 from hook.reconcile import fast_path
-from hook.reconcile.observe import Observer
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -27,8 +27,7 @@ if TYPE_CHECKING:
 def _change_release(host: ActionHost, confirm: bool = False) -> dict[str, Any]:
     """Run the pre-upgrade checks or, with `confirm`, start an upgrade or a downgrade."""
     host.require_leader()
-    node = dataclasses.replace(host.node, ready=True)  # Otherwise etcd would not be contacted.
-    view = Observer(node, host.charm.build_backups(node)).build_view(leader=True)
+    node, view, _ = run.observe(host.charm, host.node)
     local = upgrade.check_v2_store(node, preflight.route(view))
     if node.settings.extra:
         dropped = upgrade.find_dropped_settings(node, preflight.route(view))

@@ -35,6 +35,8 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Mapping
 
+    from tls.ca import CA
+
 
 _ROOT_WARNING = (
     "This certificate is for the user root, who can read and change everything even with "
@@ -55,7 +57,7 @@ def _generate_client_certificates(
     prefix: str = "",
     common_name: str = "",
 ) -> dict[str, Any]:
-    node = _issuer(host)
+    node = host.node
     _check_name_is_string(node.unit, host.given)
     if metrics:
         if prefix or read_only or json_gateway:
@@ -72,26 +74,28 @@ def _generate_client_certificates(
     access = Access(client_archive.check_prefix(prefix), read_only, json_gateway)
     if access.gateway:
         host.require_leader()
-    issued = operator_users.issue(node, name, validity_days, key_type, access)
+    issued = operator_users.issue(
+        node, name, validity_days, key_type, access, inherited_ca=_inherited_ca(host)
+    )
     return _credential_results(node, issued)
 
 
-def _issuer(host: ActionHost) -> Node:
-    """Return this unit. A standby issues from the CA that it will have after its promotion."""
+def _inherited_ca(host: ActionHost) -> CA | None:
+    """On a standby, return the client CA that it will have after its promotion."""
     node = host.node
     if host.mode.stage is not Stage.STANDBY:
-        return node
+        return None
     found = export.read(host.charm.model, node)
     path = Mirror(host.charm.build_backups(node).workdir).path / updates.FILE
     cas = export.promoted_cas(node.peers, merging.apply(found, updates.read(path, found.keys)))
-    return dataclasses.replace(node, inherited_ca=cas.client)
+    return cas.client
 
 
 def _issue_for_metrics(host: ActionHost, name: str, days: int, key_type: str) -> dict[str, Any]:
     host.require_leader()
-    node = _issuer(host)
+    node = host.node
     path, issued = scraper_clients.issue(
-        node, client_archive.check_common_name(name), days, key_type
+        node, client_archive.check_common_name(name), days, key_type, _inherited_ca(host)
     )
     fast_path.reconcile_soon(node)
     return {**_describe_certificate(node.unit, issued, path), "access": "metrics"}
@@ -100,7 +104,13 @@ def _issue_for_metrics(host: ActionHost, name: str, days: int, key_type: str) ->
 @registry.action("package-client-credentials")
 def _package_client_credentials(host: ActionHost, validity_days: int) -> dict[str, Any]:
     issued = operator_users.issue(
-        _issuer(host), _CLASSIC_COMMON_NAME, validity_days, "rsa", FULL_ACCESS, classic=True
+        host.node,
+        _CLASSIC_COMMON_NAME,
+        validity_days,
+        "rsa",
+        FULL_ACCESS,
+        classic=True,
+        inherited_ca=_inherited_ca(host),
     )
     return _credential_results(host.node, issued)
 

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
     from cluster.access.model import AccessRecord, OperatorClient, Rejection, Request
     from cluster.access.plan import AccessPlan
-    from hook.context.unit import Node
+    from hook.context.unit import Node, ObservedNode
     from relations.etcd_client import ClientRelation, EtcdClients
     from relations.etcd_client_schema import RawRequest
 
@@ -56,7 +56,7 @@ class AccessStatus:
     notice: str = ""
 
 
-def reconcile(node: Node, endpoint: EtcdClients, *, db_related: bool) -> AccessStatus:
+def reconcile(node: ObservedNode, endpoint: EtcdClients, *, db_related: bool) -> AccessStatus:
     """On the leader, update etcd's users, the pinned certificates and the relations' answers.
 
     Raises:
@@ -87,7 +87,7 @@ def has_unrecorded_clients(node: Node) -> bool:
 class _Reconcile:
     """One run of `reconcile`."""
 
-    def __init__(self, node: Node, endpoint: EtcdClients, *, db_related: bool):
+    def __init__(self, node: ObservedNode, endpoint: EtcdClients, *, db_related: bool):
         self._node = node
         self._endpoint = endpoint
         self._db_related = db_related

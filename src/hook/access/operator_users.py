@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 
     from cluster.access.model import AccessRecord, AuthStore
     from hook.context.unit import Node
+    from tls.ca import CA
     from tls.issued import IssuedCertificate
 
 log = logging.getLogger(__name__)
@@ -64,7 +65,14 @@ def valid_clients(node: Node) -> tuple[OperatorClient, ...]:
 
 
 def issue(
-    node: Node, name: str, days: object, key_type: str, access: Access, *, classic: bool = False
+    node: Node,
+    name: str,
+    days: object,
+    key_type: str,
+    access: Access,
+    *,
+    classic: bool = False,
+    inherited_ca: CA | None = None,
 ) -> Issued:
     """Issue a certificate, and create its user at once so that it works when the action returns.
 
@@ -93,7 +101,14 @@ def issue(
     in_use = any(client.gateway for client in grouped.get(name, ()))
     password = (in_use and known.get(name)) or auth.new_password() if access.gateway else ""
     path, certificate = operator_clients.issue_certificate(
-        node, name, days, key_type, classic=classic, access=access, password=password
+        node,
+        name,
+        days,
+        key_type,
+        classic=classic,
+        access=access,
+        password=password,
+        inherited_ca=inherited_ca,
     )
     if access.gateway:
         passwords.write_passwords(node.peers, known | {name: password})

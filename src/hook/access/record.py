@@ -15,7 +15,7 @@ from etcd.server import service
 from relations.peer.schema import PeerError
 
 if TYPE_CHECKING:
-    from hook.context.unit import Node
+    from hook.context.unit import Node, PreparedNode
     from relations.peer.relation import Peers
 
 _LOADED = "client-trust"  # key in a unit's extras
@@ -42,7 +42,7 @@ def write_record(peers: Peers, record: AccessRecord) -> None:
     peers.set_client_access("" if record == AccessRecord() else text)
 
 
-def report_loaded_version(node: Node, version: int) -> None:
+def report_loaded_version(node: PreparedNode, version: int) -> None:
     """Publish which version of the trusted client certificate list this unit's etcd has loaded.
 
     `version` is the version on disk. It is not reported while etcd must still restart to load it.

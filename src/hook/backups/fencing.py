@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from cluster.model.view import Member
-    from hook.context.unit import Node
+    from hook.context.unit import Node, ObservedNode
 
 
 log = logging.getLogger(__name__)
@@ -29,7 +29,7 @@ log = logging.getLogger(__name__)
 _MAX_FORMER = 24  # former members to remember
 
 
-def write_fence_config(node: Node) -> bool:
+def write_fence_config(node: ObservedNode) -> bool:
     """Write the current and former members for the keeper. Return whether the file changed."""
     before = KnownPeers.read()
     units = {u.peer_url: u.name for u in node.peers.units() if u.peer_url}

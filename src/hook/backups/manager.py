@@ -24,7 +24,6 @@ from cluster.model.generation import RemoteBackup
 from cluster.model.mode import Role
 from cluster.modes import table
 from etcd.server import service
-from hook.backups import fencing
 from hook.certificates import operator_clients
 from hook.lifecycle import upgrade
 from keeper import reporting, systemd_unit
@@ -42,7 +41,7 @@ if TYPE_CHECKING:
     from backup.remote.selection import Choice
     from backup.remote.settings import Settings
     from cluster.model.generation import PointInTime
-    from hook.context.unit import Node
+    from hook.context.unit import Node, ObservedNode
 
 
 log = logging.getLogger(__name__)
@@ -82,6 +81,25 @@ class Problem:
         )
 
 
+def record_auth(node: ObservedNode) -> None:
+    """On the leader, record in the peer relation whether authentication is enabled."""
+    keeper_files.AUTH_CHANGED.unlink(missing_ok=True)
+    if not node.peers.is_leader() or node.members is None:
+        return
+    try:
+        with node.client() as online:
+            enabled = online.auth_enabled()
+    except errors.EtcdError as error:  # the keeper triggers another hook if it matters
+        log.info("Cannot determine whether authentication is enabled: %s", error)
+        return
+    node.peers.set_state(AUTH_KEY, "on" if enabled else "")
+    if enabled:
+        files.ensure_dir(keeper_files.AUTH_RECORDED.parent)
+        keeper_files.AUTH_RECORDED.touch()
+    else:
+        keeper_files.AUTH_RECORDED.unlink(missing_ok=True)
+
+
 class Backups:
     """The application's backups, as seen from this unit.
 
@@ -117,8 +135,6 @@ class Backups:
         continues with the previous remote until then, and while the new settings are invalid or
         unreadable.
         """
-        fencing.write_fence_config(self._node)
-        self.record_auth()
         scrapers = b"".join(operator_clients.scraper_certificates(self._node).values())
         if scrapers or keeper_files.SCRAPERS.exists():
             files.write(keeper_files.SCRAPERS, scrapers.decode(), 0o644)
@@ -137,25 +153,6 @@ class Backups:
         if message := reporting.backup_problem(time.time()) or self._copy.message:
             return Problem(message, transient=unread)
         return Problem(message, reason="keeper") if (message := reporting.task_problem()) else None
-
-    def record_auth(self) -> None:
-        """On the leader, record in the peer relation whether authentication is enabled."""
-        node = self._node
-        keeper_files.AUTH_CHANGED.unlink(missing_ok=True)
-        if not node.peers.is_leader() or node.members is None:
-            return
-        try:
-            with node.client() as online:
-                enabled = online.auth_enabled()
-        except errors.EtcdError as error:  # the keeper triggers another hook if it matters
-            log.info("Cannot determine whether authentication is enabled: %s", error)
-            return
-        node.peers.set_state(AUTH_KEY, "on" if enabled else "")
-        if enabled:
-            files.ensure_dir(keeper_files.AUTH_RECORDED.parent)
-            keeper_files.AUTH_RECORDED.touch()
-        else:
-            keeper_files.AUTH_RECORDED.unlink(missing_ok=True)
 
     def _choose_keeper_remote(self) -> tuple[Settings | None, Problem | None]:
         """Return the remote for the keeper and, if that is not the configured one, the reason."""

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from cluster.model.view import Unit
-    from hook.context.unit import Node
+    from hook.context.unit import Node, ObservedNode
 
 
 log = logging.getLogger(__name__)
@@ -67,7 +67,7 @@ class _Record:
 _RECORD = codec.Codec(_Record)
 
 
-def publish(node: Node, relation: db.Db, *, leader: bool) -> None:
+def publish(node: ObservedNode, relation: db.Db, *, leader: bool) -> None:
     """Publish the endpoints and credentials on each relation, once a member has started.
 
     An application may read any unit's databag. So every unit publishes the same data, even if it

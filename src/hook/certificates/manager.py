@@ -29,7 +29,7 @@ from tls.generation_uri import GenerationId
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from hook.context.unit import Node
+    from hook.context.unit import ObservedNode
     from relations.peer.relation import Peers
 
 
@@ -57,7 +57,7 @@ class CertificateStatus:
     recheck_in: float | None = None
 
 
-def revoke_departed_units(node: Node) -> bool:
+def revoke_departed_units(node: ObservedNode) -> bool:
     """On the leader, record every unit's certificates and revoke those of removed units.
 
     A unit counts as removed once it is gone from both Juju and the member list, so revocation

@@ -28,24 +28,26 @@ def issue_certificate(
     classic: bool = False,
     access: Access = FULL_ACCESS,
     password: str = "",
+    inherited_ca: CA | None = None,
 ) -> tuple[pathlib.Path, IssuedCertificate]:
     """Issue a client certificate and pack it; return the tarball's path and the certificate.
 
     `name` is the etcd user, and must have passed `client_archive.check_common_name`. `key_type` is
     `ec` or `rsa`. `classic` selects the path and the layout of the classic charm's tarball.
     `access` is recorded with the certificate. `password` is for a client of the JSON gateway.
+    `inherited_ca` is, on a standby, the client CA that it will have after its promotion.
 
     Raises:
         client_archive.BundleError: the number of days cannot be used, or this unit has no
             certificates yet.
         databag.PeerError: this unit's databag cannot be read.
     """
-    signer = _client_ca(node)
+    signer = _client_ca(node, inherited_ca)
     lifetime = client_archive.check_days(days)
     kind = KeyType(key_type)
     pair = signer.sign("" if access.gateway else name, (), Usage.CLIENT, lifetime, key_type=kind)
     urls = client_endpoints.archive_urls(node)
-    if not (ca := server_ca(node)):
+    if not (ca := server_ca(node, inherited_ca)):
         raise client_archive.BundleError(
             f"{node.unit} has no certificates yet. Wait until it is healthy, then try again"
         )
@@ -161,20 +163,18 @@ def revoke_certificates(node: Node, serial: str, name: str) -> tuple[IssuedCerti
     return tuple(found)
 
 
-def server_ca(node: Node) -> bytes:
+def server_ca(node: Node, inherited_ca: CA | None = None) -> bytes:
     """Return the CA bundle that verifies every member, or b"" if there are no certificates yet."""
     try:
-        return node.admin_tls().ca.read_bytes() + (
-            node.inherited_ca.ca if node.inherited_ca else b""
-        )
+        return node.admin_tls().ca.read_bytes() + (inherited_ca.ca if inherited_ca else b"")
     except FileNotFoundError:
         return b""
 
 
-def _client_ca(node: Node) -> CA:
+def _client_ca(node: Node, inherited_ca: CA | None) -> CA:
     authorities = node.peers.authorities()
     if authorities is None:
         raise client_archive.BundleError(
             "the cluster has no client CA yet. Wait until it is healthy, then try again"
         )
-    return (node.inherited_ca or authorities.client).client_signer
+    return (inherited_ca or authorities.client).client_signer

@@ -12,7 +12,7 @@ import yaml
 from hook.certificates import operator_clients
 from relations import cos
 from tls import client_archive, scrapers
-from tls.ca import KeyType
+from tls.ca import CA, KeyType
 from tls.client_archive import BundleError
 
 if TYPE_CHECKING:
@@ -38,14 +38,14 @@ To try it, run: prometheus --config.file=prometheus.yml
 
 
 def issue(
-    node: Node, name: str, days: object, key_type: str
+    node: Node, name: str, days: object, key_type: str, inherited_ca: CA | None = None
 ) -> tuple[pathlib.Path, IssuedCertificate]:
     """On the leader, issue a certificate and pack it. Return the tarball's path and the record.
 
     Raises:
         BundleError: metrics are off, there is no cluster, or there are too many certificates.
     """
-    port, ca = node.settings.metrics_port, operator_clients.server_ca(node)
+    port, ca = node.settings.metrics_port, operator_clients.server_ca(node, inherited_ca)
     known = operator_clients.scraper_certificates(node)
     if not port:
         raise BundleError(

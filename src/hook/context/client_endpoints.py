@@ -19,14 +19,14 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Sequence
 
     from cluster.model.view import Member, Unit
-    from hook.context.unit import Node
+    from hook.context.unit import Node, ObservedNode
 
 STABLE_URLS = "client-urls"
 """The key in the application's state that holds the stable address, as space-separated URLs."""
 
 
 def client_urls(
-    node: Node, relation_id: int | None = None, previous: Sequence[str] = ()
+    node: ObservedNode, relation_id: int | None = None, previous: Sequence[str] = ()
 ) -> tuple[str, ...]:
     """Return the sorted URLs to publish to a client, or () if no member has started yet.
 
@@ -34,7 +34,7 @@ def client_urls(
     related load balancer's address either. A client keeps its `previous` URLs while there is no
     quorum, because the current voters are unknown then.
     """
-    voters = voter_urls(node)
+    voters = voter_urls(node, node.members)
     if not voters:
         return ()
     direct = {_translate(node, unit, url, relation_id) for unit, url in voters.items()}
@@ -47,13 +47,14 @@ def client_urls(
 def archive_urls(node: Node) -> tuple[str, ...]:
     """Return the URLs for a credentials archive, which may be made before any member starts."""
     planned = (unit.client_url for unit in node.peers.units() if unit.alive and unit.client_url)
-    return client_urls(node) or tuple(planned)
+    voters = tuple(sorted(set(voter_urls(node, None).values())))
+    return (stable_urls(node) or voters) if voters else tuple(planned)
 
 
-def known_endpoints(node: Node) -> Endpoints:
+def known_endpoints(node: Node, members: Sequence[Member] | None) -> Endpoints:
     """Return the stable address and the members, for the `endpoints` command."""
-    members = {generation.member_name(unit): url for unit, url in voter_urls(node).items()}
-    return Endpoints(stable_urls(node), members)
+    urls = {generation.member_name(unit): url for unit, url in voter_urls(node, members).items()}
+    return Endpoints(stable_urls(node), urls)
 
 
 def stable_urls(node: Node) -> tuple[str, ...]:
@@ -61,14 +62,17 @@ def stable_urls(node: Node) -> tuple[str, ...]:
     return tuple(node.peers.state().get(STABLE_URLS, "").split())
 
 
-def voter_urls(node: Node) -> dict[str, str]:
-    """Map the name of each unit that has a voting member, and is staying, to its client URL."""
+def voter_urls(node: Node, members: Sequence[Member] | None) -> dict[str, str]:
+    """Map the name of each unit that has a voting member, and is staying, to its client URL.
+
+    If `members` is None, the voters are taken from the units' reports.
+    """
     units = [unit for unit in node.peers.units() if unit.alive]
     reported = {name for unit in units if unit.started for name in unit.voters}
     return {
         unit.name: unit.client_url
         for unit in units
-        if unit.client_url and _is_voter(unit, node.members, reported)
+        if unit.client_url and _is_voter(unit, members, reported)
     }
 
 

@@ -31,7 +31,7 @@ from machine.untrusted import InputError
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from hook.context.unit import Node
+    from hook.context.unit import Node, PreparedNode
     from relations.peer.relation import Peers
 
 
@@ -79,7 +79,7 @@ def _agreed(text: str) -> charm_settings.Raw:
         return {}
 
 
-def apply_options(node: Node, *, options_only: bool) -> None:
+def apply_options(node: PreparedNode, *, options_only: bool) -> None:
     """Write etcd's configuration, or keep the current one if etcd rejects the new options.
 
     `options_only` means that no other part of the configuration can have changed.

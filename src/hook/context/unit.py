@@ -1,4 +1,9 @@
-"""`Node`, the context that every part of a hook receives."""
+"""`Node`, the context that every part of a hook receives, and what the phases add to it.
+
+A `Node` is valid at any point of a hook or an action. `run.configure_etcd` returns a
+`PreparedNode`, and `run.run_planner` an `ObservedNode`. A function asks for the earliest of these
+that it needs, so the type checker rejects a call that comes before the phase.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +14,7 @@ import logging
 import math
 import time
 import urllib.parse
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import ops
 
@@ -38,7 +43,6 @@ if TYPE_CHECKING:
     from hook.context.settings import Raw, Settings
     from relations.peer import network
     from relations.peer.relation import Peers
-    from tls.ca import CA
 
 log = logging.getLogger(__name__)
 
@@ -65,11 +69,6 @@ class Node:
         external_ca: an external CA signs the server certificate.
         event: the event of this hook, or None in an action.
         storage: attached storage that the data had not moved to when the hook began.
-        ready: the packages and certificates are installed. `run.configure_etcd` sets this.
-        reuse_addresses: no network address can have changed, so the published addresses are used
-            instead of `network-get`. `run.configure_etcd` sets this.
-        seen: the last observation. `run.run_planner` sets this.
-        inherited_ca: in an action that issues a certificate on a standby, its primary's client CA.
     """
 
     unit: str
@@ -81,10 +80,6 @@ class Node:
     external_ca: bool = False
     event: ops.EventBase | None = None
     storage: pathlib.Path | None = None
-    ready: bool = False
-    reuse_addresses: bool = False
-    seen: Observation | None = None
-    inherited_ca: CA | None = None
 
     @property
     def application(self) -> str:
@@ -127,11 +122,6 @@ class Node:
     def move_to(self) -> pathlib.Path | None:
         """The attached storage that the data has yet to move to, or None."""
         return None if self.storage == self.root.path else self.storage
-
-    @property
-    def members(self) -> tuple[Member, ...] | None:
-        """The members in `seen`, or None if no quorum responded."""
-        return self.seen.etcd.members if self.seen else None
 
     @property
     def member(self) -> str:
@@ -184,8 +174,12 @@ class Node:
     @property
     def peer_url(self) -> str:
         """The URL at which peers reach this unit."""
-        published = self.state.me.peer_url if self.reuse_addresses else None
-        return etcd_config.url(_host(published) or self.addresses.peer, self.settings.peer_port)
+        return etcd_config.url(self.peer_host, self.settings.peer_port)
+
+    @property
+    def peer_host(self) -> str:
+        """The address at which peers reach this unit."""
+        return self.addresses.peer
 
     @property
     def client_url(self) -> str:
@@ -195,8 +189,7 @@ class Node:
     @property
     def client_host(self) -> str:
         """The address at which clients reach this unit."""
-        published = self.state.me.client_url if self.reuse_addresses else None
-        return _host(published) or self.addresses.client
+        return self.addresses.client
 
     @property
     def port(self) -> int:
@@ -341,6 +334,58 @@ class Node:
             juju_exec.schedule_hook(seconds, self.unit, self.charm_dir)
         except errors.EtcdError as error:
             log.warning("Cannot schedule a reconcile, so waiting for update-status: %s", error)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class PreparedNode(Node):
+    """This unit, once the hook has checked its certificates and packages.
+
+    Attributes:
+        ready: the packages and certificates are installed.
+        reuse_addresses: no network address can have changed, so the published addresses are used
+            instead of `network-get`.
+    """
+
+    ready: bool
+    reuse_addresses: bool
+
+    @property
+    def peer_host(self) -> str:
+        """The address at which peers reach this unit."""
+        published = self.state.me.peer_url if self.reuse_addresses else None
+        return _host(published) or self.addresses.peer
+
+    @property
+    def client_host(self) -> str:
+        """The address at which clients reach this unit."""
+        published = self.state.me.client_url if self.reuse_addresses else None
+        return _host(published) or self.addresses.client
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class ObservedNode(PreparedNode):
+    """This unit, once the planner has run. `seen` is the planner's last observation."""
+
+    seen: Observation
+
+    @property
+    def members(self) -> tuple[Member, ...] | None:
+        """The members in `seen`, or None if no quorum responded."""
+        return self.seen.etcd.members
+
+
+def with_readiness(node: Node, *, ready: bool, reuse_addresses: bool) -> PreparedNode:
+    """Return the unit with the result of checking its certificates and packages."""
+    return PreparedNode(**_fields(node, Node), ready=ready, reuse_addresses=reuse_addresses)
+
+
+def with_observation(node: PreparedNode, etcd: Etcd, disk: Disk) -> ObservedNode:
+    """Return the unit with the planner's last observation."""
+    return ObservedNode(**_fields(node, PreparedNode), seen=Observation(etcd, disk))
+
+
+def _fields(node: Node, kind: type[Node]) -> dict[str, Any]:
+    return {field.name: getattr(node, field.name) for field in dataclasses.fields(kind)}
 
 
 def _host(url: str | None) -> str | None:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import errors
 from cluster.analysis.identity import Identity
 from cluster.model import generation
-from cluster.model.view import Unit
+from cluster.model.view import Member, Unit
 from etcd.admin.checked_client import CheckedClient
 from etcd.admin.endpoint_formats import Endpoints
 from etcd.client.api import Client
@@ -113,8 +113,8 @@ class AdminConfig:
     takeover: bool = False
 
     @classmethod
-    def from_node(cls, node: Node) -> AdminConfig:
-        """Return the configuration for the cluster's current state."""
+    def from_node(cls, node: Node, members: tuple[Member, ...] | None = None) -> AdminConfig:
+        """Return the configuration for the cluster's current state, and `members` if known."""
         units = (
             Unit(u.name, peer_url=u.peer_url, member_id=u.member_id, zone=u.zone)
             for u in node.peers.units()
@@ -126,7 +126,7 @@ class AdminConfig:
             node.member,
             tuple(units),
             Progress.from_node(node),
-            client_endpoints.known_endpoints(node),
+            client_endpoints.known_endpoints(node, members),
             node.cluster_identity() if node.takeover else None,
         )
 

@@ -27,7 +27,7 @@ from tls import pem_files, renewal
 
 if TYPE_CHECKING:
     from cluster.model.view import Disk, Etcd
-    from hook.context.unit import Node
+    from hook.context.unit import Node, ObservedNode
 
 FILE = files.MEMORY / "idle.json"
 MAX_AGE = 3600.0  # seconds between full reconciles
@@ -71,9 +71,9 @@ class _IdleState:
 _CODEC = codec.Codec(_IdleState, {"looks": codec.Form(any_text=True, max_length=1 << 20)})
 
 
-def record_idle_state(node: Node, message: str) -> None:
+def record_idle_state(node: ObservedNode, message: str) -> None:
     """Record an idle unit's observed state and status message, unless the disk is full."""
-    if node.seen is None or node.move_to is not None:
+    if node.move_to is not None:
         return
     tls = node.current_admin_tls()
     place = _Connection(

@@ -16,7 +16,7 @@ from cluster.status.messages import CATCHING_UP
 if TYPE_CHECKING:
     import pathlib
 
-    from hook.context.unit import Node
+    from hook.context.unit import ObservedNode
 
 
 def measure(data_dir: pathlib.Path, total: int) -> progress.Report | None:
@@ -47,7 +47,7 @@ def _written(path: pathlib.Path) -> int:
     return min(details.st_size, details.st_blocks * 512)
 
 
-def add_to_message(node: Node, message: str) -> str:
+def add_to_message(node: ObservedNode, message: str) -> str:
     """Add the bytes received and the time left to a "catching up" status message."""
     total = max((member.size for member in node.members or ()), default=0)
     found = measure(node.root.etcd_dir, total) if message == CATCHING_UP else None

@@ -24,7 +24,7 @@ from relations.peer.schema import PeerError
 from values import addresses
 
 if TYPE_CHECKING:
-    from cluster.model.view import Unit
+    from cluster.model.view import Member, Unit
     from hook.context.unit import Node
     from relations.haproxy import Haproxy
 
@@ -81,10 +81,11 @@ class LoadBalancer:
         self._relation.publish_address(address)
         self._node.peers.set_extra(_ADDRESS, "" if address == host else address)
 
-    def update(self) -> bool:
+    def update(self, members: tuple[Member, ...] | None) -> bool:
         """Publish this unit's report and, on the leader, the pool and the stable address.
 
-        Call this after the planner loop, which observes the members and moves the restart lock.
+        Call this after the planner loop, which moves the restart lock. `members` is None if the
+        members are unknown.
 
         Returns:
             Whether the stable address has changed.
@@ -94,15 +95,15 @@ class LoadBalancer:
         certificate = node.certificates.load("server") if hosts else None
         covered = hosts.intersection(certificate.sans if certificate else ())
         node.peers.set_extra(_COVERS, " ".join(sorted(covered)))
-        own = [node.member] if self._wants_own_drain() else []
+        own = [node.member] if self._wants_own_drain(members) else []
         node.peers.set_extra(_DRAINS, " ".join(sorted({*drain.collect_requests(), *own})))
         if node.peers.is_leader():
             # A leader that is being removed may no longer see the load balancer's relation,
             # although the application still has it.
             if not node.peers.dying:
                 node.peers.set_state(_BALANCED, "true" if self._relation.related else "")
-                self._publish_stable_address()
-            self._publish_pool()
+                self._publish_stable_address(members)
+            self._publish_pool(members)
         answer = node.peers.state().get(_DRAINED, "").split()
         drain.record_answer(answer if is_balanced(node) else None)
         return client_endpoints.stable_urls(node) != before
@@ -135,10 +136,10 @@ class LoadBalancer:
         except OSError:
             # With no record that the removal was postponed, every hook would postpone it again.
             return False
-        self.update()
+        self.update(None)
         return True
 
-    def _wants_own_drain(self) -> bool:
+    def _wants_own_drain(self, members: tuple[Member, ...] | None) -> bool:
         """Return whether the load balancer should stop sending clients to this unit's member.
 
         This is the case if the member is about to leave, or if it runs but serves no reads.
@@ -152,18 +153,17 @@ class LoadBalancer:
             return True
         if not (node.state.me.started and is_balanced(node)):
             return False
-        members = node.members or ()
-        return not any(m.healthy and queries.is_member_of(m, node.state.me) for m in members)
+        return not any(m.healthy and queries.is_member_of(m, node.state.me) for m in members or ())
 
     def _relation_urls(self) -> tuple[str, ...]:
         return self._relation.urls(self._node.settings.port)
 
-    def _publish_stable_address(self) -> None:
+    def _publish_stable_address(self, members: tuple[Member, ...] | None) -> None:
         node = self._node
         wanted = node.settings.client_urls or self._relation_urls()
         published = client_endpoints.stable_urls(node)
         backends = self._backends() if wanted else []
-        urls, lacking = routing.choose_address(wanted, published, backends, node.members)
+        urls, lacking = routing.choose_address(wanted, published, backends, members)
         node.peers.set_state(client_endpoints.STABLE_URLS, " ".join(urls))
         if lacking:
             address = ", ".join(sorted(routing.hosts_of(wanted)))
@@ -177,12 +177,12 @@ class LoadBalancer:
                 f"waiting for an address from the load balancer {name}: see `juju status {name}`"
             )
 
-    def _publish_pool(self) -> None:
+    def _publish_pool(self, members: tuple[Member, ...] | None) -> None:
         node, relation = self._node, self._relation
         if not relation.related:
             node.peers.set_state(_DRAINED, "")
             return
-        backends, members, previous = self._backends(), node.members, relation.pool()
+        backends, previous = self._backends(), relation.pool()
         published = client_endpoints.stable_urls(node)
         lock = node.peers.restart_lock()
         pool = routing.choose_pool(backends, members, lock, published, previous)

@@ -17,7 +17,7 @@ from machine import untrusted
 
 if TYPE_CHECKING:
     from cluster.model.view import Disk, Etcd, Failure, Releases
-    from hook.context.unit import Node
+    from hook.context.unit import Node, PreparedNode
 
 log = logging.getLogger(__name__)
 
@@ -25,7 +25,7 @@ DIAL_WAIT = 10.0  # seconds for etcd to connect to its peers after a restart
 
 
 def publish_unit_state(
-    node: Node, etcd: Etcd, disk: Disk, releases: Releases, takeover: Failure | None = None
+    node: PreparedNode, etcd: Etcd, disk: Disk, releases: Releases, takeover: Failure | None = None
 ) -> None:
     """Publish what was just observed to the unit databag."""
     proposal, committed = node.peers.proposal(), node.peers.generation()

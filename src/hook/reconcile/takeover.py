@@ -17,11 +17,11 @@ from tls import pem_files
 if TYPE_CHECKING:
     from cluster.model.view import Disk, Etcd, Releases
     from cluster.takeover.preconditions import OldCluster
-    from hook.context.unit import Node
+    from hook.context.unit import Node, PreparedNode
 
 
 def build_report(
-    node: Node, etcd: Etcd, disk: Disk, releases: Releases, credentials_problem: str
+    node: PreparedNode, etcd: Etcd, disk: Disk, releases: Releases, credentials_problem: str
 ) -> Failure | None:
     """Return this unit's `Unit.takeover`. Only a unit that has yet to join examines the cluster.
 

@@ -17,14 +17,14 @@ if TYPE_CHECKING:
     import ops
 
     from hook.backups.manager import Backups
-    from hook.context.unit import Node
+    from hook.context.unit import Node, PreparedNode
     from relations.peer.relation import Peers
 
 READY, WAITING, BLOCKED = "standby", "standby-waiting", "standby-blocked"
 """The reason keys of a standby's status."""
 
 
-def configure(model: ops.Model, node: Node, backups: Backups) -> Problem | None:
+def configure(model: ops.Model, node: PreparedNode, backups: Backups) -> Problem | None:
     """Configure a standby's keeper. On a primary, write the update for its standbys.
 
     Raises:

@@ -31,7 +31,7 @@ from hook.certificates import operator_clients, trust_state
 from hook.certificates.manager import Keyring
 from hook.context.hook_state import HookState
 from hook.context.settings import Settings
-from hook.context.unit import Node, Observation
+from hook.context.unit import Node, with_observation, with_readiness
 from relations.peer import goal_state
 from tls import client_archive, pem_files, store
 from tls.ca import CA, Usage
@@ -120,7 +120,7 @@ class Site:
         etcd.peers.publish(me)
         root = DataRoot(self.folder / "root", owner=None)
         state = HookState(me, Settings.parse(etcd.config), root)
-        return Node("etcd/0", etcd.peers, etcd.config, self.disk, self.folder, state, ready=True)
+        return Node("etcd/0", etcd.peers, etcd.config, self.disk, self.folder, state)
 
     def _reconcile(self, etcd: charm.EtcdCharm) -> None:
         node = self._node(etcd)
@@ -131,7 +131,8 @@ class Site:
             return
         with node.client() as client:
             observed = Etcd(members=client.observe().members)
-        node = dataclasses.replace(node, seen=Observation(observed, node.root.inspect_disk()))
+        node = with_readiness(node, ready=True, reuse_addresses=False)
+        node = with_observation(node, observed, node.root.inspect_disk())
         operator_clients.record_issued(node)
         record.report_loaded_version(node, pins.version)
         self._advance_rotation(node)

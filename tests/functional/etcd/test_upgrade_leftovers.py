@@ -125,10 +125,8 @@ class Site:
     def pre_upgrade_check(self) -> dict[str, str]:
         """Run the action on the first member's unit, with the view of a healthy cluster."""
         unit, view = self.unit(self.running()[0]), test_route.cluster(self.release, V36)
-        observer = types.SimpleNamespace(build_view=lambda **_: view)
-        self.patch.setattr(actions, "Observer", lambda *_: observer)
-        charm = types.SimpleNamespace(build_backups=lambda _: None)
-        host = types.SimpleNamespace(node=unit, charm=charm, require_leader=lambda: None)
+        self.patch.setattr(actions.run, "observe", lambda *_: (unit, view, None))
+        host = types.SimpleNamespace(node=unit, charm=None, require_leader=lambda: None)
         return actions._change_release(host)
 
 

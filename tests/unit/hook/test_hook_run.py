@@ -40,7 +40,7 @@ KEYRING: Any = types.SimpleNamespace(old_ca=OldCa())
 def leader(monkeypatch: pytest.MonkeyPatch) -> Iterator[charm.EtcdCharm]:
     """Yield the charm of the Juju leader."""
     charm_context.fake_three_units(monkeypatch)
-    monkeypatch.setattr(AdminConfig, "from_node", lambda _: None)
+    monkeypatch.setattr(AdminConfig, "from_node", lambda *_: None)
     state = testing.State(relations=[testing.PeerRelation("cluster")], leader=True)
     context = charm_context.context()
     with context(context.on.update_status(), state) as manager:
@@ -77,6 +77,8 @@ def node(peers: Any, **changes: Any) -> fake_unit.Unit:
 def test_leadership_is_kept_while_remote_is_slow(wait, leader, monkeypatch):
     """Otherwise every hook of the leader would fail until the remote was back."""
     backups = types.SimpleNamespace(folder="here", configure_keeper=wait)
+    monkeypatch.setattr(run.fencing, "write_fence_config", lambda _: False)
+    monkeypatch.setattr(run.backup_manager, "record_auth", lambda _: None)
     monkeypatch.setattr(leader, "build_backups", lambda _: backups)
     assert leader.peers.set_restart_lock(RestartLock("etcd/0", 1))
     assert run.configure_tools(leader, node(leader.peers, ready=True)) is None

@@ -14,7 +14,7 @@ from backup.remote import selection
 from cluster.model.generation import (
     RemoteBackup,
 )
-from hook.backups.manager import Backups
+from hook.backups.manager import Backups, record_auth
 from keeper import auth_watch
 from support import fake_unit, keeper_config, memory_store
 
@@ -44,7 +44,7 @@ def leader(tmp_path, monkeypatch):
     node = fake_unit.create(tmp_path, fake_unit.Peers(leader=True), online=etcd, seen=seen)
     backups = Backups(node, selection.OFF, "here")
     monkeypatch.setattr(backups, "remote", memory_store.Store)
-    watch = auth_watch.AuthWatch(backups.record_auth, config)
+    watch = auth_watch.AuthWatch(lambda: record_auth(node), config)
     return types.SimpleNamespace(etcd=etcd, node=node, backups=backups, watch=watch)
 
 
@@ -59,7 +59,7 @@ def test_enabling_auth_is_recorded_after_one_poll(leader):
 
 def test_polling_slows_down_while_auth_is_enabled(leader):
     leader.etcd.enabled = True
-    leader.backups.record_auth()
+    record_auth(leader.node)
     before = leader.etcd.polls
     for _ in range(5):
         leader.watch.poll()
@@ -68,10 +68,10 @@ def test_polling_slows_down_while_auth_is_enabled(leader):
 
 def test_enabling_auth_right_after_restore_is_recorded(leader):
     leader.etcd.enabled = True
-    leader.backups.record_auth()
+    record_auth(leader.node)
     leader.watch.poll()
     leader.etcd.enabled = False
-    leader.backups.record_auth()  # the hook that confirms a restore without authentication
+    record_auth(leader.node)  # the hook that confirms a restore without authentication
     assert leader.node.peers.state() == {}
     leader.etcd.enabled = True
     leader.watch.poll()
@@ -80,16 +80,16 @@ def test_enabling_auth_right_after_restore_is_recorded(leader):
 
 def test_record_survives_unreachable_cluster(leader):
     leader.etcd.enabled = True
-    leader.backups.record_auth()
+    record_auth(leader.node)
     leader.node.online = None
-    leader.backups.record_auth()
+    record_auth(leader.node)
     assert leader.node.peers.state() == {"authentication": "on"}
 
 
 @pytest.mark.parametrize("enabled", [False, True])
 def test_recovery_keeps_auth_enabled_if_recorded_but_missing_from_backups(leader, enabled):
     leader.etcd.enabled = enabled
-    leader.backups.record_auth()
+    record_auth(leader.node)
     backup = RemoteBackup(extra_state="alarms")
     detail = leader.backups._keep_auth(Listing(()), backup)
     expected = ("moment", "authentication,alarms") if enabled else ("remote", "alarms")

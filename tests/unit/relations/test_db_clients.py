@@ -64,7 +64,6 @@ class Unit:
                 state=types.SimpleNamespace(me=types.SimpleNamespace(started=started)),
                 members=self.members,
                 mode=Mode(),
-                inherited_ca=None,
                 admin_tls=lambda: types.SimpleNamespace(ca=self._ca),
                 certificates=types.SimpleNamespace(
                     load=lambda _: types.SimpleNamespace(sans=self.sans)

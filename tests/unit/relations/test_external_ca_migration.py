@@ -166,7 +166,6 @@ class Cluster:
             node = types.SimpleNamespace(
                 peers=own,
                 mode=Mode(),
-                inherited_ca=None,
                 admin_tls=lambda: types.SimpleNamespace(ca=folder / "ca.pem"),
             )
             if consumers.related:

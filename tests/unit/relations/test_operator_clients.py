@@ -50,7 +50,6 @@ def run_hook(juju, monkeypatch, tmp_path):
                 unit=unit,
                 peers=Peers(charm),
                 mode=Mode(),
-                inherited_ca=None,
                 admin_tls=lambda: types.SimpleNamespace(ca=tmp_path / "ca.pem"),
             )
             found = act(node)

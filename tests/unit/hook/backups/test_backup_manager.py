@@ -21,8 +21,8 @@ from cluster.model.generation import (
     RemoteBackup,
 )
 from cluster.model.view import Failure, Unit
-from hook.backups import fencing, restore
 from hook.backups import manager as backup_manager
+from hook.backups import restore
 from hook.backups.manager import Backups
 from hook.context.settings import Settings
 from keeper import systemd_unit
@@ -264,7 +264,6 @@ def test_secondary_is_used_if_it_has_backup(tmp_path, monkeypatch, copied):
 
 def test_unreadable_secret_keeps_secondary_remote(tmp_path, monkeypatch):
     told: list[object] = []
-    monkeypatch.setattr(fencing, "write_fence_config", lambda _: False)
     monkeypatch.setattr(Backups, "_keeper_config", lambda _: None)
     monkeypatch.setattr(systemd_unit, "ensure", lambda *given: told.append(given[-1]))
     monkeypatch.setattr(keeper_files, "COPY", tmp_path / "remote-copy.json")
@@ -293,7 +292,6 @@ def test_previous_remote_is_kept_if_new_one_is_unusable(
 ):
     """Backups continue, and only a transient error is retried every minute."""
     told: list[object] = []
-    monkeypatch.setattr(fencing, "write_fence_config", lambda _: False)
     monkeypatch.setattr(backup_manager, "CHECKED", tmp_path / "checked")
     monkeypatch.setattr(Backups, "_keeper_config", lambda _: None)
     monkeypatch.setattr(systemd_unit, "ensure", lambda *given: told.append(given[2]))

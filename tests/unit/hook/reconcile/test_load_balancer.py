@@ -105,7 +105,7 @@ def start(monkeypatch, tmp_path, goals) -> Iterator[Any]:
 def test_route_passes_tls_to_healthy_members(start):
     hook = start()
     hook.balancer.publish_address()
-    assert hook.balancer.update()
+    assert hook.balancer.update(MEMBERS)
     route = hook.route
     assert route["hosts"] == ["10.0.0.0", "10.0.0.1", "10.0.0.2"]
     assert (route["port"], route["backend_port"], route["tls_terminate"]) == (2379, 2379, False)
@@ -114,21 +114,20 @@ def test_route_passes_tls_to_healthy_members(start):
     relation = hook.charm.model.relations[haproxy.ENDPOINT][0]
     assert relation.data[hook.charm.unit]["address"] == '"10.0.0.0"'
     assert client_endpoints.client_urls(hook.node) == STABLE
-    assert not hook.balancer.update()
+    assert not hook.balancer.update(MEMBERS)
     assert not hook.balancer.notice
 
 
 def test_no_route_before_a_member_serves(start):
     hook = start(endpoints="[]")
-    hook.node.seen = Observation(Etcd(), Disk())
-    hook.balancer.update()
+    hook.balancer.update(None)
     assert hook.route == {}
     assert "juju status remote" in hook.balancer.notice
 
 
 def test_clients_keep_member_urls_until_certificates_cover_balancer_address(start):
     hook = start(covers="")
-    assert not hook.balancer.update()
+    assert not hook.balancer.update(MEMBERS)
     assert hook.balancer.sans() == {HAPROXY}
     assert client_endpoints.client_urls(hook.node) == DIRECT
     assert "etcd/1, etcd/2" in hook.balancer.notice
@@ -137,21 +136,21 @@ def test_clients_keep_member_urls_until_certificates_cover_balancer_address(star
 def test_old_address_is_published_until_certificates_cover_the_new_one(start):
     old = {client_endpoints.STABLE_URLS: "https://old.lan:2379"}
     hook = start(endpoints=None, state=old, option=("https://etcd.lan:443",))
-    hook.balancer.update()
+    hook.balancer.update(MEMBERS)
     assert hook.balancer.sans() == {"old.lan", "etcd.lan"}
     assert client_endpoints.archive_urls(hook.node) == ("https://old.lan:2379",)
 
 
 def test_client_address_option_overrides_the_relation(start):
     hook = start(covers=f"{HAPROXY} etcd.lan", option=("https://etcd.lan:443",))
-    hook.balancer.update()
+    hook.balancer.update(MEMBERS)
     assert client_endpoints.client_urls(hook.node) == ("https://etcd.lan:443",)
 
 
 def test_removing_balancer_restores_member_urls(start):
     drain.record_answer([])
     hook = start(None, state={client_endpoints.STABLE_URLS: STABLE[0], "load-balancer": "true"})
-    assert hook.balancer.update()
+    assert hook.balancer.update(MEMBERS)
     assert client_endpoints.client_urls(hook.node, previous=STABLE) == DIRECT
     assert hook.charm.peers.state() == {}
     assert not drain.is_balanced()
@@ -159,14 +158,14 @@ def test_removing_balancer_restores_member_urls(start):
 
 def test_client_with_public_address_gets_member_urls_instead_of_haproxy(start):
     hook = start(reached=json.dumps({"7": "203.0.113.1"}))
-    hook.balancer.update()
+    hook.balancer.update(MEMBERS)
     assert "https://203.0.113.1:2379" in client_endpoints.client_urls(hook.node, 7)
     assert client_endpoints.client_urls(hook.node, 8) == STABLE
 
 
 def test_leader_answers_a_drain_request(start, tmp_path):
     hook = start(drains="etcd-2")
-    hook.balancer.update()
+    hook.balancer.update(MEMBERS)
     assert hook.route["hosts"] == ["10.0.0.0", "10.0.0.1"]
     assert (tmp_path / "load-balancer").read_text() == "etcd-2"
 
@@ -176,8 +175,7 @@ def test_isolated_member_asks_leader_to_drain_it(start):
     hook.charm.peers.is_leader = lambda: False
     isolated = (dataclasses.replace(MEMBERS[0], healthy=False), *MEMBERS[1:])
     for members, drains in ((isolated, "etcd-0"), (MEMBERS, None), (None, "etcd-0")):
-        hook.node.seen = Observation(Etcd(members=members), Disk())
-        hook.balancer.update()
+        hook.balancer.update(members)
         assert hook.charm.peers.extras("etcd/0").get("drains") == drains
 
 
@@ -200,8 +198,8 @@ def departure() -> Any:
 
 def test_removal_is_postponed_only_once(start, goals, monkeypatch):
     hook = start()
-    hook.balancer.update()
-    goals["etcd/0"], hook.node.seen = "dying", None
+    hook.balancer.update(MEMBERS)
+    goals["etcd/0"] = "dying"
     slept: list[float] = []
     monkeypatch.setattr(time, "sleep", slept.append)
     hook.node.event = departure()
@@ -216,7 +214,7 @@ def test_removal_is_postponed_only_once(start, goals, monkeypatch):
 @pytest.mark.parametrize("case", ["storage", "last-peer", "all-units", "no-load-balancer"])
 def test_removal_is_not_postponed_if_draining_cannot_help(start, goals, monkeypatch, case):
     hook = start(None) if case == "no-load-balancer" else start()
-    hook.balancer.update()
+    hook.balancer.update(MEMBERS)
     goals.update(dict.fromkeys(goals if case == "all-units" else ["etcd/0"], "dying"))
     if case == "last-peer":
         monkeypatch.setattr(hook.charm.peers, "joined", frozenset)
