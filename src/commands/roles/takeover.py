@@ -42,7 +42,7 @@ def _take_over(host: ActionHost, confirm: bool, target: str) -> dict[str, Any]:
     """List the old members and the preconditions or, with `confirm`, start the takeover."""
     node, view, certs = _observe(host)
     _refuse_if(requests.start_obstacle(view))
-    if not node.ready:
+    if not view.ready:
         raise RefusedError(f"{node.unit} is not ready yet. See `juju status`")
     old_ca = certs.keyring.old_ca
     old, checks = takeover.examine(node, view.etcd, view.releases, old_ca.problem)
