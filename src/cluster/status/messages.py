@@ -186,7 +186,7 @@ def _describe_survivor_choice(view: View, headline: str) -> Status:
         if not any(
             u.name != best.name and queries.token_of(view, u) for u in queries.alive_units(view)
         ):
-            command = wording.action_command(view, "restore backup-id=latest")
+            command = wording.action_command(view, "restore time=latest")
         return State.NOT_RECOVERED, (
             f"Recovery from the newest data ({best.name}) failed: "
             f"{best.failure.reason}. The data is unchanged. Retrying every minute. "
@@ -209,7 +209,7 @@ def _check_data(view: View) -> Status | None:
         # A raft index of 0 means that the write-ahead log is missing or unreadable.
         own_database = facts and facts.revision and (view.disk.wal_damaged or not facts.index)
         recoverable = own_database or _other_unit_has_data(view)
-        action = "recover" if recoverable else "restore backup-id=latest"
+        action = "recover" if recoverable else "restore time=latest"
         lost = len(view.units) == 1 or quorum_loss.no_unit_sees_quorum(view)
         advice = f"Run {wording.action_command(view, action)}" if lost else _reconnect_advice(view)
         return State.CORRUPT, _sentences(f"{headline} and there is no quorum", advice)
@@ -226,7 +226,7 @@ def _check_data(view: View) -> Status | None:
     advice = f"Bring back {names}. If that is impossible, run" if down else "Run"
     return State.CORRUPT, (
         f"{headline}, and this member cannot be replaced safely. {advice} "
-        f"{wording.action_command(view, 'restore backup-id=latest')}"
+        f"{wording.action_command(view, 'restore time=latest')}"
     )
 
 
@@ -405,7 +405,7 @@ def _describe_data_loss(view: View) -> Status:
         return State.DATA_LOST, f"{headline}, and {view.bootstrap_blocker}"
     return State.DATA_LOST, (
         f"{headline}. Reattach a data disk (see `juju storage`), or run "
-        f"{wording.action_command(view, 'restore backup-id=latest')}. Without a disk or a backup, "
+        f"{wording.action_command(view, 'restore time=latest')}. Without a disk or a backup, "
         "redeploy"
     )
 
@@ -513,7 +513,7 @@ def _check_consistency(view: View) -> Status | None:
         return None
     return State.DIFFERENT, (
         "Members hold different data, so writes are blocked. If this persists, remove the unit "
-        f"with the wrong data, or run {wording.action_command(view, 'restore backup-id=latest')}"
+        f"with the wrong data, or run {wording.action_command(view, 'restore time=latest')}"
     )
 
 

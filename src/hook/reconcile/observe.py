@@ -110,7 +110,7 @@ class Observer:
             return self.build_view(leader=leader)
         newest, blocker = self._backups.find_recovery_source()
         if newest and unread:
-            command = wording.action_command(view, "restore backup-id=latest")
+            command = wording.action_command(view, "restore time=latest")
             newest, blocker = None, f"{unread}. If there is none, run {command}"
         return dataclasses.replace(
             view, now=time.time(), newest_backup=newest, bootstrap_blocker=blocker

@@ -1110,10 +1110,10 @@ class TestQuorumLost:
         assert planner.plan(v).state is planner.State.CORRUPT
         assert "restore" not in planner.plan(v).message
         ill = dataclasses.replace(v, etcd=etcd(0, 0, 1, member(2, healthy=False)))
-        assert re.search("etcd-2.*restore backup-id=latest", planner.plan(ill).message)
+        assert re.search("etcd-2.*restore time=latest", planner.plan(ill).message)
         pair = view(units=(unit(0), unit(1)), etcd=etcd(0, member(0, corrupt=True), 1), planned=2)
         assert do(pair) == [], "there is no majority to show which is wrong"
-        assert "restore backup-id=latest" in planner.plan(pair).message
+        assert "restore time=latest" in planner.plan(pair).message
 
     def test_survivor_with_large_database_is_not_reported_lost_too_early(self) -> None:
         since = (("proposal:two", 10_000.0 - 600),)
@@ -1129,7 +1129,7 @@ class TestQuorumLost:
         disk = Disk(token="one", broken="its database is corrupt")
         v = view(disk=disk, etcd=silent(STOPPED), timers=(("silent:1", 1.0),))
         v = dataclasses.replace(v, units=(unit(0), unit(1, broken=not usable, no_quorum=True)))
-        order = "recover" if usable else "restore backup-id=latest"
+        order = "recover" if usable else "restore time=latest"
         assert planner.plan(v).state is planner.State.CORRUPT
         assert planner.plan(v).message.endswith(f"`juju run etcd/leader {order}`")
 
@@ -1152,7 +1152,7 @@ class TestQuorumLost:
         v = fresh(units=(own,), planned=1, disk=disk)
         assert planner.plan(v).state is planner.State.NOT_RECOVERED
         assert planner.plan(v).message.endswith(
-            "run `juju run etcd/leader restore backup-id=latest`"
+            "run `juju run etcd/leader restore time=latest`"
         )
         proposal = record(0, token="two", source=generation_model.Source.BACKUP, confirmed=False)
         assert do(dataclasses.replace(v, proposal=proposal)) == ["Prepare"]

@@ -42,7 +42,7 @@ from unit.cluster.test_plan import (
 from unit.cluster.upgrade.test_rollout import cluster, in_phase
 
 RUN = "juju run etcd/leader"
-RESTORE = f"{RUN} restore backup-id=latest"
+RESTORE = f"{RUN} restore time=latest"
 TIMED_OUT = {"timers": (("silent:1", 0.0),)}
 ATTACHED = fresh(disk=Disk(token="old", facts=DiskFacts(1, 5, 5)))
 ONE_DOWN = etcd(0, 0, 1, member(2, healthy=False))
