@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from etcd.client.api import Client
     from etcd.server.exit_reason import Failure
     from hook.backups.manager import Backups
-    from hook.context.unit import Node
+    from hook.context.unit import Node, PreparedNode
 
 
 log = logging.getLogger(__name__)
@@ -48,7 +48,7 @@ class Observer:
     for a takeover cannot be used, or "".
     """
 
-    def __init__(self, node: Node, backups: Backups, credentials_problem: str = ""):
+    def __init__(self, node: PreparedNode, backups: Backups, credentials_problem: str = ""):
         self._credentials_problem = credentials_problem
         self._node = node
         self._backups = backups
