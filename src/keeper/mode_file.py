@@ -7,7 +7,7 @@ import dataclasses
 from typing import TYPE_CHECKING
 
 from backup import keeper_files
-from cluster.model.mode import Mode, Stage
+from cluster.model.mode import Mode, Operation, Stage
 from cluster.model.role_record import RoleRecord
 from keeper.maintenance import store
 from machine import codec, files
@@ -18,25 +18,42 @@ if TYPE_CHECKING:
 
 @dataclasses.dataclass(frozen=True)
 class Content:
-    """The content of the file. Its field names are storage keys."""
+    """The content of the file."""
 
     mode: Mode
     record: RoleRecord
 
 
-_CODEC = codec.Codec(Content)
+@dataclasses.dataclass(frozen=True)
+class _Stored:
+    """`Content` as it is stored. The field names are storage keys.
+
+    The keeper of 1.0 ignores the whole file if `mode` has an operation that it does not know. So
+    the operations are stored separately, as plain text.
+    """
+
+    mode: Mode
+    record: RoleRecord
+    operations: tuple[str, ...] = ()
+
+
+_CODEC = codec.Codec(_Stored)
 
 
 def write(mode: Mode, record: RoleRecord) -> None:
     """Write the file, if its content has changed."""
     files.ensure_dir(keeper_files.MODE.parent)
-    files.write(keeper_files.MODE, _CODEC.to_json(Content(mode, record)), 0o644)
+    names = tuple(each.value for each in mode.operations)
+    stored = _Stored(dataclasses.replace(mode, operations=()), record, names)
+    files.write(keeper_files.MODE, _CODEC.to_json(stored), 0o644)
 
 
 def read(config: pathlib.Path = keeper_files.CONFIG) -> Content:
     """Read the file next to `config`. Until a refreshed charm has written it, use older files."""
     with contextlib.suppress(OSError, ValueError):
-        return _CODEC.read_json(config.with_name(keeper_files.MODE.name).read_text())
+        stored = _CODEC.read_json(config.with_name(keeper_files.MODE.name).read_text())
+        known = tuple(o for o in Operation if o.value in stored.operations or stored.mode.has(o))
+        return Content(dataclasses.replace(stored.mode, operations=known), stored.record)
     standby = config.with_name(keeper_files.STANDBY.name).exists()
     stage = Stage.STANDBY if standby else Stage.OWN_CLUSTER
     with contextlib.suppress(ValueError):

@@ -6,8 +6,8 @@ import dataclasses
 import functools
 from typing import TYPE_CHECKING
 
+from cluster.model import confirmation, steps
 from cluster.model import generation as generation_model
-from cluster.model import steps
 from cluster.model.generation import Generation, InitialMember
 from cluster.model.mode import Stage
 from cluster.model.takeover_record import Phase
@@ -16,8 +16,7 @@ from cluster.model.view import Disk, DiskFacts, KnownVoters, Member, Policy, Ser
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-DISK_READ_RATE = 20e6
-"""Bytes per second that etcd reads from a slow disk. It reads the whole database at start-up."""
+DISK_READ_RATE = confirmation.DISK_READ_RATE
 
 TRANSFER_RATE = 1e6
 """Bytes per second at which a database reaches a new member over a slow network."""
@@ -451,20 +450,17 @@ def is_ready_for(disk: Disk, record: Generation) -> bool:
 
 def confirm_timer_key(generation: Generation) -> str:
     """Return the key of the timer that runs until the leader confirms a new cluster as healthy."""
-    return f"confirm:{generation.number}"
+    return confirmation.timer_key(generation)
 
 
 def confirm_timeout(generation: Generation, policy: Policy) -> float:
     """Return the seconds that a newly started or restored cluster may take to become healthy."""
-    return policy.confirm_deadline + generation.detail.size / DISK_READ_RATE
+    return confirmation.timeout(generation, policy.confirm_deadline)
 
 
 def is_confirm_overdue(view: View) -> bool:
     """Return whether a new cluster is still not confirmed as healthy after `confirm_timeout`."""
-    if view.generation is None or view.generation.confirmed:
-        return False
-    bound = confirm_timeout(view.generation, view.policy)
-    return view.elapsed(confirm_timer_key(view.generation)) > bound
+    return confirmation.is_overdue(view.generation, view.policy.confirm_deadline, view.elapsed)
 
 
 def has_moved(member: Member, unit: Unit) -> bool:

@@ -27,7 +27,7 @@ def current_hold(
         return Hold.RESTART
     if Operation.UPGRADE in mode.operations:
         return Hold.UPGRADE
-    if Operation.CA_ROTATION in mode.operations:
+    if mode.has(Operation.CA_ROTATION, Operation.CA_OVERLAP):
         return Hold.ROTATION
     if any(not unit.alive or unit.token != committed.token for unit in units):
         return Hold.MEMBERSHIP

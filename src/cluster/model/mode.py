@@ -1,22 +1,24 @@
 """The application's mode: its role, the operations in progress, and the pause.
 
-The values are public, because `health` reports them. `Mode` is also stored for the keeper.
+`health` reports the role and `Mode.summary`. `Mode` is also stored for the keeper.
 """
 
 from __future__ import annotations
 
 import dataclasses
 import enum
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, Protocol
 
+from cluster.model import rotation_record
 from cluster.model.generation import Source
 from cluster.model.takeover_record import Phase
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Iterator, Sequence
 
     from cluster.model.generation import Generation
     from cluster.model.role_record import RoleRecord
+    from cluster.model.rotation_record import Rotation
     from cluster.model.upgrade_record import Upgrade
 
 
@@ -43,23 +45,70 @@ class Stage(enum.Enum):
 
 
 class Operation(enum.Enum):
-    """A change of the whole cluster that takes several hooks."""
+    """A change that takes several hooks. Each is a column of `cluster.analysis.conflicts`.
 
-    TAKEOVER = "takeover"
+    Only `derive` decides whether an operation is in progress. A procedure is split into two
+    operations if its parts conflict with different actions. The values are stored.
+    """
+
+    BOOTSTRAP = "bootstrap"
+    TAKEOVER = "takeover"  # while old members exist
+    TAKEOVER_CLEANUP = "takeover-cleanup"  # the units move to their own peer CA
     PROMOTION = "promotion"
     RESTORE = "restore"  # also a recovery or a rollback
+    STALLED_RESTORE = "stalled-restore"  # it has timed out, or a promotion has stopped it
     UPGRADE = "upgrade"  # also a downgrade
     CA_ROTATION = "ca-rotation"
+    CA_OVERLAP = "ca-overlap"  # the stage of a rotation that only waits for clients
+    CA_MIGRATION = "ca-migration"  # a change of external CA
+    REMOVAL = "removal"
+    JOIN = "join"
+    RESTART = "restart"  # a unit holds the restart lock
+
+    @property
+    def public_name(self) -> str:
+        """The name that `health` reports, or "" for none. Scripts compare these names."""
+        return _PUBLIC_NAMES.get(self, self.value)
+
+
+_PUBLIC_NAMES = {
+    Operation.BOOTSTRAP: "",
+    Operation.TAKEOVER_CLEANUP: "takeover",
+    Operation.STALLED_RESTORE: "restore",
+    Operation.CA_OVERLAP: "ca-rotation",
+    Operation.CA_MIGRATION: "ca-rotation",
+    Operation.REMOVAL: "",
+    Operation.JOIN: "",
+    Operation.RESTART: "",
+}
+RESTORES = (Operation.RESTORE, Operation.STALLED_RESTORE)
+"""The operations that replace the cluster's data."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Mode:
-    """The result of `derive`. `orders` has the labels of the orders that make it replaced."""
+    """The result of `derive`.
+
+    Attributes:
+        orders: the labels of the orders that make the application replaced.
+        done: the actions that have changed its role, as far as the records still show them.
+    """
 
     stage: Stage = Stage.OWN_CLUSTER
     operations: tuple[Operation, ...] = ()
     paused: bool = False
     orders: tuple[str, ...] = ()
+    done: tuple[str, ...] = ()
+
+    def has(self, *operations: Operation) -> bool:
+        """Return whether any of these operations is in progress."""
+        return any(each in operations for each in self.operations)
+
+    @property
+    def summary(self) -> str:
+        """The operations as `health` reports them."""
+        names = dict.fromkeys(each.public_name for each in self.operations)
+        return ", ".join(filter(None, names)) or "none"
 
     @property
     def role(self) -> Role:
@@ -68,34 +117,100 @@ class Mode:
         return split.get(self.stage) or Role(self.stage.value)
 
 
+class _Unit(Protocol):
+    """The part of `view.Unit` that is needed here. That module imports this one."""
+
+    @property
+    def alive(self) -> bool: ...
+    @property
+    def token(self) -> str | None: ...
+
+
+class _Lock(Protocol):
+    """The part of `view.RestartLock` that is needed here."""
+
+    def is_held_by(self, unit: Any) -> bool: ...
+
+
 def derive(
     record: RoleRecord,
     generation: Generation | None,
     proposal: Generation | None,
     upgrade: Upgrade | None,
     *,
-    rotating: bool,
     reported: Iterable[str],
     wanted: Stage,
     paused: bool,
+    rotating: bool = False,
+    rotations: Sequence[Rotation] = (),
+    units: Sequence[_Unit] = (),
+    lock: _Lock | None = None,
+    overdue: bool = False,
+    migrating: bool = False,
 ) -> Mode:
     """Return the mode that the peer relation's records and the options give.
 
     `reported` has each unit's `Unit.replaced_by`. `wanted` is the stage that the options ask for.
     It counts only while nothing is stored, so no option can change a role after that.
+    `overdue` is the result of `confirmation.is_overdue`. `migrating` is whether the external CA is
+    changing. The planner does not observe that, so none of its rules may depend on it.
     """
     orders = tuple(sorted({record.replaced_by, *reported} - {"", *record.dismissed}))
     stage = Stage.REPLACED if orders else _find_stage(record, generation, proposal) or wanted
-    takeover = generation and generation.takeover
-    starting = generation and not generation.confirmed and generation.source is not Source.NEW
-    active = (
-        (Operation.TAKEOVER, takeover and takeover.phase is not Phase.CANCELLED),
-        (Operation.PROMOTION, stage is Stage.PROMOTION),
-        (Operation.RESTORE, proposal or starting),
-        (Operation.UPGRADE, upgrade and upgrade.phase.in_progress),
-        (Operation.CA_ROTATION, rotating),
-    )
-    return Mode(stage, tuple(name for name, running in active if running), paused, orders)
+    found = list(_find_role_changes(stage, generation))
+    if proposal or (generation and not generation.confirmed and not _is_empty(generation)):
+        stalled = orders or (overdue and not proposal)
+        found.append(Operation.STALLED_RESTORE if stalled else Operation.RESTORE)
+    if upgrade and upgrade.is_running_on(generation):
+        found.append(Operation.UPGRADE)
+    waits = {each.stage is rotation_record.Stage.MIGRATE_CLIENTS for each in rotations}
+    if rotating or False in waits:
+        found.append(Operation.CA_ROTATION)
+    if True in waits:
+        found.append(Operation.CA_OVERLAP)
+    if migrating:
+        found.append(Operation.CA_MIGRATION)
+    found += _find_unit_changes(generation, units, lock)
+    return Mode(stage, tuple(found), paused, orders, tuple(_find_done(stage, record, generation)))
+
+
+def _is_empty(generation: Generation) -> bool:
+    return generation.source is Source.NEW
+
+
+def _find_role_changes(stage: Stage, generation: Generation | None) -> Iterator[Operation]:
+    if generation and not generation.confirmed and _is_empty(generation):
+        yield Operation.BOOTSTRAP
+    if generation and generation.has_old_members:
+        yield Operation.TAKEOVER
+    if generation and generation.takeover and generation.takeover.phase is Phase.SWITCHING:
+        yield Operation.TAKEOVER_CLEANUP
+    if stage is Stage.PROMOTION:
+        yield Operation.PROMOTION
+
+
+def _find_unit_changes(
+    generation: Generation | None, units: Sequence[_Unit], lock: _Lock | None
+) -> Iterator[Operation]:
+    staying = [unit for unit in units if unit.alive]
+    if len(staying) < len(units):
+        yield Operation.REMOVAL
+    if generation and generation.confirmed and any(u.token != generation.token for u in staying):
+        yield Operation.JOIN
+    if lock and any(map(lock.is_held_by, staying)):
+        yield Operation.RESTART
+
+
+def _find_done(stage: Stage, record: RoleRecord, generation: Generation | None) -> Iterator[str]:
+    if stage is Stage.BEFORE_TAKEOVER and generation:
+        yield "cancel-take-over"
+    if stage is Stage.OWN_CLUSTER:
+        if generation and generation.source is Source.TAKEOVER:
+            yield "take-over"
+        if record.primary:
+            yield "promote"
+        if record.dismissed:
+            yield "reinstate"
 
 
 def _find_stage(

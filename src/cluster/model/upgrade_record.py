@@ -7,8 +7,12 @@ from __future__ import annotations
 
 import dataclasses
 import enum
+from typing import TYPE_CHECKING
 
 from cluster.model import versions
+
+if TYPE_CHECKING:
+    from cluster.model.generation import Generation
 
 
 class Phase(enum.Enum):
@@ -49,6 +53,11 @@ class Upgrade:
     paused: bool = False
     generation: int = 0
     goal: str = ""
+
+    def is_running_on(self, committed: Generation | None) -> bool:
+        """Return whether the upgrade has work to do, and no restore has replaced its cluster."""
+        same = committed is not None and committed.number == self.generation
+        return same and self.phase.in_progress
 
     @property
     def is_downgrade(self) -> bool:

@@ -39,10 +39,8 @@ _PASSES = 8  # how many times a dry run reads or writes the database
 
 def current_record(view: View) -> Upgrade | None:
     """Return the last upgrade's record, marked as failed if a restore interrupted it."""
-    record, generation = view.upgrade, view.generation
-    if record is None or not record.phase.in_progress:
-        return record
-    if generation is not None and generation.number == record.generation:
+    record = view.upgrade
+    if record is None or not record.phase.in_progress or record.is_running_on(view.generation):
         return record
     return dataclasses.replace(record, phase=Phase.FAILED, reason=record.reason or _REPLACED)
 

@@ -26,7 +26,7 @@ STANDBY = RoleRecord(primary="folder")
 
 
 def derive(record, generation=None, proposal=None, reported=(), wanted=Stage.NO_CLUSTER):
-    others = {"rotating": False, "paused": False, "reported": reported, "wanted": wanted}
+    others = {"paused": False, "reported": reported, "wanted": wanted}
     return mode.derive(record, generation, proposal, None, **others)
 
 
@@ -47,7 +47,7 @@ def test_options_choose_only_the_first_role(wanted):
 
 def test_reinstate_overrules_only_the_known_orders():
     record = RoleRecord().replace("a").reinstate(["a"])
-    assert derive(record, SERVING, reported=["a", ""]) == Mode()
+    assert derive(record, SERVING, reported=["a", ""]) == Mode(done=("reinstate",))
     assert derive(record, SERVING, reported=["a", "b"]) == Mode(Stage.REPLACED, orders=("b",))
 
 

@@ -127,7 +127,10 @@ def test_skipped_defrag_leaves_the_unit_active(amend):
         ({"generation": dataclasses.replace(CONFIRMED, confirmed=False)}, Hold.RESTORE),
         ({"lock": RestartLock("etcd/0", 2)}, Hold.RESTART),
         ({"lock": RestartLock("etcd/9", 2)}, Hold.NONE),
-        ({"upgrade": Upgrade(1, "a", "b", Phase.ROLLING, paused=True)}, Hold.UPGRADE),
+        (
+            {"upgrade": Upgrade(1, "a", "b", Phase.ROLLING, paused=True, generation=1)},
+            Hold.UPGRADE,
+        ),
         ({"upgrade": Upgrade(1, "a", "b", Phase.FINISHED)}, Hold.NONE),
         ({"rotating": True}, Hold.ROTATION),
         ({"units": [MEMBER, Unit("etcd/1")]}, Hold.MEMBERSHIP),

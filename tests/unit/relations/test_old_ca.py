@@ -83,7 +83,7 @@ class Unit:
             )
             facts = peers.role_record(), peers.generation(), None, None
             options = {"wanted": mode.Stage.BEFORE_TAKEOVER, "paused": False}
-            node.mode = mode.derive(*facts, rotating=False, reported=(), **options)
+            node.mode = mode.derive(*facts, reported=(), **options)
             found, relation = old_ca.read(charm.model, node), certificates.Certificates(charm)
             keyring = Keyring(self.disk, peers, relation, "etcd/0", "etcd", UUID, old_ca=found)
             if not keyring.is_fresh():
