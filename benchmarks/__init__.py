@@ -10,4 +10,4 @@ import sys
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 # The benchmarks import the charm's modules and the helpers of its tests.
 sys.path[:0] = [str(ROOT / "src"), str(ROOT / "tests"), str(ROOT / "tests/integration/charm")]
-sys.path.append(str(ROOT / "tests/functional/backup"))
+sys.path += [str(ROOT / "tests/functional/backup"), str(ROOT / "scripts")]

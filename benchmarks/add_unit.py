@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import os
-import shlex
 import time
 from typing import TYPE_CHECKING
 
-from cluster_under_test import ETCDCTL, eventually
+from cluster_under_test import eventually
 
-from benchmarks.support import deployment, unit_log
+from benchmarks.support import deployment, manual_member, unit_log
 from benchmarks.support.figures import Figure
 from benchmarks.support.process_usage import PeakMemory
 from benchmarks.support.shared_cluster import UNITS, Cost, SharedBenchmark
@@ -22,7 +21,6 @@ if TYPE_CHECKING:
     from benchmarks.support.shared_cluster import SharedCluster
 
 _SETTLE = 6  # seconds after a membership change during which etcd rejects the next one
-_DATA = "/var/lib/etcd-manual"
 
 
 def measure(shared: SharedCluster) -> Iterator[Figure]:
@@ -69,40 +67,11 @@ def _promoted_at(cluster: Cluster) -> float:
 
 
 def _add_by_hand(cluster: Cluster, unit: str) -> float:
-    """Return the seconds for `member add --learner`, a start, and `member promote`.
-
-    The learner runs next to the unit's own member, with the same certificates and other ports. It
-    is removed afterwards.
-    """
-    address = cluster.address(unit)
-    members = ",".join(
-        f"{m['name']}={url}" for m in cluster.members(unit)["members"] for url in m["peerURLs"]
-    )
-    tls = " ".join(
-        f"--{kind}cert-file={folder}/cert.pem --{kind}key-file={folder}/key.pem "
-        f"--{kind}trusted-ca-file={folder}/ca.pem --{kind}client-cert-auth"
-        for kind, folder in (("", "/etc/etcd/tls/server"), ("peer-", "/etc/etcd/tls/peer"))
-    )
-    client_url, peer_url = f"https://{address}:12379", f"https://{address}:12380"
-    start = (
-        f"systemd-run --quiet --unit=manual etcd --name=manual --data-dir={_DATA} {tls} "
-        f"--initial-cluster={members},manual={peer_url} --initial-cluster-state=existing "
-        f"--listen-client-urls={client_url} --advertise-client-urls={client_url} "
-        f"--listen-peer-urls={peer_url} --initial-advertise-peer-urls={peer_url}"
-    )
-    member = f"{ETCDCTL} --endpoints=https://127.0.0.1:2379 member"
-    cluster.shell(unit, f"rm -rf {_DATA}; mkdir -m 700 {_DATA}")
-    began, member_id = cluster.shell(
-        unit,
-        f"date +%s.%N; id=$({member} add manual --learner --peer-urls={peer_url} "
-        f"| sed -n 's/^Member *\\([0-9a-f]*\\) added.*/\\1/p'); [ -n \"$id\" ] || exit 1; "
-        f"{start}; until {member} promote $id >/dev/null 2>&1; do sleep 0.1; done; echo $id",
-    ).split()
-    seconds = _promoted_at(cluster) - float(began)
+    """Return the seconds to add a member by hand. The member is removed afterwards."""
+    began = manual_member.add(cluster, unit)
+    seconds = _promoted_at(cluster) - began
     time.sleep(_SETTLE)
-    cluster.shell(
-        unit, f"{member} remove {shlex.quote(member_id)}; systemctl stop manual; rm -rf {_DATA}"
-    )
+    manual_member.remove(cluster, unit)
     return seconds
 
 

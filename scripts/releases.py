@@ -47,7 +47,7 @@ MODULES = {
     "etcdutl": "go.etcd.io/etcd/etcdutl/v3",
 }
 _PIN_FILES = ("go.mod", "go.sum", "toolchain.sum")
-_FLAGS = ("-mod=readonly", "-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=false")
+GO_FLAGS = ("-mod=readonly", "-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=false")
 _PROGRESS_INTERVAL = 20  # seconds
 _PACKED = "packed"  # the folder, within a build, of the files that go into the charm
 _NOTICE = re.compile(r"licen[cs]e|copying|notice|patents", re.IGNORECASE)
@@ -135,7 +135,7 @@ def ensure(minor: str, architecture: str, cache: pathlib.Path) -> pathlib.Path:
 def _build_flags(minor: str) -> list[str]:
     # A module does not record its commit, so `etcd --version` prints the module as its Git SHA.
     stamp = f"go.etcd.io/etcd/api/v3/version.GitSHA={source(minor)}"
-    return [*_FLAGS, f"-ldflags=-s -w -X '{stamp}'"]
+    return [*GO_FLAGS, f"-ldflags=-s -w -X '{stamp}'"]
 
 
 def _build(minor: str, architecture: str, cache: pathlib.Path, output: pathlib.Path) -> None:

@@ -29,10 +29,10 @@ class _Process:
 
 
 class ProcessTable:
-    """Finds the processes of one program. It caches command lines, so that sampling is cheap."""
+    """Finds the processes of some programs. It caches command lines, to make sampling cheap."""
 
-    def __init__(self, program: bytes) -> None:
-        self._program = program
+    def __init__(self, *programs: bytes) -> None:
+        self._programs = programs
         self._known: dict[int, _Process] = {}
 
     def trees(self) -> list[list[int]]:
@@ -67,7 +67,7 @@ class ProcessTable:
         """Return the nearest process at or above `pid` that runs the program, or 0."""
         while process := self._known.get(pid):
             if b"python" in process.argv[0] and any(
-                word.endswith(self._program) for word in process.argv
+                word.endswith(self._programs) for word in process.argv
             ):
                 return pid
             pid = process.parent
@@ -89,10 +89,10 @@ class ProcessTable:
 class PeakMemory(threading.Thread):
     """Samples `ProcessTable.memory` during a `with` block. `mib` holds the largest sample."""
 
-    def __init__(self, program: bytes = HOOKS) -> None:
+    def __init__(self, program: bytes = HOOKS, *others: bytes) -> None:
         super().__init__(daemon=True)
         self.mib = 0.0
-        self._table = ProcessTable(program)
+        self._table = ProcessTable(program, *others)
         self._done = threading.Event()
 
     def run(self) -> None:

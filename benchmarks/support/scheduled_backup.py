@@ -25,7 +25,7 @@ while True:
         manifest = scheduler.back_up(config, client, config.root())
     pathlib.Path("/tmp/done").write_text(manifest.id)
 """
-_KEEPER_PRIORITY = (
+KEEPER_PRIORITY = (
     "-p Nice=10 -p IOSchedulingClass=best-effort -p IOSchedulingPriority=7 "
     "-p CPUWeight=20 -p IOWeight=20"
 )
@@ -37,7 +37,7 @@ def start(cluster: Cluster, unit: str) -> None:
     cluster.shell(
         unit,
         f"echo {shlex.quote(_SCHEDULER)} >{FILE}; mkfifo /tmp/due /tmp/done; "
-        f"systemd-run --quiet {_KEEPER_PRIORITY} --setenv=PYTHONPATH={charm}/lib:{charm}/src "
+        f"systemd-run --quiet {KEEPER_PRIORITY} --setenv=PYTHONPATH={charm}/lib:{charm}/src "
         f"{charm}/venv/bin/python {FILE}",
     )
     take(cluster, unit)
