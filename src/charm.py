@@ -11,6 +11,11 @@ import pathlib
 if __name__ == "__main__":
     if os.environ.get("JUJU_DISPATCH_PATH", "").endswith(("-joined", "leader-settings-changed")):
         raise SystemExit  # The charm does not observe these events, so skip its slow imports.
+    from machine import interpreter
+
+    if _problem := interpreter.select():
+        raise SystemExit(interpreter.report_to_juju(_problem))
+    os.umask(0o022)  # etcd's user must be able to enter the folders that a hook creates.
     os.nice(5)  # A hook can wait for the CPU; etcd's heartbeats cannot.
     gc.disable()  # The imports create many objects, and hardly any garbage.
 
@@ -20,7 +25,7 @@ import errors
 from cluster.model.view import Service
 from etcd.datadir import root as data_root
 from etcd.datadir.root import DataRoot
-from etcd.server import service
+from etcd.server import host, service
 from hook import run, unit_status
 from hook.backups.manager import Backups
 from hook.certificates import operator_clients
@@ -35,7 +40,7 @@ from hook.lifecycle.machine_owner import ForeignEtcdError
 from hook.reconcile import fast_path
 from hook.reconcile.driver import RemovalBlockedError
 from hook.unit_status import UnitStatus
-from machine import files, juju_exec, untrusted
+from machine import disks, files, juju_exec, untrusted
 from relations import certificates, cos, db, etcd_client, haproxy, s3
 from relations.peer import goal_state
 from relations.peer.relation import Peers
@@ -205,8 +210,14 @@ class EtcdCharm(ops.CharmBase):
             raise RemovalBlockedError(str(error)) from error
 
     def _reconcile(self, event: ops.EventBase) -> None:
-        node = self.build_node(event)
-        self.reconcile(node)
+        try:
+            node = self.build_node(event)
+            self.reconcile(node)
+        except OSError as error:
+            if error.errno not in disks.ERRNOS:
+                raise
+            message = f"Cannot continue: {disks.explain(error)}. The charm will retry"
+            raise errors.DataError(message) from error
         # Open both the configured port and the port in use: etcd keeps listening on the old one
         # until its rolling restart. Do this on every reconcile, because Juju sends no event for
         # that restart, or when an error that stopped an earlier hook has cleared.
@@ -231,6 +242,7 @@ class EtcdCharm(ops.CharmBase):
 
     def _on_collect_unit_status(self, event: ops.CollectStatusEvent) -> None:
         if (current := self._status) is not None:
+            current = current.with_note(host.find_problem())
             event.add_status(ops.StatusBase.from_name(current.status, current.printable))
             current.save_reason()
 

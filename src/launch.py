@@ -14,5 +14,9 @@ import sys
 if __name__ == "__main__":
     sources = pathlib.Path(__file__).resolve().parent
     sys.path[:0] = [str(sources.parent / "lib"), str(sources)]
+    from machine import interpreter
+
+    if problem := interpreter.select():
+        sys.exit(problem)
     del sys.argv[0]
     runpy.run_module(sys.argv[0], run_name="__main__", alter_sys=True)

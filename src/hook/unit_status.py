@@ -44,6 +44,12 @@ class UnitStatus:
         """The message without control characters. It may quote untrusted text."""
         return untrusted.printable(self.message)
 
+    def with_note(self, note: str) -> UnitStatus:
+        """Return the status with a note at the end, unless the message already includes it."""
+        if note in self.message:
+            return self
+        return dataclasses.replace(self, message=f"{self.message}; {note}")
+
     def save_reason(self) -> None:
         """Save the reason key for the keeper and the actions, unless the disk is full."""
         if self.reason in ("", ERROR_REASONS[ForeignEtcdError]):

@@ -80,23 +80,28 @@ def replaced_code(pid: int) -> set[pathlib.Path]:
 
 def describe_disk(folder: pathlib.Path) -> str:
     """Return the device and the mount point that hold a folder, such as `/dev/vdb on /srv`."""
-    device, point, _ = _find_mount(folder)
+    device, point, _, _ = _find_mount(folder)
     return f"{device} on {point}" if point else str(folder)
 
 
 def is_in_memory(folder: pathlib.Path) -> bool:
     """Return whether a folder is on a file system or a device that a reboot erases."""
-    device, _, kind = _find_mount(folder)
+    device, _, kind, _ = _find_mount(folder)
     return kind in ("tmpfs", "ramfs") or device.startswith(("/dev/ram", "/dev/zram"))
 
 
-def _find_mount(folder: pathlib.Path) -> tuple[str, str, str]:
-    """Return the device, mount point and type of a folder's file system, or empty texts."""
-    path, found = pathlib.Path(os.path.realpath(folder)), ("", "", "")
+def mount_options(folder: pathlib.Path) -> list[str]:
+    """Return the options with which a folder's file system is mounted, such as `noexec`."""
+    return _find_mount(folder)[3].split(",")
+
+
+def _find_mount(folder: pathlib.Path) -> tuple[str, str, str, str]:
+    """Return the device, mount point, type and options of a folder's mount, or empty texts."""
+    path, found = pathlib.Path(os.path.realpath(folder)), ("", "", "", "")
     with contextlib.suppress(OSError):
         for row in (_PROC / "self/mounts").read_text(errors="replace").splitlines():
-            device, point, kind = (field.replace("\\040", " ") for field in row.split()[:3])
+            device, point, kind, options = (x.replace("\\040", " ") for x in row.split()[:4])
             # A later mount hides an earlier mount at the same point.
             if len(point) >= len(found[1]) and path.is_relative_to(point):
-                found = device, point, kind
+                found = device, point, kind, options
     return found

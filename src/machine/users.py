@@ -1,29 +1,38 @@
-"""Create system users.
+"""Create system users, and check what they can reach.
 
 `charmhelpers` is imported inside a function, because it can be imported only on Ubuntu and CentOS.
 """
 
 from __future__ import annotations
 
+import contextlib
+import grp
+import os
 import pwd
+import stat
 from typing import TYPE_CHECKING, Any
 
+import errors
 from machine import processes
 
 if TYPE_CHECKING:
     import pathlib
 
 _NO_SHELL = "/usr/sbin/nologin"
+_ACL = "system.posix_acl_access"
 
 
 def ensure_user(name: str, home: pathlib.Path) -> None:
     """Create a system user with its own group and no shell.
 
-    If the user exists with a login shell, the shell is disabled.
+    An existing user is changed to match. The primary group can read etcd's keys, so it must not be
+    a group that other users share.
+
+    Raises:
+        errors.ToolError: an existing user cannot be changed.
     """
     try:
-        if not pwd.getpwnam(name).pw_shell.endswith(("/nologin", "/false")):
-            processes.check_output(["usermod", "--shell", _NO_SHELL, name])
+        user = pwd.getpwnam(name)
     except KeyError:
         from charmhelpers.core import host  # type: ignore[import-untyped]
 
@@ -36,3 +45,47 @@ def ensure_user(name: str, home: pathlib.Path) -> None:
             primary_group=name,
             home_dir=str(home),
         )
+    else:
+        _restrict(user)
+
+
+def _restrict(user: pwd.struct_passwd) -> None:
+    name = user.pw_name
+    try:
+        if not user.pw_shell.endswith(("/nologin", "/false")):
+            processes.check_output(["usermod", "--shell", _NO_SHELL, name])
+        if user.pw_gid != _group_id(name):
+            processes.check_output(["groupadd", "--system", "--force", name])
+            processes.check_output(["usermod", "--gid", name, name])
+    except errors.ToolError as error:
+        raise errors.ToolError(
+            f"Cannot change the existing user {name} ({error.output.strip() or error}). Give it "
+            f"the shell {_NO_SHELL} and the primary group {name}"
+        ) from error
+
+
+def _group_id(name: str) -> int | None:
+    try:
+        return grp.getgrnam(name).gr_gid
+    except KeyError:
+        return None
+
+
+def find_access_problem(name: str, folder: pathlib.Path) -> str:
+    """Return advice if permissions keep a user from entering a folder, otherwise "".
+
+    A folder with an access control list is assumed to let the user in.
+    """
+    with contextlib.suppress(KeyError, OSError):  # The user or the folder does not exist yet.
+        user, folder = pwd.getpwnam(name), folder.resolve()
+        for each in (*reversed(folder.parents), folder):
+            if not _may_enter(user, each.stat()) and _ACL not in os.listxattr(each):
+                return f"the user {name} cannot enter {each}. Run `chmod a+x {each}`"
+    return ""
+
+
+def _may_enter(user: pwd.struct_passwd, folder: os.stat_result) -> bool:
+    if folder.st_uid == user.pw_uid:
+        return bool(folder.st_mode & stat.S_IXUSR)
+    in_group = folder.st_gid in os.getgrouplist(user.pw_name, user.pw_gid)
+    return bool(folder.st_mode & (stat.S_IXGRP if in_group else stat.S_IXOTH))

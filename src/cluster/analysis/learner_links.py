@@ -60,6 +60,12 @@ def allow_promotion(view: View) -> bool:
     return all(not link.observed and _is_overdue(view, link) for link in _unverified(view))
 
 
+def lacks_only_dead_voters(view: View) -> bool:
+    """Return whether there are unverified links, and each involves a voter that is down."""
+    down, links = {m.id for m in queries.voters(view) if not m.healthy}, _unverified(view)
+    return bool(links) and all(down & {link.source, link.target} for link in links)
+
+
 def describe_failure(view: View) -> str:
     """Return the learner's status if a link has failed for `WAIT` seconds, otherwise ""."""
     failed = [link for link in _unverified(view) if link.observed and _is_overdue(view, link)]

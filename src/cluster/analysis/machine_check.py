@@ -11,6 +11,8 @@ import dataclasses
 import math
 from typing import TYPE_CHECKING
 
+from cluster.analysis import wording
+
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
@@ -29,6 +31,9 @@ class Measurements:
         disk_error: why the disk could not be measured to the end, or "".
         round_trips: the round-trip times to each other unit, empty if the unit did not respond.
         in_memory: the data volume is in memory, such as a tmpfs.
+        host_problem: a fault of the data volume or of permissions, with its remedy, or "".
+        client_port_blocked: the units whose client port does not respond.
+        large_packets_lost: the units to or from which only small packets pass.
     """
 
     disk: str
@@ -36,6 +41,9 @@ class Measurements:
     disk_error: str
     round_trips: Mapping[str, Sequence[float]]
     in_memory: bool = False
+    host_problem: str = ""
+    client_port_blocked: Sequence[str] = ()
+    large_packets_lost: Sequence[str] = ()
 
 
 def percentile(times: Sequence[float], share: float) -> float:
@@ -49,16 +57,32 @@ def list_problems(
     """Return each problem with what to change, or an empty list if the machine is good enough."""
     return [
         *_disk_problems(found),
-        *(
-            f"{unit} does not respond on its peer port. Check its machine and the firewall"
-            for unit, times in found.round_trips.items()
-            if not times
-        ),
+        *_network_problems(found),
         *_timeout_problems(found, heartbeat_ms, election_ms, application),
     ]
 
 
+def describe_packet_loss(units: Sequence[str]) -> str:
+    """Return the message for a network that loses large packets to or from these units."""
+    return (
+        f"Large packets are lost between this unit and {wording.join_names(list(units))}. Lower "
+        "the MTU of the machines to that of their network"
+    )
+
+
+def _network_problems(found: Measurements) -> Iterator[str]:
+    for unit, times in found.round_trips.items():
+        if not times:
+            yield f"{unit} does not respond on its peer port. Check its machine and the firewall"
+        elif unit in found.client_port_blocked:
+            yield f"{unit} does not respond on its client port. Open that port in the firewall"
+    if found.large_packets_lost:
+        yield describe_packet_loss(found.large_packets_lost)
+
+
 def _disk_problems(found: Measurements) -> Iterator[str]:
+    if found.host_problem:
+        yield found.host_problem[0].upper() + found.host_problem[1:]
     if found.in_memory:
         yield (
             f"{found.disk} is in memory, so a reboot erases this member's data. Add a unit whose "

@@ -35,6 +35,11 @@ class Repair:
         return self.kind in ("data", "recovery")
 
 
+def replacement_summary(unit: str) -> str:
+    """Return the summary for replacing a unit's data. `join_limits` finds the records by it."""
+    return f"replaced the data of {unit}"
+
+
 def keep_newest(repairs: Iterable[Repair]) -> tuple[Repair, ...]:
     """Return the newest distinct repairs of each kind, newest first."""
     kept: list[Repair] = []

@@ -106,8 +106,11 @@ def outdated_warning(text: str) -> str:
     return f"etcd {text} lacks fixes that {dotted(minor.safe)} has" if version < minor.safe else ""
 
 
-def upgrade_advice(text: str) -> str:
-    """Return `outdated_warning` with the risk and the remedy added, for `health`."""
+def upgrade_advice(text: str, remedy: str = "") -> str:
+    """Return `outdated_warning` with the risk and the remedy added, for `health`.
+
+    Without a `remedy`, the advice is to attach a suitable release.
+    """
     warning = outdated_warning(text)
     version = parse(text)
     if not warning or version is None:
@@ -116,7 +119,7 @@ def upgrade_advice(text: str) -> str:
     fault = f" ({minor.fault})" if minor and version < minor.safe else ""
     supported = min(key for key, each in MINORS.items() if not each.end_of_life)
     target = max(supported, version[:2])
-    return f"{warning}{fault}: {upgrade_instructions(version, target)}"
+    return f"{warning}{fault}: {remedy or upgrade_instructions(version, target)}"
 
 
 def upgrade_path(installed: Version, wanted: MinorVersion) -> list[Version | MinorVersion]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cluster.analysis import learner_links, queries
+from cluster.analysis import join_limits, learner_links, queries
 from cluster.model import steps, upgrade_record
 from cluster.model.generation import Generation, member_name
 from cluster.model.steps import Steps
@@ -98,7 +98,7 @@ def remove_previous_member(view: View) -> Steps | None:
     member = queries.own_member(view) if waits or may_join(view) else None
     if member is None or (member.learner and not queries.has_started(member) and not waits):
         return None
-    if join_limit_reached(view) or not queries.may_remove(view, member):
+    if not join_limits.may_replace(view) or not queries.may_remove(view, member):
         return None
     if queries.storage_heir(view, member) is not None:
         return None  # The member's storage has moved to another unit, which now runs it.
@@ -119,7 +119,11 @@ def join(view: View) -> Steps | None:
         if queries.has_started(member) or not member.learner:
             return None
         return _start(view, view.generation, own)
-    if queries.learner(view) is not None or join_limit_reached(view) or own.peer_url is None:
+    if (
+        queries.learner(view) is not None
+        or not join_limits.may_attempt(view)
+        or own.peer_url is None
+    ):
         return None
     ahead = join_queue(view).index(own.name)
     if view.elapsed(queue_timer_key(view)) < ahead * view.policy.queue_wait:
@@ -206,6 +210,25 @@ def stuck_timer_key(member: Member) -> str:
     return f"learner:{member.id}:{member.raft_index}"
 
 
+def learner_timer_keys(view: View) -> list[str]:
+    """Return the keys of the timers that should be running for the learner, if there is one."""
+    member = queries.learner(view)
+    if member is None:
+        return []
+    stuck = [] if _only_awaits_voters(view, member) else [stuck_timer_key(member)]
+    synced = [sync_timer_key(member)] if in_sync(view, member) else []
+    return [*stuck, *learner_links.timer_keys(view), *synced]
+
+
+def _only_awaits_voters(view: View, member: Member) -> bool:
+    """Return whether a unit's learner is ready, and waits only for voters that are down.
+
+    Removing it would gain nothing, because the next learner would have to wait too.
+    """
+    has_unit = queries.unit_of(view, member) is not None
+    return has_unit and in_sync(view, member) and learner_links.lacks_only_dead_voters(view)
+
+
 def remove_stuck_learner(view: View) -> Steps | None:
     """Leader: remove a learner that makes no progress, because it blocks all other joins.
 
@@ -213,7 +236,7 @@ def remove_stuck_learner(view: View) -> Steps | None:
     is added to the deadline.
     """
     member = queries.learner(view)
-    if member is None:
+    if member is None or _only_awaits_voters(view, member):
         return None
     receives = queries.unit_of(view, member) is not None
     sent = queries.largest_database(view) / queries.TRANSFER_RATE if receives else 0.0

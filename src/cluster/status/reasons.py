@@ -105,6 +105,7 @@ REASONS: Mapping[str, Reason] = {
             "… serves no reads…",
             "… is catching up as a learner",
             "… cannot connect to other members…",
+            "Large packets are lost between this unit and …",
             "NOSPACE on … blocks writes. …",
         ),
         "The cluster is serving, or soon will be, but a member or unit has a problem. Several "
@@ -174,6 +175,7 @@ REASONS: Mapping[str, Reason] = {
             "No quorum. …",
             "No quorum: all members have new addresses. …",
             "No quorum on any unit. …",
+            "Large packets are lost between this unit and …",
             "The restored cluster has no quorum…, and there is no old data to roll back to. …",
             "A majority of members was removed, so quorum is lost. …",
             "No unit reports the cluster's data. Waiting for every unit to confirm that…",
@@ -264,8 +266,8 @@ REASONS: Mapping[str, Reason] = {
     "down": Reason(
         "blocked",
         ("etcd cannot run: …", "etcd is stopped. …"),
-        "etcd exits at start-up although its data is usable, for example because the disk is "
-        "full or a port is in use. Or etcd was stopped while the charm is paused.",
+        "etcd exits at start-up because of its machine, for example because the disk is full or "
+        "read-only, or a port is in use. Or etcd was stopped while the charm is paused.",
         "It keeps trying to start etcd, unless it is paused.",
         "Fix the cause that the message names. For details, run "
         "`juju ssh UNIT journalctl -u etcd`.",
@@ -319,9 +321,11 @@ REASONS: Mapping[str, Reason] = {
         (
             "Still a learner: … cannot connect to the peer port …",
             "Failed to join … times within an hour. …",
+            "This unit's data was replaced … times within an hour. …",
         ),
-        "The unit and a voter cannot connect to each other in both directions. Or the unit was "
-        "added as a learner three times within an hour and is still not a healthy voter.",
+        "The unit and a voter cannot connect to each other in both directions. Or, within an "
+        "hour, the unit has failed to join three times in a row, or has had its data replaced "
+        "three times.",
         "It promotes the learner once the connections work. After three attempts, it tries again "
         "one hour after the first.",
         "Open the peer port between all members. If that is not the cause, replace the unit: run "
@@ -447,6 +451,7 @@ REASONS: Mapping[str, Reason] = {
             "… etcd resource …",
             "The etcd bundled with the charm …",
             "the installation of etcd …",
+            "Cannot install etcd in …",
         ),
         "etcd, or a package that backups need, could not be installed.",
         "It retries on every `update-status` hook. An installed etcd keeps serving.",
@@ -471,6 +476,8 @@ REASONS: Mapping[str, Reason] = {
         "blocked",
         (
             "… cannot be read now…",
+            "Cannot continue: …",
+            "The charm needs python3.…, but this machine has …",
             "This unit's storage is not mounted at …",
             "Stopped etcd because Juju is detaching its storage, …",
             "…",

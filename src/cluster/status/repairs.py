@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from cluster.analysis import queries, wording
 from cluster.model import steps, takeover_record
 from cluster.model.generation import Generation, RemoteBackup, Source, Survivor
-from cluster.model.repair import Repair
+from cluster.model.repair import Repair, replacement_summary
 from cluster.model.upgrade_record import Phase, version_of
 from cluster.model.view import View
 
@@ -30,7 +30,7 @@ def from_step(view: View, step: steps.Step) -> Repair | None:
     found: tuple[str, str, str] | None = None
     match step:
         case steps.SetAside() if queries.has_own_data(view):
-            found = "data", f"replaced the data of {view.me}", step.reason
+            found = "data", replacement_summary(view.me), step.reason
         case steps.RemoveMember():
             found = _describe_removal(view, step.member_id)
         case steps.Commit() if view.generation is not None:
@@ -65,7 +65,7 @@ def _describe_removal(view: View, member_id: int) -> tuple[str, str, str] | None
     if member == queries.own_member(view) and not member.learner:
         # If the unit still has data, the `SetAside` step that follows is the repair.
         lost = view.disk.token is None
-        return ("data", f"replaced the data of {view.me}", "it was missing") if lost else None
+        return ("data", replacement_summary(view.me), "it was missing") if lost else None
     gone = queries.unit_of(view, member) is None
     cause = "its unit no longer exists" if gone else "it made no progress as a learner"
     return "member", f"removed {wording.member_label(member)} from the cluster", cause

@@ -10,7 +10,9 @@ from cluster.analysis.machine_check import Measurements, percentile
 from cluster.model import generation
 from commands.framework import registry
 from commands.framework.action_base import ActionHost, RefusedError
+from etcd.server import host as etcd_host
 from hook.context.settings import OPTIONS
+from hook.reconcile import packet_loss
 from machine import latency, procfs
 from values import classic_options, durations
 from values.invalid import InvalidValueError
@@ -33,7 +35,19 @@ def _check_machine(host: ActionHost, duration: str) -> dict[str, Any]:
     host.say(f"Measuring {disk} for {seconds:.0f} s")
     syncs, disk_error = latency.measure_syncs(folder, seconds)
     round_trips = dict(_measure_peers(node))
-    found = Measurements(disk, syncs, disk_error, round_trips, procfs.is_in_memory(folder))
+    reachable = [unit for unit in node.peers.units() if round_trips.get(unit.name)]
+    found = Measurements(
+        disk,
+        syncs,
+        disk_error,
+        round_trips,
+        procfs.is_in_memory(folder),
+        host_problem=etcd_host.find_problem(),
+        client_port_blocked=[
+            u.name for u in reachable if u.client_url and not _measure(u.client_url)
+        ],
+        large_packets_lost=packet_loss.probe(reachable),
+    )
     settings = node.settings
     problems = machine_check.list_problems(
         found, settings.heartbeat_ms, settings.election_ms, node.application
@@ -72,5 +86,9 @@ def _parse_duration(text: str) -> float:
 def _measure_peers(node: Node) -> Iterator[tuple[str, list[float]]]:
     for unit in node.peers.units():
         if unit.name != node.unit and unit.peer_url:
-            url = urllib.parse.urlsplit(unit.peer_url)
-            yield unit.name, latency.measure_round_trips(url.hostname or "", url.port or 0)
+            yield unit.name, _measure(unit.peer_url)
+
+
+def _measure(url: str) -> list[float]:
+    parts = urllib.parse.urlsplit(url)
+    return latency.measure_round_trips(parts.hostname or "", parts.port or 0)

@@ -31,7 +31,7 @@ _OUTAGES = ("quorum-lost", "different", "corrupt", "hung", "down")
 _SERVING = ("", "healthy", "backups", "keeper", "configuration", "packages", "takeover-serving")
 """Status reasons that imply that the cluster serves normally."""
 _STALLS = {
-    Fault.HUNG: "it is hung",
+    Fault.HUNG: "it is hung, or receives no data from the leader. See juju status",
     Fault.SLOW_DISK: "its disk is too slow",
     Fault.BUSY: "it is catching up or doing maintenance",
 }
@@ -70,6 +70,8 @@ class Health:
         extra: additional keys and values to report, in order.
         quorum: whether a quorum of members responded.
         comparison: the result of comparing the members' data, or None without a quorum.
+        host_problem: a fault of this unit's disk or permissions, with its remedy, or "".
+        upgrade_remedy: how to upgrade an outdated etcd without attaching a release, or "".
     """
 
     members: tuple[Member, ...]
@@ -86,6 +88,8 @@ class Health:
     extra: Mapping[str, str] = dataclasses.field(default_factory=dict[str, str])
     quorum: bool = True
     comparison: Comparison | None = None
+    host_problem: str = ""
+    upgrade_remedy: str = ""
 
     @property
     def healthy(self) -> bool:
@@ -175,6 +179,10 @@ class Health:
         versions = [s.storage_version for s in self.statuses if s.storage_version]
         return min(versions, key=_version_key, default="")
 
+    @property
+    def _version_advice(self) -> str:
+        return versions.upgrade_advice(self.version, self.upgrade_remedy)
+
     def member_name(self, member_id: int | None) -> str:
         """Return a member's name, or its hexadecimal ID if it has no name yet."""
         if member_id is None:
@@ -212,6 +220,8 @@ class Health:
 
         The line includes a warning if the disk will fill up before the database reaches its quota.
         """
+        if self.host_problem:
+            return [f"on this unit, {self.host_problem}"]
         if self.free is None:
             return []
         largest = max((s.db_size for s in self.statuses), default=0)
@@ -246,7 +256,7 @@ class Health:
                 f"etcd {self.version}, largest database {size(largest.db_size)}{used}{quota}"
             )
         lines += self._disk_lines()
-        lines += filter(None, [versions.upgrade_advice(self.version), *self._version_lines()])
+        lines += filter(None, [self._version_advice, *self._version_lines()])
         lines += [f"alarm {a.kind} on {self.member_name(a.member_id)}" for a in self.alarms or ()]
         lines += [
             f"the {_describe_certificate(name)} "
@@ -290,7 +300,7 @@ class Health:
                     found[f"endpoint.{label}.storage-version"] = status.storage_version
         for name, days in self.certificate_days.items():
             found[f"certificate-days.{name}"] = str(days)
-        if advice := versions.upgrade_advice(self.version):
+        if advice := self._version_advice:
             found["version-advice"] = advice
         if self.cause:
             found["problem"] = self.cause

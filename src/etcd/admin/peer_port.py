@@ -21,6 +21,9 @@ if TYPE_CHECKING:
 
 TIMEOUT = 1.0  # seconds
 _REMOVAL_TIMEOUT = 3.0  # seconds
+_ECHO_TIMEOUT = 3.0  # seconds
+_ECHO_BYTES = 48 << 10  # Go starts with small TLS records. This many bytes fill jumbo frames too.
+_SMALL_SEGMENT = 536  # bytes; every network must carry TCP segments of this size
 _MAX_RESPONSE = 1 << 20  # bytes
 
 
@@ -44,6 +47,52 @@ def probe(peer_url: str) -> PeerPort:
         except OSError as error:
             return PeerPort.SILENT if isinstance(error, TimeoutError) else PeerPort.OPEN
     return PeerPort.OPEN
+
+
+def loses_large_packets(peer_url: str, tls: TLSFiles) -> bool:
+    """Return whether small packets pass to and from a member, but large packets do not.
+
+    The large packets are tried twice, so that a member that was only busy is not reported. `tls`
+    is this unit's peer certificate.
+    """
+    try:
+        return (
+            not _echoes(peer_url, tls, large=True)
+            and _echoes(peer_url, tls, large=False)
+            and not _echoes(peer_url, tls, large=True)
+        )
+    except (OSError, ValueError):
+        return False
+
+
+def _echoes(peer_url: str, tls: TLSFiles, *, large: bool) -> bool:
+    """Return whether a member responds in time to a request whose text it has to repeat.
+
+    etcd redirects a path that starts with two slashes. That involves neither raft nor the data.
+
+    Raises:
+        OSError: the port is unreachable, or the member rejects the connection.
+    """
+    url, context = urllib.parse.urlsplit(peer_url), https.context(tls.ca, tls.cert, tls.key)
+    family, kind, _, _, address = socket.getaddrinfo(
+        url.hostname, url.port, 0, socket.SOCK_STREAM
+    )[0]
+    with socket.socket(family, kind) as plain:
+        if not large:  # This limits the member's packets too.
+            plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, _SMALL_SEGMENT)
+        plain.settimeout(TIMEOUT)
+        plain.connect(address)
+        plain.settimeout(_ECHO_TIMEOUT)
+        try:
+            with context.wrap_socket(plain, server_hostname=url.hostname) as secure:
+                secure.sendall(
+                    b"GET //%b HTTP/1.0\r\n\r\n" % (b"x" * (_ECHO_BYTES if large else 1))
+                )
+                with secure.makefile("rb") as response:
+                    response.read(_MAX_RESPONSE)
+        except TimeoutError:
+            return False
+    return True
 
 
 def has_started(peer_url: str, generation: GenerationId, tls: TLSFiles) -> bool:

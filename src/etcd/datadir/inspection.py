@@ -31,7 +31,9 @@ def is_untouched(data_dir: pathlib.Path) -> bool:
     """Return whether etcd has not yet stored anything in a data directory.
 
     A directory with only an empty database counts as untouched, because etcd creates that file
-    before it tries to join. A directory that cannot be listed is assumed to hold data.
+    before it tries to join. `wal.tmp` is ignored: etcd renames it to `wal` before it takes part in
+    raft, and deletes one that an interrupted start has left. A directory that cannot be listed is
+    assumed to hold data.
     """
     unread: list[OSError] = []
     walk = os.walk(data_dir, onerror=unread.append)
@@ -39,6 +41,7 @@ def is_untouched(data_dir: pathlib.Path) -> bool:
     written = [path for path in inside if path.is_symlink() or not path.is_dir()]
     if any(not isinstance(error, FileNotFoundError) for error in unread):
         return False
+    written = [path for path in written if path.parent != data_dir / "member" / "wal.tmp"]
     database = _database(data_dir)
     return not written or (written == [database] and _is_empty(database))
 

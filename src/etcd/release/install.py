@@ -16,7 +16,7 @@ import errors
 from etcd.release import staging
 from etcd.server import config as etcd_config
 from etcd.server import service
-from machine import apt, files, libraries, processes, systemd, users
+from machine import apt, disks, files, libraries, processes, systemd, users
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -46,8 +46,8 @@ def install(release: pathlib.Path | None, waits: int = apt.LOCK_TIMEOUT) -> bool
         users.ensure_user(processes.WORKER, _NO_HOME)
         install_etcd(release, waits)
         _install_packages(*_TOOLS, waits=waits)
-    except errors.EtcdError as error:
-        record_failure(str(error))
+    except (errors.EtcdError, OSError) as error:
+        record_failure(disks.explain(error))
         return False
     _PROBLEM.unlink(missing_ok=True)
     _BEGUN.unlink(missing_ok=True)
@@ -56,19 +56,19 @@ def install(release: pathlib.Path | None, waits: int = apt.LOCK_TIMEOUT) -> bool
 
 def record_failure(why: str) -> None:
     """Record why etcd cannot be installed. The charm retries on `update-status` and at boot."""
-    # Create the user anyway, because hooks write TLS keys that it must own.
-    users.ensure_user(service.USER, service.DATA_ROOT)
     mark_pending()
     files.ensure_dir(_PROBLEM.parent)
     files.write(_PROBLEM, why)
+    # Create the user anyway, because hooks write TLS keys that it must own.
+    users.ensure_user(service.USER, service.DATA_ROOT)
 
 
 def begin_install(release: pathlib.Path | None, charm_dir: pathlib.Path) -> None:
     """Start the installation in the background, or run it directly if `systemd-run` fails."""
-    # Create the user now, because hooks write TLS keys that it must own during the installation.
-    users.ensure_user(service.USER, service.DATA_ROOT)
     mark_pending()
     try:
+        # Create the user now: hooks write TLS keys that it must own during the installation.
+        users.ensure_user(service.USER, service.DATA_ROOT)
         processes.check_output(
             [
                 "systemd-run",

@@ -25,7 +25,7 @@ import errors
 from cluster.model import versions
 from etcd.release import tarball as release_tarball
 from etcd.server import service
-from machine import apt, files
+from machine import apt, disks, files
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
@@ -354,6 +354,11 @@ def _working_directory() -> Generator[pathlib.Path]:
         errors.InstallError: writing failed, for example on a full disk.
     """
     parent = service.INSTALLED.parent
+    if disks.forbids_programs(parent):
+        raise errors.InstallError(
+            f"Cannot install etcd in {parent}, which is mounted with noexec. Run `mount -o "
+            f"remount,exec {files.mount_point(parent)}`, and change /etc/fstab to match"
+        )
     try:
         parent.mkdir(parents=True, exist_ok=True)
         working = pathlib.Path(tempfile.mkdtemp(dir=parent, prefix=_PARTIAL_PREFIX))
@@ -362,6 +367,7 @@ def _working_directory() -> Generator[pathlib.Path]:
         finally:
             shutil.rmtree(working, ignore_errors=True)
     except OSError as error:
+        cause = disks.find_problem(parent) or error.strerror
         raise errors.InstallError(
-            f"Cannot install etcd in {parent}: {error.strerror}. Nothing was changed"
+            f"Cannot install etcd in {parent}: {cause}. Nothing was changed"
         ) from error

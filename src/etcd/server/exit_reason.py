@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import errors
 from etcd.server import service
-from machine import processes, untrusted
+from machine import disks, processes, untrusted
 from machine.untrusted import InputError
 
 if TYPE_CHECKING:
@@ -28,6 +28,7 @@ class FailureKind(enum.Enum):
     FOREIGN = "foreign"  # the peers belong to another cluster
     NEWER = "newer"  # a newer etcd wrote the data
     DISK_FULL = "disk-full"
+    READ_ONLY = "read-only"
     CERTIFICATE = "certificate"
     ADDRESS = "address"  # cannot listen
     MEMORY = "memory"
@@ -83,7 +84,10 @@ _REASONS: tuple[tuple[str, FailureKind, str], ...] = (
      FailureKind.MISMATCH, "its initial-cluster setting differs from the cluster's member list"),
     (r"permanently removed from the cluster", FailureKind.REMOVED,
      "the cluster removed this member"),
-    (r"no space left on device", FailureKind.DISK_FULL, "the disk is full"),
+    (r"no space left on device|disk quota exceeded", FailureKind.DISK_FULL, "the disk is full"),
+    (r"read-only file system", FailureKind.READ_ONLY, "the disk is read-only"),
+    (r"cannot fetch cluster info from peer urls", FailureKind.OTHER,
+     "it cannot connect to the peer port of any member. Check for a firewall"),
     (r"oom-kill|killed by the OOM killer", FailureKind.MEMORY, "the machine ran out of memory"),
     (r"bind: address already in use", FailureKind.ADDRESS,
      "another program listens on etcd's port"),
@@ -121,6 +125,7 @@ _REASONS: tuple[tuple[str, FailureKind, str], ...] = (
 _REMOVED = "the member has been permanently removed from the cluster"
 _HASH_MISMATCH = re.compile(r"data inconsistency|checkInitialHashKV failed")
 _LOST_ENTRIES = re.compile(r"tocommit\(\d+\) is out of range \[lastIndex\((\d{1,20})\)\]")
+_LISTEN_ADDRESS = re.compile(r"listen tcp\d? ([\w.:\[\]]{1,60}): ")
 _GO_CRASH = ("panic: ", "fatal error: ", "unexpected fault address", "[signal ")
 _BOOTSTRAP_FRAME = "go.etcd.io/etcd/server/v3/etcdserver.bootstrap("
 _OOM_KILL = re.compile(r"etcd\.service: .*(oom-kill|killed by the OOM killer)")
@@ -189,6 +194,8 @@ def parse_last_error(lines: Sequence[str]) -> Failure | None:
 def _failure(kind: FailureKind, message: str, text: str, lines: Sequence[str]) -> Failure:
     if _HASH_MISMATCH.search(text) and (differs := _count_differing_peers(lines)):
         return Failure(kind, "members hold different data", differs)
+    if kind is FailureKind.ADDRESS and (address := _LISTEN_ADDRESS.search(text)):
+        return Failure(kind, f"{message} ({address[1]})")
     behind = _LOST_ENTRIES.search(text)
     return Failure(kind, message, last_index=int(behind[1]) if behind else None)
 
@@ -244,6 +251,11 @@ def read_last_failure() -> Failure | None:
     decision.
     """
     found = _read_journal()
+    if found is not None and found.kind in (FailureKind.DISK_FULL, FailureKind.READ_ONLY):
+        # etcd names no disk, and reports a lack of inodes as a lack of space.
+        root = service.configured_data_root()
+        problem = disks.find_problem(root) if root else ""
+        return dataclasses.replace(found, message=problem or found.message)
     if found is None or found.blames_data or not found.retrying:
         return found
     if not dataclasses.replace(found, retrying=False).blames_data:

@@ -323,6 +323,14 @@ def _property(name: str) -> str:
     return _properties(name).get(name, "")
 
 
+def is_on_first_attempt() -> bool:
+    """Return whether etcd is queued, starting or running, and has not exited since `start`."""
+    found = _properties("SubState", "NRestarts", "Job")
+    queued = found.get("SubState") == "dead" and bool(found.get("Job"))
+    runs = found.get("SubState") in (*_STARTING, "running")
+    return queued or (runs and found.get("NRestarts") == "0")
+
+
 def await_active(wait: float) -> None:
     """Wait up to `wait` seconds for etcd to become ready, which needs a quorum, or to fail."""
     wait_until(lambda: _property("ActiveState") in ("active", "failed"), wait, 0.1)

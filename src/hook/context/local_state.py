@@ -8,6 +8,7 @@ import pathlib
 import time
 
 import errors
+from cluster.analysis import join_limits
 from cluster.model import generation
 from cluster.model.view import KnownVoters
 from machine import codec, files
@@ -21,8 +22,6 @@ recorded data as damaged when they merely lacked the memory to read it.
 """
 JOINS_FILE = files.MEMORY / "joins.json"
 STATE_DIR = pathlib.Path("/var/lib/etcd-charm")
-# An attempt to join the cluster counts towards the limit on attempts for this many seconds.
-JOIN_WINDOW = 3600
 MOUNT_WAIT = 60.0  # seconds
 MISSING_MOUNT_FILE = files.MEMORY / "missed"
 """Names the storage that a hook waited for without success. Later hooks do not wait for it."""
@@ -83,7 +82,7 @@ class LocalState:
         files.write(DATA_CHECK_FILE, f"{key}\n{'broken' if found else 'whole'}")
 
     def count_joins(self) -> int:
-        """Return how often this unit was added as a learner in the last hour."""
+        """Return the attempts to join in the last hour, since this unit was last a voter."""
         return len(_recent_joins())
 
     def record_join(self) -> None:
@@ -94,6 +93,10 @@ class LocalState:
     def undo_join(self) -> None:
         """Stop counting the last attempt to join, because etcd refused to add the learner."""
         JOINS_FILE.write_text(json.dumps(_recent_joins()[:-1]))
+
+    def clear_joins(self) -> None:
+        """Stop counting all attempts to join, because this unit has become a voter."""
+        JOINS_FILE.unlink(missing_ok=True)
 
     # Kept on the machine's root disk.
 
@@ -214,4 +217,4 @@ def _recent_joins() -> list[float]:
     except (OSError, ValueError):
         return []
     now = time.time()  # Times in the future came from a wrong clock, and are dropped.
-    return [float(at) for at in raw if now - JOIN_WINDOW < float(at) <= now]
+    return [float(at) for at in raw if now - join_limits.WINDOW < float(at) <= now]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import logging
 import time
 from typing import TYPE_CHECKING
@@ -11,21 +12,24 @@ import ops
 import errors
 from backup.restore import peer_transfer
 from cluster import loop
+from cluster.model import steps
 from cluster.model.view import Failure, View
-from cluster.plan import Plan, State
+from cluster.plan import SLOW, Plan, State
 from cluster.status import repairs
 from etcd.release import install
+from etcd.server.first_start import StartError
 from hook.backups import restore
 from hook.context import config_rollout, progress_status, repair_log
-from machine import systemd
+from machine import disks, systemd
 
 if TYPE_CHECKING:
-    from cluster.model import steps
     from hook.context.unit import Node
     from hook.reconcile.execute import Executor
     from hook.reconcile.observe import Observer
 
 log = logging.getLogger(__name__)
+
+_STARTS = (steps.Bootstrap, steps.Join, steps.Start)
 
 
 def boundary(_when: str, _step: steps.Step) -> None:
@@ -47,6 +51,7 @@ class Reconciler:
         self._observer = observer
         self._executor = executor
         self._unit = unit
+        self._start_failure = ""  # why this machine could not start etcd in the last step
 
     def reconcile(self, recover: str | None = None) -> tuple[Plan, View]:
         """Loop until nothing is left to do, or until progress needs this hook to end.
@@ -74,6 +79,13 @@ class Reconciler:
         stored = not any(step.ends_hook for step in ended.plan.steps)
         if stored and systemd.service_has_cgroup(peer_transfer.SHARE_UNIT):
             restore.stop_share_if_unused(node)
+        if self._start_failure:
+            node.schedule_reconcile(SLOW)
+            message = (
+                f"etcd cannot run: {self._start_failure}. Fix the cause, and the "
+                "charm will start etcd"
+            )
+            return dataclasses.replace(ended.plan, state=State.DOWN, message=message), view
         return ended.plan, view
 
     def _drive(self, recover: str | None) -> tuple[loop.Outcome, View]:
@@ -112,6 +124,7 @@ class Reconciler:
             install.await_install()
         log.info("step: %s", step)
         last_started = node.state.me.last_started
+        self._start_failure = ""
         boundary("before", step)
         try:
             with progress_status.reporting(self._unit):
@@ -120,10 +133,13 @@ class Reconciler:
             log.warning("Step %s failed: %s", type(step).__name__, error)
             if node.root.inspect_disk().token is None:
                 self._executor.record_started(last_started)  # Undo, as etcd never started.
-            if token := loop.bootstrap_token(step):
+            reason = disks.explain(error) or type(error).__name__
+            if isinstance(step, _STARTS) and isinstance(error, (StartError, OSError)):
+                self._start_failure = reason
+            elif token := loop.bootstrap_token(step):
                 replay = isinstance(error, restore.ReplayFailedError)
-                node.state.update_me(failure=Failure(token, str(error)), replay_failed=replay)
-            return str(error) or type(error).__name__
+                node.state.update_me(failure=Failure(token, reason), replay_failed=replay)
+            return reason
         if repair := repairs.from_step(view, step):
             repair_log.update(node, repair)
         boundary("after", step)

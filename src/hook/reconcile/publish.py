@@ -7,7 +7,7 @@ import os
 import time
 from typing import TYPE_CHECKING
 
-from cluster.analysis import queries, unit_report
+from cluster.analysis import join_limits, queries, unit_report
 from cluster.analysis.unit_report import LocalFacts
 from etcd.admin import connected
 from hook.certificates import trust_state
@@ -33,6 +33,8 @@ def publish_unit_state(
         etcd, committed, node.peers.units(), node.local_state.known_voters()
     )
     node.local_state.save_known_voters(voters)
+    if join_limits.has_joined(etcd):
+        node.local_state.clear_joins()
     began = (
         node.local_state.read_timers().get(queries.no_quorum_timer_key(committed))
         if committed
