@@ -11,6 +11,8 @@ import os
 import pathlib
 import sys
 
+from machine import files, processes
+
 _CHARM = pathlib.Path(__file__).resolve().parents[2]
 _PROGRAMS = pathlib.Path("/usr/bin")
 _SWITCHED = "ETCD_CHARM_SWITCHED_PYTHON"
@@ -33,9 +35,7 @@ def select() -> str:
     program = _PROGRAMS / packed[0]
     if not switched:
         with contextlib.suppress(OSError):
-            # Python finds its virtual environment through its first argument.
-            arguments = [sys.executable, *sys.orig_argv[1:]]
-            os.execve(program, arguments, {**os.environ, _SWITCHED: "1"})  # noqa: S606
+            processes.switch_interpreter(program, {_SWITCHED: "1"})
     return (
         f"The charm needs {packed[0]}, but this machine has {running}. etcd is unchanged, but "
         f"this unit does no backups or repairs. Install {program}, or replace the unit: see "
@@ -49,8 +49,6 @@ def report_to_juju(problem: str) -> int:
     A failed hook hides the status message, so a hook fails only if Juju must run it again. That
     includes this unit's departure: its member may be needed for quorum.
     """
-    from machine import files, processes  # Importing these would slow down every process.
-
     sys.stderr.write(f"{problem}\n")
     (files.MEMORY / "idle.json").unlink(missing_ok=True)  # Make the next hook run in full.
     processes.hook_tool(["status-set", "blocked", problem], 60)

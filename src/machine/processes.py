@@ -201,6 +201,17 @@ def start(
     )
 
 
+def switch_interpreter(program: pathlib.Path, variables: Mapping[str, str]) -> None:
+    """Run this process again with another Python. It keeps its environment, plus `variables`.
+
+    Raises:
+        OSError: the program cannot be started.
+    """
+    # Python finds its virtual environment through its first argument.
+    arguments = [sys.executable, *sys.orig_argv[1:]]
+    os.execve(program, arguments, {**os.environ, **variables})  # noqa: S606
+
+
 def lower_priority() -> None:
     """Keep this process and its future children from delaying other processes.
 

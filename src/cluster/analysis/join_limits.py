@@ -51,10 +51,10 @@ def describe(view: View) -> str:
         )
     else:
         problem = (
-            f"Failed to join {queries.own_unit(view).joins} times within an hour. See `juju "
-            f"show-status-log {view.me}` for the cause"
+            f"Failed to join {queries.own_unit(view).joins} times within an hour. Its status "
+            "log says why"
         )
     return (
-        f"{problem}. The charm will retry within an hour. To replace this unit, run `juju "
-        f"remove-unit {view.me}` and `juju add-unit {view.application}`"
+        f"{problem}. Wait for a retry, or run `juju remove-unit {view.me}` and "
+        f"`juju add-unit {view.application}`"
     )

@@ -150,16 +150,21 @@ def upgrade_instructions(installed: Version, wanted: MinorVersion) -> str:
     )
 
 
-def restore_instructions(installed: Version, wanted: MinorVersion, *, empty: bool) -> str:
+def restore_instructions(
+    installed: Version, wanted: MinorVersion, *, empty: bool, awaited: str = ""
+) -> str:
     """Return the upgrade instructions to follow before restoring a backup from a newer version.
 
     `wanted` is the backup's minor version. `empty` means that no unit has data, so an attached
-    release runs at once and needs no upgrade path.
+    release runs at once and needs no upgrade path. `awaited` says how to finish an upgrade or a
+    downgrade that is in progress, if there is one. Attaching a release does not help until then.
     """
     *between, last = map(_describe_version, upgrade_path(installed, wanted))
     if empty:
         return f"attach etcd {last} as the etcd resource"
     shortcut = f". Or deploy a new application with etcd {last} and restore the backup there"
+    if awaited:
+        return f"{awaited}. Then upgrade, unless all units run etcd {dotted(wanted)}{shortcut}"
     return upgrade_instructions(installed, wanted) + (shortcut if between else "")
 
 

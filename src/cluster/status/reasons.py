@@ -242,7 +242,7 @@ REASONS: Mapping[str, Reason] = {
         "and disarms the alarm. Otherwise it changes nothing and takes no backups.",
         "Start any member that is down. If there is still no majority, compare the members with "
         "`juju run etcd/leader health`. Then run `juju remove-unit UNIT` for the unit with the "
-        "wrong data, or `juju run etcd/leader restore time=latest`.",
+        "wrong data, or `juju run etcd/leader restore time=latest dry-run=true`.",
     ),
     "hung": Reason(
         "blocked",
@@ -338,6 +338,22 @@ REASONS: Mapping[str, Reason] = {
         "you want.",
         "It does not start etcd on any of the disks.",
         "Run `juju run etcd/leader recover unit=UNIT` with the unit whose data you want.",
+    ),
+    "record-outdated": Reason(
+        "blocked",
+        ("Juju's records are older than etcd's data. …",),
+        "A unit has data from a restore or a recovery that Juju has no record of. This happens "
+        "when the Juju controller is restored from a backup.",
+        "It leaves etcd running, and makes no repairs, restarts or changes for clients.",
+        "Run `juju run etcd/leader recover`, and then the command that it prints.",
+    ),
+    "awaiting-remote": Reason(
+        "waiting",
+        ("Waiting until … to start etcd, because …",),
+        "This new unit has the volume of a cluster with a standby. It cannot read the backup "
+        "remote, so it does not know whether the standby was promoted.",
+        "It starts etcd when it can read the remote, or else at the time shown.",
+        "If the standby was promoted, fix the remote or remove this unit.",
     ),
     "data-lost": Reason(
         "blocked",

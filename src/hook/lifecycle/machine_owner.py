@@ -38,8 +38,10 @@ ASIDE = pathlib.Path("/var/lib/etcd-before")
 # Where the status suggests copying an existing etcd's database. The path is on the leader's
 # machine, because the `restore` action reads only local files.
 _COPY = "/root/found.db"
-_CONFIGS = (etcd_config.CONFIG, etcd_config.CLOSED_CONFIG, etcd_config.TLS, keeper_files.CONFIG)
+_CONFIGS = (etcd_config.CONFIG, etcd_config.CLOSED_CONFIG, keeper_files.CONFIG)
 _CLEANUP_TIMEOUT = 900.0  # seconds; the clean-up waits for an installation and for etcd to stop
+_SKELETON = (".bash_logout", ".bashrc", ".profile")
+"""The files that `useradd` puts in the data root if that is the home of an existing etcd user."""
 _KEEPER = keeper_files.STATUS.parent
 
 
@@ -110,6 +112,7 @@ def claim(me: Owner, began: Callable[[], bool]) -> bool:
         if existing := find_existing_etcd():
             raise ForeignEtcdError(_existing_etcd_message(me, found, existing))
         _clear_state()
+        _reset_config_folder()
     try:
         files.ensure_dir(STATE_DIR)
         files.write(FILE, me.to_json(), 0o644)
@@ -142,9 +145,9 @@ def find_existing_etcd() -> tuple[str, ...]:
     Installed binaries do not count, because using them destroys nothing.
     """
     existing = [service.UNIT] if systemd.service_active(service.UNIT) else []
-    if has_files(service.DATA_ROOT):
+    if has_files(service.DATA_ROOT, ignored=_SKELETON):
         existing.append(str(service.DATA_ROOT))
-    if any(os.path.lexists(path) for path in _CONFIGS):
+    if has_files(etcd_config.TLS) or any(os.path.lexists(path) for path in _CONFIGS):
         existing.append(str(etcd_config.CONFIG.parent))
     if os.path.lexists(service.UNIT_FILE):
         existing.append(str(service.UNIT_FILE))
@@ -166,7 +169,7 @@ def _existing_etcd_message(me: Owner, found: Owner | None, existing: tuple[str, 
     aside = next(path for path in itertools.chain([ASIDE], numbered) if not os.path.lexists(path))
     steps = [f"systemctl disable --now {service.UNIT}"] if service.UNIT in existing else []
     if paths:
-        steps += [f"mkdir -m 700 {aside}", f"mv {' '.join(paths)} {aside}/"]
+        steps += [f"mkdir -m 700 {aside}", *_move_commands(paths, aside)]
     database = next((p for p in _files(service.DATA_ROOT) if p.name == "db"), None)
     restore_advice = ""
     if database is not None:
@@ -183,14 +186,28 @@ def _existing_etcd_message(me: Owner, found: Owner | None, existing: tuple[str, 
     )
 
 
-def has_files(folder: pathlib.Path) -> bool:
+def _move_commands(paths: list[str], aside: pathlib.Path) -> Iterator[str]:
+    """Yield the shell commands that move these paths into the folder `aside`."""
+    root, config, plain = service.DATA_ROOT, etcd_config.CONFIG.parent, list(paths)
+    if str(config) in plain:  # It has the same name as the data root.
+        plain.remove(str(config))
+        yield f"mv {config} {aside}/config"
+    if str(root) in plain and files.is_mount(root):  # A mount point cannot be moved.
+        plain.remove(str(root))
+        yield f"mkdir {aside / root.name}"
+        yield f"find {root}/ -mindepth 1 -maxdepth 1 -exec mv -t {aside / root.name} {{}} +"
+    if plain:
+        yield f"mv {' '.join(plain)} {aside}/"
+
+
+def has_files(folder: pathlib.Path, ignored: tuple[str, ...] = ()) -> bool:
     """Return whether a directory contains anything but directories, at any depth.
 
     A directory that cannot be listed counts as containing files, because callers delete empty
-    ones.
+    ones. Files with a name in `ignored` do not count.
     """
     unread: list[OSError] = []
-    found = next(_files(folder, unread.append), None)
+    found = next((p for p in _files(folder, unread.append) if p.name not in ignored), None)
     return found is not None or any(not isinstance(e, FileNotFoundError) for e in unread)
 
 
@@ -202,6 +219,15 @@ def _files(
         folders.sort()
         links = (name for name in folders if os.path.islink(os.path.join(where, name)))
         yield from (pathlib.Path(where, name) for name in sorted([*names, *links]))
+
+
+def _reset_config_folder() -> None:
+    """Make a configuration folder that came with the machine root's, and let etcd enter it."""
+    folder = etcd_config.CONFIG.parent
+    if files.is_folder(folder):
+        os.chown(folder, os.geteuid(), os.getegid())
+        files.ensure_dir(folder)
+        shutil.rmtree(folder / etcd_config.TLS.name, ignore_errors=True)  # It holds no files.
 
 
 def _clear_state() -> None:

@@ -133,13 +133,13 @@ class Reconciler:
             log.warning("Step %s failed: %s", type(step).__name__, error)
             if node.root.inspect_disk().token is None:
                 self._executor.record_started(last_started)  # Undo, as etcd never started.
-            reason = disks.explain(error) or type(error).__name__
+            reason = disks.explain(error)
             if isinstance(step, _STARTS) and isinstance(error, (StartError, OSError)):
                 self._start_failure = reason
             elif token := loop.bootstrap_token(step):
                 replay = isinstance(error, restore.ReplayFailedError)
                 node.state.update_me(failure=Failure(token, reason), replay_failed=replay)
-            return reason
+            return reason or type(error).__name__
         if repair := repairs.from_step(view, step):
             repair_log.update(node, repair)
         boundary("after", step)
