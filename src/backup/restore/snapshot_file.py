@@ -75,7 +75,9 @@ class VerifiedFile:
     warning: str = ""
 
 
-def verify(copy: Copy, *, allow_missing_hash: bool, empty: bool = False) -> VerifiedFile:
+def verify(
+    copy: Copy, *, allow_missing_hash: bool, empty: bool = False, awaited: str = ""
+) -> VerifiedFile:
     """Verify a copy, and add the writes that only its write-ahead log has.
 
     A database from an archive or a folder needs no hash, because a copy of `member/snap/db` never
@@ -88,7 +90,10 @@ def verify(copy: Copy, *, allow_missing_hash: bool, empty: bool = False) -> Veri
     folder = copy.path.with_name(unpacker.LOGS)
     salvage.take_newest_database(copy.path, folder.glob("*.snap.db"))
     info = snapshot.verify(
-        copy.path, allow_missing_hash=allow_missing_hash or copy.archived, empty=empty
+        copy.path,
+        allow_missing_hash=allow_missing_hash or copy.archived,
+        empty=empty,
+        awaited=awaited,
     )
     logs = files.list_directory(folder, ".wal")
     if not logs and (info.hashed or not f"/{copy.name}".endswith("/snap/db")):

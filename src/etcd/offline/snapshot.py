@@ -79,6 +79,7 @@ def verify(
     sha256: str = "",
     *,
     empty: bool = False,
+    awaited: str = "",
 ) -> SnapshotInfo:
     """Verify that a file is a complete snapshot that this etcd can restore. The file is only read.
 
@@ -90,6 +91,7 @@ def verify(
             hash, as `Client.snapshot` does. This saves reading it again.
         empty: whether the cluster has no data on any unit. This changes the advice in the error
             for a snapshot from a newer etcd.
+        awaited: also changes that advice; see `versions.restore_instructions`.
 
     Raises:
         errors.SnapshotError: the file cannot be restored. The message is for the operator.
@@ -111,7 +113,7 @@ def verify(
             digest = pool.submit(lambda: sha256 or _hash(path, size, hashed))
             try:
                 facts = _read_facts(path, file)
-                _check_version(path, facts, binary_version or service.version(), empty)
+                _check_version(path, facts, binary_version or service.version(), empty, awaited)
                 check_pages(path)
             except errors.EtcdError as error:
                 digest.result()  # Raises if the hash is wrong, which explains the damage better.
@@ -191,16 +193,16 @@ def database_size(path: pathlib.Path) -> int:
         return file.meta.size
 
 
-def check_version(path: pathlib.Path, *, empty: bool = False) -> None:
+def check_version(path: pathlib.Path, *, empty: bool = False, awaited: str = "") -> None:
     """Check that the installed etcd is new enough to restore an already verified snapshot.
 
-    For `empty`, see `verify`.
+    For `empty` and `awaited`, see `verify`.
 
     Raises:
         errors.SnapshotError: the file is not an etcd database, or a newer etcd wrote it.
     """
     with _opened(path) as file:
-        _check_version(path, _read_facts(path, file), service.version(), empty)
+        _check_version(path, _read_facts(path, file), service.version(), empty, awaited)
 
 
 def written_by(path: pathlib.Path) -> versions.MinorVersion:
@@ -333,13 +335,13 @@ def _read_facts(path: pathlib.Path, file: bbolt.File) -> _Facts:
 
 
 def _check_version(
-    path: pathlib.Path, facts: _Facts, installed: tuple[int, int, int], empty: bool
+    path: pathlib.Path, facts: _Facts, installed: tuple[int, int, int], empty: bool, awaited: str
 ) -> None:
     if (source := facts.written_by) > installed[:2]:
         raise errors.SnapshotError(
             f"{path} was taken from etcd {versions.dotted(source)}, but etcd "
             f"{versions.dotted(installed)} is installed. Before you restore it, "
-            f"{versions.restore_instructions(installed, source, empty=empty)}"
+            f"{versions.restore_instructions(installed, source, empty=empty, awaited=awaited)}"
         )
 
 

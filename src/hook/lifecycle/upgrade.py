@@ -134,6 +134,15 @@ def no_unit_has_data(node: Node) -> bool:
     return not any(unit.token for unit in node.peers.units())
 
 
+def describe_awaited(node: Node) -> str:
+    """Return how to finish the upgrade or the downgrade in progress, or "" if there is none."""
+    record = node.peers.upgrade()
+    if record is None or not record.is_running_on(node.peers.generation()):
+        return ""
+    resume = f" with `juju run {node.application}/leader resume-upgrade`"
+    return f"let the {record.action} finish{resume if record.paused else ''}"
+
+
 def _cluster_version(node: Node) -> str:
     """Return etcd's cluster version, or "" if it is unknown.
 

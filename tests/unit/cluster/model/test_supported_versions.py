@@ -72,3 +72,8 @@ def test_restore_into_empty_cluster_needs_no_upgrade_path():
     told = versions.restore_instructions((3, 5, 16), (3, 7), empty=False)
     assert told.startswith(versions.upgrade_instructions((3, 5, 16), (3, 7)))
     assert "new application" in told
+
+
+def test_restore_advises_no_release_during_a_downgrade():
+    told = versions.restore_instructions((3, 5, 37), (3, 6), empty=False, awaited="resume it")
+    assert told.startswith("resume it") and "attach" not in told
