@@ -20,6 +20,7 @@ from cluster.status import repairs
 from commands.framework import registry
 from commands.framework.host import Host
 from commands.framework.result import CommandResult
+from commands.members import machine_advice
 from etcd.admin import compact_defrag, drain, formatting, membership
 from etcd.admin import health as admin_health
 from etcd.datadir.root import DataRoot
@@ -58,6 +59,7 @@ def health(host: Host) -> CommandResult:
     extra |= {"backups": text, "repairs": repairs.to_text(repair_log.read())}
     with host.client() as client:
         found = admin_health.check_health(client, host.config.quota, days, extra, free)
+    found = machine_advice.add_to(found, host.config.member)
     keys = {**found.to_results(), "reason": found.reason(keeper_files.read_reason())}
     results = {**keys, "summary": found.to_text()}
     return CommandResult(found.to_text(), keys, results, ok=found.healthy)
