@@ -1,7 +1,8 @@
 """The planner: `plan(view)` returns this unit's next steps and its status.
 
 A rule is a function from a view to steps, or to None if it does not apply. Rules are tried in the
-order listed here. The plan is the result of the first rule whose steps keep quorum.
+order listed here. The plan is the result of the first rule whose steps keep quorum and pass
+`data_gate`.
 """
 
 from __future__ import annotations
@@ -11,7 +12,8 @@ import functools
 from typing import TYPE_CHECKING
 
 from cluster import pause
-from cluster.analysis import learner_links, queries
+from cluster.analysis import data_gate, queries
+from cluster.analysis.data_gate import Verdict
 from cluster.ca import rotation
 from cluster.model import generation
 from cluster.model.mode import Mode, Stage
@@ -26,6 +28,7 @@ from cluster.rules import (
     join,
     leave,
     local_member,
+    outdated_record,
     restore,
     rolling_restart,
     stalls,
@@ -50,6 +53,7 @@ _IDLE_STAGES = (Stage.BEFORE_TAKEOVER, Stage.STANDBY, Stage.REPLACED)
 """No etcd runs in these stages, and only an action ends them."""
 _SLOW_POLL_STATES = (
     State.PROMOTION_BLOCKED,
+    State.AWAITING_REMOTE,
     State.DEGRADED,
     State.AWAITING_DECISION,
     State.QUORUM_LOST,
@@ -190,6 +194,8 @@ def plan(view: View) -> Plan:
 
 def _needs_polling(view: View, state: State) -> bool:
     """Return whether this unit waits for something that triggers no Juju event."""
+    if state is State.RECORD_OUTDATED:
+        return False
     if view.mode.stage in _IDLE_STAGES:
         return state is State.INSTALLING or bool(takeover.join_problem(view))
     if view.mode.paused and state in (State.HEALTHY, State.UPGRADING, State.TAKEOVER_SERVING):
@@ -260,16 +266,25 @@ def _only_awaits_departures(view: View) -> bool:
 
 
 def decide(view: View) -> Steps:
-    """Return the steps of the first rule that applies and keeps quorum, or () if none does."""
+    """Return the steps of the first rule that applies and is safe, or () if none does."""
     for rule in _rules(view):
         steps = rule(view)
-        if steps and queries.keeps_quorum(view, steps):
+        if steps and queries.keeps_quorum(view, steps) and data_gate.permits(view, steps):
             return steps
     return ()
 
 
+def depends_on_order(view: View) -> bool:
+    """Return whether the hook must look for a promotion order before it plans from this view."""
+    return bool(view.role_record.folders) and (
+        bootstrap.depends_on_backups(view) or data_gate.needs_order_check(view, decide(view))
+    )
+
+
 def _rules(view: View) -> tuple[Rule, ...]:
     """Return the rules that this unit tries, in order."""
+    if data_gate.judge(view) is Verdict.RECORD_OUTDATED:
+        return outdated_record.RULES
     leaving = view.dying or queries.takeover_phase(view) is Phase.CANCELLING
     paused = view.mode.paused
     exempt = pause.STARTS if paused and queries.is_first_start(view) else ()
@@ -291,7 +306,7 @@ def timer_keys(view: View) -> tuple[str, ...]:
     """Return the keys of the timers that should be running; see `Plan.timers`."""
     keys = takeover.timer_keys(view)
     generation = view.generation
-    if view.mode.stage in _IDLE_STAGES:
+    if view.mode.stage in _IDLE_STAGES or data_gate.units_ahead(generation, view.units):
         return tuple(keys)
     if generation is None and queries.ready_initial_members(view):
         keys.append("founding")
@@ -305,12 +320,9 @@ def timer_keys(view: View) -> tuple[str, ...]:
         keys.append(queries.no_quorum_timer_key(generation))
     if view.proposal is None and any(u.failure for u in view.units):
         keys.append(bootstrap.RETRY_TIMER)
-    learner = queries.learner(view)
-    if learner is not None:
-        keys.append(join.stuck_timer_key(learner))
-        keys += learner_links.timer_keys(view)
-        if join.in_sync(view, learner):
-            keys.append(join.sync_timer_key(learner))
+    keys += data_gate.timer_keys(view)
+    if queries.learner(view) is not None:
+        keys += join.learner_timer_keys(view)
     elif join.may_join(view):
         keys.append(join.queue_timer_key(view))
     if queries.lock_holder(view):

@@ -193,7 +193,7 @@ def _replaced_once(view: View) -> str:
 def _unserved() -> Iterator[None]:
     """Roll back to an unconfirmed restore. The check for its data would hide this bug."""
     with (
-        _patch(restore._rollback_target, _back_to),
+        mock.patch.object(Generation, "last_served", property(_back_to)),
         _patch(restore.rollback_token, _replaced_once),
     ):
         yield

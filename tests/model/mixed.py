@@ -5,6 +5,9 @@ an action runs. In addition to the simulator's invariants:
 
 - At most one application acknowledges writes, apart from the manual's exceptions.
 - No mirror is given up for an empty cluster.
+- A hook lets no client in while it can read an order to stop.
+- Data that has served clients never gives way to an older record.
+- A status advises the command that loses the fewest writes.
 - A status never advises an action that the mode refuses, and following the advice ends in a
   serving cluster or a clean removal.
 """
@@ -17,14 +20,14 @@ import random
 import re
 
 from cluster import plan as planner
-from cluster.analysis import queries, revision_bump
+from cluster.analysis import data_gate, queries, revision_bump
 from cluster.model import steps
 from cluster.model.generation import Generation, LocalFile, Source
 from cluster.model.role_record import Order
 from cluster.model.view import Policy
 from cluster.modes import promotion, table
 from cluster.plan import State
-from model import check, pauses, simulator, sites, takeover
+from model import advice, check, pauses, rewinds, simulator, sites, takeover
 from model.simulator import Refused, Violation
 from model.sites import FOLDER
 
@@ -34,10 +37,11 @@ FAULTS = (
     *("kill", "revive", "reboot_all", "silence", "cut", "heal", "wipe", "break", "unable"),
     *("leader", "stand", "wait", "add", "remove", "stale", "address", "new_machines", "release"),
     *("remote", "remote", "read_only", "rename", "other_export"),
+    *rewinds.EVENTS,
 )
 
 
-class Operator:
+class Operator(rewinds.Rewinds):
     """The actions and options of one application. Mix it into a kind of `check.History`."""
 
     def act(self, action, **params):
@@ -61,6 +65,9 @@ class Operator:
             self.op_restore()
 
     def run_recover(self, view):
+        if data_gate.units_ahead(view.generation, view.units):
+            self.follow_disks()
+            return
         self.check_may_start(view)
         self.op_recover()
 
@@ -73,7 +80,7 @@ class Operator:
             raise Violation(f"a second cluster may be started in {view.mode.stage}")
 
     def run_rotate_ca(self, view):
-        if not view.mode.operations and view.generation.confirmed:
+        if view.mode.summary == "none" and view.generation.confirmed:
             self.op_rotate()
 
     def run_upgrade(self, view):
@@ -188,15 +195,19 @@ class Operator:
                 member, own = queries.own_member(view), queries.own_unit(view)
                 idle = view.mode.paused and view.now > world.now - 7 and not planner.decide(view)
                 runs = member and member.healthy and not (member.learner or view.etcd.stale)
-                settled = idle and runs and own.alive and not view.mode.operations
+                settled = idle and runs and own.alive and view.mode.summary == "none"
                 if settled and queries.has_moved(member, own):
                     raise Violation(f"the pause hides the new address of {view.me}")
         self.toggle("paused")
 
     def obey(self):
         world = self.world
+        if any(plan.state is State.RECORD_OUTDATED for plan in world.ended.values()):
+            self.act("recover")
+            return
         for name, plan in list(world.ended.items()):
             mode = world.last[name].view.mode
+            advice.check(world, plan.message)
             for action in _ADVICE.findall(plan.message):
                 if table.describe_refusal(action, mode, "etcd"):
                     raise Violation(f"the status advises a refused action: {plan.message}")
@@ -211,6 +222,8 @@ class Operator:
         world = self.world
         world.poll()
         states = {plan.state for plan in world.ended.values()}
+        if State.RECORD_OUTDATED in states and self.random.random() < 0.5:
+            self.act("recover")
         waits = State.TAKEOVER_BLOCKED in states and not isinstance(world, takeover.World)
         if states == {State.STANDBY} or State.REPLACED in states or waits:
             world.log("OPERATOR remove the application")
@@ -303,8 +316,11 @@ class History:
             primary.op_start()
             if r.random() < 0.4:
                 primary.op_finish()
+        elif r.random() < 0.05:
+            primary.op_interrupt()
         if r.random() < 0.9:
             primary.settle(4)
+            primary.op_back_up()
         for _ in range(r.randrange(3, 11)):
             app = self.choose_application()
             try:
@@ -337,6 +353,8 @@ class History:
     def draw_event(self, app):
         r, world = self.random, app.world
         kind, promotes = r.random(), app is not self.primary and not world.confirmed
+        if app.snapshot is None and r.random() < 0.2:
+            app.take_snapshot()
         if promotes and kind < 0.5:
             app.act("promote", force=r.random() < 0.3, rehearsal=r.random() < 0.1)
             app.settle(r.choice((0, 1, 2, 5, 5)))

@@ -25,7 +25,15 @@ import zlib
 from typing import TYPE_CHECKING, Any
 
 from cluster import leadership, loop, plan
-from cluster.analysis import queries, quorum_loss, recovery_source, revision_bump, unit_report
+from cluster.analysis import (
+    data_gate,
+    join_limits,
+    queries,
+    quorum_loss,
+    recovery_source,
+    revision_bump,
+    unit_report,
+)
 from cluster.analysis.unit_report import LocalFacts
 from cluster.leadership import Leadership
 from cluster.model import generation, overlap, rotation_record, steps, upgrade_record, versions
@@ -107,6 +115,10 @@ class Refused(Exception):
     """etcd or the machine rejected a step."""
 
 
+class Killed(Exception):
+    """A hook was killed in the middle of a step."""
+
+
 class Record:
     """One entry of a member list."""
 
@@ -136,6 +148,7 @@ class Data:
         "member",
         "members",
         "name",
+        "number",
         "returned",
         "store",
         "token",
@@ -148,6 +161,7 @@ class Data:
         self.members = members
         self.content = content
         self.name = ""
+        self.number = 0  # the generation in its stamp
         self.base = 0  # the store's revision at log index 0
         self.made_by = ""  # the release that ran on it first
         self.store: tuple[int, ...] = ()  # the oldest minor version that can read it
@@ -266,12 +280,21 @@ class Machine:
     presented_cas: frozenset[str] = frozenset()  # the CAs that signed its certificates
     authorities: dict[str, Authority] = _new(dict)  # the CA records that it last applied
     hold: bool = False  # on restored data, etcd starts with clients blocked until `EndHold`
+    interrupted: bool = False  # its next first start is killed
     held: bool = False  # its running etcd still blocks clients in that way
 
     def may_begin(self, record: Generation) -> bool:
         """Return whether the record still lets this machine start its prepared data."""
         named = InitialMember(self.name, self.url) in record.initial_members
         return named and self.last_started < record.number
+
+    def last_served(self) -> data_gate.ServedData | None:
+        """Return the stamp of its last data that was open to clients."""
+        data = self.current
+        if data is None or data.blocks_clients:
+            kept = [d for each in self.retained.values() for d in each if not d.blocks_clients]
+            data = kept[-1] if kept else None
+        return data and data_gate.ServedData(data.token, data.number, data.base)
 
     def stop_serving(self) -> None:
         self.offer, self.releases = None, dataclasses.replace(self.releases, served=False)
@@ -338,6 +361,7 @@ class World:
     activates: bool = False  # a seeded bug: the next start runs the attached release
     authorities: dict[str, Authority] = _new(dict)
     member_faults: bool = False  # a member has hung or diverged in this history
+    rewound: bool = False  # Juju's records or the disks have gone back
     rotated: bool = False  # a CA rotation has started; until then, trust is not checked
 
     def __post_init__(self, seed: int | random.Random, units: int) -> None:
@@ -481,6 +505,8 @@ class World:
             if token == data.token:
                 continue
             served = token in self.opened or begin == 0
+            if self.rewound and not served:
+                continue  # Nothing remembers these revisions, and no client has seen them.
             if data.base <= end and (begin <= revision or (new and served)):
                 raise Violation(f"revision {revision} of {data.token}, {token} had {begin}..{end}")
         self.served[data.token] = (data.base, revision)
@@ -797,8 +823,14 @@ class World:
             began = machine.since.get(queries.no_quorum_timer_key(generation))
         waited = 0.0 if began is None else self.now + machine.skew - began
         url = machine.url if machine.installed else None
+        if machine.joins and join_limits.has_joined(etcd):
+            machine.joins.clear()
         joins = len(machine.joins) - bisect.bisect(machine.joins, self.now - 3600)
         believes, shows = _in_order(machine.trusts), _in_order(machine.presented_cas)
+        started = max(hook.me.last_started, machine.last_started)
+        ahead = data_gate.find_ahead(generation, started, machine.last_served())
+        if ahead != hook.me.ahead:
+            hook.me = dataclasses.replace(hook.me, ahead=ahead)
         hook.me = unit_report.describe_unit(
             hook.me,
             etcd,
@@ -875,6 +907,8 @@ class World:
         if generation is None:
             return [], None
         near, closed = self.peers(machine, generation.token), generation.blocks_clients
+        if closed and machine.current and machine.current.token == generation.token:
+            closed = machine.current.blocks_clients  # as in `Node.current_admin_tls`
         responding = [
             m for m in near if m.current and m.current.blocks_clients == closed and not m.held
         ]
@@ -976,12 +1010,19 @@ class World:
         if bag.last_started < machine.last_started or bag.released_lock < machine.released_lock:
             started = max(bag.last_started, machine.last_started)
             hook.me = _having_done(bag, started, max(bag.released_lock, machine.released_lock))
+        if self.rewound and hook.generation and hook.generation.token in machine.prepared:
+            started = min(hook.me.last_started, hook.generation.number - 1)  # as the driver does
+            hook.me = _having_done(hook.me, started, hook.me.released_lock)
         hook.published_no_quorum = bag.no_quorum
         if self.rotated:
             yield  # The CA records that the hook read may be outdated by now.
         self.keep_certificates(machine, hook)
         machine.installed = True
-        ended = yield from self.drive(machine, hook)
+        try:
+            ended = yield from self.drive(machine, hook)
+        except Killed:
+            self.log(f"{machine.name} CRASH")
+            return
         yield
         if ended.removal_blocked:
             return  # The hook fails: nothing is flushed, and Juju runs it again.
@@ -1061,7 +1102,8 @@ class World:
             yield
             self.run(machine)
             machine.released_lock = hook.restart_lock.number
-        hook.me = _having_done(hook.me, machine.last_started, machine.released_lock)
+        started = max(hook.me.last_started, machine.last_started)
+        hook.me = _having_done(hook.me, started, machine.released_lock)
         if isinstance(step, steps.ScheduleReconcile) and hook.leaves:
             self.now += WAIT
         return ""
@@ -1189,6 +1231,9 @@ class World:
         if isinstance(step, steps.ScheduleReconcile):
             return
         self.acts += 1
+        if machine.interrupted and isinstance(step, steps.Bootstrap | steps.Join):
+            machine.interrupted, machine.last_started = False, step.generation.number
+            raise Killed
         view = hook.view
         token = self.generation.token if self.generation else ""
         before = view.etcd.members is not None and bool(self.quorum(machine, token))
@@ -1310,7 +1355,7 @@ class World:
         mine = member_id(machine.url, g.token)
         data = Data(g.token, mine, 1, self.founding_records(g), content)
         data.name = generation.member_name(machine.name)
-        data.blocks_clients, data.base = True, base
+        data.blocks_clients, data.base, data.number = True, base, g.number
         machine.prepared[g.token] = data
         old = self.generation.token if self.generation else ""
         if (
@@ -1379,7 +1424,7 @@ class World:
                 raise Refused("member has already been bootstrapped")
         machine.current = Data(g.token, mine, 1, self.founding_records(g), 0)
         machine.current.name = generation.member_name(machine.name)
-        machine.last_started = machine.serves = g.number
+        machine.last_started = machine.serves = machine.current.number = g.number
         self.run(machine)
         self.check_one_cluster()
 
@@ -1389,7 +1434,7 @@ class World:
         g = self.committed(machine.current.token)
         if hook.generation is None or machine.current.token != hook.generation.token:
             raise Violation("started data of another generation")
-        machine.last_started = max(machine.last_started, hook.generation.number)
+        machine.last_started = hook.generation.number
         machine.serves, machine.current.fenced = hook.generation.number, UNFENCED
         del g
         self.run(machine)
@@ -1510,7 +1555,7 @@ class World:
         machine.hold = False
         machine.current.name = generation.member_name(machine.name)
         machine.last_started = max(machine.last_started, step.generation.number)
-        machine.serves = step.generation.number
+        machine.serves = machine.current.number = step.generation.number
         machine.caught_up_at = self.now + machine.slow
         self.run(machine)
 

@@ -10,6 +10,8 @@ from __future__ import annotations
 
 import dataclasses
 
+from cluster import plan
+from cluster.analysis import data_gate
 from cluster.model import steps
 from cluster.model.generation import Source
 from cluster.model.view import Fenced
@@ -39,7 +41,9 @@ class Site:
         export: the folder in the secret that `standby-of` names.
         keepers: each unit's mode and role record, as its keeper knows them.
         mirrors: the revision in each unit's mirror.
+        readable: the order that each unit could have read during its last observation, or "".
         replaced_at: when its leader first ended a hook that knew of a promotion, or None.
+        archived: the newest archived revision of each token.
         excused: the applications alongside which the manual lets it serve.
     """
 
@@ -48,8 +52,8 @@ class Site:
         self.online = self.writable = True
         self.folder, self.export = name, FOLDER
         self.keepers, self.mirrors, self.excused = {}, {}, set()
-        self.replaced_at = None
-        self.had_quorum = set()
+        self.replaced_at, self.readable = None, {}
+        self.had_quorum, self.archived = set(), {}
         remote.sites.append(self)
 
     def log(self, text):
@@ -87,6 +91,8 @@ class Site:
             machine = self.machines.get(name)
             if not (machine and machine.up and self.online) or machine.paused:
                 continue
+            if machine.running and (data := machine.current) and not data.blocks_clients:
+                self.archived[data.token] = max(self.archived.get(data.token, 0), data.revision)
             if record.primary == FOLDER and table.TASKS["standby-archive"].allow(mode):
                 self.mirrors[name] = self.remote.revision
             if record.folders and table.TASKS["standby-fencing"].allow(mode) and machine.current:
@@ -105,12 +111,16 @@ class Site:
 
     def observe(self, machine, hook):
         view = super().observe(machine, hook)
-        if view.leader and bootstrap.depends_on_backups(view):
-            if label := self.find_order(hook.role_record):
+        label = self.readable[machine.name] = self.find_order(hook.role_record)
+        if (label or not self.online) and plan.depends_on_order(view):
+            if label:
                 hook.me = dataclasses.replace(hook.me, replaced_by=label)
                 view = super().observe(machine, hook)
-            elif not self.online or (self.name != FOLDER and view.generation is None):
-                view = dataclasses.replace(view, newest_backup=None)
+            else:
+                view = dataclasses.replace(view, order_problem="the remote is unreachable")
+        no_backups = not self.online or (self.name != FOLDER and view.generation is None)
+        if no_backups and view.newest_backup:
+            view = dataclasses.replace(view, newest_backup=None)
         self.keepers[machine.name] = view.mode, hook.role_record
         if view.generation and (view.etcd.members or view.initial_members_started):
             self.had_quorum.add(view.generation.token)
@@ -119,7 +129,8 @@ class Site:
     def flush(self, machine, hook):
         """Also do what `hook.standby.unit` does after the planner."""
         view, record = hook.view, hook.writes.get("role_record", hook.role_record)
-        if view.leader and not hook.leaves:
+        outdated = data_gate.units_ahead(view.generation, view.units)
+        if view.leader and not hook.leaves and not outdated:
             if record.folders:
                 record = record.export(self.folder)
             follows = table.PHASES["follow_primary"].allow(view.mode)
@@ -137,6 +148,15 @@ class Site:
         known = self.replaced_at is not None and hook.read_at > self.replaced_at
         if known and not isinstance(step, steps.Fence | steps.ScheduleReconcile):
             raise Violation(f"a replaced primary does {type(step).__name__}")
+        data = machine.current
+        served = data is not None and not data.blocks_clients
+        serves = isinstance(step, steps.Open) or (served and isinstance(step, steps.Start))
+        if serves and self.readable[machine.name]:
+            raise Violation("a primary starts to serve in spite of an order that it can read")
+        # The tokens are numbered in the order in which they were made.
+        gives_way = served and isinstance(step, steps.SetAside) and data.token in self.opened
+        if gives_way and _age(data.token) > _age(hook.generation.token):
+            raise Violation("newer data is set aside for an older record")
         super().step(machine, hook, step)
 
     def check_leaver(self, leaver):
@@ -181,6 +201,10 @@ class Site:
             if first <= self.floor:
                 raise Violation(f"{self.name} starts at {first}, which is not above {self.floor}")
         super().do_Open(machine, hook, step)
+
+
+def _age(token):
+    return int(token[1:]) if token[1:].isdigit() else 0
 
 
 class World(Site, simulator.World):

@@ -62,9 +62,7 @@ def _peer_cas(record: Generation | None) -> tuple[frozenset[str], frozenset[str]
     settings = types.SimpleNamespace(take_over=True)
     node: Any = types.SimpleNamespace(peers=peers, settings=settings, options={}, external_ca=True)
     options = {"wanted": mode.Stage.BEFORE_TAKEOVER, "paused": False}
-    node.mode = mode.derive(
-        RoleRecord(), record, None, None, rotating=False, reported=(), **options
-    )
+    node.mode = mode.derive(RoleRecord(), record, None, None, reported=(), **options)
     found = old_ca.read(node, node)
     presented = OLD_CA if "peer" in found.presented else OWN_CA
     trusted = {OWN_CA, OLD_CA if found.peer_ca else presented}

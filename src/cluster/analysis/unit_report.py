@@ -99,7 +99,10 @@ def describe_unit(
         "release_offer": me.release_offer if known.releases.served else None,
     }
     failure = me.failure and _relevant_failure(me.failure, etcd, proposal, committed)
+    # A member can run on through a new record with its token, such as a rollback's.
+    runs = committed and disk.token == committed.token and etcd.local_id is not None
     of_etcd = {
+        "last_started": max(me.last_started, committed.number if committed and runs else 0),
         "peer_url": known.peer_url or me.peer_url,
         "client_url": known.client_url or me.client_url,
         "failure": failure,

@@ -33,7 +33,7 @@ class Source(enum.Enum):
     NEW = "new"  # no data: the application's first cluster
     BACKUP = "backup"  # a snapshot, restored on every initial member
     SURVIVOR = "survivor"  # the disk of one unit, which is the only initial member
-    PREVIOUS = "previous"  # the retained data from before a failed restore or recovery
+    PREVIOUS = "previous"  # existing data, after a failed restore or an outdated record
     TAKEOVER = "takeover"  # a running cluster, which all units join
 
 
@@ -166,7 +166,8 @@ class Survivor(SourceDetail):
 class Rollback(SourceDetail):
     """The data that a failed restore or recovery had replaced, and that a rollback starts again.
 
-    `number` identifies the generation that this data belongs to.
+    `number` identifies the generation that this data belongs to. `reason` is "" if nothing failed,
+    and the record only follows the disks (`cluster.rules.outdated_record`).
     """
 
     number: int = 0
@@ -213,6 +214,17 @@ class Generation:
     def blocks_clients(self) -> bool:
         """Whether client access is blocked, because the generation can still be rolled back."""
         return self.is_restored and not self.confirmed
+
+    @property
+    def last_served(self) -> tuple[str, int]:
+        """The token and number of the last cluster that served clients; ("", 0) for none.
+
+        An unconfirmed restore or recovery has served no clients and may never have started. The
+        result is then the cluster that it replaced, which may still be running.
+        """
+        if self.blocks_clients:
+            return self.detail.previous_token, self.detail.previous_number
+        return self.token, self.number
 
     @property
     def has_old_members(self) -> bool:

@@ -11,7 +11,7 @@ import enum
 import functools
 from typing import TYPE_CHECKING, ClassVar, NamedTuple
 
-from cluster.model import versions
+from cluster.model import confirmation, versions
 from cluster.model.mode import Mode, Stage, derive
 from cluster.model.overlap import Overlap
 from cluster.model.role_record import RoleRecord
@@ -96,6 +96,32 @@ class Fenced:
 
 
 @dataclasses.dataclass(frozen=True)
+class Ahead:
+    """A unit's evidence that Juju's generation record has gone back in time.
+
+    Attributes:
+        latest: the highest generation number that its machine or its disk has seen committed.
+        token: the token of its last data that was open to clients, or "" if it has none.
+        number: the generation of that data.
+        first_revision: the revision at which that generation started, 0 if unknown.
+    """
+
+    latest: int
+    token: str = ""
+    number: int = 0
+    first_revision: int = 0
+
+    def outdates(self, record: Generation | None) -> bool:
+        """Return whether the record is older than this evidence, with clients' data at stake."""
+        if record is None:
+            return bool(self.token)
+        if self.latest > record.number:
+            return bool(self.token or record.last_served[0])
+        # An outdated leader has given this data's number to another generation.
+        return self.number == record.number and self.token != record.token
+
+
+@dataclasses.dataclass(frozen=True)
 class ReleaseOffer:
     """An etcd release that a unit serves as a tarball to joining units.
 
@@ -145,7 +171,7 @@ class Unit:
         voters: the voters that it last published; see `queries.voters_to_publish`.
         voters_of: token of the cluster that `voters` describes.
         member: the member name that is stored with its data; see `Disk.member`.
-        joins: how often it was added as a learner within the last hour.
+        joins: its attempts to join within the last hour, since it was last a voter.
         released_lock: number of the last `RestartLock` that it has released.
         registered_peer_url: its peer URL in the last member list that it saw, "" before the first.
         known_token: token of the generation that the unit knew as committed when it published this
@@ -178,6 +204,7 @@ class Unit:
             reason. See `cluster.takeover.rules`.
         marked_removed: see `Releases`.
         replaced_by: the label of the last promotion order that it has found, or "".
+        ahead: set while its machine or its disk is ahead of the generation record.
     """
 
     name: str
@@ -222,6 +249,7 @@ class Unit:
     takeover: Failure | None = None
     marked_removed: tuple[int, ...] = ()
     replaced_by: str = ""
+    ahead: Ahead | None = None
 
     def failure_of(self, token: str) -> Failure | None:
         """Return why the unit could not prepare or start the generation `token`, or None."""
@@ -371,6 +399,8 @@ class Etcd:
         held: the local etcd is on hold: it rejects every client, including the charm. Only
             `service` and `stale` are observed then.
         other_cluster: an endpoint at which another cluster responded while this one did not.
+        large_packets_lost: the units to or from which only small packets pass. Checked only while
+            a member is unhealthy.
     """
 
     service: Service = Service.ABSENT
@@ -388,6 +418,7 @@ class Etcd:
     disputed: bool = False
     held: bool = False
     other_cluster: str = ""
+    large_packets_lost: tuple[str, ...] = ()
 
 
 @dataclasses.dataclass(frozen=True)
@@ -407,7 +438,7 @@ class Policy:
             its database is added.
         queue_wait: how long a joining unit waits for each unit ahead of it in the queue.
         quorum_wait: how long a quorum may fail to respond before it counts as lost.
-        join_limit: how often one unit may be added as a learner within an hour.
+        join_limit: how often in an hour a unit may fail to join, or have its data replaced.
         recover_quorum_loss: recover from a surviving disk automatically.
         recover_total_loss: recover from the newest verified backup automatically.
         recover_nospace: the keeper frees space and disarms NOSPACE automatically.
@@ -515,6 +546,8 @@ class View:
         balanced: a load balancer is related.
         repairs: the cluster's automatic repairs, newest first.
         role_record: the leader's record of the roles standby and replaced.
+        order_problem: why this primary could not look for a promotion order. It is "" if it has
+            looked, or need not look; see `data_gate.needs_order_check`.
     """
 
     me: str
@@ -546,13 +579,19 @@ class View:
     balanced: bool = False
     repairs: tuple[Repair, ...] = ()
     role_record: RoleRecord = dataclasses.field(default_factory=RoleRecord)
+    order_problem: str = ""
 
     @functools.cached_property
     def mode(self) -> Mode:
         """The application's mode."""
         return derive(
             *(self.role_record, self.generation, self.proposal, self.upgrade),
-            rotating=bool(self.rotations),
+            rotations=self.rotations,
+            units=self.units,
+            lock=self.restart_lock,
+            overdue=confirmation.is_overdue(
+                self.generation, self.policy.confirm_deadline, self.elapsed
+            ),
             reported=[unit.replaced_by for unit in self.units],
             wanted=self.policy.wanted_stage,
             paused=self.policy.paused,

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from cluster.analysis import queries, quorum_loss
+from cluster.analysis import data_gate, join_limits, queries, quorum_loss
+from cluster.analysis.data_gate import Verdict
 from cluster.model import generation as generation_model
 from cluster.model import steps
 from cluster.model.generation import Generation
@@ -15,7 +16,7 @@ from cluster.upgrade import direct_switch
 def set_aside_old_data(view: View) -> Steps | None:
     """Stop etcd and move its data aside, if a restore or recovery has replaced that data."""
     generation = view.generation
-    if generation is None or view.disk.token in (None, generation.token):
+    if generation is None or data_gate.judge(view) is not Verdict.SET_ASIDE:
         return None
     if _must_prepare_again(view, generation):
         return (steps.Prepare(generation),)
@@ -110,13 +111,10 @@ def retry_start(view: View) -> Steps | None:
 
 
 def _startable(view: View) -> bool:
-    generation = view.generation
     return (
-        generation is not None
+        data_gate.judge(view) is Verdict.SERVE
         and view.ready
         and not view.disk.broken
-        and view.disk.token == generation.token
-        and view.disk.fenced.number < generation.number
         and not quorum_loss.is_choosing_survivor(view)
         and not _is_held_for_recovery(view)
     )
@@ -132,8 +130,9 @@ def stop_for_recovery(view: View) -> Steps | None:
 
 
 def stop_without_data(view: View) -> Steps | None:
-    """Stop an etcd whose data directory has disappeared."""
-    if view.disk.token is None and view.etcd.service is Service.RUNNING:
+    """Stop an etcd whose data has disappeared, or whose first restore Juju has forgotten."""
+    forgotten = view.disk.blocks_clients and data_gate.judge(view) is Verdict.UNRECORDED
+    if (view.disk.token is None or forgotten) and view.etcd.service is Service.RUNNING:
         return (steps.Stop(),)
     return None
 
@@ -153,9 +152,7 @@ def replace_bad_data(view: View) -> Steps | None:
     reason = view.disk.broken or alarms.corruption_reason(view, member)
     if not reason or not queries.may_remove(view, member):
         return None
-    if queries.own_unit(view).joins >= view.policy.join_limit or queries.waits_for_lock_holder(
-        view
-    ):
+    if not join_limits.may_replace(view) or queries.waits_for_lock_holder(view):
         return None
     return (
         *transfer_leadership(view, member),

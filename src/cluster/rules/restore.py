@@ -115,23 +115,10 @@ def commit(view: View) -> Steps | None:
     if proposal is None or not all(is_prepared(view, f.unit) for f in proposal.initial_members):
         return None
     if view.generation is not None:
-        token, number = _rollback_target(view.generation)
+        token, number = view.generation.last_served
         detail = dataclasses.replace(proposal.detail, previous_token=token, previous_number=number)
         proposal = dataclasses.replace(proposal, detail=detail)
     return (steps.Commit(dataclasses.replace(proposal, confirmed=False)),)
-
-
-def _rollback_target(old: Generation) -> tuple[str, int]:
-    """Return the token and number of the cluster that a failed restore would roll back to.
-
-    The target is the last cluster that served clients, which is normally the current one (`old`).
-    But if `old` itself comes from an unconfirmed restore or recovery, it has served no clients and
-    may never have started. The target is then the cluster that `old` replaced, which may still be
-    running. If `old` replaced nothing, there is no target.
-    """
-    if old.blocks_clients:
-        return old.detail.previous_token, old.detail.previous_number
-    return old.token, old.number
 
 
 def rollback_token(view: View) -> str:

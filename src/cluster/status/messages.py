@@ -8,20 +8,31 @@ from __future__ import annotations
 
 import enum
 
-from cluster.analysis import learner_links, queries, quorum_loss, wording, zones
+from cluster.analysis import (
+    data_gate,
+    join_limits,
+    learner_links,
+    queries,
+    quorum_loss,
+    wording,
+    zones,
+)
+from cluster.analysis.data_gate import Verdict
 from cluster.ca import rotation
 from cluster.model import versions
 from cluster.model import view as view_model
 from cluster.model.generation import Generation, Source, member_name
-from cluster.model.mode import Role, Stage
+from cluster.model.mode import Operation, Role, Stage
 from cluster.model.takeover_record import Phase
 from cluster.model.view import Fault, Service, View
 from cluster.rules import alarms, bootstrap, join, leave, restore, stalls
-from cluster.status import degraded, reasons, repairs, takeover
+from cluster.status import degraded, network, reasons, repairs, takeover
 from cluster.upgrade import direct_switch, rollout
 
 CATCHING_UP = "Catching up as a learner"
 """The status of a learner. The hook appends the bytes received and the time left."""
+_PREVIEW_RESTORE = "restore time=latest dry-run=true"
+"""The restore to advise while members have data, which may be newer than the backups."""
 _PASSES = 6
 """How many times a recovery reads or writes the survivor's database."""
 
@@ -51,6 +62,8 @@ class State(enum.Enum):
     STUCK = "stuck"  # the unit cannot become a voter without the operator's help
     CONFLICT = "conflict"  # attached disks hold data of several clusters
     DATA_LOST = "data-lost"  # no unit has the cluster's data any more
+    RECORD_OUTDATED = "record-outdated"  # Juju's record is older than the units' disks
+    AWAITING_REMOTE = "awaiting-remote"  # a primary's new unit cannot look for a promotion yet
     STANDBY = "standby"
     STANDBY_WAITING = "standby-waiting"
     STANDBY_BLOCKED = "standby-blocked"
@@ -79,7 +92,7 @@ def describe_last_failure(state: State, withdrawn: str, committed: Generation | 
         return ""
     if withdrawn:
         return f"the last restore or recovery was cancelled and changed nothing: {withdrawn}"
-    if committed is None or committed.source is not Source.PREVIOUS:
+    if committed is None or not committed.rollback_reason:
         return ""
     return f"the last restore or recovery failed and was rolled back: {committed.rollback_reason}"
 
@@ -94,6 +107,11 @@ def describe(view: View) -> Status:
 
 def _run_checks(view: View) -> Status:
     """Return the result of the first check that applies."""
+    if data_gate.judge(view) is Verdict.RECORD_OUTDATED:
+        return State.RECORD_OUTDATED, (
+            "Juju's records are older than etcd's data. etcd is left as it is. To update the "
+            f"records, run {wording.action_command(view, 'recover')}"
+        )
     if view.ready and view.mode.role is Role.TAKEOVER:
         return _describe_takeover(view)
     if view.mode.role is Role.REPLACED:
@@ -105,7 +123,7 @@ def _run_checks(view: View) -> Status:
     for check in (
         _check_lifecycle,
         _check_clock,
-        _check_fenced,
+        _check_gate,
         _check_data,
         _check_restore,
         _check_losses,
@@ -204,6 +222,8 @@ def _check_data(view: View) -> Status | None:
     if not reason or not queries.has_own_data(view):
         return None
     headline = f"Data is unusable ({reason})"
+    if view.mode.has(Operation.RESTORE):
+        return State.CORRUPT, f"{headline}. Waiting for the restore or recovery to end"
     if view.etcd.members is None:
         facts = view.disk.facts
         # A raft index of 0 means that the write-ahead log is missing or unreadable.
@@ -213,8 +233,8 @@ def _check_data(view: View) -> Status | None:
         lost = len(view.units) == 1 or quorum_loss.no_unit_sees_quorum(view)
         advice = f"Run {wording.action_command(view, action)}" if lost else _reconnect_advice(view)
         return State.CORRUPT, _sentences(f"{headline} and there is no quorum", advice)
-    if join.join_limit_reached(view) and member is not None and queries.may_remove(view, member):
-        return _describe_stuck(view)
+    if member and queries.may_remove(view, member) and not join_limits.may_replace(view):
+        return State.STUCK, join_limits.describe(view)
     certain = member is None or view.disk.broken or alarms.corruption_reason(view, member)
     if certain and (member is None or queries.may_remove(view, member)):
         return (
@@ -226,7 +246,7 @@ def _check_data(view: View) -> Status | None:
     advice = f"Bring back {names}. If that is impossible, run" if down else "Run"
     return State.CORRUPT, (
         f"{headline}, and this member cannot be replaced safely. {advice} "
-        f"{wording.action_command(view, 'restore time=latest')}"
+        f"{wording.action_command(view, _PREVIEW_RESTORE)}"
     )
 
 
@@ -235,11 +255,13 @@ def _other_unit_has_data(view: View) -> bool:
     return any(queries.has_committed_data(view, u) and not u.broken for u in others)
 
 
-def _check_fenced(view: View) -> Status | None:
-    number, where = view.disk.fenced.number, view.disk.fenced.where
-    if view.generation is None or number < view.generation.number:
-        return None
-    if not queries.has_own_data(view):
+def _check_gate(view: View) -> Status | None:
+    """Report why this unit must not start the committed generation's data that it has."""
+    verdict, where = data_gate.judge(view), view.disk.fenced.where
+    if verdict is Verdict.AWAIT_ORDER:
+        waiting = _waiting_until(view, data_gate.ORDER_WAIT - view.elapsed(data_gate.ORDER_TIMER))
+        return State.AWAITING_REMOTE, f"{waiting} to start etcd, because {view.order_problem}"
+    if verdict is not Verdict.FENCED:
         return None
     place = f"at {where.removeprefix('https://')}" if where else "elsewhere"
     return State.FENCED, (
@@ -267,6 +289,8 @@ def _check_down(view: View) -> Status | None:
 
 def _check_stalled(view: View) -> Status | None:
     """Report this unit's stalled member, so that a stall is not mistaken for a loss of quorum."""
+    if message := network.describe_packet_loss(view):
+        return State.QUORUM_LOST if queries.quorum_timed_out(view) else State.DEGRADED, message
     own = queries.own_unit(view)
     if stalls.needs_operator(view, own):
         return State.HUNG, stalls.describe_unit(view, own)
@@ -415,7 +439,10 @@ def _unreported_advice(view: View) -> str:
     names = [u.name for u in queries.unreported_units(view)]
     if not names:
         return ""
-    return f"Wait for {wording.join_names(names)} to come up, or run {wording.force_remove(names)}"
+    return (
+        f"Wait for {wording.join_names(names)} to come up. If the machine is permanently lost, "
+        f"run {wording.force_remove(names)}"
+    )
 
 
 def _reconnect_advice(view: View) -> str:
@@ -428,6 +455,7 @@ def _reconnect_advice(view: View) -> str:
     return _sentences(
         *(f"{member_name(u.name)} is hung: see the status of {u.name}" for u in hung),
         f"Start the machines of {names}, or fix the network" if names else "",
+        network.firewall_advice(view),
         _unreported_advice(view),
     )
 
@@ -437,7 +465,7 @@ def _describe_quorum_wait(view: View) -> str:
     causes = [f"{member_name(u.name)} is hung" for u in view.units if u.fault is Fault.HUNG]
     if not causes and (holder := queries.lock_holder(view)):
         causes = [f"{member_name(holder.name)} is restarting"]
-    return _sentences("Waiting for quorum", *causes)
+    return _sentences("Waiting for quorum", *causes, network.firewall_advice(view))
 
 
 def _check_quorum(view: View) -> Status | None:
@@ -448,7 +476,9 @@ def _check_quorum(view: View) -> Status | None:
     if quorum_loss.never_served(view) and direct_switch.has_incompatible_release(view):
         return State.JOINING, direct_switch.describe_incompatible(view)
     if quorum_loss.never_served(view) and not queries.is_confirm_overdue(view):
-        return State.BOOTSTRAPPING, "Bootstrapping the cluster"
+        return State.BOOTSTRAPPING, _sentences(
+            "Bootstrapping the cluster", network.firewall_advice(view)
+        )
     if status := _check_overdue_restore(view, generation):
         return status
     # A new unit may not know the other members' addresses yet.
@@ -513,7 +543,7 @@ def _check_consistency(view: View) -> Status | None:
         return None
     return State.DIFFERENT, (
         "Members hold different data, so writes are blocked. If this persists, remove the unit "
-        f"with the wrong data, or run {wording.action_command(view, 'restore time=latest')}"
+        f"with the wrong data, or run {wording.action_command(view, _PREVIEW_RESTORE)}"
     )
 
 
@@ -524,22 +554,14 @@ def _check_joining(view: View) -> Status | None:
     if member is not None and view.disk.token is not None:
         failure = learner_links.describe_failure(view)
         return (State.STUCK, failure) if failure else (State.JOINING, CATCHING_UP)
-    if join.join_limit_reached(view):
-        return _describe_stuck(view)
+    if not join_limits.may_replace(view):
+        return State.STUCK, join_limits.describe(view)
     if message := join.describe_release_wait(view):
         return State.JOINING, message
     learner = queries.learner(view)
     if learner is not None and learner is not member:
         return State.JOINING, f"Waiting for {learner.name or 'another unit'} to join first"
     return State.JOINING, "Joining the cluster"
-
-
-def _describe_stuck(view: View) -> Status:
-    return State.STUCK, (
-        f"Failed to join {queries.own_unit(view).joins} times within an hour. "
-        f"To replace this unit, run `juju remove-unit {view.me}` and `juju add-unit "
-        f"{view.application}`"
-    )
 
 
 def _describe_cluster(view: View) -> Status:

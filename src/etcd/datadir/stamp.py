@@ -16,6 +16,8 @@ from machine import codec, files
 if TYPE_CHECKING:
     import pathlib
 
+    from cluster.model.generation import Generation
+
 STAMP_FILE = "stamp.json"
 FENCE_FILE = "fenced"
 """While this file exists, systemd does not start etcd on the data; see `keeper.fencing`."""
@@ -32,12 +34,23 @@ class Stamp:
         generation: the generation's number.
         cluster_id: etcd's cluster ID, or None until it is known.
         member: the name of the member that the data was created for.
+        deployment: identifies the application that counted `generation`. It is "" in the stamps
+            of earlier charm revisions.
+        first_revision: the revision at which a restore or a recovery started the data, or 0.
     """
 
     token: str
     generation: int
     cluster_id: int | None
     member: str = ""
+    deployment: str = ""
+    first_revision: int = 0
+
+    @classmethod
+    def of(cls, record: Generation, member: str, deployment: str) -> Stamp:
+        """Return the stamp for a member's new data of a generation."""
+        first_revision = record.detail.first_revision
+        return cls(record.token, record.number, None, member, deployment, first_revision)
 
     def to_json(self) -> str:
         """Return the contents of `stamp.json`."""

@@ -15,11 +15,12 @@ import progress
 from cluster.model import steps
 from cluster.model.view import Failure, RestartLock, Service
 from etcd.admin import hash_check, peer_links
+from etcd.datadir import inspection
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.release import downgrade
 from etcd.server import config as etcd_config
-from etcd.server import hold, service
+from etcd.server import first_start, hold, service
 from etcd.server.config import InitialClusterState
 from hook.backups import archive_tail, initial_members, restore
 from hook.context import config_rollout
@@ -186,7 +187,8 @@ class Executor:
                         client.promote(member.id)
                         break
                 time.sleep(PROMOTE_INTERVAL)
-        service.await_active(until - time.monotonic())
+        if inspection.has_data(self._node.root.etcd_dir):  # Otherwise the cluster rejected it.
+            service.await_active(until - time.monotonic())
 
     def _first_start(
         self, record: Generation, initial: InitialClusterState, initial_cluster: str
@@ -195,13 +197,14 @@ class Executor:
         if files.is_folder(self._node.root.current):
             service.stop()  # systemd keeps restarting an etcd that the cluster rejected.
         hold.cancel_request()
-        stamp = Stamp(record.token, record.number, None, self._node.member)
+        stamp = Stamp.of(record, self._node.member, self._node.peers.deployment)
         self._node.root.create_current(stamp, closed=record.blocks_clients)
         service.ensure_unit(self._node.root.path)
         self._configurator.configure(
             initial=initial, initial_cluster=initial_cluster, token=record.token
         )
-        service.start(wait=START_WAIT if initial is InitialClusterState.NEW else 0)
+        wait = START_WAIT if initial is InitialClusterState.NEW else 0
+        first_start.start(self._node.root.etcd_dir, wait)
 
     @do.register
     def _(self, step: steps.Start) -> None:
@@ -339,6 +342,12 @@ class Executor:
                 # Another unit was added as a learner first, so do not count this attempt towards
                 # the limit on attempts to join.
                 self._node.local_state.undo_join()
+                raise
+            except errors.UnfinishedError:
+                # The cluster is at fault. Count one attempt at most, to record that the learner
+                # may exist.
+                if self._node.local_state.count_joins() > 1:
+                    self._node.local_state.undo_join()
                 raise
 
     @do.register

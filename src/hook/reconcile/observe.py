@@ -9,6 +9,7 @@ import time
 from typing import TYPE_CHECKING, Protocol
 
 import errors
+from cluster import plan
 from cluster.analysis import wording
 from cluster.model import generation, versions
 from cluster.model.view import Disk, Etcd, Fault, Member, Service, View
@@ -21,13 +22,14 @@ from hook.backups import fencing, initial_members
 from hook.certificates import clock_skew, trust_state
 from hook.context import repair_log
 from hook.lifecycle import upgrade
-from hook.reconcile import load_balancer, publish, takeover
+from hook.reconcile import load_balancer, packet_loss, publish, served_data, takeover
 from hook.standby import orders
 
 if TYPE_CHECKING:
     import contextlib
     from collections.abc import Sequence
 
+    from cluster.model.role_record import RoleRecord
     from etcd.client import responses
     from etcd.client.api import Client
     from etcd.server.exit_reason import Failure
@@ -44,36 +46,65 @@ FINISHED_FILE = "finished"
 class Observer:
     """Observes one unit and its cluster.
 
-    `backups` is consulted only when no unit has data. `credentials_problem` is why the credentials
-    for a takeover cannot be used, or "".
+    `backups` is consulted only if the plan depends on the remote. `credentials_problem` is why
+    the credentials for a takeover cannot be used, or "".
     """
 
     def __init__(self, node: PreparedNode, backups: Backups, credentials_problem: str = ""):
         self._credentials_problem = credentials_problem
         self._node = node
         self._backups = backups
+        self._order_problem = ""
 
     def build_view(self, *, leader: bool, recover: str | None = None) -> View:
         """Observe etcd and the disk, publish this unit's state, and return the planner's view.
 
         `recover` is the unit whose disk the operator has chosen to recover from.
         """
+        view = self._observe(leader, recover)
+        if plan.depends_on_order(view):
+            label, problem = self._find_order(view.role_record)
+            if label:
+                self._node.state.update_me(replaced_by=label)
+                return self._observe(leader, recover)
+            view = dataclasses.replace(view, now=time.time(), order_problem=problem)
+        if not bootstrap.depends_on_backups(view):
+            return view
+        newest, blocker = self._backups.find_recovery_source()
+        if newest and view.order_problem:
+            command = wording.action_command(view, "restore time=latest")
+            newest, blocker = None, f"{view.order_problem}. If there is none, run {command}"
+        return dataclasses.replace(
+            view, now=time.time(), newest_backup=newest, bootstrap_blocker=blocker
+        )
+
+    def _find_order(self, record: RoleRecord) -> tuple[str, str]:
+        """Return `orders.find`. A remote that has failed is not tried again in this hook."""
+        if self._order_problem:
+            return "", self._order_problem
+        label, self._order_problem = orders.find(self._backups, record)
+        return label, self._order_problem
+
+    def _observe(self, leader: bool, recover: str | None) -> View:
+        """Return the view without the facts that only the remote has."""
         node = self._node
         etcd = observe_etcd(node, ready=node.ready, moving=node.move_to is not None)
         # Read Juju's units after etcd's members. In the opposite order, a member that has just
         # joined could be mistaken for a member whose unit was removed.
         node.peers.refresh_units()
+        etcd = packet_loss.add_findings(node, etcd)
         failure = _diagnose_failure(node, etcd) if etcd.service is Service.FAILED else None
         if failure is not None and not failure.blames_data:
             etcd = dataclasses.replace(etcd, failure=failure.message)
         disk, releases = _observe_disk(node, etcd, failure), upgrade.observe_releases(node)
         report = takeover.build_report(node, etcd, disk, releases, self._credentials_problem)
+        served_data.update_report(node)
         publish.publish_unit_state(node, etcd, disk, releases, report)
 
         units = node.peers.units()
         started = leader and _initial_members_started(node, disk)
         old_members = _old_members_still_serving(node, etcd, disk, started) if leader else ()
-        view = View(
+        return View(
             me=node.unit,
             leader=leader,
             now=time.time(),
@@ -101,19 +132,6 @@ class Observer:
             balanced=load_balancer.is_balanced(node),
             repairs=repair_log.update(node),
             role_record=node.peers.role_record(),
-        )
-        if not bootstrap.depends_on_backups(view):
-            return view
-        label, unread = orders.find(self._backups, view.role_record)
-        if label:  # No keeper runs on a unit that has never had data.
-            node.state.update_me(replaced_by=label)
-            return self.build_view(leader=leader)
-        newest, blocker = self._backups.find_recovery_source()
-        if newest and unread:
-            command = wording.action_command(view, "restore time=latest")
-            newest, blocker = None, f"{unread}. If there is none, run {command}"
-        return dataclasses.replace(
-            view, now=time.time(), newest_backup=newest, bootstrap_blocker=blocker
         )
 
 

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import logging
+import time
 from typing import TYPE_CHECKING
 
+import background
 import errors
 from backup import keeper_files
 from backup.admin.operations import BackupError
@@ -18,18 +20,30 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
+LOOKUP_TIMEOUT = 20.0
+"""Seconds that a hook waits for the remotes. A remote that hangs must not keep etcd stopped."""
+_UNCHECKED = "the charm cannot check for a promoted standby"
+
 
 def find(backups: Backups, record: RoleRecord) -> tuple[str, str]:
     """On a primary, return the label of an order to obey, or else why a remote cannot be read."""
+    if not record.folders:
+        return "", ""
+    if backups.refusal:
+        return "", f"{_UNCHECKED}: {backups.refusal}"
+    deadline, keys = time.monotonic() + LOOKUP_TIMEOUT, backups.keys
+    labels: list[str] = []
+    tasks: dict[str, background.Task] = {}
+    for remote in filter(None, (backups.remote(), backups.secondary_remote())):
+        task = tasks[remote.location] = background.Task(f"order-lookup-{len(tasks)}")
+        task.start(lambda at=remote: labels.append(documents.find_order(at, record, keys)))
     problem = ""
-    if record.folders and not backups.refusal:
-        for remote in filter(None, (backups.remote(), backups.secondary_remote())):
-            try:
-                label = documents.find_order(remote, record, backups.keys)
-            except RemoteError as error:
-                label, problem = "", f"the charm cannot check for a promoted standby: {error}"
-            if label:
-                return label, ""
+    for location, task in tasks.items():
+        task.wait(max(0.0, deadline - time.monotonic()))
+        if task.running or task.error:
+            problem = f"{_UNCHECKED}: {task.error or f'{location} does not respond'}"
+        if label := max(labels, default=""):
+            return label, ""
     return "", problem
 
 

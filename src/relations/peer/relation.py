@@ -92,6 +92,12 @@ class Peers:
         return self._charm.app.name, self._charm.model.name, self._charm.model.uuid
 
     @property
+    def deployment(self) -> str:
+        """An ID of this application, which changes if it is removed and deployed again."""
+        relation = self._bags.relation
+        return f"{self._charm.model.uuid}:{relation.id if relation else ''}"
+
+    @property
     def name(self) -> str:
         """This unit's name."""
         return self._charm.unit.name

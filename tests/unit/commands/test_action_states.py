@@ -107,6 +107,8 @@ SITUATIONS: dict[messages.State, tuple[Situation, ...]] = {
         Situation((*MEMBERS[:2], ODDLY_NAMED[2])),
         Situation((*MEMBERS[:2], ODDLY_NAMED[2]), False),
     ),
+    S.RECORD_OUTDATED: (UNREACHABLE,),
+    S.AWAITING_REMOTE: (UNREACHABLE,),
     S.HEALTHY: (Situation(),),
     S.DEGRADED: (
         Situation((*MEMBERS, *ODDLY_NAMED)),

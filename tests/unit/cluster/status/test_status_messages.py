@@ -12,6 +12,7 @@ from cluster.model.generation import Generation, Rollback, Source
 from cluster.model.role_record import RoleRecord
 from cluster.model.upgrade_record import Phase
 from cluster.model.view import (
+    Ahead,
     Alarm,
     Disk,
     DiskFacts,
@@ -43,6 +44,7 @@ from unit.cluster.upgrade.test_rollout import cluster, in_phase
 
 RUN = "juju run etcd/leader"
 RESTORE = f"{RUN} restore time=latest"
+PREVIEW = f"{RESTORE} dry-run=true"
 TIMED_OUT = {"timers": (("silent:1", 0.0),)}
 ATTACHED = fresh(disk=Disk(token="old", facts=DiskFacts(1, 5, 5)))
 ONE_DOWN = etcd(0, 0, 1, member(2, healthy=False))
@@ -78,8 +80,8 @@ TYPICAL: dict[State, tuple[View, list[str]]] = {
         changed(view(dying=True, etcd=etcd(0, 0)), 0, alive=False),
         ["juju add-unit etcd"],
     ),
-    State.CORRUPT: (view(etcd=etcd(0, member(0, corrupt=True), 1)), [RESTORE]),
-    State.DIFFERENT: (view(etcd=etcd(0, 0, 1, alarms=(Alarm(0, "CORRUPT"),))), [RESTORE]),
+    State.CORRUPT: (view(etcd=etcd(0, member(0, corrupt=True), 1)), [PREVIEW]),
+    State.DIFFERENT: (view(etcd=etcd(0, 0, 1, alarms=(Alarm(0, "CORRUPT"),))), [PREVIEW]),
     State.CLOCK: (view(etcd=silent(clock_skewed=True), **TIMED_OUT), []),
     State.DOWN: (view(etcd=silent(Service.FAILED, failure="the disk is full")), []),
     State.HUNG: (
@@ -87,6 +89,16 @@ TYPICAL: dict[State, tuple[View, list[str]]] = {
         ["juju exec --unit etcd/0 -- systemctl kill -s KILL etcd"],
     ),
     State.FENCED: (view(disk=Disk("one", fenced=Fenced(2, "https://198.18.0.9:2380"))), []),
+    State.RECORD_OUTDATED: (changed(view(), 1, ahead=Ahead(2, "two", 2)), [f"{RUN} recover"]),
+    State.AWAITING_REMOTE: (
+        view(
+            etcd=silent(STOPPED),
+            units=(unit(0, last_started=0),),
+            role_record=RoleRecord(folders=("folder",)),
+            order_problem="the remote does not respond",
+        ),
+        [],
+    ),
     State.REPLACED: (
         changed(view(), 1, replaced_by="standby far in model b at 2026"),
         [f"{RUN} reinstate"],
