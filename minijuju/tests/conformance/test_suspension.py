@@ -1,4 +1,4 @@
-"""`suspend-relation` and `resume-relation`. The tests run in order, on one relation."""
+"""Relations that are suspended, resumed and dropped. The tests run in order."""
 
 from __future__ import annotations
 
@@ -104,3 +104,23 @@ def test_removing_suspended_relation_runs_no_hook(prober: probers.Prober, relati
     _hooks_after(prober, "suspend-relation", relation)
     assert not any(_hooks_after(prober, "remove-relation", relation).values())
     assert "source" not in prober.juju.status().apps["near"].relations
+
+
+@pytest.mark.usefixtures("relation")
+@pytest.mark.parametrize("kinds", [[], ["departed"]])
+def test_dropped_relation_stays_listed(prober: probers.Prober, kinds: list[str]) -> None:
+    created = _hooks_after(prober, "integrate", "near:source", "far:sink")["near/0"][0]
+    name = created.env["JUJU_RELATION_ID"]
+    flags = [f"--{kind}" for kind in kinds]
+    hooks = _hooks_after(prober, "chaos", "drop-relation", name.partition(":")[2], *flags)
+    assert [_kinds(events) for events in hooks.values()] == [kinds, kinds]
+    assert "source" not in prober.juju.status().apps["near"].relations
+    assert name in prober.tool_json("near/0", "relation-ids", "source", "--format=json")
+    members = prober.tool_json("near/0", "relation-list", "-r", name, "--format=json")
+    assert members == ([] if kinds else ["far/0"])
+    for command, error in (
+        (("relation-get", "-r", name, "-", "near/0"), "relation not found"),
+        (("relation-set", "-r", name, "--app", "a=b"), "relation not found"),
+        (("network-get", "-r", name, "mates"), "permission denied"),
+    ):
+        assert error in prober.run_tool("near/0", *command)[2]

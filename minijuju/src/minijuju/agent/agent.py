@@ -254,6 +254,7 @@ class Agent(threading.Thread):
                 if task.receiver == unit.name and task.status in ("running", "aborting"):
                     actions.finish(task, "failed", "action terminated")
             self._forget_peers()
+            unit.state.relations = {k: v for k, v in unit.state.relations.items() if not v.dropped}
             unit.state.leader_settings_version = None  # Juju keeps this only in memory.
             if unit.state.step == "pending":
                 self.hooks.record_failure(unit.state.hook)

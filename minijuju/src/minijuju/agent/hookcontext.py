@@ -153,11 +153,23 @@ class Context:
 
     def relation(self, relation_id: int) -> records.Relation:
         """Return one of the unit's relations, or raise `errors.JujuError`."""
+        if dropped := self.dropped(relation_id):
+            return dropped
         relation = self.state.relations.get(relation_id)
         databag = relation.units.get(self.unit_name) if relation else None
         if relation is None or databag is None or (relation.suspended and not databag.in_scope):
             raise errors.JujuError("relation not found")
         return relation
+
+    def dropped(self, relation_id: int) -> records.Relation | None:
+        """Return the relation if the controller has dropped it, but the agent still lists it."""
+        local = self.unit.state.relations.get(relation_id)
+        return local.dropped if local else None
+
+    def check_not_dropped(self, relation_id: int, error: str = "relation not found") -> None:
+        """Raise the controller's error if it has dropped the relation."""
+        if self.dropped(relation_id):
+            raise errors.JujuError(error)
 
     def relation_ids(self, endpoint: str) -> list[str]:
         """Return the IDs of an endpoint's relations, such as `db:3`, except broken relations.
@@ -165,7 +177,8 @@ class Context:
         A dying or suspended relation is broken once its last `relation-departed` has finished. So
         that hook still sees the relation, although `relation-list` is already empty.
         """
-        found: list[int] = []
+        dropped = filter(None, map(self.dropped, self.unit.state.relations))
+        found = [each.id for each in dropped if each.end(self.unit.application).name == endpoint]
         for relation in self.state.relations_of(self.unit.application):
             databag = relation.units.get(self.unit_name)
             if relation.end(self.unit.application).name != endpoint or not databag:
@@ -205,6 +218,7 @@ class Context:
         own_unit = target == self.unit_name
         own_app = target == self.unit.application
         if own_unit or "/" not in target:
+            self.check_not_dropped(relation_id)
             data = relations.read_databag(
                 self.state, relation, self.unit, target, leader=own_app and self.is_leader()
             )
@@ -218,6 +232,7 @@ class Context:
     def _read_remote_databag(self, relation: records.Relation, target: str) -> dict[str, str]:
         data = self.databags.get(relation.id, target)
         if data is None:
+            self.check_not_dropped(relation.id)
             data = relations.read_databag(self.state, relation, self.unit, target, leader=False)
             self.databags.put(relation.id, target, data)
         return dict(data)
@@ -225,6 +240,7 @@ class Context:
     def write_databag(self, relation_id: int, changes: dict[str, str], *, app: bool) -> None:
         """Buffer changes to the databag of this unit or of its application."""
         self.relation(relation_id)
+        self.check_not_dropped(relation_id)
         if app and not self.is_leader():
             raise errors.JujuError("cannot write relation settings")
         target = self.buffer.apps if app else self.buffer.units

@@ -53,7 +53,8 @@ def observe(
         relations={
             relation.id: _relation(state, relation, unit)
             for relation in state.relations_of(unit.application)
-        },
+        }
+        | _departing_relations(unit),
         storage={i.id: i.attachment for i in state.storage_of(unit.name)},
         secrets=hooks,
         task=next(
@@ -66,6 +67,21 @@ def observe(
         update_due=update_due,
     )
     return remote, later
+
+
+def _departing_relations(unit: records.Unit) -> dict[int, resolver.RemoteRelation]:
+    """Return the dropped relations that run `relation-departed`. They look alive but empty."""
+    return {
+        number: resolver.RemoteRelation(
+            id=number,
+            endpoint=local.dropped.end(unit.application).name,
+            remote_app=local.dropped.other(unit.application).application,
+            app_version=local.app_version,
+            in_scope=True,
+        )
+        for number, local in unit.state.relations.items()
+        if local.dropped and local.departs and local.members
+    }
 
 
 def _relation(

@@ -42,7 +42,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
         "credential= force model-default=* storage-pool=* to= metadata-source=",
     ),
     "cancel-task": ("tasks.cancel_task", f"{_MODEL} {_SHOW}"),
-    "chaos": ("models.chaos", f"{_MODEL} from= to= leave-mib= iops="),
+    "chaos": ("models.chaos", f"{_MODEL} from= to= leave-mib= iops= departed"),
     "config": ("applications.config", f"{_MODEL} {_SHOW} file= reset= color no-color"),
     "constraints": ("applications.constraints", f"{_MODEL} {_SHOW}"),
     "consume": ("models.unsupported", _MODEL),

@@ -272,6 +272,13 @@ class Controller(
             relation = relations.find(state, first, second)
             relations.destroy(state, relation, force=force)
 
+    def drop_relations(self, model: str, ids: list[str], departed: bool) -> None:
+        """Delete the relations with these IDs, without `relation-broken`."""
+        state = self.state(model)
+        with self.store.transaction():
+            for number in ids:
+                relations.drop(state, relations.find(state, number, ""), departed=departed)
+
     def set_relations_suspended(self, model: str, ids: list[int], suspended: bool) -> None:
         """Suspend or resume the relations with these IDs."""
         state = self.state(model)

@@ -284,6 +284,11 @@ LIMITATIONS = (
         "test_suspension_breaks_relation_on_both_sides",
     ),
     Limitation(
+        "Juju 4.0.15 can delete a cross-model relation without `relation-broken`",
+        "only after `minijuju chaos drop-relation ID`, for any relation except a peer one",
+        "test_dropped_relation_stays_listed",
+    ),
+    Limitation(
         "`retry-provisioning`, `set-constraints`",
         "an error",
         "test_unsupported_command_rejected",

@@ -150,6 +150,10 @@ class LocalRelation:
     app_version: int = 0
     changed_pending: str = ""
     """The remote unit whose `relation-changed` must run next, because it has just joined."""
+    dropped: Relation | None = None
+    """The relation without its databags, if the controller has dropped it."""
+    departs: bool = False
+    """Whether `relation-departed` runs for the members of the dropped relation."""
 
 
 @dataclasses.dataclass

@@ -21,8 +21,9 @@ def network_get(call: toolkit.Call) -> Any:
     name = call.word(0)
     if not name:
         raise toolkit.UsageError("no arguments specified")
-    if call.flag("r") or call.flag("relation"):
-        call.relation()
+    hook = call.context.hook
+    if call.flag("r") or call.flag("relation") or (hook and hook.relation is not None):
+        call.context.check_not_dropped(call.relation(), "permission denied")
     meta = call.context.meta
     if meta.endpoint(name) is None and name not in meta.extra_bindings:
         raise errors.JujuError(call.context.state.behaviour.unknown_binding_error.format(name))

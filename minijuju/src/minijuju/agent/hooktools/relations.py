@@ -64,6 +64,7 @@ def relation_model_get(call: toolkit.Call) -> dict[str, str]:
     That is this model, unless the model option `minijuju-remote-applications` lists exactly one of
     the relation's two applications. Both sides then see another UUID.
     """
+    call.context.check_not_dropped(call.relation())
     state = call.context.state
     remote = str(state.model.config.get("minijuju-remote-applications", "")).split(",")
     sides = {end.application in remote for end in call.context.relation(call.relation()).endpoints}

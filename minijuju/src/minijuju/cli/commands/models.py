@@ -376,9 +376,15 @@ def chaos(ctx: context.Context) -> int:
     fill-disk [--leave-mib N]  Fill the disk. free-disk undoes this.
     slow-disk --iops N         Limit reads and writes per second. 0 removes the limit.
     readdress                  Give the machine a new IP address.
+
+    `chaos drop-relation ID...` deletes relations without `relation-broken`. The units still list
+    them. With --departed, the units run `relation-departed` after the deletion.
     """
     ctx.require_at_least(2, "action and machine")
     action, *machines = ctx.arguments
+    if action == "drop-relation":
+        ctx.call("drop-relations", ids=ctx.arguments[1:], departed=ctx.flags.enabled("departed"))
+        return 0
     if (action == "mute") != bool(ctx.flags.csv("to")):
         raise argv.UsageError("--to MACHINES is required by chaos mute and invalid otherwise")
     if action not in (
@@ -387,7 +393,7 @@ def chaos(ctx: context.Context) -> int:
     ):
         raise argv.UsageError(
             f'unknown chaos action "{action}": use kill, start, pause, resume, cut, mute, heal, '
-            "fill-disk, free-disk, slow-disk, reboot or readdress"
+            "fill-disk, free-disk, slow-disk, reboot, readdress or drop-relation"
         )
     for machine in machines:
         ctx.call(

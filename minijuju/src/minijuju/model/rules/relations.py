@@ -264,6 +264,20 @@ def destroy(state: store.ModelState, relation: records.Relation, *, force: bool 
     remove_if_done(state, relation)
 
 
+def drop(state: store.ModelState, relation: records.Relation, *, departed: bool) -> None:
+    """Delete a relation without `relation-broken`, as Juju 4.0.15 can across models.
+
+    Each agent lists the relation until it restarts. With `departed`, it runs `relation-departed`.
+    """
+    if relation.peer:
+        raise errors.JujuError(f'cannot drop the peer relation "{relation.key}"')
+    for unit in state.units:
+        if local := unit.state.relations.get(relation.id):
+            local.dropped = records.Relation(relation.id, relation.endpoints, relation.scope)
+            local.departs = departed
+    destroy(state, relation, force=True)
+
+
 def set_suspended(relation: records.Relation, *, suspended: bool) -> None:
     """Suspend or resume a relation.
 
