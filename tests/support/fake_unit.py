@@ -79,6 +79,7 @@ class Peers:
     leader: bool = False
     old_ca_bundles: tuple[bytes, bytes] = (b"", b"")
     role: RoleRecord = dataclasses.field(default_factory=RoleRecord)
+    deployment: str = "01234567-89ab:0"
 
     def role_record(self) -> RoleRecord:
         return self.role
@@ -135,6 +136,9 @@ class Peers:
     def set_upgrade(self, record: Upgrade) -> bool:
         changed, self.upgraded = record != self.upgraded, record
         return changed
+
+    def external_cas(self) -> str:
+        return ""
 
     def scrapers(self) -> str:
         return ""

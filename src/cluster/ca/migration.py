@@ -47,6 +47,8 @@ class TrackedCA:
             not published it yet.
         trusted: clients trust it, so members may present certificates that it signed.
         unused_since: the time since which no unit has needed the CA, or 0 if one still needs it.
+        relation: the ID of the `certificates` relation that last provided the CA, or None if that
+            is unknown. Earlier charm revisions did not record it.
     """
 
     pem: str
@@ -54,6 +56,7 @@ class TrackedCA:
     published_at: int = 0
     trusted: bool = False
     unused_since: int = 0
+    relation: int | None = None
 
 
 @dataclasses.dataclass(frozen=True)
@@ -189,6 +192,17 @@ def may_present(
     if presented is None:  # a new unit may present whatever the members already present
         return any(root in unit.presented for unit in units)
     return root in presented
+
+
+def may_sign_clients(record: TrackedCA | None, relation: int, *, trusted_now: bool) -> bool:
+    """Return whether `trust-client-authority` covers a CA that `relation` does not provide now.
+
+    It covers an earlier root of the same provider, so that clients have time to renew. It never
+    covers the CA of a removed relation. A CA of unknown origin keeps the trust that it has.
+    """
+    if record is None or record.relation is None:
+        return trusted_now
+    return record.relation == relation
 
 
 def describe_unused(names: Collection[str], until: float, leader: str) -> str:

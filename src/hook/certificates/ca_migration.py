@@ -8,11 +8,10 @@ import time
 from typing import TYPE_CHECKING
 
 from cluster.ca import migration
-from cluster.ca.migration import Context, TrackedCA, Unit
+from cluster.ca.migration import Context, Unit
 from cluster.model.rotation_record import short_fingerprint
 from hook.certificates import operator_clients
-from machine import codec
-from machine.untrusted import InputError
+from relations.peer import external_cas
 from tls import certificate, issued, revocation, scrapers
 
 if TYPE_CHECKING:
@@ -27,29 +26,6 @@ if TYPE_CHECKING:
 _SOON = 600.0
 
 
-@dataclasses.dataclass(frozen=True)
-class _StoredCA:
-    """The fields of `TrackedCA`, in the same order, under their stored names."""
-
-    pem: str
-    begun: int
-    everywhere: int = 0
-    learnt: bool = False
-    idle: int = 0
-
-
-@dataclasses.dataclass(frozen=True)
-class _Record:
-    """The leader's record of the external CAs."""
-
-    authorities: dict[str, _StoredCA] = dataclasses.field(default_factory=dict[str, _StoredCA])
-
-
-_RECORD = codec.Codec(
-    _Record, {"pem": codec.Form(any_text=True, max_length=64 << 10), "authorities": codec.Form()}
-)
-
-
 class CaMigration:
     """The external CAs that the cluster uses or publishes, as seen by one hook.
 
@@ -62,23 +38,22 @@ class CaMigration:
         self._overlap = overlap
         self._applications = applications
         self._ours: dict[str, str] = {}
-        self._known: dict[str, TrackedCA] = {}
-        # The leader can rebuild an unreadable record from the CA chains that the units publish.
-        with contextlib.suppress(InputError):
-            stored = _RECORD.read_json(peers.external_cas() or "{}").authorities
-            self._known = {key: TrackedCA(*dataclasses.astuple(ca)) for key, ca in stored.items()}
+        self._known = external_cas.read(peers)
 
     @property
     def bundle(self) -> bytes:
         """The external CAs that clients are given in addition to the cluster's own CAs, as PEM."""
         return "".join(each.pem for each in self._known.values()).encode()
 
-    def review(self, ours: bytes, received: bytes, *, serving: bool = True) -> None:
+    def review(
+        self, ours: bytes, received: bytes, relation: int | None, *, serving: bool = True
+    ) -> None:
         """Remember the cluster's own CAs and, on the leader, update the record of external CAs.
 
         Args:
             ours: the cluster's own client CAs, as PEM.
             received: the external CAs that have signed a certificate for any unit, as PEM.
+            relation: the ID of the relation on which they were received.
             serving: False while the units wait for a takeover. No client has seen their server
                 certificates then, so the CAs of those certificates need no overlap.
         """
@@ -90,8 +65,24 @@ class CaMigration:
         needed = _by_fingerprint(external)
         known = {key: ca for key, ca in self._known.items() if serving or key in needed}
         self._known = migration.update_tracked(known, needed, self._policy_input())
-        stored = {key: _StoredCA(*dataclasses.astuple(ca)) for key, ca in self._known.items()}
-        self._peers.set_external_cas(_RECORD.to_json(_Record(stored)) if stored else "")
+        for key in _by_fingerprint(received).keys() & self._known.keys():
+            self._known[key] = dataclasses.replace(self._known[key], relation=relation)
+        external_cas.write(self._peers, self._known)
+
+    def removed_cas(self, earlier: bytes, relation: int, trusted: bytes) -> bytes:
+        """Return the CAs in `earlier` whose client certificates etcd must not accept.
+
+        `earlier` has CAs that `relation` does not provide now. `trusted` has the CAs that this
+        unit trusts for clients so far. Both are PEM.
+        """
+        current = _by_fingerprint(trusted)
+        return "".join(
+            pem
+            for key, pem in _by_fingerprint(earlier).items()
+            if not migration.may_sign_clients(
+                self._known.get(key), relation, trusted_now=key in current
+            )
+        ).encode()
 
     def may_present(self, chain: Chain, presented: bytes | None) -> bool:
         """Return whether this unit may start serving a certificate with this chain.

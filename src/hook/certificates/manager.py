@@ -167,7 +167,12 @@ class Keyring:
 
     def ensure(self) -> CertificateStatus:
         """Update the certificates on disk to match the current CAs and addresses."""
+        chains = self._peers.chains()
         status = self._ensure()
+        if self._peers.is_leader() and self._peers.chains() != chains:
+            # This unit may have been the last to use a CA. Juju sends it no event for its own
+            # databag, so record that now.
+            status = self._ensure()
         if status.ready:
             message = status.message or self._migration.overlap_message()
             status = CertificateStatus(True, message, status.blocked, self._migration.next_check())
@@ -300,14 +305,19 @@ class Keyring:
         self._sign(etcd_config.CLOSED_TLS, signer, ADMIN, (), signer.ca)
 
         received = certificate.union(b"", self._relation.client_ca(), response.ca)
-        self._migration.review(authorities.client.copies, received, serving=not old.tentative)
+        self._migration.review(
+            authorities.client.copies,
+            received,
+            self._relation.relation_id,
+            serving=not old.tentative,
+        )
         trust = self._server_ca_bundle(authorities.client, response.ca)
         clients = authorities.client.client_signer
         self._sign("client", clients, ADMIN, (), trust)
         # The gateway certificate must have no common name. If it had one, etcd would use that name
         # as the user of any HTTP request without an Accept header.
-        external_trust = trust if self._trust_clients and self._relation.related else None
-        client_cas = (external_trust or authorities.client.ca) + self._pinned
+        client_cas = self._client_ca_bundle(authorities.client, trust, received + response.cert)
+        client_cas += self._pinned
         client_cas += certificate.without(old.client_ca, client_cas)
         self._sign(etcd_config.GATEWAY, clients, "", (), client_cas)
         self._publish_serials()
@@ -411,6 +421,20 @@ class Keyring:
         others = (self._relation.client_ca(), received, own, self._migration.bundle, *chains)
         return certificate.union(ours.ca, self.old_ca.client_ca, *others)
 
+    def _client_ca_bundle(self, ours: CA, server_cas: bytes, received: bytes) -> bytes:
+        """Return the CAs whose client certificates etcd accepts.
+
+        `server_cas` is the result of `_server_ca_bundle`. It keeps the CA of a removed relation
+        for a while, which must only verify servers. `received` is what the relation provides now.
+        """
+        relation = self._relation.relation_id
+        if not self._trust_clients or relation is None:
+            return ours.ca
+        earlier = certificate.without(server_cas, ours.ca + self.old_ca.client_ca + received)
+        held = self._disk.read(etcd_config.GATEWAY)
+        removed = self._migration.removed_cas(earlier, relation, held[2] if held else b"")
+        return certificate.without(server_cas, removed)
+
     def _publish_chain(self, ours: CA) -> None:
         """Publish this unit's external CA chain, and stop trusting CAs that no unit uses."""
         chain, client = self._external_cas(ours) or b"", self._disk.read("client")
@@ -419,11 +443,12 @@ class Keyring:
             self._disk.publish("client", client[0], client[1], server_cas)
 
     def _chains_digest(self) -> str:
-        """Return a digest that changes when the CAs or pinned certificates in use change."""
+        """Return a digest that changes with the CAs, their relation or the pinned certificates."""
         chains, overlap = sorted(self._peers.chains().items()), self._peers.overlap(0.0)
         published = [self._peers.advertised_cas(name) for name, _ in chains]
         decided = [self._peers.external_cas(), overlap.ended, *overlap.unconfirmed]
-        text = json.dumps([chains, published, decided, self._pinned.decode()])
+        relation = self._relation.relation_id
+        text = json.dumps([chains, published, decided, relation, self._pinned.decode()])
         return hashlib.sha256((text + self._old_fingerprint).encode()).hexdigest()
 
     def _signing_request(self, sans: tuple[str, ...], spent: bytes = b"") -> csr.Request:

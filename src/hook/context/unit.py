@@ -20,7 +20,7 @@ import ops
 
 import errors
 from cluster.analysis import identity
-from cluster.model import generation
+from cluster.model import confirmation, generation
 from cluster.model.mode import Mode, derive
 from cluster.modes import table
 from etcd.admin.checked_client import CheckedClient, LocalMember
@@ -29,6 +29,7 @@ from etcd.server import config as etcd_config
 from etcd.server import listeners
 from hook.context.local_state import LocalState
 from machine import juju_exec, procfs
+from relations.peer import external_cas
 from tls import certificate, pem_files, store
 
 if TYPE_CHECKING:
@@ -138,13 +139,24 @@ class Node:
     def mode(self) -> Mode:
         """The application's mode, including the changes that this hook has made."""
         peers = self.peers
+        record, units, policy = peers.generation(), peers.units(), self.settings.policy
+        cas = external_cas.read(peers).values()
         return derive(
-            *(peers.role_record(), peers.generation(), peers.proposal(), peers.upgrade()),
-            rotating=bool(peers.rotations()),
-            reported=[unit.replaced_by for unit in peers.units()],
-            wanted=self.settings.policy.wanted_stage,
+            *(peers.role_record(), record, peers.proposal(), peers.upgrade()),
+            rotations=peers.rotations(),
+            units=units,
+            lock=peers.restart_lock(),
+            overdue=confirmation.is_overdue(record, policy.confirm_deadline, self._elapsed),
+            migrating=any(not ca.trusted or ca.unused_since for ca in cas),
+            reported=[unit.replaced_by for unit in units],
+            wanted=policy.wanted_stage,
             paused=self.settings.paused,
         )
+
+    def _elapsed(self, timer: str) -> float:
+        """Return the seconds for which one of the planner's timers has run."""
+        now = time.time()
+        return now - self.local_state.read_timers().get(timer, now)
 
     def runs(self, phase: str) -> bool:
         """Return whether the mode allows this row of `table.PHASES`."""

@@ -6,6 +6,7 @@ import datetime
 import functools
 import json
 import pathlib
+import re
 import time
 import types
 
@@ -113,6 +114,8 @@ class Cluster:
         self.dead: set[int] = set()
         self.now = time.time()
         self.has_client = True
+        self.trust_clients = False
+        self.relation_id = 1_000_000
         juju.goals = {f"etcd/{n}": "active" for n in UNITS}
         monkeypatch.setattr(ca_migration.time, "time", lambda: self.now)
         monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
@@ -131,6 +134,7 @@ class Cluster:
         consumer = testing.Relation("db", local_unit_data=self.published[number])
         ca_relation = testing.Relation(
             "certificates",
+            id=self.relation_id,
             remote_app_name="vault",
             remote_app_data={"certificates": json.dumps(list(self.responses.values()))},
             local_unit_data=self.requests[number],
@@ -158,6 +162,7 @@ class Cluster:
                 f"etcd/{number}",
                 "etcd",
                 UUID,
+                trust_clients=self.trust_clients,
                 overlap=DAY,
                 applications=consumers.related,
             )
@@ -184,6 +189,7 @@ class Cluster:
 
     def relate(self, provider: Provider | None) -> None:
         self.provider, self.responses = provider, {}
+        self.relation_id += 1
         self.requests = {n: {} for n in UNITS}
 
     def sign(self) -> None:
@@ -435,3 +441,70 @@ def test_unrenewed_certificate_falls_back_to_cluster_ca(units):
     units.round()
     units.round()
     assert units.signers() == own
+
+
+def accepts_clients(units: Cluster, root: x509.Certificate) -> set[bool]:
+    """Return, over all units, whether etcd's next start accepts this CA's clients."""
+    return {pem(root).encode() in disk.read("gateway")[2] for disk in units.disks.values()}
+
+
+def trusted_provider(units: Cluster) -> Provider:
+    units.trust_clients, provider = True, Provider("old")
+    migrate(units, provider)
+    units.settle()
+    assert accepts_clients(units, provider.root) == {True}
+    return provider
+
+
+def forget_relations(units: Cluster) -> None:
+    """Rewrite the record of external CAs as a leader of release 1.0 does."""
+    (key,) = (key for key, text in units.app.items() if "learnt" in text)
+    units.app[key], count = re.subn(r', *\\*"relation\\*": *\d+', "", units.app[key])
+    assert count
+
+
+@pytest.mark.parametrize(
+    "removal",
+    [
+        "seen",
+        pytest.param("unseen", marks=pytest.mark.slow),
+        pytest.param("seen by release 1.0", marks=pytest.mark.slow),
+    ],
+)
+def test_removed_ca_is_not_trusted_for_clients_again(units, removal):
+    old, new = trusted_provider(units), Provider("new")
+    if removal != "unseen":
+        migrate(units, None)
+    if removal == "seen by release 1.0":
+        forget_relations(units)
+    units.leader = 2  # The other units act before the leader has updated its record.
+    units.relate(new)
+    for step in (units.round, units.sign, units.round, units.settle):
+        step()
+        assert accepts_clients(units, old.root) == {False}
+    assert accepts_clients(units, new.root) == {True}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("refreshed", [False, True])
+def test_earlier_root_of_provider_signs_clients_until_overlap_ends(units, refreshed):
+    provider = trusted_provider(units)
+    earlier = provider.root
+    if refreshed:
+        forget_relations(units)
+    provider.renew_root()
+    units.responses = {}
+    for step in (units.sign, units.round, units.settle):
+        step()
+        assert accepts_clients(units, earlier) == {True}
+    units.now += DAY + 1
+    units.round()
+    assert accepts_clients(units, earlier) == {False}
+
+
+def test_leader_announces_unused_ca_in_the_hook_that_stops_using_it(units):
+    """A single unit gets no later hook."""
+    trusted_provider(units)
+    units.leader = 2
+    units.relate(None)
+    assert "is no longer used" in units.round()[2].message
