@@ -1,6 +1,6 @@
 """A standby and its primary must keep the files and records that a released commit wrote.
 
-`tests/unit/hook/test_standby_updates.py` reads the export, the notice and the promotion order.
+`tests/unit/hook/test_standby_updates.py` reads d2d8de25's export, notice and promotion order.
 """
 
 from __future__ import annotations
@@ -11,16 +11,19 @@ import pathlib
 import shutil
 import types
 
+import msgspec
 from ops import testing
 
 from backup import keeper_files
-from backup.standby import follower
+from backup.standby import follower, updates
+from backup.standby.documents import Documents
 from backup.standby.mirror import Mirror, is_needed
 from backup.standby.status import Status
 from cluster.model.mode import Stage
-from hook.standby import export, publishing
+from hook.standby import export, merging, publishing
 from keeper import mode_file
 from relations.peer.relation import Peers
+from support import memory_store
 from unit.formats.test_stored_formats import assert_kept, keys_beside, load, run_hook, samples
 
 EXPORT = pathlib.Path(__file__).parents[1] / "hook" / "standby_samples" / "export.txt"
@@ -91,6 +94,27 @@ def test_primary_keeps_the_folder_of_its_stored_export(path, monkeypatch):
     content = dict.fromkeys(load(path), EXPORT.read_text())
     secret = testing.Secret(content, label=path.stem.removeprefix("secret-"), owner="app")
     app = load(path.with_name("databag-cluster-app.json"))
+    app.pop("role", None)  # With a role record, the folder need not come from the export.
     relation = testing.PeerRelation("cluster", local_app_data=app)
     folders, _ = run_hook(testing.State(relations=[relation], secrets=[secret]), record)
     assert folders == (released.folder, "renamed")
+
+
+@samples("update.bin")
+def test_stored_update_applies_to_stored_export(path):
+    first = export.Export.from_text(path.with_name("export.txt").read_text())
+    update = updates.read(path.with_name(updates.FILE), first.keys)
+    merged = merging.apply(first, update)
+    found = msgspec.to_builtins({"export": first, "update": update, "merged": merged})
+    assert_kept(load(path.with_name("update.json")), found)
+    assert merged.fingerprint == update.export
+
+
+@samples("primary.json", "promoted.json")
+def test_stored_signed_document_is_read_back(path):
+    remote = memory_store.Store()
+    remote.put_bytes(f"prod/standby/{path.name}", path.read_bytes())
+    documents = Documents(remote, "prod", keys_beside(path))
+    found = documents.read_notice() or documents.read_promotion()
+    stored = {k: v for k, v in load(path).items() if not k.startswith(("hmac_", "format"))}
+    assert_kept(stored, dataclasses.asdict(found))

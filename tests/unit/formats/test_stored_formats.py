@@ -17,8 +17,10 @@ import json
 import pathlib
 import shutil
 import time
+import types
 from typing import Any
 
+import msgspec
 import ops
 import pytest
 from cryptography import fernet
@@ -26,11 +28,12 @@ from ops import testing
 
 from backup import archiver_status, keeper_files
 from backup.catalog import manifest, owner, pins, signing
-from backup.pitr import archive
+from backup.pitr import archive, index, journal
 from backup.remote import settings
 from cluster.access.model import Refusal, Rejection
 from cluster.analysis.routing import Pool
 from cluster.maintenance.model import Hold, State
+from cluster.model.mode import Operation, Stage
 from cluster.model.view import Fault
 from etcd.admin import drain
 from etcd.changelog import segment
@@ -40,7 +43,7 @@ from etcd.usage import trend
 from hook.access import passwords
 from hook.access import record as access_record
 from hook.backups import manager as backups_manager
-from hook.certificates import ca_migration, db_clients
+from hook.certificates import db_clients, old_ca
 from hook.context import (
     client_endpoints,
     config_rollout,
@@ -60,9 +63,9 @@ from relations import certificates, db
 from relations.etcd_client import EtcdClients
 from relations.etcd_client_schema import Answer
 from relations.haproxy import Haproxy
-from relations.peer import goal_state, schema
+from relations.peer import external_cas, goal_state, schema
 from relations.peer.relation import BUNDLED, PACKAGE, Peers
-from tls import ca, certificate, csr, issued, revocation, store
+from tls import ca, certificate, csr, deadline, issued, revocation, store
 
 SAMPLES = pathlib.Path(__file__).parent / "samples"
 COMMITS = sorted(path.name for path in SAMPLES.iterdir())
@@ -99,8 +102,8 @@ def assert_kept(stored: Any, written: Any, where: str = "") -> None:
             assert key in written, f"{where}/{key} was lost"
             assert_kept(value, written[key], f"{where}/{key}")
     elif isinstance(stored, list):
-        for index, pair in enumerate(zip(stored, written, strict=True)):
-            assert_kept(*pair, f"{where}/{index}")
+        for position, pair in enumerate(zip(stored, written, strict=True)):
+            assert_kept(*pair, f"{where}/{position}")
     else:
         assert (written, type(written)) == (stored, type(stored)), where
 
@@ -211,6 +214,28 @@ def test_stored_segment_name_is_read_back(path):
     assert found.is_authentic(keys_beside(path))
 
 
+@samples("index.json")
+def test_stored_archive_index_and_journal_are_read_back(path):
+    remote = types.SimpleNamespace(peek=lambda name, _: path.with_name(name).read_bytes())
+    indexed = index.read(types.SimpleNamespace(remote=remote), keys_beside(path))
+    name = path.with_name("segment-name.txt").read_text()
+    for found in (indexed, journal.read(path.with_name(journal.FILE))):
+        assert [(each.name, each.size) for each in found] == [(name, 321)]
+
+
+@samples("mode.json")
+def test_stored_mode_file_is_read_back(path):
+    stored = load(path)
+    stored["mode"]["operations"] = sorted(set(stored["mode"]["operations"]))
+    assert_kept(stored, msgspec.to_builtins(mode_file.read(path.with_name("keeper.json"))))
+
+
+@samples("deadlines.json")
+def test_stored_deadlines_are_read_back(path, tmp_path):
+    deadline.write(tmp_path / path.name, deadline.read(path))
+    assert_kept(load(path), load(tmp_path / path.name))
+
+
 @samples("facts.json")
 def test_stored_certificate_facts_are_read_back(path, tmp_path):
     cert, bundle = (path.with_name(name).read_bytes() for name in ("cert.pem", "ca.pem"))
@@ -290,8 +315,9 @@ def test_stored_fault_report_is_read_back(path, tmp_path):
 
 @samples("enums.json")
 def test_stored_enum_values_still_exist(path):
-    for name, kind in {"Hold": Hold, "State": State, "Fault": Fault}.items():
-        assert set(load(path)[name]) <= {each.value for each in kind}
+    kinds = {kind.__name__: kind for kind in (Hold, State, Fault, Stage, Operation)}
+    for name, values in load(path).items():
+        assert set(values) <= {each.value for each in kinds[name]}
 
 
 @samples("sizes")
@@ -373,7 +399,7 @@ def test_stored_generation_records_are_read_back(path):
 # Keys of `state` and `extras` that hold plain text, by the module that declares each key.
 PLAIN_KEYS = {
     access_record: "client-trust",
-    backups_manager: "authentication standby-export",
+    backups_manager: "authentication standby-export standby-sequence",
     client_endpoints: "client-urls",
     config_rollout: "options refused-options refused-options-by",
     deployment: "default-common-name inherited-client-trust",
@@ -422,6 +448,8 @@ def read_peers(charm: ops.CharmBase) -> dict[str, Any]:
         "old_cas": peers.old_cas(),
         "scrapers": peers.scrapers(),
         "export": peers.secret(export.SECRET),
+        "role": peers.role_record(),
+        "inherited_ca": peers.secret(old_ca._INHERITED),
     }
 
 
@@ -451,7 +479,7 @@ def write_peers(charm: ops.CharmBase, read: dict[str, Any]) -> None:
     peers.set_revoked(revocation.to_text(read["revoked"]))
     peers.record_client_certificates(issued.to_text(read["clients"][0]))
     peers.publish_client_certificates(issued.to_text(read["clients"][1]))
-    peers.set_external_cas(recode(ca_migration, read["external_cas"]))
+    peers.set_external_cas(recode(external_cas, read["external_cas"]))
     for key in ("consumers", "consumers-had"):
         peers.set_state(key, recode(db_clients, read["state"][key]))
     if not read["db_credentials"]:
@@ -470,6 +498,10 @@ def write_peers(charm: ops.CharmBase, read: dict[str, Any]) -> None:
     peers.set_old_cas(*read["old_cas"])
     peers.set_scrapers(read["scrapers"])
     peers.set_unconfirmed_clients(read["overlap"].unconfirmed)
+    if not read["inherited_ca"]:
+        return  # The samples of d2d8de25 have nothing else.
+    peers.set_secret(old_ca._INHERITED, read["inherited_ca"])
+    peers.set_role_record(read["role"])
 
 
 @pytest.mark.parametrize("commit", COMMITS)
@@ -517,11 +549,11 @@ def test_stored_db_credentials_are_read_back(path):
 
 @pytest.mark.parametrize("commit", COMMITS)
 def test_stored_cluster_keeps_its_source_of_etcd(commit):
-    """Only d2d8de25 records a source. The commits before it installed the package."""
+    """The commits before d2d8de25 record no source. They installed the package."""
     app = load(SAMPLES / commit / "databag-cluster-app.json")
     state = testing.State(relations=[testing.PeerRelation("cluster", local_app_data=app)])
     source, _ = run_hook(state, lambda c: Peers(c).default_source())
-    assert source == (BUNDLED if commit == "d2d8de25" else PACKAGE)
+    assert source == (BUNDLED if commit in ("d2d8de25", "6c38938e") else PACKAGE)
 
 
 @samples("source")
@@ -530,7 +562,7 @@ def test_stored_installation_source_still_matches(path):
     assert path.read_text() == BUNDLED
 
 
-@pytest.mark.parametrize("commit", ["d4dee071", "d2d8de25"])
+@pytest.mark.parametrize("commit", ["d4dee071", "d2d8de25", "6c38938e"])
 def test_stored_agreed_and_rejected_options_are_read_back(commit, monkeypatch):
     monkeypatch.setattr(goal_state, "goal_state", lambda: {"etcd/0": "active"})
     app = load(SAMPLES / commit / "databag-cluster-app.json")

@@ -22,6 +22,7 @@ import tempfile
 import unittest.mock
 from typing import Any
 
+import added_in_6c38938e
 import added_in_d2d8de25
 import ops
 import yaml
@@ -72,6 +73,7 @@ RENAMED = {
         "lends": "release_offer",
     },
 }
+RENAMED["6c38938e"] = RENAMED["d2d8de25"]
 
 
 def renamed(name: str) -> str:
@@ -501,11 +503,18 @@ def write_d2d8de25(work: pathlib.Path) -> None:
     added_in_d2d8de25.save_files(work)
 
 
+def write_6c38938e(work: pathlib.Path) -> None:
+    write_d4dee071(work, added_in_d2d8de25.OPTIONS, added_in_6c38938e.publish)
+    added_in_d2d8de25.save_files(work)
+    added_in_6c38938e.save_files()
+
+
 WRITERS = {
     "1175b61": write_1175b61,
     "efea249": write_efea249,
     "d4dee071": write_d4dee071,
     "d2d8de25": write_d2d8de25,
+    "6c38938e": write_6c38938e,
 }
 
 if __name__ == "__main__":
