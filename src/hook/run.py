@@ -49,6 +49,7 @@ from hook.standby import unit as standby_unit
 from hook.unit_status import UnitStatus
 from keeper import disk_watch
 from machine import procfs
+from relations import liveness
 
 if TYPE_CHECKING:
     from cluster.model.view import View
@@ -94,6 +95,9 @@ def run(charm: Charm, node: Node, recover: str | None = None) -> UnitStatus:
     certs = update_certificates(charm, node)
     node, storage_problem = configure_etcd(node, certs)
     node, plan = run_planner(charm, node, certs.keyring, recover)
+    if plan.state is State.RECORD_OUTDATED:
+        # Clients and the keeper must keep the members that run, which this record does not name.
+        return UnitStatus(plan.state.value, plan.status, plan.message)
     clients = serve_clients(charm, node, certs, plan)
     tools_problem = configure_tools(charm, node)
     problem = tools_problem or storage_problem or clients.problem
@@ -208,12 +212,14 @@ class Clients:
         notice: what the charm is waiting for, or "".
         busy: the next `update-status` must run in full.
         deadline: the announcement of an expiry that needs the operator, or "".
+        relations: the IDs of the relations to other applications.
     """
 
     problem: Problem | None
     notice: str
     busy: bool
     deadline: str = ""
+    relations: tuple[int, ...] = ()
 
 
 @_in_every_mode
@@ -225,6 +231,8 @@ def serve_clients(charm: Charm, node: ObservedNode, certs: Certificates, plan: P
     # Publish even in update-status if this unit's state has changed: Juju sends no event when etcd
     # becomes ready, or is promoted, between two hooks.
     idle = certs.unchanged and node.is_periodic and not plan.steps
+    # Nor is there always an event when a relation ends; see `relations.liveness`.
+    idle = idle and not (leader and db_clients.has_departed_clients(node, charm.db))
     changed = address_changed or not idle or node.state.me != node.state.me_at_start
     if changed:
         db_clients.publish_cross_model_addresses(node, _cross_model_addresses(charm))
@@ -241,7 +249,8 @@ def serve_clients(charm: Charm, node: ObservedNode, certs: Certificates, plan: P
     # next `update-status` must publish the changes.
     unsaved = changed and (node.event is None or node.is_periodic)
     deadline = deadlines.announce(node, charm.certificates, access_record.read_record(node.peers))
-    return Clients(access.problem, notice, bool(leaving or access.notice or unsaved), deadline)
+    busy = bool(leaving or access.notice or unsaved)
+    return Clients(access.problem, notice, busy, deadline, liveness.live_ids(charm.model))
 
 
 @_in_every_mode

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from machine import untrusted
 from machine.untrusted import InputError
+from relations import liveness
 from tls import certificate, csr, reissue
 
 if TYPE_CHECKING:
@@ -89,9 +90,7 @@ class Certificates:
 
     @property
     def _relation(self) -> ops.Relation | None:
-        # Ignore a relation that is being removed.
-        relations = self._charm.model.relations[ENDPOINT]
-        return next((each for each in relations if each.active), None)
+        return next(iter(liveness.live_relations(self._charm.model, ENDPOINT)), None)
 
     @property
     def related(self) -> bool:
@@ -145,7 +144,7 @@ class Certificates:
             signing = {"certificate_signing_request": request.csr.decode().strip(), "ca": False}
             wanted["certificate_signing_requests"] = json.dumps([signing])
         changed = not wanted.items() <= bag.items()
-        bag.update(wanted)
+        liveness.write(bag, wanted)
         return changed
 
     def response(

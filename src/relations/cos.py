@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 import yaml
 
 from backup import keeper_files
+from relations import liveness
 
 if TYPE_CHECKING:
     import ops
@@ -36,7 +37,7 @@ class Cos:
     @property
     def related(self) -> bool:
         """Whether an observability agent is related."""
-        return any(each.active for each in self._charm.model.relations[ENDPOINT])
+        return bool(liveness.live_relations(self._charm.model, ENDPOINT))
 
     def publish(self, port: int, ca: bytes, *, served: bool = True) -> None:
         """Publish the monitoring configuration to every agent.
@@ -47,9 +48,9 @@ class Cos:
             served: whether this unit serves metrics yet. Alert rules are published either way,
                 because an agent takes the application's rules from any one unit.
         """
-        for relation in (each for each in self._charm.model.relations[ENDPOINT] if each.active):
+        for relation in liveness.live_relations(self._charm.model, ENDPOINT):
             text = json.dumps(self._config(port, ca.decode(), served), sort_keys=True)
-            relation.data[self._charm.unit].update({KEY: text})
+            liveness.write(relation.data[self._charm.unit], {KEY: text})
 
     def _config(self, port: int, ca: str, served: bool) -> dict[str, Any]:
         model = self._charm.model

@@ -15,6 +15,7 @@ import dataclasses
 import re
 from typing import TYPE_CHECKING
 
+from relations import liveness
 from relations.peer import network
 
 if TYPE_CHECKING:
@@ -76,7 +77,7 @@ class Db:
 
     @property
     def _relations(self) -> list[ops.Relation]:
-        return [each for each in self._charm.model.relations[self._endpoint] if each.active]
+        return liveness.live_relations(self._charm.model, self._endpoint)
 
     @property
     def related(self) -> bool:
@@ -130,7 +131,7 @@ class Db:
         Raises:
             ValueError: a value is empty. Nothing is published.
         """
-        self._databag(relation_id).update(credentials.to_databag())
+        liveness.write(self._databag(relation_id), credentials.to_databag())
 
     def publish_first_unit(self, units: Iterable[str], relation_id: int) -> None:
         """Publish the lowest etcd unit number as `first_unit`, to help clients find a live unit.
@@ -138,7 +139,7 @@ class Db:
         `units` holds the names of the etcd units that are not being removed.
         """
         first = min(int(unit.rpartition("/")[2]) for unit in units)
-        self._databag(relation_id).update(first_unit=str(first) if first else "")
+        liveness.write(self._databag(relation_id), {"first_unit": str(first) if first else ""})
 
     def published_cas(self) -> tuple[bytes, ...]:
         """Return the CA bundle that this unit has published on each relation."""

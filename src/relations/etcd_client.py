@@ -31,7 +31,7 @@ from typing import TYPE_CHECKING
 import ops
 
 from machine.untrusted import InputError
-from relations import db
+from relations import db, liveness
 from relations import etcd_client_schema as schema
 
 if TYPE_CHECKING:
@@ -68,9 +68,7 @@ class EtcdClients:
 
     @property
     def _relations(self) -> list[ops.Relation]:
-        if ENDPOINT not in self._charm.meta.relations:
-            return []
-        return [each for each in self._charm.model.relations[ENDPOINT] if each.active]
+        return liveness.live_relations(self._charm.model, ENDPOINT)
 
     @property
     def related(self) -> bool:
@@ -248,7 +246,7 @@ class ClientRelation:
 
     def _write(self, bag: dict[str, str]) -> None:
         """Replace etcd's application databag with `bag`."""
-        self._ours.update(dict.fromkeys(self._ours, "") | bag)
+        liveness.write(self._ours, dict.fromkeys(self._ours, "") | bag)
 
     def _offer_key(self, *, answered: bool) -> str:
         """Share a new encryption key with an application in another model, in a Juju secret.
@@ -292,7 +290,8 @@ class ClientRelation:
         except ops.ModelError as error:
             # Juju grants nothing on a relation that is being removed. Failing the hook would keep
             # that removal from finishing. The secret is deleted together with the relation.
-            if "not alive" not in str(error):
+            # If the relation is already gone, ops mistakes "not found" for a missing secret.
+            if not isinstance(error, ops.SecretNotFoundError) and "not alive" not in str(error):
                 raise
         return uri
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, cast
 import ops
 
 from cluster.analysis.routing import Pool
+from relations import liveness
 from values import addresses
 from values.invalid import InvalidValueError
 
@@ -46,9 +47,7 @@ class Haproxy:
 
     @property
     def _relation(self) -> ops.Relation | None:
-        if ENDPOINT not in self._charm.meta.relations:
-            return None
-        return next((each for each in self._charm.model.relations[ENDPOINT] if each.active), None)
+        return next(iter(liveness.live_relations(self._charm.model, ENDPOINT)), None)
 
     @property
     def related(self) -> bool:
@@ -141,4 +140,4 @@ def _read_strings(bag: Mapping[str, str], key: str) -> tuple[str, ...]:
 
 
 def _write(bag: ops.RelationDataContent, values: Mapping[str, object]) -> None:
-    bag.update({key: json.dumps(value, sort_keys=True) for key, value in values.items()})
+    liveness.write(bag, {key: json.dumps(value, sort_keys=True) for key, value in values.items()})

@@ -22,7 +22,7 @@ from backup.remote.error_map import RemoteError
 from backup.remote.selection import Choice, State
 from machine import untrusted
 from machine.untrusted import InputError
-from relations import s3_attributes
+from relations import liveness, s3_attributes
 from tls import certificate
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ class S3:
         # Create the library's requirer now, so that it observes its events. `update-status` emits
         # none of those events, so that hook can skip the library's slow import.
         periodic = os.environ.get("JUJU_DISPATCH_PATH") == "hooks/update-status"
-        if not periodic and charm.model.relations[ENDPOINT]:
+        if not periodic and liveness.live_relations(charm.model, ENDPOINT):
             self._requirer = self._create_requirer()
 
     def _create_requirer(self) -> object_storage.S3Requirer:
@@ -53,6 +53,10 @@ class S3:
 
         class Requirer(object_storage.S3Requirer):
             """Logs unreadable data instead of failing the hook. `S3.choice` reports the error."""
+
+            def _on_relation_created_event(self, event: ops.RelationCreatedEvent) -> None:
+                with contextlib.suppress(ops.RelationNotFoundError):
+                    super()._on_relation_created_event(event)
 
             def _on_relation_changed_event(self, event: ops.RelationChangedEvent) -> None:
                 with _logging_read_errors():
@@ -76,7 +80,7 @@ class S3:
         return dataclasses.replace(offered, settings=wanted)
 
     def _offered(self) -> Choice:
-        relations = self._charm.model.relations[ENDPOINT]
+        relations = liveness.live_relations(self._charm.model, ENDPOINT)
         if not relations:
             return selection.OFF
         self._requirer = self._requirer or self._create_requirer()
@@ -113,7 +117,9 @@ class S3:
         if given and "version" not in given:
             wanted["bucket"] = f"relation-{relation.id}"
         databag = relation.data[self._charm.app]
-        databag.update({key: value for key, value in wanted.items() if key not in databag})
+        liveness.write(
+            databag, {key: value for key, value in wanted.items() if key not in databag}
+        )
 
 
 @contextlib.contextmanager

@@ -111,6 +111,11 @@ def publish_cross_model_addresses(node: Node, hosts: Mapping[str, str]) -> None:
     node.peers.publish_cross_model_addresses(covered)
 
 
+def has_departed_clients(node: Node, relation: db.Db) -> bool:
+    """Return whether a certificate is still valid although its relation is gone."""
+    return bool(expiry_times(node).keys() - map(str, relation.relation_ids))
+
+
 def expiry_times(node: Node) -> dict[str, int]:
     """Return when each relation's current certificate expires, by relation ID."""
     return {key: each.expires_at for key, each in _read_record(node).items() if key.isdecimal()}

@@ -4,18 +4,23 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import json
 import socket
+import subprocess
 import urllib.parse
 from typing import TYPE_CHECKING
 
 import ops
 
 from cluster.model.view import Unit
+from machine import processes
 from relations.peer.schema import PeerError
 from values.addresses import is_ip
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
+
+_TIMEOUT = 60.0  # seconds for `network-get`
 
 
 @dataclasses.dataclass(frozen=True)
@@ -63,8 +68,8 @@ def unit_addresses(model: ops.Model, endpoint: str, published: Unit) -> Addresse
     Raises:
         PeerError: Juju has no address for this unit yet.
     """
-    peer, peer_bind, peer_sans = _binding(model, endpoint, published.peer_url)
-    client, client_bind, client_sans = _binding(model, "db", published.client_url)
+    peer, peer_bind, peer_sans = _binding(model, endpoint, endpoint, published.peer_url)
+    client, client_bind, client_sans = _binding(model, "db", endpoint, published.client_url)
     loopback = ("127.0.0.1", "::1", "localhost")
     return Addresses(
         peer=peer,
@@ -76,11 +81,29 @@ def unit_addresses(model: ops.Model, endpoint: str, published: Unit) -> Addresse
     )
 
 
-def _binding(model: ops.Model, endpoint: str, published: str | None) -> tuple[str, str, set[str]]:
-    """Return an endpoint's ingress address, its bind address, and all of its addresses."""
+def _read_network(model: ops.Model, endpoint: str, peer_endpoint: str) -> ops.Network | None:
+    """Return the result of `network-get` for an endpoint.
+
+    In a relation hook, Juju looks up that relation even if another endpoint is asked for. If the
+    controller has deleted it, name the peer relation instead, as a peer hook does.
+    """
     binding = model.get_binding(endpoint)
     try:
-        found = binding.network if binding else None
+        return binding.network if binding else None
+    except ops.RelationNotFoundError:
+        if peers := model.get_relation(peer_endpoint):
+            command = ["network-get", "--format=json", "-r", str(peers.id), endpoint]
+            with contextlib.suppress(OSError, subprocess.SubprocessError, ValueError):
+                return ops.Network(json.loads(processes.hook_tool(command, _TIMEOUT).stdout))
+        raise
+
+
+def _binding(
+    model: ops.Model, endpoint: str, peer_endpoint: str, published: str | None
+) -> tuple[str, str, set[str]]:
+    """Return an endpoint's ingress address, its bind address, and all of its addresses."""
+    try:
+        found = _read_network(model, endpoint, peer_endpoint)
     except ops.ModelError as error:
         raise PeerError(
             f"Juju has no address for this unit on endpoint {endpoint} "
