@@ -36,8 +36,7 @@ from tls import certificate, client_archive, inventory, store
 def health(host: Host) -> CommandResult:
     """Report the cluster's health; exit with code 1 if it is unhealthy."""
     now, mode = time.time(), host.mode
-    operations = ", ".join(each.value for each in mode.operations) or "none"
-    extra = {"role": mode.role.value, "operations": operations}
+    extra = {"role": mode.role.value, "operations": mode.summary}
     extra |= {"paused": "true"} if mode.paused else {}
     if mode.stage is Stage.STANDBY:
         return _standby_health(now, extra)

@@ -230,7 +230,10 @@ def verified_file(
         copy = _copy_database(node, pathlib.Path(path), folder)
         with _display_name(f"{copy.name} in {path}" if copy.name else path, copy.path):
             file = snapshot_file.verify(
-                copy, allow_missing_hash=allow_missing_hash, empty=upgrade.no_unit_has_data(node)
+                copy,
+                allow_missing_hash=allow_missing_hash,
+                empty=upgrade.no_unit_has_data(node),
+                awaited=upgrade.describe_awaited(node),
             )
         check_quota(node, snapshot.database_size(copy.path))
         yield file
@@ -507,7 +510,7 @@ def prepare(
     Raises:
         errors.EtcdError: the snapshot cannot be fetched, or does not match the proposal.
     """
-    stamp = Stamp(proposal.token, proposal.number, None, initial_member.member)
+    stamp = Stamp.of(proposal, initial_member.member, node.peers.deployment)
     with _open_snapshot(node, proposal, backups) as (path, bump):
         run_restore = functools.partial(
             snapshot.restore,
@@ -564,7 +567,9 @@ def _open_snapshot(
     try:
         _check_free_space(node, detail.size * 2 + MARGIN)
         path = _fetch(node, detail, directory, backups)
-        snapshot.check_version(path, empty=upgrade.no_unit_has_data(node))
+        snapshot.check_version(
+            path, empty=upgrade.no_unit_has_data(node), awaited=upgrade.describe_awaited(node)
+        )
         _enable_auth_if_required(detail, path)
         # The size of a point in time is known only now. The quota is checked only if existing data
         # would be replaced. After a total loss, a read-only cluster is better than none.
