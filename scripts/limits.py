@@ -242,7 +242,8 @@ def timeouts() -> Rows:
 def repairs() -> Rows:
     """Return how often the charm repeats each automatic repair on one member."""
     return [
-        ("Joining the cluster", f"{Policy.join_limit} times an hour"),
+        ("Failed attempts to join the cluster", f"{Policy.join_limit} times an hour"),
+        ("Replacing a member's data", f"{Policy.join_limit} times an hour"),
         ("Restarting a hung member", f"{stalls.RESTART_LIMIT} times an hour"),
         (
             "Freeing space in a full database",

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from typing import TYPE_CHECKING
 
 from cluster_under_test import Cluster, eventually
@@ -26,8 +25,7 @@ END
 
 def joins(cluster: Cluster, unit: str) -> int:
     """Return how often the unit has rejoined. The limit is three times an hour."""
-    output = cluster.shell(unit, "cat /run/etcd-charm/joins.json 2>/dev/null || echo []")
-    return len(json.loads(output))
+    return cluster.run("health", unit).results["repairs"].count(f"replaced the data of {unit}:")
 
 
 def freshest(cluster: Cluster) -> str:

@@ -97,9 +97,4 @@ def test_cluster_recovers_from_clock_skew(
         cluster.wait_healthy(3, timeout=300)
     cluster.check(3, load)
     assert {member["ID"] for member in cluster.members(cluster.leader())["members"]} == before
-    assert joins(cluster, skewed) == "[]"
-
-
-def joins(cluster: Cluster, unit: str) -> str:
-    """Return the times at which the unit has rejoined, as JSON text."""
-    return cluster.shell(unit, "cat /run/etcd-charm/joins.json 2>/dev/null || echo []").strip()
+    assert "replaced the data" not in cluster.run("health", skewed).results["repairs"]

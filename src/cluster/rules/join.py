@@ -167,11 +167,6 @@ def queue_timer_key(view: View) -> str:
     return f"queue:{join_queue(view)[0]}"
 
 
-def join_limit_reached(view: View) -> bool:
-    """Return whether this unit has joined so often within an hour that it may harm the cluster."""
-    return queries.own_unit(view).joins >= view.policy.join_limit
-
-
 def promote(view: View) -> Steps | None:
     """Promote the learner to a voter once it is in sync, and connected to and from every voter.
 

@@ -176,8 +176,8 @@ def _existing_etcd_message(me: Owner, found: Owner | None, existing: tuple[str, 
         moved = aside / database.relative_to(service.DATA_ROOT.parent)
         restore_advice = (
             f". To keep using its data, wait until the new cluster is healthy, copy {moved} to "
-            f"{_COPY} on the leader's machine, and run `juju run {me.application}/leader restore "
-            f"path={_COPY} allow-missing-hash=true`"
+            f"{_COPY} on the leader's machine, and preview the restore with `juju run "
+            f"{me.application}/leader restore path={_COPY} allow-missing-hash=true dry-run=true`"
         )
     return (
         f"This machine already has an etcd {whose} ({', '.join(existing)}). Nothing was changed. "
@@ -227,7 +227,7 @@ def _reset_config_folder() -> None:
     if files.is_folder(folder):
         os.chown(folder, os.geteuid(), os.getegid())
         files.ensure_dir(folder)
-        shutil.rmtree(folder / etcd_config.TLS.name, ignore_errors=True)  # It holds no files.
+        shutil.rmtree(etcd_config.TLS, ignore_errors=True)  # It holds no files.
 
 
 def _clear_state() -> None:

@@ -48,7 +48,7 @@ class Machine:
         self.agents = at / "agents"
         self.root = at / "var" / "etcd"
         self.record = at / "local" / "owner.json"
-        self.etc = at / "etc"
+        self.etc = at / "etc" / "etcd"
         self.memory = at / "run"
         self.keeper = at / "keeper"
         self.runs = False
@@ -83,7 +83,8 @@ def machine(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     monkeypatch.setattr(machine_owner, "STATE_DIR", made.record.parent)
     monkeypatch.setattr(machine_owner, "FILE", made.record)
     monkeypatch.setattr(machine_owner, "ASIDE", tmp_path / "aside")
-    monkeypatch.setattr(machine_owner, "_CONFIGS", (made.etc / "etcd.conf.yaml", made.etc / "tls"))
+    monkeypatch.setattr(machine_owner, "_CONFIGS", (made.etc / "etcd.conf.yaml",))
+    monkeypatch.setattr(etcd_config, "TLS", made.etc / "tls")
     monkeypatch.setattr(machine_owner, "_KEEPER", made.keeper)
     monkeypatch.setattr(removal, "RETAINED_DIR", tmp_path / "removed")
     monkeypatch.setattr(service, "DATA_ROOT", made.root)
@@ -217,7 +218,7 @@ def test_orphaned_data_gets_working_advice(machine: Machine, second: machine_own
     assert f"mv {machine.root} {machine.record.parent} {machine.at}/aside/" in said
     moved = f"{machine.at}/aside/etcd/current/etcd/member/snap/db"
     assert f"copy {moved} to /root/found.db" in said
-    assert "restore path=/root/found.db allow-missing-hash=true`" in said
+    assert "restore path=/root/found.db allow-missing-hash=true dry-run=true`" in said
     assert machine.all() == before
     command = said.partition("`sudo ")[2].partition("`")[0]
     subprocess.run(shlex.split(command), check=True, timeout=20)
@@ -237,10 +238,32 @@ def test_packaged_etcd_is_left_alone(machine: Machine):
     assert "systemctl" not in refusal(FIRST)
 
 
-@pytest.mark.parametrize("path", ["etc/etcd.conf.yaml", "etcd.service"])
+@pytest.mark.parametrize("path", ["etc/etcd/etcd.conf.yaml", "etcd.service"])
 def test_foreign_config_is_left_alone(machine: Machine, path: str):
     (machine.at / path).write_text("theirs")
-    assert f"mv {machine.at}/{path.split('/')[0]} " in refusal(FIRST)
+    assert f"mv {machine.at}/{path.rsplit('/', 1)[0]} " in refusal(FIRST)
+
+
+@pytest.mark.parametrize("mounted", [False, True])
+def test_advice_moves_data_and_configuration_aside(machine: Machine, monkeypatch, mounted: bool):
+    monkeypatch.setattr(files, "is_mount", lambda _: mounted)
+    machine.keep("db", "default")
+    (machine.etc / "etcd.conf.yaml").write_text("theirs")
+    command = refusal(FIRST).partition("`sudo ")[2].partition("`")[0]
+    subprocess.run(shlex.split(command), check=True, timeout=20)
+    assert (machine.at / "aside/etcd/default/db").read_text() == "data"
+    assert (machine.at / "aside/config/etcd.conf.yaml").read_text() == "theirs"
+    assert machine.root.exists() is mounted
+    assert machine_owner.claim(FIRST, new)
+
+
+def test_prepared_folders_are_no_etcd(machine: Machine):
+    (machine.root / ".bashrc").touch()
+    (machine.etc / "tls" / "peer").mkdir(parents=True)
+    (machine.etc / "tls" / "key.pem").touch()
+    assert "did not install" in refusal(FIRST)
+    (machine.etc / "tls" / "key.pem").unlink()
+    assert machine_owner.claim(FIRST, new)
 
 
 def test_claim_clears_foreign_state(machine: Machine):

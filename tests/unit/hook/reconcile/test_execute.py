@@ -80,6 +80,10 @@ def test_unanswered_join_counts_as_attempt():
     assert add(errors.UnreachableError("nobody answers", sent=True)) == 1
 
 
+def test_unanswered_joins_count_only_once():
+    assert [add(errors.NoQuorumError("no quorum", sent=True)) for _ in range(3)] == [1, 1, 1]
+
+
 def test_catch_up_promotes_when_in_sync(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(service, "state", lambda: Service.RUNNING)
     monkeypatch.setattr(service, "await_active", lambda _: None)

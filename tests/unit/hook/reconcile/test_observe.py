@@ -55,6 +55,15 @@ def test_view_keeps_state_from_hook_start(unit, monkeypatch):
     assert not unit.peers.published.no_quorum, "the other units see this value after the hook ends"
 
 
+@pytest.mark.parametrize(("local_id", "counted"), [(None, 1), (1, 0)])
+def test_join_stops_counting_once_it_has_succeeded(unit, monkeypatch, local_id, counted):
+    unit.local_state.record_join()
+    seen = Etcd(Service.RUNNING, MEMBERS, local_id=local_id)
+    monkeypatch.setattr(observe, "observe_etcd", lambda *_, **__: seen)
+    build_view(unit)
+    assert unit.peers.published.joins == counted
+
+
 def test_alarm_raised_after_status_check_marks_member_corrupt(monkeypatch):
     """Otherwise it would count towards quorum, and another member could restart."""
     client = types.SimpleNamespace(

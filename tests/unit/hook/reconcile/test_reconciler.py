@@ -15,11 +15,13 @@ from cluster import plan as planner
 from cluster.model import steps
 from cluster.model.view import Failure
 from cluster.plan import Plan
+from etcd.server.first_start import StartError
 from hook.backups import restore
 from hook.context import local_state, repair_log
 from hook.reconcile import driver
 from hook.reconcile.driver import Reconciler, RemovalBlockedError
 from support import fake_unit
+from unit.cluster.test_plan import record
 
 TOKEN = "0" * 32
 
@@ -68,6 +70,19 @@ def test_blocked_removal_fails_hook(hook):
     assert hook.juju.status == ops.MaintenanceStatus(WAITS.message)
     assert hook.node.peers.published is None
     assert hook.scheduled[-1] == loop.RETRY_DELAY
+
+
+@pytest.mark.parametrize("error", [StartError("read-only"), OSError(30, "", "/data")])
+def test_failed_first_start_blocks_and_can_be_repeated(hook, error):
+    def fail(_: object) -> None:
+        fake_unit.executor(hook.node).record_started(1)
+        raise error
+
+    plan = hook.run(Plan((steps.Bootstrap(record(0)),), planner.State.BOOTSTRAPPING, ""), fail)
+    assert plan.state is planner.State.DOWN
+    assert "read-only" in plan.message
+    assert hook.node.peers.published.last_started == 0
+    assert hook.scheduled[-1] == planner.SLOW
 
 
 @pytest.mark.parametrize("message", ["no room for it", ""])

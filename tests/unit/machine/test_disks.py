@@ -1,0 +1,41 @@
+"""Faults of a disk or of permissions get their own diagnosis."""
+
+from __future__ import annotations
+
+import errno
+import os
+import types
+
+import pytest
+
+from machine import disks, users
+
+
+@pytest.mark.parametrize(
+    ("number", "blocks", "inodes", "cause"),
+    [
+        (errno.EROFS, 10**6, 0, "is read-only"),
+        (errno.EIO, 10**6, 0, "I/O error"),
+        (errno.ENOSPC, 10**6, 1000, "no free inodes"),
+        pytest.param(errno.ENOSPC, 0, 1000, "is full", id="xfs"),
+        pytest.param(errno.ENOSPC, 10**6, 0, "is full", id="btrfs"),
+        (errno.ENOENT, 0, 0, "original text"),
+    ],
+)
+def test_error_is_explained(tmp_path, monkeypatch, number, blocks, inodes, cause):
+    state = types.SimpleNamespace(
+        f_flag=0, f_frsize=4096, f_bavail=blocks, f_files=inodes, f_favail=0
+    )
+    monkeypatch.setattr(os, "statvfs", lambda _: state)
+    assert cause in disks.explain(OSError(number, "original text", str(tmp_path)))
+
+
+def test_missing_folder_on_a_good_disk_is_no_problem(tmp_path):
+    assert disks.find_problem(tmp_path / "not" / "yet") == ""
+
+
+def test_closed_folder_is_named(tmp_path):
+    tmp_path.chmod(0o700)
+    assert "`chmod a+x /" in users.find_access_problem("nobody", tmp_path)
+    assert users.find_access_problem(tmp_path.owner(), tmp_path) == ""
+    assert users.find_access_problem("no-such-user", tmp_path) == ""
