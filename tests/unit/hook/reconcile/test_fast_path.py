@@ -40,6 +40,7 @@ class Unit:
         root = DataRoot(folder / "root", owner=None)
         root.ensure()
         self.node = types.SimpleNamespace(
+            unit="etcd/0",
             root=root,
             local_url="https://127.0.0.1:2379",
             move_to=None,
