@@ -21,7 +21,6 @@ import secrets
 import shutil
 import stat
 import tempfile
-import time
 import urllib.parse
 from typing import TYPE_CHECKING
 
@@ -31,7 +30,7 @@ from backup import create, keeper_files
 from backup.admin import operations
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch, peer_transfer, snapshot_file, unpacker
-from cluster.analysis import queries, revision_bump
+from cluster.analysis import revision_bump
 from cluster.model import generation
 from cluster.model.generation import (
     Generation,
@@ -42,6 +41,7 @@ from cluster.model.generation import (
     SourceDetail,
     Survivor,
 )
+from cluster.model.mode import Operation
 from cluster.rules import restore
 from etcd.changelog import auth
 from etcd.datadir import root as data_root
@@ -342,11 +342,9 @@ def _unpacked_path(node: Node, detail: LocalFile) -> pathlib.Path:
 
 def stop_share_if_unused(node: Node) -> None:
     """Stop serving the file once no pending restore needs it."""
-    committed = node.peers.generation()
-    now = time.time()
-    unsettled = committed if committed and _is_pending(node, committed, now) else None
-    waiting = [record for record in (node.peers.proposal(), unsettled) if record]
-    if not any(_file_shared_by(node, record) for record in waiting):
+    records = (node.peers.proposal(), node.peers.generation())
+    shared = any(each and not each.confirmed and _file_shared_by(node, each) for each in records)
+    if not (shared and node.mode.has(Operation.RESTORE)):
         peer_transfer.Share.stop()
 
 
@@ -375,7 +373,7 @@ def build_proposal(
         skip_backup: delete the replaced data once the new generation is healthy.
 
     Raises:
-        errors.EtcdError: no unit is ready, another restore is running, or `keep` is unusable.
+        errors.EtcdError: no unit is ready, or `keep` is unusable.
     """
     if keep:
         check_retention_dir(node, keep)
@@ -400,10 +398,6 @@ def build_proposal(
         raise errors.DataError(
             "cannot restore yet, because the cluster is about to start from the data on the "
             "attached disks. Nothing was changed. Wait until it has started, then try again"
-        )
-    if node.peers.proposal() is not None or (committed and _is_pending(node, committed)):
-        raise errors.DataError(
-            "a restore is already in progress. Wait until `juju status` shows that it has finished"
         )
     high = _first_revision(node, detail, committed, known)
     return Generation(
@@ -443,17 +437,6 @@ def _first_revision(
         record=committed,
         backups=backups,
     )
-
-
-def _is_pending(node: Node, committed: Generation, unknown: float = 0.0) -> bool:
-    """Return whether the last restore or recovery is unconfirmed and has not timed out.
-
-    If this unit has no timer for the wait, it is assumed to have begun at the time `unknown`.
-    """
-    if committed.confirmed or committed.source is generation.Source.NEW:
-        return False
-    began = node.local_state.read_timers().get(queries.confirm_timer_key(committed), unknown)
-    return time.time() - began <= queries.confirm_timeout(committed, node.settings.policy)
 
 
 def check_retention_dir(node: Node, keep: str) -> None:
