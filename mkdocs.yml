@@ -72,6 +72,7 @@ nav:
   - Troubleshooting:
       - Start here: troubleshooting/index.md
       - troubleshooting/backups.md
+      - troubleshooting/machines.md
       - troubleshooting/alerts.md
   - Reference:
       - reference/actions.md
