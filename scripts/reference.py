@@ -136,7 +136,7 @@ def actions() -> Iterator[str]:
 
 
 def modes() -> Iterator[str]:
-    """Yield a table of the actions that some modes refuse. Equal rows are combined."""
+    """Yield the tables of the actions that some modes refuse. Equal rows are combined."""
     from cluster.model.mode import Stage
     from cluster.modes.table import ACTIONS
 
@@ -150,7 +150,31 @@ def modes() -> Iterator[str]:
             allowed = ", ".join(name + suffixes[cell] for name, cell in cells if cell != "-")
             groups.setdefault((allowed, in_pause[row.cells[-1]]), []).append(f"`{action}`")
     rows = [(", ".join(group), *key) for key, group in groups.items()]
+    yield "## Actions by role"
     yield table(("Action", "Runs in", "While paused"), [*rows, ("All others", "any role", "yes")])
+    yield "## Actions during an operation"
+    yield "An action that a row does not name runs alongside that operation."
+    yield conflict_table()
+
+
+def conflict_table() -> str:
+    """Return a table of the actions that each operation refuses, or that end it."""
+    from cluster.analysis.conflicts import ACTIONS, SUBJECTS, Verdict
+
+    columns = {
+        Verdict.REFUSED: "Refused",
+        Verdict.PREVIEW: "Only the preview runs",
+        Verdict.IF_FULL: "Runs only under NOSPACE",
+        Verdict.ENDS: "Aborts the operation",
+    }
+    rows: list[tuple[str, ...]] = []
+    for operation, subject in SUBJECTS.items():
+        cells = (
+            ", ".join(f"`{name}`" for name, row in ACTIONS.items() if row[operation] is verdict)
+            for verdict in columns
+        )
+        rows.append((subject, operation.public_name and f"`{operation.public_name}`", *cells))
+    return table(("During", "In `operations`", *columns.values()), rows)
 
 
 def options() -> Iterator[str]:

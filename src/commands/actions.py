@@ -25,7 +25,7 @@ from commands.security import certificate_actions
 from hook.context import progress_status
 from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import AdminConfig
-from machine import untrusted
+from machine import disks, untrusted
 
 log = logging.getLogger(__name__)
 
@@ -53,7 +53,7 @@ class Actions(ops.Object):
             results = _run(ActionHost(self._charm, name, event.params, event.log))
             event.set_results(action_base.format_results(results))
         except action_base.EXPECTED_ERRORS as error:
-            event.fail(untrusted.printable(str(error)))
+            event.fail(untrusted.printable(disks.explain(error)))
 
     def _on_admin_request(self, _: ops.UpdateStatusEvent) -> None:
         """Handle a restore or recover request from `etcd-admin`, and print the reply as JSON."""
@@ -62,7 +62,7 @@ class Actions(ops.Object):
         try:
             reply = {"results": _run(ActionHost(self._charm, name, params, log.info))}
         except action_base.EXPECTED_ERRORS as error:
-            reply = {"refused": str(error)}
+            reply = {"refused": disks.explain(error)}
         else:
             # If the file cannot be written now, the next hook writes it or reports the error.
             with contextlib.suppress(OSError):
@@ -77,9 +77,11 @@ def _run(host: ActionHost) -> dict[str, Any]:
     params = host.params
     keywords = parameters.as_keywords(parameters.schemas(host.action), params)
     keywords = classic.convert_keywords(host.action, keywords)
-    registry.check_mode(host.action, host, keywords)
+    warning = registry.check_mode(host.action, host, keywords)
     with progress_status.reporting(host.charm.unit, host.log):
         result = registry.ACTIONS[host.action](host, **keywords)
     if isinstance(result, CommandResult):
-        return classic.add_results(host, result).as_results(params.get("format"))
+        result = classic.add_results(host, result).as_results(params.get("format"))
+    if warning:
+        result["warning"] = "; ".join(filter(None, (result.get("warning"), warning)))
     return result

@@ -34,8 +34,7 @@ def instruct_keeper(node: Node) -> None:
     mode_file.write(mode, peers.role_record())
     if not keeper_files.CONFIG.exists():
         return
-    units = [node.state.me, *(unit for unit in peers.units() if unit.name != node.unit)]
-    hold = holds.current_hold(mode, peers.generation(), peers.restart_lock(), units)
+    hold = holds.current_hold(mode)
     instructions = store.Instructions(node.settings.maintenance, hold, mode.paused)
     store.write_instructions(instructions, keeper_files.MAINTENANCE_INSTRUCTIONS)
 

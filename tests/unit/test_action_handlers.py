@@ -157,8 +157,8 @@ def test_restore_sets_maintenance_status_at_once(
 @pytest.mark.parametrize(
     ("initial_member", "confirm", "expected"),
     [
-        ("etcd/1", False, "in progress on etcd/1"),
-        ("etcd/1", True, "in progress on etcd/1"),
+        ("etcd/1", False, "already in progress"),
+        ("etcd/1", True, "already in progress"),
         ("", True, "from etcd/0 did not start"),
     ],
 )

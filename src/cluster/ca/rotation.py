@@ -22,7 +22,7 @@ import math
 
 from cluster.analysis import queries, wording
 from cluster.model import overlap, rotation_record, steps
-from cluster.model.mode import Role
+from cluster.model.mode import RESTORES, Operation, Role
 from cluster.model.rotation_record import Rotation
 from cluster.model.steps import Steps
 from cluster.model.view import Unit, View
@@ -38,7 +38,7 @@ POLL_HORIZON = 60.0
 
 def needs_restarts(view: View) -> bool:
     """Return whether a rotation is restarting members or soon will. Upgrades must wait for it."""
-    return any(record.stage is not Stage.MIGRATE_CLIENTS for record in view.rotations)
+    return view.mode.has(Operation.CA_ROTATION)
 
 
 def restart_order(view: View, units: list[Unit]) -> list[Unit]:
@@ -81,9 +81,7 @@ def is_stable(view: View) -> bool:
     generation, members = view.generation, view.etcd.members
     return (
         generation is not None
-        and generation.confirmed
-        and view.proposal is None
-        and not (view.upgrade is not None and view.upgrade.phase.in_progress)
+        and not view.mode.has(Operation.BOOTSTRAP, Operation.UPGRADE, *RESTORES)
         and members is not None
         and all(queries.unit_of(view, member) is not None for member in members)
     )

@@ -2,33 +2,23 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from cluster.maintenance.model import Hold
-from cluster.model.mode import Mode, Operation
+from cluster.model.mode import RESTORES, Mode, Operation, Stage
 
-if TYPE_CHECKING:
-    from collections.abc import Sequence
+_HOLDS = {
+    Hold.RESTORE: (Operation.BOOTSTRAP, *RESTORES),
+    Hold.RESTART: (Operation.RESTART,),
+    Hold.UPGRADE: (Operation.UPGRADE,),
+    Hold.ROTATION: (Operation.CA_ROTATION, Operation.CA_OVERLAP),
+    Hold.MEMBERSHIP: (Operation.JOIN, Operation.REMOVAL),
+}
 
-    from cluster.model.generation import Generation
-    from cluster.model.view import RestartLock, Unit
 
-
-def current_hold(
-    mode: Mode, committed: Generation | None, lock: RestartLock, units: Sequence[Unit]
-) -> Hold:
+def current_hold(mode: Mode) -> Hold:
     """Return the cluster operation, such as a restore, that maintenance must wait for, if any.
 
     If several operations are in progress, return the one that restricts maintenance most.
     """
-    if Operation.RESTORE in mode.operations or committed is None or not committed.confirmed:
+    if mode.stage is Stage.NO_CLUSTER:  # Any data is from attached disks, and awaits a recovery.
         return Hold.RESTORE
-    if any(u.name == lock.unit and u.alive and u.released_lock < lock.number for u in units):
-        return Hold.RESTART
-    if Operation.UPGRADE in mode.operations:
-        return Hold.UPGRADE
-    if mode.has(Operation.CA_ROTATION, Operation.CA_OVERLAP):
-        return Hold.ROTATION
-    if any(not unit.alive or unit.token != committed.token for unit in units):
-        return Hold.MEMBERSHIP
-    return Hold.NONE
+    return next((hold for hold, causes in _HOLDS.items() if mode.has(*causes)), Hold.NONE)

@@ -92,6 +92,7 @@ class Mode:
     Attributes:
         orders: the labels of the orders that make the application replaced.
         done: the actions that have changed its role, as far as the records still show them.
+        outdated: the records are older than the data, so the stage and operations may be wrong.
     """
 
     stage: Stage = Stage.OWN_CLUSTER
@@ -99,6 +100,7 @@ class Mode:
     paused: bool = False
     orders: tuple[str, ...] = ()
     done: tuple[str, ...] = ()
+    outdated: bool = False
 
     def has(self, *operations: Operation) -> bool:
         """Return whether any of these operations is in progress."""
@@ -117,6 +119,12 @@ class Mode:
         return split.get(self.stage) or Role(self.stage.value)
 
 
+class _Ahead(Protocol):
+    """The part of `Unit.ahead` that is needed here."""
+
+    def outdates(self, record: Generation | None, /) -> bool: ...
+
+
 class _Unit(Protocol):
     """The part of `view.Unit` that is needed here. That module imports this one."""
 
@@ -124,6 +132,8 @@ class _Unit(Protocol):
     def alive(self) -> bool: ...
     @property
     def token(self) -> str | None: ...
+    @property
+    def ahead(self) -> _Ahead | None: ...
 
 
 class _Lock(Protocol):
@@ -141,7 +151,6 @@ def derive(
     reported: Iterable[str],
     wanted: Stage,
     paused: bool,
-    rotating: bool = False,
     rotations: Sequence[Rotation] = (),
     units: Sequence[_Unit] = (),
     lock: _Lock | None = None,
@@ -164,14 +173,16 @@ def derive(
     if upgrade and upgrade.is_running_on(generation):
         found.append(Operation.UPGRADE)
     waits = {each.stage is rotation_record.Stage.MIGRATE_CLIENTS for each in rotations}
-    if rotating or False in waits:
+    if False in waits:
         found.append(Operation.CA_ROTATION)
     if True in waits:
         found.append(Operation.CA_OVERLAP)
     if migrating:
         found.append(Operation.CA_MIGRATION)
     found += _find_unit_changes(generation, units, lock)
-    return Mode(stage, tuple(found), paused, orders, tuple(_find_done(stage, record, generation)))
+    done = tuple(_find_done(stage, record, generation))
+    outdated = not orders and any(u.ahead and u.ahead.outdates(generation) for u in units)
+    return Mode(stage, tuple(found), paused, orders, done, outdated)
 
 
 def _is_empty(generation: Generation) -> bool:

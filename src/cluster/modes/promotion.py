@@ -11,8 +11,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import datetime
+import re
 from typing import TYPE_CHECKING
 
 from cluster.analysis import queries, revision_bump
@@ -32,6 +34,15 @@ def label(order: Order) -> str:
     """Return the text that identifies an order. It is stored in fence files: do not reword it."""
     at = datetime.datetime.fromtimestamp(order.at, datetime.timezone.utc)
     return f"{Fenced.STANDBY}{order.application} in model {order.model} at {at:%Y-%m-%dT%H:%M:%SZ}"
+
+
+def parse_label(text: str) -> Order | None:
+    """Return the application, the model and the time in a label, or None if it is malformed."""
+    if found := re.fullmatch(rf"{Fenced.STANDBY}(\S+) in model (\S+) at (\S+)", text):
+        with contextlib.suppress(ValueError):
+            at = datetime.datetime.strptime(found[3], "%Y-%m-%dT%H:%M:%S%z")
+            return Order(found[1], found[2], at.timestamp())
+    return None
 
 
 def describe_rival(
@@ -95,5 +106,12 @@ def fence_replaced(view: View) -> Steps | None:
 
 
 def lift_fence(view: View) -> Steps | None:
-    """Remove the fence of an order that `reinstate` has overruled."""
-    return (steps.Unfence(),) if view.disk.fenced.order in view.role_record.dismissed else None
+    """Remove the fence of an order that `reinstate` has overruled.
+
+    A fence file that was written to a full disk is empty. If its data is still the committed
+    generation's, no restore has caused that fence, so it counts as the overruled order's.
+    """
+    fence, dismissed = view.disk.fenced, view.role_record.dismissed
+    empty = fence.number and not fence.where
+    ours = empty and dismissed and queries.has_own_data(view) and view.proposal is None
+    return (steps.Unfence(),) if ours or fence.order in dismissed else None

@@ -2,18 +2,21 @@
 
 A row has one cell for each `Stage`, in order, and one for the pause. In the headings, `new` is
 no-cluster, `pre` before-takeover, `tko` takeover, `sby` standby, `pro` promotion and `rep`
-replaced. A missing row or cell is an
-error, so each new case must be decided. The cells are:
+replaced. A missing row or cell is an error, so each new case must be decided. The cells are:
 
     y  it runs
     -  it does not run
     p  only its preview runs
     o  it runs only during a pause
+
+An action must also pass `cluster.analysis.conflicts`, which covers the operations in progress.
 """
 
 from __future__ import annotations
 
+from cluster.analysis import conflicts
 from cluster.model.mode import Mode, Stage
+from cluster.modes import refusals
 
 
 class Modes:
@@ -132,28 +135,33 @@ TASKS = _parse("""
     standby-update                 -   y   -   -   -   -   y   y
 """)
 
-_WAYS_OUT = {
-    Stage.NO_CLUSTER: "{app} has no cluster yet. Wait for it, and see `juju status`",
-    Stage.OWN_CLUSTER: "{app} runs its own cluster. For a takeover or a standby, deploy another "
-    "application",
-    Stage.BEFORE_TAKEOVER: "{app} waits for a takeover. Run `juju run {app}/leader take-over`, or "
-    "use an application without the option take-over",
-    Stage.TAKEOVER: "{app} shares its cluster with old members during a takeover. First run "
-    "`juju run {app}/leader finish-take-over`",
-    Stage.STANDBY: "{app} is a standby. To make it the cluster, run "
-    "`juju run {app}/leader promote`",
-    Stage.PROMOTION: "{app} is being promoted. If `juju status` shows that this has failed, run "
-    "`juju run {app}/leader promote` again",
-    Stage.REPLACED: "{app} was replaced by its standby. If that was a mistake, run "
-    "`juju run {app}/leader reinstate`",
-}
-_PAUSED = "the charm is paused. Run `juju config {app} paused=false`"
+
+def describe_refusal(
+    action: str, mode: Mode, application: str, *, preview: bool = False, full: bool = False
+) -> str:
+    """Return why the mode forbids an action and what to do instead, or "" if it is allowed.
+
+    `full` is whether the NOSPACE alarm is active.
+    """
+    why = _find_reason(action, mode, preview=preview, full=full).format(app=application)
+    return why and f"Nothing was changed, because {why}"
 
 
-def describe_refusal(action: str, mode: Mode, application: str, *, preview: bool = False) -> str:
-    """Return why the mode forbids an action and how to leave the mode, or "" if it is allowed."""
+def describe_warning(action: str, mode: Mode, application: str) -> str:
+    """Return what the operator must know about an action or a preview that may run, or ""."""
+    if why := _find_reason(action, mode, preview=False, full=True):
+        return f"Only the preview can run now, because {why.format(app=application)}"
+    ended = [] if mode.outdated else conflicts.select(action, mode, conflicts.Verdict.ENDS)
+    return "; ".join(filter(None, (refusals.describe_ending(action, each) for each in ended)))
+
+
+def _find_reason(action: str, mode: Mode, *, preview: bool, full: bool) -> str:
     row = ACTIONS[action]
-    if row.allow(mode, preview=preview):
-        return ""
-    why = _PAUSED if row.allow_stage(mode.stage, preview=preview) else _WAYS_OUT[mode.stage]
-    return f"{action} is not available, because {why.format(app=application)}. Nothing was changed"
+    if mode.outdated and not row.always:
+        return "" if action == "recover" else refusals.OUTDATED
+    if not row.allow_stage(mode.stage, preview=preview):
+        return refusals.describe_stage(action, mode)
+    if not row.allow(mode, preview=preview):
+        return refusals.PAUSED
+    blockers = conflicts.list_blockers(action, mode, preview=preview, full=full)
+    return refusals.describe_conflict(action, blockers[0], paused=mode.paused) if blockers else ""

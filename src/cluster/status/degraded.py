@@ -62,8 +62,8 @@ def _describe_unreachable(view: View, member: Member) -> str:
         return headline
     if not unit.alive:
         return (
-            f"{headline}, which blocks its removal and all restarts. Start its machine, or run "
-            f"{wording.force_remove([unit.name])}"
+            f"{headline}, which blocks its removal and all restarts. Start its machine. If it "
+            f"is lost for good, run {wording.force_remove([unit.name])}"
         )
     stranded = _moved_without_restart(view)
     if stranded and unit is stranded[0]:
@@ -170,7 +170,9 @@ def _nospace_advice(view: View) -> str:
         first, second, last = (
             wording.action_command(view, a) for a in ("compact", "defrag", "alarm-disarm")
         )
-        return f"Run {first}, then {second}, then {last}"
+        return (
+            f"To free space by discarding old revisions, run {first}, then {second}, then {last}"
+        )
     if any(member.learner and member.healthy for member in view.etcd.members or ()):
         return "The charm will free space once the learner has caught up"
     return "The charm is freeing space"

@@ -16,13 +16,13 @@ if TYPE_CHECKING:
     from cluster.model.takeover_record import Takeover
     from cluster.model.view import View
 
-_NO_TAKEOVER = "No takeover is in progress"
+_NO_TAKEOVER = "No takeover is in progress. Check the application's name"
 _NO_QUORUM = "The cluster has no quorum. See `juju status`"
 
 
 def start_obstacle(view: View) -> str:
     """Return why this application cannot take over any cluster now, or ""."""
-    if view.proposal or any(queries.token_of(view, unit) for unit in view.units):
+    if any(queries.token_of(view, unit) for unit in view.units):
         return (
             "This application already has a cluster, or data of one. Deploy a new application "
             "with the option take-over"

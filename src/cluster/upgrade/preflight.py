@@ -14,9 +14,9 @@ from __future__ import annotations
 
 import dataclasses
 
-from cluster.analysis import queries, wording
-from cluster.ca import rotation
+from cluster.analysis import conflicts, queries, wording
 from cluster.model import upgrade_record, versions
+from cluster.model.mode import RESTORES, Operation
 from cluster.model.view import Member, Unit, View
 from cluster.upgrade import removal_marks
 
@@ -179,17 +179,12 @@ def conflicting_change(view: View, *, newcomers: bool = True) -> str:
     """
     if view.mode.paused:
         return f"the charm is paused. Run {wording.resume_command(view.application)}"
-    if view.proposal is not None or (view.generation and not view.generation.confirmed):
-        return "a restore or recovery is in progress. Wait for it to finish"
-    if queries.any_unit_leaving(view):
-        return "a unit is being removed. Wait for it to leave"
-    if newcomers and len(upgrade_units(view)) < len(queries.alive_units(view)):
-        return "a unit is joining. Wait for it to finish"
-    if rotation.needs_restarts(view):
-        return "a CA rotation is in progress. Wait for it to finish"
+    # An upgrade takes the restart lock itself, so only restarts for another reason count.
+    ignored = (Operation.UPGRADE, Operation.RESTART, *(() if newcomers else (Operation.JOIN,)))
+    found = [each for each in conflicts.list_blockers("upgrade", view.mode) if each not in ignored]
     if any(queries.needs_config_restart(view, unit) for unit in queries.alive_units(view)):
-        return "a rolling restart is in progress. Wait for it to finish"
-    return ""
+        found.append(Operation.RESTART)
+    return f"{conflicts.SUBJECTS[found[0]]} is in progress. Wait for it to finish" if found else ""
 
 
 def lowest_release(view: View) -> str:
@@ -211,8 +206,7 @@ def all_healthy(view: View) -> bool:
     return (
         bool(members)
         and generation is not None
-        and generation.confirmed
-        and view.proposal is None
+        and not view.mode.has(Operation.BOOTSTRAP, *RESTORES)
         and view.etcd.leader is not None
         and not view.etcd.alarms
         and all(queries.is_caught_up(view, member) for member in members)

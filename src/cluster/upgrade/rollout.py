@@ -502,7 +502,7 @@ def status_notes(view: View) -> list[str]:
         ]
     version = upgrade_record.version_of(route[-1])
     if not preflight.staged_release(view):
-        command = wording.action_command(view, "upgrade confirm=true")
+        command = wording.action_command(view, "upgrade")
         return [f"to move to the charm's etcd {version}, run {command}"]
     command = wording.action_command(view, new_record(view).action)
     return [f"etcd {version} is available but not in use yet. For details, run {command}"]

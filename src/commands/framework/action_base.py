@@ -138,13 +138,15 @@ class ActionHost:
 
         The error message shows the `juju run` command that runs the action on the leader. That
         command includes the parameters, because without them the action could do something else,
-        such as restore a different backup.
+        such as restore a different backup. It leaves out `force`, so that the operator first sees
+        what would be overridden.
         """
         if not self.charm.peers.is_leader():
             known = parameters.schemas(self.action)
             given = {
                 k: v for k, v in self.params.items() if k in known and v != known[k].get("default")
             }
+            given.pop("force", None)
             words = (f"{self.charm.app.name}/leader", self.action, *format_params(given))
             raise RefusedError(f"This must be run on the leader: juju run {' '.join(words)}")
 

@@ -11,6 +11,7 @@ import dataclasses
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import errors
+from cluster.analysis import conflicts
 from cluster.modes import table
 from commands.framework import parameters
 
@@ -62,19 +63,38 @@ class ModeError(errors.Error):
     """The application's mode does not allow the command."""
 
 
-def check_mode(name: str, host: Host, params: Mapping[str, Any]) -> None:
-    """Raise ModeError unless the row `name` of `table.ACTIONS` allows the command."""
-    if table.ACTIONS[name].always:
-        return  # Such a command must also work when the mode cannot be read.
+def check_mode(name: str, host: Host, params: Mapping[str, Any]) -> str:
+    """Check the command's rows of modes and of conflicts. Return any warning, or "".
+
+    Raises:
+        ModeError: the command is refused.
+    """
+    if table.ACTIONS[name].always and conflicts.is_unaffected(name):
+        return ""  # Such a command must also work when the mode cannot be read.
+    mode, application = host.mode, host.application
     preview = bool(params.get("dry_run")) or not params.get("confirm", True)
-    if refusal := table.describe_refusal(name, host.mode, host.application, preview=preview):
+    full = bool(conflicts.select(name, mode, conflicts.Verdict.IF_FULL)) and _is_full(host)
+    if refusal := table.describe_refusal(name, mode, application, preview=preview, full=full):
         raise ModeError(refusal)
+    if (warning := table.describe_warning(name, mode, application)) and not host.in_action:
+        host.say(f"Warning: {warning}")  # This must come before any prompt for confirmation.
+    return warning
+
+
+def _is_full(host: Host) -> bool:
+    try:
+        with host.client() as client:
+            return any(alarm.kind == "NOSPACE" for alarm in client.alarms())
+    except errors.EtcdError:
+        return False
 
 
 def action(name: str) -> Callable[[_Action], _Action]:
     """Register an action. Its function takes an `ActionHost`, and may return plain results."""
     if name not in table.ACTIONS:
         raise KeyError(f"declare the modes of {name} in cluster.modes.table")
+    if name not in conflicts.ACTIONS:
+        raise KeyError(f"declare the conflicts of {name} in cluster.analysis.conflicts")
 
     def register(function: _Action) -> _Action:
         ACTIONS[name] = function

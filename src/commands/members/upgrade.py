@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 from typing import TYPE_CHECKING, Any
 
+from cluster.analysis import conflicts
 from cluster.model import upgrade_record
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import View
@@ -47,7 +48,7 @@ def _change_release(host: ActionHost, confirm: bool = False) -> dict[str, Any]:
 def _pause_or_resume(host: ActionHost) -> dict[str, Any]:
     host.require_leader()
     record, paused = host.charm.peers.upgrade(), host.action == "pause-upgrade"
-    if record is None or not record.phase.in_progress:
+    if record is None or not record.is_running_on(host.charm.peers.generation()):
         raise RefusedError("No upgrade or downgrade is in progress. Nothing was changed")
     host.charm.peers.set_upgrade(dataclasses.replace(record, paused=paused))
     fast_path.reconcile_soon(host.node)
@@ -69,7 +70,8 @@ def pre_upgrade_check(view: View, local: Sequence[preflight.Check] = ()) -> Comm
             map(upgrade_record.version_of, (record.previous, *preflight.route(view)))
         ),
     }
-    if not any(gate.problem for gate in found):
+    blocked = conflicts.list_blockers(record.action, view.mode)
+    if not blocked and not any(gate.problem for gate in found):
         results["run"] = f"juju run {view.application}/leader {record.action} confirm=true"
     return CommandResult(
         formatting.format_table(("CHECK", "PASSED"), rows), data, results, "gates"
@@ -85,10 +87,6 @@ def plan_release_change(view: View, verb: str, local: Sequence[preflight.Check] 
     Raises:
         membership.OperatorError: a check failed, or the staged release needs the other direction.
     """
-    if state := rollout.describe_progress(view):
-        raise membership.OperatorError(
-            f"Nothing was changed, because an upgrade or downgrade is already in progress: {state}"
-        )
     problems = [gate.problem for gate in (*preflight.run_checks(view), *local) if gate.problem]
     if problems:
         raise membership.OperatorError(

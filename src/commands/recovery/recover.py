@@ -8,7 +8,7 @@ from typing import Any
 import errors
 from commands.framework import registry
 from commands.framework.action_base import ActionHost, RefusedError
-from commands.recovery import recover_preview
+from commands.recovery import follow_disks, recover_preview
 from hook.context.unit import Node
 
 _QUICK_QUORUM_CHECK = 1.0  # seconds
@@ -20,14 +20,10 @@ def _recover(host: ActionHost, unit: str, confirm: bool) -> dict[str, Any]:
     """Describe a recovery from quorum loss or, with `confirm`, start it."""
     host.require_leader()
     node = host.node
+    if follow_disks.is_needed(node):
+        return follow_disks.run(host, unit, confirm=confirm)
     # A quick check is enough with `confirm`: the planner checks again, and allows for an election.
     _check_no_quorum(node, quick=confirm)
-    if (proposal := node.peers.proposal()) is not None:
-        raise RefusedError(
-            "A restore or a recovery is already in progress on "
-            f"{', '.join(each.unit for each in proposal.initial_members)}. Nothing was changed. "
-            "See juju status"
-        )
     committed, own = node.peers.generation(), node.root.inspect_disk(facts=True)
     # Ignore units that have been off since before the last restore. They still report the data
     # that the restore replaced.

@@ -44,6 +44,10 @@ if TYPE_CHECKING:
 ALIVE_PERIOD = 180.0
 """Seconds, plus one archive interval, within which a running primary writes something."""
 _FENCED = "yes. The primary is ordered to stop before this cluster lets clients in"
+_OVERRIDE = (
+    "Resolve the obstacles first. The parameter force overrides them, but can lose writes, or "
+    "leave two clusters serving"
+)
 _USERS_CHANGED = (
     "users or roles changed after the primary's last backup, and those changes will be lost"
 )
@@ -61,9 +65,7 @@ _PARTIAL = (
 def _export_credentials(host: ActionHost) -> dict[str, Any]:
     host.require_leader()
     node, backups = host.node, host.charm.build_backups(host.node)
-    settings, record = node.settings, node.peers.generation()
-    if record is None or not record.confirmed:
-        raise RefusedError("This application has no cluster of its own yet. Nothing was exported")
+    settings = node.settings
     if backups.refusal:
         raise RefusedError(f"Nothing was exported, because {backups.refusal}")
     if not (settings.archive and settings.archive_interval and settings.backup_interval):
@@ -108,8 +110,6 @@ class _Preview:
 def _promote(host: ActionHost, confirm: bool, force: bool, rehearsal: bool) -> dict[str, Any]:
     host.require_leader()
     node, backups = host.node, host.charm.build_backups(host.node)
-    if node.peers.proposal() is not None:
-        raise RefusedError("This standby is being promoted already. Nothing was changed")
     record = node.peers.role_record()
     export = exports.read(host.charm.model, node)
     follower = Follower(backups.remote(), export.primary, backups.workdir)
@@ -123,8 +123,7 @@ def _promote(host: ActionHost, confirm: bool, force: bool, rehearsal: bool) -> d
             return _preview_results(node.application, preview, rehearsal=rehearsal)
         if preview.obstacles and not force:
             raise RefusedError(
-                f"Not promoted: {'; '.join(preview.obstacles)}. Nothing was changed. To promote "
-                "anyway, add force=true"
+                f"Not promoted: {'; '.join(preview.obstacles)}. Nothing was changed. {_OVERRIDE}"
             )
         path = follower.mirror.path / "promoted.snapshot"
         preview = dataclasses.replace(preview, point=follower.mirror.build(path))
@@ -250,8 +249,7 @@ def _describe(preview: _Preview) -> dict[str, Any]:
 
 
 def _preview_results(application: str, preview: _Preview, *, rehearsal: bool) -> dict[str, Any]:
-    flags = (
-        "rehearsal=true " * rehearsal + "confirm=true" + " force=true" * bool(preview.obstacles)
-    )
+    flags = "rehearsal=true " * rehearsal + "confirm=true"
     run = f"juju run {application}/leader promote {flags} --wait=1h"
-    return {**_describe(preview), "message": "nothing was changed", "run": run}
+    message = f"nothing was changed. {_OVERRIDE}" if preview.obstacles else "nothing was changed"
+    return {**_describe(preview), "message": message, "run": run}

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from hook.context.unit import Node
 
 _CLASSIC_NAME = re.compile(r"[a-z][a-z0-9-]*[a-z][0-9]+")  # such as etcd0
+_OVERRIDE = "The parameter force skips this check, and cuts such clients off"
 _CLASSIC_WARNING = (
     "If the classic charm runs the old members, remove its units one at a time instead. Each "
     "removes its own member, and its hook fails if that member is already gone"
@@ -120,7 +121,7 @@ def _finish(host: ActionHost, confirm: bool, force: bool, drop_old_ca: bool) -> 
     if gone and phase in (Phase.JOINING, Phase.REMOVING, Phase.SWITCHING):
         node.schedule_reconcile_exactly(0)
         return {"message": "The old members have left, so the takeover finishes by itself"}
-    if phase is None and node.peers.old_cas()[0]:
+    if phase is None and ("take-over" in view.mode.done or node.peers.old_cas()[0]):
         return {"message": "The takeover is already finished"}
     _refuse_if(requests.finish_obstacle(view))
     results = _check_clients(node, old, refuse=confirm and not force)
@@ -190,12 +191,12 @@ def _check_clients(
     if refuse and used:
         raise RefusedError(
             f"Clients still use {wording.join_names(used)}. Nothing was changed. Move those "
-            "clients, or add force=true"
+            f"clients first. {_OVERRIDE}"
         )
     if refuse and unknown:
         raise RefusedError(
             f"The metrics of {wording.join_names(unknown)} cannot be read, so it may still have "
-            "clients. Nothing was changed. Try again, or add force=true"
+            f"clients. Nothing was changed. Try again. {_OVERRIDE}"
         )
     rows = [
         (name, *(map(str, (a.watches, a.writes, a.reads)) if a else ("unknown",) * 3))

@@ -19,17 +19,11 @@ if TYPE_CHECKING:
 
 
 def blocking_reason(peers: Peers, domain: str) -> str:
-    """Return why the peer or the client CA cannot be rotated now, or "" if it can be."""
+    """Return why this CA in particular cannot be rotated now, or "" if it can be."""
     if any(record.domain == domain for record in peers.rotations()):
         return f"The {domain} CA is being replaced already. See juju status for the current stage"
-    record = peers.generation()
-    if record is None or peers.authorities() is None:
-        return "There is no cluster yet. Wait until it is healthy"
-    if not record.confirmed or peers.proposal() is not None:
-        return "A restore or a recovery is in progress. Wait until it has finished"
-    upgrade = peers.upgrade()
-    if upgrade is not None and upgrade.phase.in_progress:
-        return f"An etcd {upgrade.action} is in progress. Wait until it has finished"
+    if peers.authorities() is None:
+        return "Juju does not find the secret with the cluster's CAs. See juju status"
     return ""
 
 

@@ -175,7 +175,7 @@ def test_one_action_moves_from_the_package(juju_model, etcd_charm, tmp_path, pac
 
         with kubernetes_requests(cluster, tmp_path):
             released_charms.refresh(cluster, etcd_charm)
-            cluster.says(cluster.leader(), "`juju run etcd/leader upgrade confirm=true`")
+            cluster.says(cluster.leader(), "`juju run etcd/leader upgrade`")
             route = cluster.run("upgrade").results["route"]
             assert route == ", ".join([old, *map(builds.pinned, builds.BUNDLED)])
             assert cluster.everywhere(PID) == pids

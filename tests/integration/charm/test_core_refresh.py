@@ -20,7 +20,7 @@ def test_refresh_keeps_the_data(juju, etcd_charm: pathlib.Path):
     released_charms.refresh(cluster, etcd_charm)
     released_charms.check_refreshed(cluster)
     assert cluster.get("written") == "before the refresh"
-    cluster.says(cluster.leader(), "`juju run etcd/leader upgrade confirm=true`")
+    cluster.says(cluster.leader(), "`juju run etcd/leader upgrade`")
     assert release.versions(cluster) == package
 
     for form in (int, str):  # The classic charm took the revision as text.

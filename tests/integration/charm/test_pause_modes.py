@@ -52,7 +52,7 @@ def test_pause_holds_a_takeover_that_began_before_a_refresh(juju_model, etcd_cha
         cluster.run("take-over", confirm=True)
         cluster.says("etcd/0", "Serving alongside")
         assert refreshed_mode(cluster, etcd_charm) == ("takeover", "takeover", None)
-        assert "finish-take-over" in cluster.shell("etcd/0", "etcd-admin defrag", ok=False)
+        assert "during a takeover" in cluster.shell("etcd/0", "etcd-admin defrag", ok=False)
 
         juju.config("etcd", {"paused": True})
         cluster.run("finish-take-over", confirm=True, force=True)

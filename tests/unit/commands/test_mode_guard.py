@@ -2,22 +2,35 @@
 
 from __future__ import annotations
 
+import json
+import types
+
 import charm_context
 import pytest
+from ops import testing
 
-from cluster.model.mode import Mode, Stage
+from backup import keeper_files
+from cluster.model.generation import Generation, Source
+from cluster.model.mode import Mode, Operation, Stage
 from cluster.model.role_record import RoleRecord
+from cluster.model.upgrade_record import Upgrade
+from cluster.model.view import Alarm
 from cluster.modes import table
 from commands import etcd_admin
 from commands.framework import registry
+from hook.context.local_state import LocalState
 from hook.lifecycle.admin_command import AdminConfig
 from keeper import mode_file
+from relations.peer.relation import Peers
 from support import fake_host
 
+SERVING = Generation(1, "one", Source.NEW, (), confirmed=True)
+RESTORED = Generation(2, "two", Source.BACKUP, ())
 
-def is_refused(action, mode, **params):
+
+def is_refused(action, mode, client=None, **params):
     try:
-        registry.check_mode(action, fake_host.create(mode=mode), params)
+        registry.check_mode(action, fake_host.create(client, mode=mode), params)
     except registry.ModeError:
         return True
     return False
@@ -43,18 +56,84 @@ def test_preview_runs_where_the_action_does_not():
     assert not is_refused("restore", Mode(Stage.REPLACED), dry_run=True)
 
 
-@pytest.mark.parametrize("stage", Stage)
-def test_way_out_is_not_refused_too(stage):
-    refusals = {table.describe_refusal(name, Mode(stage), "etcd") for name in table.ACTIONS}
-    assert refusals - {""}
-    for text in refusals:
-        action = text.partition("etcd/leader ")[2].partition("`")[0]
-        assert not (action and is_refused(action, Mode(stage)))
-
-
 def test_etcd_admin_is_guarded(monkeypatch, capsys):
     monkeypatch.setattr(AdminConfig, "read", lambda: AdminConfig((), member="my-etcd-0"))
     content = mode_file.Content(Mode(Stage.TAKEOVER), RoleRecord())
     monkeypatch.setattr(mode_file, "read", lambda: content)
     assert etcd_admin.main(["defrag"]) == 1
-    assert "my-etcd/leader finish-take-over" in capsys.readouterr().err
+    assert "during a takeover" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("operation", "alarm", "refused"),
+    [
+        (Operation.UPGRADE, "CORRUPT", True),
+        (Operation.UPGRADE, "NOSPACE", False),
+        (Operation.RESTORE, "NOSPACE", True),
+    ],
+)
+def test_defrag_may_free_a_full_database(operation, alarm, refused):
+    client = types.SimpleNamespace(alarms=lambda: [Alarm(1, alarm)])
+    assert is_refused("defrag", Mode(operations=(operation,)), client) is refused
+
+
+@pytest.fixture
+def run_action(monkeypatch):
+    """Run an action of the real charm with a function that does nothing, given the records."""
+    charm_context.fake_three_units(monkeypatch)
+
+    def run(action, params, **records):
+        monkeypatch.setitem(registry.ACTIONS, action, lambda *_, **__: {"ran": "yes"})
+        for name, record in {"generation": SERVING, **records}.items():
+            monkeypatch.setattr(Peers, name, lambda _, record=record: record)
+        context = charm_context.context()
+        context.run(context.on.action(action, params=params), charm_context.state(leader=True))
+        return context.action_results
+
+    return run
+
+
+@pytest.mark.parametrize("record", ["proposal", "generation"])
+@pytest.mark.parametrize(
+    ("action", "params"),
+    [
+        ("delete-backup", {"backup-id": "b"}),
+        ("undelete", {"confirm": True}),
+        ("restore", {}),
+        ("recover", {}),
+        ("rotate-ca", {"domain": "peer"}),
+    ],
+)
+def test_action_waits_for_a_restore(run_action, action, params, record):
+    with pytest.raises(testing.ActionFailed, match="restore or recovery"):
+        run_action(action, params, **{record: RESTORED})
+
+
+def test_restore_replaces_a_stalled_restore(run_action, monkeypatch):
+    monkeypatch.setattr(LocalState, "read_timers", lambda _: {"confirm:2": 1.0})
+    assert "aborts a stalled" in run_action("restore", {}, generation=RESTORED)["warning"]
+
+
+def test_dry_run_says_that_it_aborts_an_upgrade(run_action):
+    assert run_action("restore", {"dry-run": True}) == {"ran": "yes"}
+    results = run_action("restore", {"dry-run": True}, upgrade=Upgrade(1, "a", "b", generation=1))
+    assert "aborts an upgrade" in results["warning"]
+
+
+def test_etcd_admin_shows_the_warning():
+    shown, mode = [], Mode(operations=(Operation.UPGRADE,))
+    registry.check_mode(
+        "restore", fake_host.create(mode=mode, in_action=False, say=shown.append), {}
+    )
+    assert "aborts an upgrade" in shown[0]
+
+
+def test_mode_file_suits_this_keeper_and_the_released_one(monkeypatch, tmp_path):
+    path, config = tmp_path / keeper_files.MODE.name, tmp_path / "keeper.json"
+    monkeypatch.setattr(keeper_files, "MODE", path)
+    mode = Mode(operations=tuple(Operation))
+    mode_file.write(mode, RoleRecord())
+    assert mode_file.read(config).mode == mode
+    assert json.loads(path.read_text())["mode"]["operations"] == []
+    path.write_text('{"mode": {"operations": ["restore"], "stage": "own-cluster"}, "record": {}}')
+    assert mode_file.read(config).mode == Mode(operations=(Operation.RESTORE,))

@@ -12,7 +12,6 @@ import pytest
 from cluster.model import generation, rotation_record
 from cluster.model.generation import Generation
 from cluster.model.rotation_record import Rotation
-from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import Unit
 from commands.security import rotate_ca_preview
 from support import fake_unit
@@ -90,15 +89,11 @@ def test_client_rotation_reports_when_no_certificate_needs_reissue(tmp_path):
     ("known", "why"),
     [
         ({"rotating": (Rotation("client", "a", "b"),)}, "client CA"),
-        ({"record": None}, "no cluster"),
-        ({"record": dataclasses.replace(RECORD, confirmed=False)}, "restore"),
-        ({"proposed": RECORD}, "restore"),
-        ({"upgraded": Upgrade(1, "3.5.35-a", "3.6.16-b")}, "upgrade"),
         ({"rotating": (Rotation("peer", "a", "b"),)}, ""),
         ({}, ""),
     ],
 )
-def test_rotation_waits_for_other_operations(tmp_path, known, why):
+def test_rotation_waits_only_for_the_same_ca(tmp_path, known, why):
     found = rotate_ca_preview.blocking_reason(unit(tmp_path, **known).peers, "client")
     assert why in found
     assert bool(why) is bool(found)

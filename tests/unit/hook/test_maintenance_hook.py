@@ -17,6 +17,7 @@ from cluster.maintenance.model import Contents, Hold, Options, Prefix, Report, S
 from cluster.model.generation import Generation, Source
 from cluster.model.mode import Stage, derive
 from cluster.model.role_record import RoleRecord
+from cluster.model.rotation_record import Rotation
 from cluster.model.upgrade_record import Phase, Upgrade
 from cluster.model.view import Alarm, Disk, Etcd, Member, RestartLock, Unit
 from cluster.status import reasons
@@ -132,17 +133,16 @@ def test_skipped_defrag_leaves_the_unit_active(amend):
             Hold.UPGRADE,
         ),
         ({"upgrade": Upgrade(1, "a", "b", Phase.FINISHED)}, Hold.NONE),
-        ({"rotating": True}, Hold.ROTATION),
+        ({"rotations": [Rotation("peer", "a", "b")]}, Hold.ROTATION),
         ({"units": [MEMBER, Unit("etcd/1")]}, Hold.MEMBERSHIP),
         ({"units": [dataclasses.replace(MEMBER, alive=False)]}, Hold.MEMBERSHIP),
     ],
 )
 def test_cluster_operations_pause_maintenance(changes, hold):
-    records = {"generation": CONFIRMED, "proposal": None, "upgrade": None, "rotating": False}
-    records |= changes
-    lock, units = records.pop("lock", RestartLock("etcd/0", 1)), records.pop("units", [MEMBER])
+    records = {"generation": CONFIRMED, "proposal": None, "upgrade": None, "units": [MEMBER]}
+    records |= {"lock": RestartLock("etcd/0", 1), **changes}
     mode = derive(RoleRecord(), **records, reported=(), wanted=Stage.NO_CLUSTER, paused=False)
-    assert holds.current_hold(mode, records["generation"], lock, units) is hold
+    assert holds.current_hold(mode) is hold
 
 
 def test_stored_files_stay_readable(tmp_path):

@@ -78,7 +78,7 @@ def test_stage_waits_for_every_unit(record, stage):
         {"proposal": Generation(2, "two", generation.Source.BACKUP, ())},
         {"etcd": Etcd(Service.RUNNING)},
         {"units": ()},
-        {"upgrade": Upgrade(1, "3.5.35-a", "3.6.16-b")},
+        {"upgrade": Upgrade(1, "3.5.35-a", "3.6.16-b", generation=1)},
     ],
 )
 def test_unstable_cluster_pauses_rotation(values):

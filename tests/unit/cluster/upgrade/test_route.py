@@ -77,7 +77,7 @@ def test_refresh_starts_only_what_policy_allows(runs: str, offered: str, policy:
 
 
 def test_status_names_the_command_only_on_the_package():
-    assert "`juju run etcd/leader upgrade confirm=true`" in planner.plan(cluster(EARLY)).message
+    assert "`juju run etcd/leader upgrade`" in planner.plan(cluster(EARLY)).message
     assert "upgrade" not in planner.plan(cluster(EARLY, EARLY)).message
     assert planner.plan(cluster("3.6.19-b", V36)).message == "Healthy with 3 known peers"
 

@@ -1,0 +1,111 @@
+"""Each operation has one definition, and the table decides every action during it."""
+
+from __future__ import annotations
+
+import dataclasses
+
+import pytest
+
+from cluster import plan
+from cluster.analysis import conflicts
+from cluster.maintenance import holds
+from cluster.maintenance.model import Hold
+from cluster.model import rotation_record, steps
+from cluster.model.generation import Source
+from cluster.model.mode import Mode, Operation, Stage
+from cluster.model.role_record import Order, RoleRecord
+from cluster.model.rotation_record import Rotation
+from cluster.model.upgrade_record import Upgrade
+from cluster.model.view import Fenced, RestartLock
+from cluster.modes import promotion, table
+from unit.cluster.test_plan import unit, view
+
+HEALTHY = view()
+STARTING = dataclasses.replace(HEALTHY.generation, confirmed=False)
+RESTORED = dataclasses.replace(STARTING, source=Source.BACKUP)
+LATE = {"timers": (("confirm:1", HEALTHY.now - 301),)}
+WAITING = Rotation("client", "a", "b", rotation_record.Stage.MIGRATE_CLIENTS)
+
+
+@pytest.mark.parametrize(
+    ("facts", "operations", "summary"),
+    [
+        ({}, "", "none"),
+        ({"generation": STARTING, **LATE}, "bootstrap", "none"),
+        ({"proposal": RESTORED}, "restore", "restore"),
+        ({"generation": RESTORED}, "restore", "restore"),
+        ({"generation": RESTORED, **LATE}, "stalled-restore", "restore"),
+        ({"generation": RESTORED, "proposal": RESTORED, **LATE}, "restore", "restore"),
+        ({"upgrade": Upgrade(1, "a", "b", generation=1)}, "upgrade", "upgrade"),
+        ({"upgrade": Upgrade(1, "a", "b", generation=0)}, "", "none"),  # a restore has ended it
+        ({"rotations": (WAITING,)}, "ca-overlap", "ca-rotation"),
+        (
+            {"rotations": (WAITING, Rotation("peer", "c", "d"))},
+            "ca-rotation ca-overlap",
+            "ca-rotation",
+        ),
+        ({"units": (unit(0), unit(1, token=None))}, "join", "none"),
+        ({"units": (unit(0), unit(1, alive=False))}, "removal", "none"),
+        ({"restart_lock": RestartLock("etcd/1", 1)}, "restart", "none"),
+    ],
+)
+def test_operations_follow_from_the_records(facts, operations, summary):
+    mode = dataclasses.replace(HEALTHY, **facts).mode
+    assert ([each.value for each in mode.operations], mode.summary) == (
+        operations.split(),
+        summary,
+    )
+
+
+def test_health_reports_only_the_released_names():
+    summary = Mode(operations=tuple(Operation)).summary
+    assert summary == "takeover, promotion, restore, upgrade, ca-rotation"
+
+
+def test_table_has_every_action_and_operation():
+    assert conflicts.ACTIONS.keys() == table.ACTIONS.keys()
+    assert list(conflicts.SUBJECTS) == list(Operation)
+
+
+@pytest.mark.parametrize("row", ["y y", "y " * (len(Operation) + 1), "? " * len(Operation)])
+def test_row_must_decide_every_operation(row):
+    with pytest.raises(ValueError, match=r"zip|Verdict"):
+        conflicts.parse_row(row)
+
+
+@pytest.mark.parametrize("name", ["takeover", "promotion"])
+def test_operation_refuses_all_that_its_stage_does(name):
+    """Otherwise the manual's two tables would contradict each other."""
+    mode = Mode(Stage(name), (Operation(name),))
+    for action, row in table.ACTIONS.items():
+        assert row.allow(mode) or conflicts.list_blockers(action, mode), action
+
+
+def test_defrag_waits_like_automatic_maintenance():
+    """The two exceptions restart no member."""
+    modes = [Mode(operations=(each,)) for each in Operation]
+    held = [mode for mode in modes if holds.current_hold(mode) is not Hold.NONE]
+    runs = [mode.operations[0] for mode in held if not conflicts.list_blockers("defrag", mode)]
+    assert runs == [Operation.BOOTSTRAP, Operation.CA_OVERLAP]
+
+
+@pytest.mark.parametrize(
+    ("fence", "dismissed", "lifted"),
+    [
+        (Fenced(2), ("order",), True),
+        (Fenced(2), (), False),
+        (Fenced(2, "https://newer:2380"), ("order",), False),
+        (Fenced(1, "standby b", "later order"), ("order",), False),
+        (Fenced(), ("order",), False),
+    ],
+)
+def test_reinstate_lifts_an_empty_fence(fence, dismissed, lifted):
+    disk = dataclasses.replace(HEALTHY.disk, fenced=fence)
+    found = dataclasses.replace(HEALTHY, disk=disk, role_record=RoleRecord(dismissed=dismissed))
+    assert (steps.Unfence() in plan.decide(found)) is lifted
+
+
+def test_label_gives_back_its_order():
+    order = Order("my-etcd", "site-b", 1798529462.0)
+    assert promotion.parse_label(promotion.label(order)) == order
+    assert promotion.parse_label("standby b in model m at noon") is None
