@@ -69,6 +69,11 @@ class Upgrade:
         """The name of the action that starts it."""
         return "downgrade" if self.is_downgrade else "upgrade"
 
+    def describe_wait(self, application: str) -> str:
+        """Return the advice to let it finish. No other release can start until then."""
+        resume = f" with `juju run {application}/leader resume-upgrade`"
+        return f"let the {self.action} finish{resume if self.paused else ''}"
+
 
 def version_of(release: str) -> str:
     """Return the version in a release name, such as `3.5.16`."""

@@ -152,7 +152,8 @@ def describe_incompatible(view: View) -> str:
     """Return the message for a unit whose release cannot join the members."""
     in_use = _conflicting_release(view, view.releases.active) or preflight.lowest_release(view)
     here, others = map(upgrade_record.version_of, (view.releases.active, in_use))
-    return (
-        f"etcd {here} cannot join members that run {others}. "
-        "Attach a release that the members can upgrade to"
-    )
+    advice = "Attach a release that the members can upgrade to"
+    record = view.upgrade
+    if record and record.is_downgrade and record.is_running_on(view.generation):
+        advice = f"First {record.describe_wait(view.application)}"
+    return f"etcd {here} cannot join members that run {others}. {advice}"

@@ -139,8 +139,7 @@ def describe_awaited(node: Node) -> str:
     record = node.peers.upgrade()
     if record is None or not record.is_running_on(node.peers.generation()):
         return ""
-    resume = f" with `juju run {node.application}/leader resume-upgrade`"
-    return f"let the {record.action} finish{resume if record.paused else ''}"
+    return record.describe_wait(node.application)
 
 
 def _cluster_version(node: Node) -> str:

@@ -16,8 +16,9 @@ from cluster.model.mode import Mode, Operation, Stage
 from cluster.model.role_record import Order, RoleRecord
 from cluster.model.rotation_record import Rotation
 from cluster.model.upgrade_record import Upgrade
-from cluster.model.view import Fenced, RestartLock
+from cluster.model.view import Disk, Fenced, Releases, RestartLock
 from cluster.modes import promotion, table
+from cluster.rules import restore
 from unit.cluster.test_plan import unit, view
 
 HEALTHY = view()
@@ -103,6 +104,20 @@ def test_reinstate_lifts_an_empty_fence(fence, dismissed, lifted):
     disk = dataclasses.replace(HEALTHY.disk, fenced=fence)
     found = dataclasses.replace(HEALTHY, disk=disk, role_record=RoleRecord(dismissed=dismissed))
     assert (steps.Unfence() in plan.decide(found)) is lifted
+
+
+def test_restore_on_an_older_release_advises_resuming_the_downgrade():
+    paused = Upgrade(1, "3.6.16-b", "3.5.37-a", paused=True, generation=1)
+    found = dataclasses.replace(
+        HEALTHY,
+        units=(unit(0, token=None), unit(1, release=paused.previous)),
+        disk=Disk(),
+        releases=Releases(paused.to),
+        upgrade=paused,
+        proposal=dataclasses.replace(RESTORED, number=2, token="two"),
+    )
+    (failure,) = restore.prepare(found)
+    assert "resume-upgrade" in failure.reason and "Attach" not in failure.reason
 
 
 def test_label_gives_back_its_order():
