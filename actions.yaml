@@ -47,8 +47,9 @@ restore:
     failed restore puts the previous data back. The action returns once the restore has started, so
     follow juju status. Returns revision, units, generation (which rises with each restore or
     recovery), authentication (its state afterwards), a warning if that turns off, and backup-id and
-    backup-time unless you restore a file. To get only deleted keys back, use undelete. If quorum is
-    lost but a unit has its data, use recover, which keeps the writes since the last backup.
+    backup-time unless you restore a file. After a loss of data, give time=latest. To get only
+    deleted keys back, use undelete. If quorum is lost but a unit has its data, use recover, which
+    keeps the writes since the last backup.
   params:
     path:
       type: string
@@ -62,15 +63,16 @@ restore:
       x-allow-empty: [path, time, revision]
       description: |
         An ID from list-backups, "latest" for the newest backup, or "proven" for the newest verified
-        backup.
+        backup. The result left-out counts the later revisions. To include them, use time=latest.
     time:
       type: [string, number]
       minimum: 1
       x-allow-empty: [path, backup-id, revision]
       description: |
-        The point in time. Give a date and time with a time zone (2026-12-18T19:00:00Z), a Unix
-        time, or an age such as 10m or "2 hours ago". It needs the option archive=true, and
-        list-backups shows the available times.
+        "latest" restores everything that can be recovered: the best backup, plus any archived
+        changes. For an earlier point in time, give a date and time with a time zone
+        (2026-12-18T19:00:00Z), a Unix time, or an age such as 10m or "2 hours ago". That needs the
+        option archive=true, and list-backups shows the available times.
     revision:
       type: integer
       minimum: 1
@@ -105,6 +107,7 @@ restore:
       default: false
       description: |
         Check the backup or file and return the results, including any warning, but do not restore.
+        For a file, fail if a firewall would keep the other units from fetching it.
   additionalProperties: false
 
 generate-client-certificates:
@@ -607,6 +610,12 @@ create-backup:
       description: |
         Take over the backup folder of an application that is permanently gone. This application's
         backup-retention may then delete the backups in it.
+    start-over:
+      type: boolean
+      default: false
+      description: |
+        Use the backup folder although its earlier backups are missing, and resume scheduled backups.
+        Give this only if you emptied the folder on purpose, and not if its disk is unmounted.
   additionalProperties: false
 
 list-backups:

@@ -8,9 +8,12 @@ to try random examples.
 from __future__ import annotations
 
 import os
+import secrets
 
 import hypothesis
+import pytest
 
+from backup import keeper_files
 from machine import processes
 
 # Let the charm's code find the tests' etcd and rclone, which are not in the system's folders.
@@ -24,3 +27,9 @@ hypothesis.settings.register_profile(
     suppress_health_check=[hypothesis.HealthCheck.too_slow],
 )
 hypothesis.settings.load_profile("shared")
+
+
+@pytest.fixture(autouse=True)
+def _forget_backup_folders(tmp_path_factory: pytest.TempPathFactory) -> None:
+    """Give each test its own record of the folders that have held backups."""
+    keeper_files.FOLDERS = tmp_path_factory.getbasetemp() / secrets.token_hex(8) / "folders"

@@ -58,9 +58,11 @@ STANDBY_STATUS = STATUS.with_name("standby.json")  # `backup.standby.status.Stat
 MAINTENANCE_REPORT = STATUS.with_name("maintenance.json")
 TIMELINE = STATUS.with_name("revisions.json")  # when the cluster reached each sampled revision
 MANIFEST_CACHE = STATUS.with_name("manifests")
+FOLDERS = STATUS.with_name("folders")  # `backup.continuity.missing`; the charm also adds some
 OUTBOX = STATUS.with_name("outbox")  # segments to upload; a restore also adds some
 TASKS = files.MEMORY / "keeper-tasks.json"  # the background tasks that keep failing
 SLOW_DISK = files.MEMORY / "slow-disk"  # the percentage of slow syncs, while there are too many
+LOCAL_SNAPSHOT_ERROR = files.MEMORY / "local-snapshot-error"  # why the last attempt failed
 # Exists from when authentication is enabled or disabled until the next hook removes it.
 AUTH_CHANGED = files.MEMORY / "auth-changed"
 
@@ -135,6 +137,7 @@ class Config:
         metrics_address: the address on which other machines can read the metrics, or "".
         export_fingerprint: that of a current export for a standby, or "" if none was ever made.
         export_sequence: the number of the newest update for a standby, or 0.
+        local_snapshot_interval: seconds between local snapshots, or 0 to disable them.
     """
 
     unit: str
@@ -179,6 +182,7 @@ class Config:
     metrics_address: str = ""
     export_fingerprint: str = ""
     export_sequence: int = 0
+    local_snapshot_interval: float = 0.0
 
     def to_json(self) -> str:
         """Return the content of the configuration file."""
@@ -340,6 +344,7 @@ class Status:
             wrote it.
         paused_at: the last time at which the state of the cluster prevented backups on this unit,
             for example during a restore or without quorum.
+        mismatch: `missing` or `reverted` if `write_denial` comes from `backup.continuity`, or "".
     """
 
     at: float = 0.0
@@ -380,6 +385,7 @@ class Status:
     copy_error: str = ""
     generation: int = 0
     paused_at: float = 0.0
+    mismatch: str = ""
 
     def to_json(self) -> str:
         """Return the content of the status file."""
@@ -419,8 +425,7 @@ class Status:
             )
         covered = self.covered_at(now)
         catching_up = abs(now - self.paused_at) < _CATCH_UP + 2 * self.newest_seconds
-        allowed = 2 * self.interval + max(2 * self.newest_seconds, 60.0)
-        late = now - covered > allowed and not catching_up
+        late = self._is_late(now) and not catching_up
         if self.error and (late or self.failures >= 3):
             return f"Backups are failing: {self.error}"
         if self.verification_error:
@@ -438,6 +443,8 @@ class Status:
         """Return the summary of backups for `health`."""
         if self.role == "off":
             return "Backups are off"
+        if self.write_denial:
+            return f"Backups are not taken: {self.write_denial}"
         if not self.newest and self.role == "candidate" and self.elected_member:
             return (
                 f"{self.elected_member} is elected to take the backups. This unit has not seen "
@@ -450,16 +457,23 @@ class Status:
         if self.revision and lag >= 0 and self.role != "blind":  # otherwise `revision` is stale
             text += f", {lag} revisions behind" if lag else ", no writes since"
         verified = f"{_age(now, self.verified_at)} old" if self.verified_id else "none"
-        text += (
-            f"; newest verified backup: {verified}; "
-            f"at most {listing.format_duration(self.worst_case)} of writes can be lost"
-        )
-        return "; ".join([text, *self._remarks(now)])
+        text += f"; newest verified backup: {verified}"
+        return "; ".join([text, self._describe_risk(now), *self._remarks(now)])
+
+    def _describe_risk(self, now: float) -> str:
+        """Say which writes can be lost. The schedule limits that only while backups succeed."""
+        if self.verification_error:
+            return f"the newest backup failed verification: {self.verification_error}"
+        if self.error or self._is_late(now):
+            why = self.error or "the next backup is late"
+            return f"every write since the newest backup can be lost: {why}"
+        return f"at most {listing.format_duration(self.worst_case)} of writes can be lost"
+
+    def _is_late(self, now: float) -> bool:
+        return now - self.covered_at(now) > 2 * self.interval + max(2 * self.newest_seconds, 60.0)
 
     def _remarks(self, now: float) -> Iterator[str]:
         """Yield further warnings for `summary`."""
-        if self.write_denial:
-            yield self.write_denial
         if self.writes_blocked:
             yield (
                 "an alarm blocks writes to etcd, so no unit can be elected to take backups. "

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import errors
 import progress
+from backup.admin import latest
 from backup.admin.operations import BackupError
 from backup.restore import snapshot_file
 from cluster.analysis import queries
@@ -194,7 +195,8 @@ def _confirm_restore(params: dict[str, Any], seconds: float) -> dict[str, Any]:
     """Show what would be restored, and return parameters that restore exactly that.
 
     A backup ID of `latest` or a relative time such as `10m` may select different data by the time
-    the operator has confirmed. So they are replaced by the exact backup ID or revision.
+    the operator has confirmed. So they are replaced by the exact backup ID or revision. A time of
+    `latest` stays, because a revision does not include later changes to users.
     """
     planned = _ask_charm({**params, admin_command.PREVIEW_KEY: True}, seconds)
     kept = "deleted afterwards" if params["skip-backup"] else "kept on each unit"
@@ -205,7 +207,7 @@ def _confirm_restore(params: dict[str, Any], seconds: float) -> dict[str, Any]:
     exact = {**params, admin_command.CONFIRMED_KEY: planned["fingerprint"]}
     if params.get("backup-id"):
         exact["backup-id"] = planned["backup-id"]
-    if exact.pop("time", ""):
+    if not latest.is_named(params.get("time")) and exact.pop("time", ""):
         exact["revision"] = int(planned["revision"])
     return exact
 

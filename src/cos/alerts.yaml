@@ -322,6 +322,29 @@ groups:
           runbook_url: docs/troubleshooting/alerts.md#etcdbackupfails
           summary: The last {{ $value }} backup attempts on {{ $labels.juju_unit }} failed
           description: Run `juju run {{ $labels.juju_unit }} health` to see why.
+      - alert: EtcdBackupsMissing
+        expr: etcd_backup_mismatch{cause="missing",%%juju_topology%%} == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdbackupsmissing
+          summary: The backup folder has lost its backups, as seen from {{ $labels.juju_unit }}
+          description: >-
+            This unit takes no backups. Mount the folder's disk, or put the backups back. If you
+            deleted them on purpose, run
+            `juju run {{ $labels.juju_application }}/leader create-backup start-over=true`.
+      - alert: EtcdBehindItsBackups
+        expr: >-
+          max by (juju_model, juju_model_uuid, juju_application)
+          (etcd_backup_mismatch{cause="reverted",%%juju_topology%%}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdbehinditsbackups
+          summary: The cluster {{ $labels.juju_application }} went back in time, and takes no backups
+          description: >-
+            Its backups have writes that it lacks, as after a revert to a VM snapshot. Run
+            `juju status` for the commands that keep its current data or the backed-up data.
       - alert: EtcdArchiveLate
         expr: >-
           max by (juju_model, juju_model_uuid, juju_application)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 import errors
 from backup import archiver_status, keeper_files, schedule
+from backup.continuity import missing, reverted
 from backup.standby.status import Status as StandbyStatus
 from cluster.maintenance import policy
 from cluster.maintenance.model import Report
@@ -235,6 +236,12 @@ def _backups(
     yield _gauge("etcd_backup_failures", "Consecutive failed backup attempts.", status.failures)
     text = "Number of problems found with objects on the remote."
     yield _gauge("etcd_backup_problems", text, len(status.problems))
+    text = (
+        "Whether backups have stopped because the folder lost the earlier backups (missing), or "
+        "because the cluster went back in time (reverted)."
+    )
+    causes = {each: status.mismatch == each for each in (missing.CAUSE, reverted.CAUSE)}
+    yield _labelled("etcd_backup_mismatch", text, "cause", causes)
     if config.copy:
         text = "Age of the newest backup on the secondary remote. +Inf if there is none."
         yield _gauge("etcd_backup_copy_age_seconds", text, _age(status.copied_at, now))

@@ -34,7 +34,7 @@ class Store:
     """
 
     location = "store"
-    settings = types.SimpleNamespace(local_folders=("/store",), warnings=())
+    settings = types.SimpleNamespace(path="/store", local_folders=("/store",), warnings=())
 
     def __init__(self) -> None:
         self.objects: dict[str, bytes] = {}

@@ -7,6 +7,7 @@ import pathlib
 import pytest
 
 from backup import keeper_files
+from backup.restore import firewall
 from cluster.model.view import PeerPort
 from etcd.admin import peer_port
 from hook.context import local_state, repair_log
@@ -28,6 +29,7 @@ def _own_machine(
     needrestart = tmp_path_factory.getbasetemp() / "needrestart" / "conf.d" / "etcd-charm.conf"
     monkeypatch.setattr(libraries, "NEEDRESTART_CONFIG", needrestart)
     monkeypatch.setattr(peer_port, "probe", lambda _: PeerPort.UNREACHABLE)
+    monkeypatch.setattr(firewall, "_reaches", lambda *_: True)
     monkeypatch.setattr(repair_log, "FILE", tmp_path_factory.getbasetemp() / "repairs.json")
     repair_log.FILE.unlink(missing_ok=True)
     monkeypatch.setattr(install, "_SOURCE_FILE", pathlib.Path("/nonexistent/source"))

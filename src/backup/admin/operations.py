@@ -11,7 +11,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 import errors
-from backup import create, schedule, secondary, verify, worker
+from backup import create, keeper_files, schedule, secondary, verify, worker
 from backup.catalog import listing as backup_listing
 from backup.catalog import manifest, pins, repository
 from backup.catalog.listing import Listing
@@ -19,6 +19,8 @@ from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
 from backup.catalog.write_access import Claimant
+from backup.continuity import missing, reverted
+from backup.continuity.missing import FolderMemory
 from backup.pitr import archive
 from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote import rclone
@@ -30,6 +32,8 @@ from etcd.admin import formatting
 if TYPE_CHECKING:
     import pathlib
     from collections.abc import Callable
+
+    from etcd.client.api import Client
 
 
 _PRUNING_TIME = 600.0  # seconds that pruning may take after a backup
@@ -69,14 +73,17 @@ class Operations:
     archive_retention: float = 0.0
     copy: rclone.Remote | None = None
 
-    def create(self, say: Callable[[str], None], *, take_over: bool = False) -> Manifest:
+    def create(
+        self, say: Callable[[str], None], *, take_over: bool = False, start_over: bool = False
+    ) -> Manifest:
         """Take a backup now.
 
         `say` receives progress messages. With `take_over`, become the folder's owner, even if
-        another application owns it.
+        another application owns it. With `start_over`, accept a folder that has lost its backups.
 
         Raises:
-            BackupError: there is no cluster, or another application owns the folder.
+            BackupError: there is no cluster, another application owns the folder, or the folder
+                does not agree with the cluster (`backup.continuity`).
             errors.EtcdError: the snapshot failed.
             RemoteError: the upload failed.
         """
@@ -88,12 +95,15 @@ class Operations:
             listing = catalog.read()
             if not take_over:
                 self._check_write_access(listing, cluster_id)
+            if not start_over and (problem := self._describe_missing(listing, cluster_id)):
+                raise BackupError(f"No backup was taken: {problem}")
+            self._check_not_reverted(client, listing, cluster_id)
             owner = self.claimant.to_owner(cluster_id)
             if self.claimant.application and listing.owner != owner:
                 catalog.write_owner(owner)
-            if take_over and self.copy:
+            if self.copy and (take_over or (start_over and self._is_copy_empty())):
                 self._catalog(self.copy).write_owner(owner)
-            return create.create_backup(
+            taken = create.create_backup(
                 client,
                 self.cluster,
                 catalog,
@@ -102,6 +112,36 @@ class Operations:
                 say=say,
                 compact=self.compact,
             )
+        if self.claimant.application:
+            self._memory.remember(
+                dataclasses.replace(listing.with_backup(taken), has_owner_file=True)
+            )
+        return taken
+
+    @property
+    def _memory(self) -> FolderMemory:
+        return FolderMemory(keeper_files.FOLDERS, self.remote.settings, self.folder)
+
+    def _describe_missing(self, listing: Listing, cluster_id: int = 0) -> str:
+        """Return a message if the primary remote has lost this application's backups, or ""."""
+        foreign = self.claimant.denial_reason(listing, self.folder, cluster_id)
+        if foreign or listing.primary_error or not self._memory.is_lost(listing):
+            return ""
+        return missing.describe(self.remote.location, self.claimant.application)
+
+    def _is_copy_empty(self) -> bool:
+        with contextlib.suppress(RemoteError):  # The keeper reports a secondary remote that fails.
+            copies = self._catalog(self.copy).read()
+            return not copies.has_owner_file and not copies.manifests
+        return False
+
+    def _check_not_reverted(self, client: Client, listing: Listing, cluster_id: int) -> None:
+        if cluster_id not in listing.reverted:
+            stored = reverted.backed_up_revision(listing, cluster_id)
+            if not reverted.is_behind(client, self.cluster, stored):
+                return
+            self._catalog().mark_reverted(cluster_id)
+        raise BackupError(f"No backup was taken: {reverted.describe(self.claimant.application)}")
 
     def recovery_points(self, cluster_name: str = "") -> RecoveryPoints:
         """Return what can be restored from this cluster's folder, or from `cluster_name`.
@@ -118,7 +158,9 @@ class Operations:
             return found
         needed, _ = found.plan_pruning(found.retention_cutoff(self.archive_retention))
         listing = dataclasses.replace(listing, archive_bases=needed)
-        problems = listing.problems
+        problems = (*filter(None, [self._describe_missing(listing)]), *listing.problems)
+        if listing.newest and listing.newest.cluster_id in listing.reverted:
+            problems = (reverted.describe(self.claimant.application), *problems)
         if undeleted := self._undeleted(listing.without(listing.secondary_only)):
             problems += (
                 f"{len(undeleted)} backups are older than backup-retention allows, but have not "

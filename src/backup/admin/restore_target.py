@@ -96,7 +96,7 @@ def choose_at(
             headers = auth_history.read_headers(backups.archive(cluster_name), segments, folder)
         auth = auth_history.target_at(point.revision, at, found.trusted_backups(timeline), headers)
         plan = found.plan_rebuild(point.revision, timeline, auth)
-    later = _newest_revision(backups, found, timeline) - plan.revision
+    later = newest_revision(backups, found, timeline) - plan.revision
     return RestoreTarget(plan, found, later, at, point.uncertainty, auth)
 
 
@@ -181,7 +181,7 @@ def open_history(
         yield HistoryReader(found, place, folder)
 
 
-def _newest_revision(backups: operations.Operations, found: RecoveryPoints, timeline: int) -> int:
+def newest_revision(backups: operations.Operations, found: RecoveryPoints, timeline: int) -> int:
     """Return the newest known revision of the cluster with the ID `timeline`."""
     archived = max(w.last for w in found.windows if w.cluster_id == timeline)
     with contextlib.suppress(errors.EtcdError), backups.cluster.client() as client:

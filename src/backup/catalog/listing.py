@@ -29,6 +29,8 @@ LEFTOVER_AGE = 86400.0  # seconds after which a file without a manifest counts a
 _MAX_PROBLEMS = 50  # further problems are only counted
 # The temporary name of owner.json or heartbeat.json during its upload.
 _PARTIAL_OWNER = re.compile(r"((?:owner|heartbeat)\.json)(\.[0-9a-z.]{1,60}\.partial)")
+REVERTED = "reverted-{:x}"  # the name of the object that puts a cluster ID in `Listing.reverted`
+_REVERTED = re.compile(r"reverted-([0-9a-f]{1,16})")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -55,6 +57,8 @@ class Listing:
             are listed.
         unreadable: IDs of backups that may exist, but whose manifests cannot be read.
         heartbeat: the owner's last heartbeat.
+        stored_ids: IDs of the backups that have any object in the folder, even a damaged one.
+        reverted: IDs of the clusters that went back in time. See `backup.continuity.reverted`.
     """
 
     manifests: tuple[Manifest, ...]
@@ -74,6 +78,8 @@ class Listing:
     unreadable: frozenset[str] = frozenset()
     heartbeat: Heartbeat = dataclasses.field(default_factory=Heartbeat)
     listed_at: float = dataclasses.field(default=0.0, compare=False)
+    stored_ids: frozenset[str] = dataclasses.field(default=frozenset(), compare=False)
+    reverted: frozenset[int] = frozenset()
 
     def time_of(self, manifest: Manifest) -> float:
         """Return when a backup was taken, in seconds since the epoch."""
@@ -103,8 +109,12 @@ class Listing:
             manifests = tuple(manifest if m.id == manifest.id else m for m in self.manifests)
         else:
             manifests = (manifest, *others)
-        authentic = self.authentic | {manifest.id}
-        return dataclasses.replace(self, manifests=manifests, authentic=authentic)
+        return dataclasses.replace(
+            self,
+            manifests=manifests,
+            authentic=self.authentic | {manifest.id},
+            stored_ids=self.stored_ids | {manifest.id},
+        )
 
     def without(self, ids: Collection[str]) -> Listing:
         """Return this listing without the given backups."""
@@ -242,6 +252,7 @@ def build_listing(
     unread: list[str] = []
     owner: catalog_owner.Owner | None = None
     pins = catalog_pins.pop_pins(objects, texts)
+    reverted = _pop_reverted(objects)
     if claimed:
         try:
             owner = catalog_owner.Owner.from_json(texts.get(catalog_owner.FILE, ""))
@@ -305,7 +316,17 @@ def build_listing(
         unreadable=frozenset(unread),
         heartbeat=heartbeat or Heartbeat(),
         listed_at=now,
+        stored_ids=frozenset(m[1] for m in map(backup_manifest.FILE.fullmatch, objects) if m),
+        reverted=reverted,
     )
+
+
+def _pop_reverted(objects: dict[str, lsjson.Entry]) -> frozenset[int]:
+    """Remove the `REVERTED` objects from `objects`, and return their cluster IDs."""
+    matches = [match for match in map(_REVERTED.fullmatch, objects) if match]
+    for match in matches:
+        del objects[match[0]]
+    return frozenset(int(match[1], 16) for match in matches)
 
 
 def _match_name(name: str) -> re.Match[str] | None:

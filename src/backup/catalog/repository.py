@@ -163,6 +163,11 @@ class Catalog:
         """Record that the folder's owner is running."""
         self._snapshots.put_bytes(catalog_owner.HEARTBEAT_FILE, heartbeat.to_json().encode())
 
+    def mark_reverted(self, cluster_id: int) -> None:
+        """Record that a cluster went back in time. Only the object's name is ever read."""
+        text = b"This cluster went back in time, so it stores no more backups here.\n"
+        self._snapshots.put_bytes(listing.REVERTED.format(cluster_id), text)
+
     def pin(self, backup_id: str, pin: pins.Pin) -> None:
         """Pin a backup, so that it is not deleted."""
         self._snapshots.put_bytes(f"{backup_id}{pins.SUFFIX}", pin.to_json().encode())

@@ -137,8 +137,11 @@ def _find_end(
     Raises:
         RemoteError: the remote cannot be read, or has no backup of the cluster. An unmounted disk,
             for example, looks like an empty remote.
+        errors.ArchiveError: the archive holds another history of the cluster.
     """
     listing = catalog.read()
+    if cluster_id in listing.reverted:
+        raise errors.ArchiveError("it went back in time, so it does not continue the archive")
     found = RecoveryPoints(listing, recorded.list_segments(cluster_id))
     signed = [m for m in found.trusted_backups(cluster_id) if m.id in listing.authentic]
     if not signed:

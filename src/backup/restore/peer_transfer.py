@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import errno
+import logging
 import re
 import secrets
 import socket
@@ -25,11 +26,14 @@ from machine import processes, sandbox
 if TYPE_CHECKING:
     import pathlib
 
+log = logging.getLogger(__name__)
+
 SHARE_UNIT = "etcd-share.service"
 RELEASE_UNIT = "etcd-loan.service"
 NAME = "snapshot.db"  # every file is served under this name, which earlier charm revisions expect
 _SYSTEMD_TIMEOUT = 30.0  # seconds
 PORTS = range(20000, 30000)  # below Linux's ephemeral ports
+OPEN_PORTS = f"Allow TCP ports {PORTS[0]} to {PORTS[-1]} between all units"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -158,5 +162,16 @@ def fetch(
         ) from error
     settings = Settings(config=f"[peer]\ntype = http\nurl = {base}/\n", path="peer:", ca=trusted)
     peer = rclone.Remote(settings, client=(cert, key))
-    with progress.file_phase("Downloading from another unit", f"{local}.part", size):
-        peer.get(name, local, size=size)
+    try:
+        with progress.file_phase("Downloading from another unit", f"{local}.part", size):
+            peer.get(name, local, size=size)
+    except RemoteError as error:
+        if error.kind not in (error_map.Kind.UNREACHABLE, error_map.Kind.TIMEOUT):
+            raise
+        log.warning("Cannot download %s: %s", url, error)
+        host = base.removeprefix("https://").rpartition(":")[0]
+        raise RemoteError(
+            error.kind,
+            f"cannot fetch the file from {host}. That unit is down, or a firewall is in the way. "
+            f"{OPEN_PORTS}, and try again",
+        ) from error

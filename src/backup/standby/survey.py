@@ -83,6 +83,13 @@ class Survey:
         notice = self.notice
         if notice and notice.moved_to:
             return f"the primary now uses the folder {notice.moved_to}. Deploy a new standby"
+        if not listing.manifests and not listing.unreadable:
+            return "the primary's backups are missing from the remote. See the primary's status"
+        if newest.cluster_id in listing.reverted:
+            return (
+                "the primary went back in time, and this unit has its data from before that. See "
+                "the primary's status"
+            )
         if notice and notice.highest_revision > newest.revision and notice.token != newest.token:
             return "the primary was restored or recovered, and has no backup of its new data yet"
         if newest.cluster_id != point.base.cluster_id and newest.revision > point.revision:

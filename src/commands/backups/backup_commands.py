@@ -26,9 +26,10 @@ if TYPE_CHECKING:
 
 
 @registry.action("create-backup")
-def backup_create(host: Host, take_over: bool) -> CommandResult:
+def backup_create(host: Host, take_over: bool, start_over: bool) -> CommandResult:
     """Take a backup now."""
-    backup = operations.backup_results(host.backups().create(host.say, take_over=take_over))
+    taken = host.backups().create(host.say, take_over=take_over, start_over=start_over)
+    backup = operations.backup_results(taken)
     return CommandResult(
         f"{backup['id']}, revision {backup['revision']}", backup, {"backup": backup}
     )

@@ -6,13 +6,16 @@ import contextlib
 import dataclasses
 import datetime
 import logging
+import urllib.parse
 from typing import TYPE_CHECKING, Any
 
 import ops
 
 import errors
+from backup.admin import latest
 from backup.pitr import auth_history
-from cluster.model.generation import PointInTime, RemoteBackup
+from backup.restore import firewall, peer_transfer
+from cluster.model.generation import PointInTime, RemoteBackup, SharedFile
 from cluster.modes import table
 from commands.framework import registry
 from commands.framework.action_base import ActionHost, CharmInterface, RefusedError
@@ -30,6 +33,7 @@ if TYPE_CHECKING:
 
     from backup.restore.snapshot_file import VerifiedFile
     from cluster.model.generation import Generation, Snapshot
+    from hook.backups.manager import Backups
     from hook.context.unit import Node
 
 
@@ -81,12 +85,16 @@ class Source:
         notes: sentences for the operator. The first names the source.
         unpacked: a temporary file to serve to the other units instead of `detail.path`.
         file: the verified file, if the source is one.
+        warnings: sentences about data that the restore leaves out.
+        left_out: for a plain backup, the number of later revisions, if that is known.
     """
 
     detail: Snapshot
     notes: tuple[str, ...]
     unpacked: pathlib.Path | None = None
     file: VerifiedFile | None = None
+    warnings: tuple[str, ...] = ()
+    left_out: int | None = None
 
     @property
     def fingerprint(self) -> str:
@@ -128,7 +136,12 @@ def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:
             skip_backup=params["skip-backup"],
         )
         lost = source.file.warning if source.file else ""
-        warning = "; ".join(filter(None, (lost, authentication_warning(node, source.detail))))
+        # The test is indirect, so it does not prevent a restore, which is safe to attempt.
+        blocked = _describe_firewall(proposal)
+        if blocked and params.get("dry-run"):
+            raise RefusedError(f"The file is valid, but {blocked}. Nothing was changed")
+        warnings = (blocked, lost, *source.warnings, authentication_warning(node, source.detail))
+        warning = "; ".join(filter(None, warnings))
         if params.get("dry-run") or params.get(admin_command.PREVIEW_KEY):
             results = _results(source, proposal, warning, "nothing was changed yet")
             return {**results, "fingerprint": source.fingerprint}
@@ -157,6 +170,20 @@ def _check_not_replaced(charm: CharmInterface, node: Node) -> None:
         charm.peers.set_role_record(record.replace(label))
         fast_path.reconcile_soon(node)
         raise RefusedError(table.describe_refusal("restore", node.mode, node.application))
+
+
+def _describe_firewall(proposal: Generation) -> str:
+    """Return a message if the other units probably cannot fetch the proposal's file, or ""."""
+    if not isinstance(proposal.detail, SharedFile):
+        return ""
+    urls = {each.unit: each.peer_url for each in proposal.initial_members}
+    blocked = firewall.find_blocked(urls, urllib.parse.urlsplit(proposal.detail.url).port or 0)
+    if not blocked:
+        return ""
+    return (
+        f"a firewall blocks the ports for copying the file between units ({', '.join(blocked)}), "
+        f"which would cancel the restore. {peer_transfer.OPEN_PORTS}"
+    )
 
 
 def _keep_authentication(node: Node, source: Source) -> Source:
@@ -198,6 +225,8 @@ def _results(source: Source, proposal: Generation, warning: str, state: str) -> 
     }
     if backup:
         results |= {"backup-id": backup.id, "backup-time": _backup_time(backup.id)}
+    if source.left_out is not None:
+        results["left-out"] = str(source.left_out)
     if warning:
         results["warning"] = warning
     return results
@@ -252,8 +281,8 @@ def _open_source(
     path = params.get("path") or install.fetch_resource(charm.model, "snapshot")
     if not path:
         raise RefusedError(
-            "There is nothing to restore. Give path=, backup-id=, time= or revision=, or attach "
-            "the snapshot resource"
+            "There is nothing to restore. For the newest backed-up data, give time=latest. "
+            "Otherwise give path=, backup-id=, time= or revision=, or attach the snapshot resource"
         )
     allowed = params["allow-missing-hash"]
     with restore.verified_file(node, str(path), allow_missing_hash=allowed) as file:
@@ -269,14 +298,36 @@ def _stored_source(charm: CharmInterface, node: Node, params: Mapping[str, Any])
     """Return the backup or the point in time that the parameters name."""
     backups, cluster_name = charm.build_backups(node), params.get("cluster-name", "")
     if params.get("backup-id"):
-        _, detail = backups.select_backup(params["backup-id"], cluster_name)
-        note = f"backup {detail.id}, taken at {_backup_time(detail.id)}"
+        source = _backup_source(backups, params["backup-id"], cluster_name)
+    elif latest.is_named(params.get("time")):
+        detail, note, warnings = backups.select_latest(cluster_name)
+        source = Source(detail, (note, backups.ownership_note(detail)), warnings=tuple(warnings))
     else:
         detail, note = backups.select_point_in_time(
             params.get("revision", 0), params.get("time", ""), cluster_name
         )
-    restore.check_quota(node, detail.size)
-    return Source(detail, (note, backups.ownership_note(detail)))
+        source = Source(detail, (note, backups.ownership_note(detail)))
+    restore.check_quota(node, source.detail.size)
+    return source
+
+
+def _backup_source(backups: Backups, wanted: str, cluster_name: str) -> Source:
+    """Return a plain backup, with a note on the later revisions that it leaves out."""
+    manifest, detail = backups.select_backup(wanted, cluster_name)
+    later, warnings = backups.count_left_out(manifest, cluster_name), ()
+    if later is None:
+        warnings = ("WARNING: the archive cannot be listed, so it may have later revisions",)
+    elif later.restorable and wanted.strip().lower() in ("latest", "proven"):
+        warnings = (
+            f"WARNING: the remote has {later.restorable} later revisions than this backup. To "
+            "include them, restore time=latest instead",
+        )
+    notes = (
+        f"backup {detail.id}, taken at {_backup_time(detail.id)}",
+        f"{later.known} later revisions are left out" if later else "",
+        backups.ownership_note(detail),
+    )
+    return Source(detail, notes, warnings=warnings, left_out=later.known if later else None)
 
 
 def _file_notes(file: VerifiedFile, params: Mapping[str, Any]) -> tuple[str, ...]:

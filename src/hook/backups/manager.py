@@ -10,10 +10,11 @@ from typing import TYPE_CHECKING
 
 import errors
 from backup import create, keeper_files, secondary, worker
-from backup.admin import operations, restore_target
+from backup.admin import latest, operations, restore_target
 from backup.catalog import repository
 from backup.catalog.repository import Catalog
 from backup.catalog.write_access import Claimant
+from backup.continuity.missing import FolderMemory
 from backup.pitr import archive, auth_history
 from backup.remote import rclone, selection
 from backup.remote.error_map import RemoteError
@@ -54,6 +55,8 @@ EXPORT_KEY = "standby-export"
 """Key in the application's state for `Config.export_fingerprint`."""
 SEQUENCE_KEY = "standby-sequence"
 """Key in the application's state for `Config.export_sequence`."""
+FOLDER_KEY = "backup-folder"
+"""Key in the application's state for the `FolderMemory.name` of the folder that has backups."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -135,10 +138,13 @@ class Backups:
         continues with the previous remote until then, and while the new settings are invalid or
         unreadable.
         """
+        self._node.root.reclaim_ownership()  # See `keeper.backups.root_access`.
         scrapers = b"".join(operator_clients.scraper_certificates(self._node).values())
         if scrapers or keeper_files.SCRAPERS.exists():
             files.write(keeper_files.SCRAPERS, scrapers.decode(), 0o644)
         settings, problem = self._choose_keeper_remote()
+        if settings:
+            self._share_folder_memory(settings)
         unread = self._copy.state is selection.State.UNREADABLE
         systemd_unit.ensure(
             self._node.charm_dir,
@@ -153,6 +159,14 @@ class Backups:
         if message := reporting.backup_problem(time.time()) or self._copy.message:
             return Problem(message, transient=unread)
         return Problem(message, reason="keeper") if (message := reporting.task_problem()) else None
+
+    def _share_folder_memory(self, settings: Settings) -> None:
+        """Let a new unit know that the folder has backups, in case it lacks the share's mount."""
+        peers, memory = self._node.peers, FolderMemory(keeper_files.FOLDERS, settings, self.folder)
+        if peers.state().get(FOLDER_KEY) == memory.name:
+            memory.expect()
+        elif memory.is_expected and peers.is_leader():
+            peers.set_state(FOLDER_KEY, memory.name)
 
     def _choose_keeper_remote(self) -> tuple[Settings | None, Problem | None]:
         """Return the remote for the keeper and, if that is not the configured one, the reason."""
@@ -280,6 +294,22 @@ class Backups:
         _check_version(manifest, service.version(), empty=upgrade.no_unit_has_data(self._node))
         return manifest, self._detail(listing, manifest, cluster_name)
 
+    def count_left_out(self, backup: Manifest, cluster_name: str = "") -> latest.LeftOut | None:
+        """Return the later revisions that a backup lacks, or None if that is unknown."""
+        listing = self._listing(cluster_name).with_backup(backup)
+        return latest.count_left_out(self.build_operations(), listing, backup, cluster_name)
+
+    def select_latest(self, cluster_name: str = "") -> tuple[RemoteBackup, str, list[str]]:
+        """Return the record of everything that can be recovered, a description, and warnings."""
+        found, peers = latest.choose(self.build_operations(), cluster_name), self._node.peers
+        detail, warnings = self._point_detail(found, cluster_name), list(latest.doubts(found))
+        if not cluster_name:
+            if not recovery_source.taken_since([found.plan.base], peers.restored()):
+                warnings.append("WARNING: this data is from before the last restore")
+            if peers.state().get(AUTH_KEY):
+                detail = total_loss.with_authentication(detail)
+        return detail, latest.describe(found), warnings
+
     def select_point_in_time(
         self, revision: int, named: str, cluster_name: str = ""
     ) -> tuple[PointInTime, str]:
@@ -293,6 +323,9 @@ class Backups:
             cluster_name: another cluster's folder, or "" for this application's.
         """
         found = restore_target.choose(self.build_operations(), revision, named, cluster_name)
+        return self._point_detail(found, cluster_name), found.description
+
+    def _point_detail(self, found: restore_target.RestoreTarget, cluster_name: str) -> PointInTime:
         manifest, listing = found.plan.base, found.found.listing
         _check_version(manifest, service.version(), empty=upgrade.no_unit_has_data(self._node))
         detail = self._detail(listing, manifest, cluster_name).to_point_in_time(
@@ -303,7 +336,7 @@ class Backups:
         if found.auth.enabled:
             extra_state = auth_history.with_authentication(detail.extra_state)
             detail = dataclasses.replace(detail, extra_state=extra_state)
-        return detail, found.description
+        return detail
 
     def highest_revision(self) -> int:
         """Return the highest revision recorded in the backups, or 0 if they cannot be listed."""
@@ -351,15 +384,13 @@ class Backups:
             except (RemoteError, errors.ArchiveError) as error:
                 return None, (
                     f"the newest data in the backup folder {self.folder} cannot be determined: "
-                    f"{error}. To choose a backup, run `juju run {application}/leader restore "
-                    "backup-id=ID`"
+                    f"{error}. To see what is left, run `juju run {application}/leader restore "
+                    "time=latest dry-run=true`"
                 )
         proven = ", none verified by this application" if settings.recover_total_loss else ""
-        if settings.archive:
-            other = f". To include archived changes, give a revision from list-backups{other}"
         return None, (
             f"the folder {self.folder} has {len(listing.manifests)} backups{proven}. To restore "
-            f"the latest, run `juju run {application}/leader restore backup-id=latest`{other}"
+            f"the newest data, run `juju run {application}/leader restore time=latest`{other}"
         )
 
     def _latest_source(self, listing: Listing) -> RemoteBackup:

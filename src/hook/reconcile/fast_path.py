@@ -21,6 +21,7 @@ from etcd.datadir.root import DataRoot
 from etcd.release import staging
 from hook.reconcile import observe
 from keeper import reporting
+from keeper.backups import root_access
 from keeper.maintenance import store as maintenance_store
 from machine import codec, files
 from tls import pem_files, renewal
@@ -118,8 +119,10 @@ def status_if_unchanged() -> str:
         trouble = reporting.backup_problem(now) or reporting.task_problem()
         if not idle.at <= now < idle.until or trouble or staging.package_changed():
             return ""
-        etcd = observe.observe_etcd(place)
-        disk = DataRoot(pathlib.Path(place.root)).inspect_disk()
+        root = DataRoot(pathlib.Path(place.root))
+        if root_access.describe_problem(root.path):
+            return ""
+        etcd, disk = observe.observe_etcd(place), root.inspect_disk()
         return idle.message if _summarize(etcd, disk) == idle.looks else ""
     except (OSError, ValueError, errors.EtcdError):
         return ""

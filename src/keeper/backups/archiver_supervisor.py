@@ -162,6 +162,10 @@ class ArchiverSupervisor:
         self._task.record_success()
         self._stop_process()
 
+    def clear_status(self) -> None:
+        """Delete a stopped archiver's status, which says that the archive has every change."""
+        self._status.unlink(missing_ok=True)
+
     def _stop_process(self) -> None:
         process, self._process, self._config_json = self._process, None, ""
         self.restorable_since = 0.0

@@ -56,11 +56,15 @@ class BackupElection:
         """Reset the timers. Call this after the clock was set back."""
         self._connected_at = self._vacant_since = 0.0
 
-    def close(self) -> None:
-        """Resign and close the connections."""
+    def resign(self) -> None:
+        """Give up the election key, if this unit holds it."""
         if self._election:
             self._election.resign()
-            self._election = None
+
+    def close(self) -> None:
+        """Resign and close the connections."""
+        self.resign()
+        self._election = None
         self.disconnect()
 
     def disconnect(self) -> None:

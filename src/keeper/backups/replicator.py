@@ -19,6 +19,8 @@ from backup.catalog import compression
 from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
+from backup.continuity import missing as missing_folder
+from backup.continuity.missing import FolderMemory
 from backup.pitr import journal
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
@@ -134,6 +136,9 @@ class Replicator:
             return _status_fields()
         catalog = job.config.catalog(remote, self._cache)
         copies = catalog.read()
+        self._check_mounted(job.config, remote, copies)
+        if job.cluster in job.primary.reverted - copies.reverted and copies.authentic:
+            catalog.mark_reverted(job.cluster)  # A standby may follow the copy.
         if job.elected:
             copies = self._sync_owner_and_pins(job, catalog, copies)
         signed = bool(job.config.signing_keys())
@@ -169,6 +174,20 @@ class Replicator:
         at = copies.time_of(newest) if newest else 0.0
         fields = _status_fields(len(copies.manifests), at, len(missing) + len(damaged), reached)
         return {**fields, "copy_error": next(iter(damaged.values()), "")}
+
+    def _check_mounted(
+        self, config: keeper_files.Config, remote: rclone.Remote, copies: Listing
+    ) -> None:
+        """Raise `RemoteError` if a local folder has lost its copies. Other stores are refilled."""
+        if not remote.settings.local_folders:
+            return
+        directory = self._cache.with_name(keeper_files.FOLDERS.name)
+        memory = FolderMemory(directory, remote.settings, config.folder)
+        if copies.has_owner_file:
+            memory.expect()
+        elif memory.is_expected and not copies.manifests:
+            message = missing_folder.describe(remote.location, config.application)
+            raise RemoteError(error_map.Kind.NOT_FOUND, message)
 
     def _recently_damaged(self, lacking: Iterable[Manifest]) -> dict[str, str]:
         """Return a map from backup ID to error for the backups recently found to be damaged.

@@ -22,6 +22,7 @@ from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
 from backup.catalog.owner import Heartbeat
 from backup.catalog.repository import Catalog
+from backup.continuity import missing, reverted
 from backup.pitr import auth_history, journal
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
@@ -30,9 +31,10 @@ from etcd.changelog import auth
 from etcd.client.api import Client
 from etcd.faults import fault_reports
 from etcd.server import service
-from keeper.backups import retention, verifier
+from keeper.backups import retention, root_access, verifier
 from keeper.backups.archiver_supervisor import ArchiverSupervisor
 from keeper.backups.election import BackupElection
+from keeper.backups.folder_guard import FolderGuard
 from keeper.backups.replicator import CopyJob, Replicator
 from keeper.backups.verifier import Verifier
 
@@ -125,6 +127,8 @@ class BackupScheduler:
         self._election = BackupElection()
         self._archiver = ArchiverSupervisor(status.with_name(keeper_files.ARCHIVE_STATUS.name))
         self._replicator = Replicator(cache.with_name("copies"))
+        self._guard = FolderGuard(status.with_name(keeper_files.FOLDERS.name))
+        self._root_problem = ""
         self._listing = Listing(())
         self._listed = 0.0
         self._swept = 0.0
@@ -149,6 +153,7 @@ class BackupScheduler:
         self._check_clock(now)
         try:
             config = self._read_config()
+            self._check_data_root(config)
             if config is None or config.off:
                 self.close()
                 off = {"error": "", "verification_error": "", "failures": 0, "interval": 0.0}
@@ -169,7 +174,7 @@ class BackupScheduler:
         except _ERRORS as error:
             if self._is_outage(error):
                 return self._pause(_OUTAGE)
-            self._fail(now, str(error))
+            self._fail(now, self._root_problem or str(error))
             retry = schedule.next_retry_time(self._failed_at, self.status.failures, _MAX_BACKOFF)
             return min(retry - self._failed_at, _MAX_BACKOFF)
         except ValueError as error:
@@ -178,6 +183,14 @@ class BackupScheduler:
             self._fail(now, background.describe(error))
             raise
         return _POLL_INTERVAL
+
+    def _check_data_root(self, config: keeper_files.Config | None) -> None:
+        """Trigger a hook when the keeper has been locked out of the data root."""
+        problem = root_access.describe_problem(config.data_root) if config else ""
+        if problem and not self._root_problem:
+            log.warning("%s", problem)
+            self._trigger_hook()
+        self._root_problem = problem
 
     def _is_outage(self, error: Exception) -> bool:
         """Return whether an error only shows that the cluster or this unit's member is down.
@@ -198,6 +211,7 @@ class BackupScheduler:
                 "verification_error": "",
                 "inconclusive_error": "",
                 "write_denial": "",
+                "mismatch": "",
                 "paused_at": now,
             }
             self._succeed(now, generation=config.generation, **cleared)
@@ -250,17 +264,25 @@ class BackupScheduler:
         if not here.leader:
             return self._pause(_OUTAGE)
         voters = [m for m in client.members(linearizable=False).members if not m.learner]
+        if self._guard.suspects_revert(client.revision()) or here.cluster_id != self._cluster:
+            self._listed = 0.0
         self._cluster, self._version = here.cluster_id, here.version
-        held, full = self._election.run_election(voters, here, now)
+        if self.status.mismatch == missing.CAUSE:
+            self._election.resign()  # Another unit may still have the share mounted.
+            held = full = False
+        else:
+            held, full = self._election.run_election(voters, here, now)
         if forged_value := self._election.take_forged_value():
             self._update_status(now, forged_value=forged_value, forged_at=now)
         if ended := self._verifier.take_result():
             self._update_status(now, **ended)
-        self._refresh_listing(config, now, held=held, force=bool(ended))
+        self._refresh_listing(config, client, now, held=held, force=bool(ended))
         if not held or self.status.write_denial:
             self._verifier.close()
         alone = held and not self._election.rank and not self.status.write_denial
         self._archiver.ensure(config, self._newest() if alone else None)
+        if self.status.mismatch:
+            self._archiver.clear_status()
         if not self.status.write_denial:
             self._archiver.upload_leftovers(config)
         policy = retention.retention_policy(config)
@@ -297,10 +319,16 @@ class BackupScheduler:
         return self._remote
 
     def _refresh_listing(
-        self, config: keeper_files.Config, now: float, *, held: bool, force: bool = False
+        self,
+        config: keeper_files.Config,
+        client: Client,
+        now: float,
+        *,
+        held: bool,
+        force: bool = False,
     ) -> None:
-        """List the remote if that is due, or if `force` is set because a manifest has changed."""
-        # List a foreign folder often, because this application may be about to inherit it.
+        """List the remote if that is due, or if `force` is set."""
+        # List a folder often while it may not be written to, because that can end at any time.
         wait = (
             _LIST[0] if self.status.write_denial else min(max(config.interval, _LIST[0]), _LIST[1])
         )
@@ -310,7 +338,8 @@ class BackupScheduler:
         create.remove_stale_directories(pathlib.Path(config.workdir))
         try:  # listing a slow remote can outlast the election's lease
             with self._election.keep_alive() if held else contextlib.nullcontext():
-                found = self._catalog(config).read()
+                found, root = self._catalog(config).read(), self._root(config)
+                found = self._guard.inspect(config, root, found, client, self._cluster)
         except RemoteError as error:
             if error.kind is error_map.Kind.FULL and not self._cache_full:
                 log.warning(
@@ -320,7 +349,7 @@ class BackupScheduler:
                 # Retry with the manifests cached in the working directory, which may be on a disk
                 # that is not full.
                 self._cache_full = True
-                self._refresh_listing(config, now, held=held, force=force)
+                self._refresh_listing(config, client, now, held=held, force=force)
                 return
             if not self._listed or error.kind is not error_map.Kind.FULL:
                 raise
@@ -332,9 +361,16 @@ class BackupScheduler:
         """Store a new listing of the remote, and update the status fields that derive from it."""
         listing = dataclasses.replace(listing, archive_bases=self._needed)
         self._listing, self._listed = listing, now
+        mismatch = denial = ""
+        if config := self._config:
+            mismatch, denial = self._guard.judge(
+                config, self._root(config), listing, self._cluster
+            )
+        self.status = dataclasses.replace(self.status, mismatch=mismatch, write_denial=denial)
         newest = self._newest()
         same = newest is not None and newest.id == self.status.newest
         verified = listing.newest_verified if self._has_keys else listing.protected_backup
+        verified = None if mismatch else verified
         verified_at = self._taken_at(verified, now) if verified else 0.0
         newer = (
             verified
@@ -368,7 +404,6 @@ class BackupScheduler:
             unsigned=len(listing.manifests) - len(listing.authentic),
             overdue=overdue,
             overdue_at=since,
-            write_denial=self._write_refusal(),
         )
 
     @property
@@ -391,13 +426,6 @@ class BackupScheduler:
         revisions = {m.revision for m in self._listing.manifests if m.cluster_id == self._cluster}
         return now if len(revisions) < 2 else self.status.archive_since or now
 
-    def _write_refusal(self) -> str:
-        """Return why this application may not write to the backup folder, or "" if it may."""
-        config = self._config
-        if config is None:
-            return ""
-        return config.claimant.denial_reason(self._listing, config.folder, self._cluster)
-
     def _taken_at(self, manifest: Manifest, now: float) -> float:
         """Return the Unix time at which a backup was taken.
 
@@ -412,7 +440,7 @@ class BackupScheduler:
     def _newest(self) -> Manifest | None:
         """Return the current cluster's newest backup. Ignore those from before a restore."""
         mine = (m for m in self._listing.manifests if m.cluster_id == self._cluster)
-        return next(mine, None)
+        return None if self.status.mismatch else next(mine, None)
 
     def _is_unchanged(self, now: float) -> bool:
         """Return whether the newest backup is this application's and still matches the data."""
@@ -430,9 +458,9 @@ class BackupScheduler:
     def _run_schedule(self, config: keeper_files.Config, client: Client, now: float) -> float:
         """Take a backup if one is due, or else prune and verify. Return the seconds to wait."""
         if self.status.write_denial:
-            # The backup folder belongs to someone else. No backup is attempted, so clear any
-            # earlier failure.
-            self._succeed(now)
+            if self.status.mismatch == reverted.CAUSE:  # This application still owns the folder.
+                self._send_heartbeat(config, now)
+            self._succeed(now)  # No backup is attempted, so clear any earlier failure.
             return _POLL_INTERVAL
         self._send_heartbeat(config, now)
         if self._failed_at and not self._backup_pending:
@@ -451,7 +479,7 @@ class BackupScheduler:
             # While an alarm prevents the election, every voter runs the schedule. List the remote
             # again, because a unit that comes earlier in the fallback order may just have taken
             # this backup.
-            self._use_listing(self._catalog(config).read(), now)
+            self._refresh_listing(config, client, now, held=True, force=True)
             if now < self._next_backup_at(config, now):
                 return 0.1
         newest = self._newest()
@@ -464,6 +492,10 @@ class BackupScheduler:
                 self._prune(config)
             return _POLL_INTERVAL
         self._backup_pending = True
+        # The folder or the cluster may have gone back in time since the last listing.
+        self._refresh_listing(config, client, now, held=True, force=self._listed < now)
+        if self.status.write_denial:
+            return 0.1
         self._update_status(now, **self._verifier.free_disk_for_backup())
         with self._election.keep_alive():
             self._claim(config)
@@ -536,7 +568,7 @@ class BackupScheduler:
             return
         # Another unit or an operator may have changed the remote, so list it again.
         listing = dataclasses.replace(catalog.read(), archive_bases=self._needed)
-        if config.claimant.denial_reason(listing, config.folder, self._cluster):
+        if any(self._guard.judge(config, self._root(config), listing, self._cluster)):
             self._use_listing(listing, time.time())
             return
         expired = listing.expired_ids(policy, time.time())

@@ -97,7 +97,7 @@ def test_recovery_ignores_unsigned_backups(ready, tmp_path, monkeypatch, keys):
     made = publish(ready, tmp_path, verified=True, keys=keys)
     detail, held = origin(ready, recover=True)
     assert detail is None
-    assert "none verified" in held and "restore backup-id=latest" in held
+    assert "none verified" in held and "restore time=latest" in held
     monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 5, 16))
     node = fake_unit.create(tmp_path, PEERS)
     chosen, by_hand = Backups(node, ready, "old").select_backup("proven")
@@ -125,7 +125,7 @@ def test_restore_action_is_suggested_when_automatic_recovery_is_off(ready, tmp_p
     publish(ready, tmp_path, verified=True)
     detail, held = origin(ready, recover=False)
     assert detail is None
-    assert "juju run etcd/leader restore backup-id=latest" in held
+    assert "juju run etcd/leader restore time=latest" in held
 
 
 def test_recovery_waits_without_a_verified_backup(ready, tmp_path):

@@ -13,7 +13,8 @@ import types
 import pytest
 
 import errors
-from backup.restore import fetch
+from backup.admin.latest import LeftOut
+from backup.restore import fetch, firewall, peer_transfer
 from cluster.model import generation
 from cluster.model.generation import (
     Generation,
@@ -43,7 +44,7 @@ MIB = 1 << 20
 BACKUP_ID = "20261227T120000Z-g1-r7-abcdef"
 CURRENT = Generation(1, "one", generation.Source.NEW, (), confirmed=True)
 DEFAULTS = {"target": "", "skip-backup": False, "allow-missing-hash": False}
-STORED = [{"backup-id": "latest"}, {"time": "10m"}, {"revision": 7}]
+STORED = [{"backup-id": "latest"}, {"time": "10m"}, {"time": "latest"}, {"revision": 7}]
 
 
 class Peers(fake_unit.Peers):
@@ -62,9 +63,12 @@ def charm(tmp_path, monkeypatch):
     made = types.SimpleNamespace(build_node=lambda: node, peers=node.peers, model=None)
     made.unit = types.SimpleNamespace()
     made.detail = RemoteBackup(id=BACKUP_ID, revision=7, size=MIB)
+    made.later = LeftOut(known=2, restorable=0)
     made.build_backups = lambda _: types.SimpleNamespace(
         select_backup=lambda *_: (None, made.detail),
         select_point_in_time=lambda *_: (made.detail, "revision 7"),
+        select_latest=lambda *_: (made.detail, "revision 7", []),
+        count_left_out=lambda *_: made.later,
         highest_revision=lambda: 9,
         ownership_note=lambda _: "",
     )
@@ -91,6 +95,29 @@ def test_result_names_the_backup_and_its_time(charm, params):
 def test_restore_without_source_uses_the_snapshot_resource(charm, params):
     run(charm, params)
     assert charm.peers.proposal().detail.path == str(charm.file)
+
+
+@pytest.mark.parametrize("dry_run", [True, False])
+@pytest.mark.parametrize("wanted", ["latest", BACKUP_ID])
+def test_plain_backup_reports_the_revisions_that_it_leaves_out(charm, wanted, dry_run):
+    charm.later = LeftOut(known=350, restorable=326)
+    results = run(charm, {"backup-id": wanted, "dry-run": dry_run})
+    assert results["left-out"] == "350"
+    assert ("time=latest" in results.get("warning", "")) is (wanted == "latest")
+
+
+@pytest.mark.parametrize("machine_is_up", [True, False])
+def test_dry_run_fails_if_only_the_peer_port_is_open(charm, monkeypatch, machine_is_up):
+    units = (*charm.peers.units(), Unit("etcd/1", peer_url="https://198.18.0.2:2380"))
+    charm.peers.units = lambda: units
+    share = types.SimpleNamespace(url="https://198.18.0.1:20000/snapshot.db", start=lambda _: None)
+    monkeypatch.setattr(peer_transfer, "free_port", lambda _: 20000)
+    monkeypatch.setattr(backups_restore, "_share", lambda *_: share)
+    monkeypatch.setattr(firewall, "_reaches", lambda _, port: machine_is_up and port == 2380)
+    if machine_is_up:
+        with pytest.raises(RefusedError, match="20000 to 29999"):
+            run(charm, {"dry-run": True})
+    assert ("warning" in run(charm, {})) is machine_is_up
 
 
 def test_two_sources_are_rejected(charm):

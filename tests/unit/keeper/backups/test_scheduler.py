@@ -73,6 +73,9 @@ class Etcd:
     def elected_member(self) -> str:
         return "etcd-1"
 
+    def resign(self) -> None:
+        pass
+
     def disconnect(self) -> None:
         pass
 
