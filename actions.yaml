@@ -538,7 +538,9 @@ defrag:
     each database before and after, in bytes. A member serves no requests while it is defragmented.
     The action fails if a member is unhealthy, is a learner or is sending a snapshot. It also fails
     if this unit's disk has no room for a second copy of the data in use. While the NOSPACE alarm is
-    active, members that are down are skipped instead.
+    active, members that are down are skipped instead. It is refused during a restore. Unless that
+    alarm is active, it is also refused during an upgrade, a CA rotation, a rolling restart, and
+    while a unit joins or leaves.
   params:
     member:
       type: [string, integer]
@@ -882,13 +884,20 @@ reinstate:
   description: |
     Start this replaced primary again on its old data, after its standby was promoted by mistake.
     First remove the promoted application: nothing stops it, and its writes are not copied back.
-    Without confirm=true, the action only returns overrules (the promotion), warning and run. Run
-    this action on the leader.
+    The action refuses while the remote shows that the promoted application may be running. Without
+    confirm=true, it only returns overrules (the promotion), obstacles, warning and run. Run this
+    action on the leader.
   params:
     confirm:
       type: boolean
       default: false
       description: Start the members. This confirms that the promoted application is stopped.
+    force:
+      type: boolean
+      default: false
+      description: |
+        Start the members despite the obstacles in the preview. If the promoted application still
+        runs, both clusters accept writes.
   additionalProperties: false
 
 promote:

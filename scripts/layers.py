@@ -22,10 +22,10 @@ LAYERS = {
     "hook": "run > maintenance > reconcile, unit_status"
     " > standby > access > backups > certificates, lifecycle > context",
     "keeper": "service > exporter > metrics > archiver, backups, auth_watch, disk_watch, fencing,"
-    " hash_check, mode_file, monitor, maintenance,"
+    " hash_check, local_snapshots, mode_file, monitor, maintenance,"
     " reporting, size_recorder, standby, systemd_unit, watchdog",
-    "backup": "admin, standby > create > source > worker > verify > restore, secondary"
-    " > pitr, keeper_files, archiver_status > catalog > remote, schedule",
+    "backup": "admin, standby > continuity, create > source > worker > verify > restore, secondary"
+    " > local, pitr, keeper_files, archiver_status > catalog > remote, schedule",
     "etcd": "admin, release, usage > faults, offline > server > changelog, datadir"
     " > client, storage > proto, protowire",
     "cluster": "loop > plan, access > pause, status > modes, takeover > rules > upgrade > ca"

@@ -70,11 +70,11 @@ class Claimant:
                 f"the folder {folder} on the remote belongs to {whose}, which has written there "
                 f"since the restore, {advice}"
             )
-        if listing.listed_at < (gone_at := _gone_at(listing)):
+        if listing.listed_at < (deadline := gone_at(listing)):
             return (
                 f"the folder {folder} on the remote belongs to {whose}, which may still be "
                 "running. If it writes nothing more, this application takes the folder over at "
-                f"{manifest.format_time(gone_at)}. To take it over now, {confirm}"
+                f"{manifest.format_time(deadline)}. To take it over now, {confirm}"
             )
         return ""
 
@@ -110,7 +110,7 @@ def _owner_cluster(listing: Listing) -> str:
     )
 
 
-def _gone_at(listing: Listing) -> float:
+def gone_at(listing: Listing) -> float:
     """Return the Unix time by which a running owner has written to the folder again.
 
     An owner that sends no heartbeats is expected to keep the interval of its last two backups.

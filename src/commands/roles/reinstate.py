@@ -14,7 +14,8 @@ _WARNING = (
 
 
 @registry.action("reinstate")
-def _reinstate(host: ActionHost, confirm: bool) -> dict[str, str]:
+def _reinstate(host: ActionHost, confirm: bool, force: bool) -> dict[str, str]:
+    del force
     host.require_leader()
     peers, labels = host.charm.peers, host.mode.orders
     results = {"overrules": "\n".join(labels), "warning": _WARNING}

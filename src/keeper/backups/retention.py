@@ -13,7 +13,9 @@ from backup.catalog.listing import Listing
 from backup.catalog.repository import Catalog
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
+from cluster.model.mode import RESTORES
 from etcd.datadir.root import DataRoot
+from keeper import mode_file
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
@@ -66,7 +68,8 @@ def retention_policy(config: keeper_files.Config | None) -> schedule.Retention:
 
 def restore_in_progress(config: keeper_files.Config) -> bool:
     """Return whether a restore is being prepared, so that units may still download backups."""
-    return DataRoot(config.data_root).is_preparing(_RESTORE_TIMEOUT)
+    proposed = mode_file.read().mode.has(*RESTORES)
+    return proposed or DataRoot(config.data_root).is_preparing(_RESTORE_TIMEOUT)
 
 
 def delete_backups(
