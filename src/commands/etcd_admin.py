@@ -31,7 +31,7 @@ from etcd.server import service
 from hook.context import progress_file
 from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import AdminConfig
-from machine import juju_exec, untrusted
+from machine import disks, juju_exec, untrusted
 from tls import store
 from values import durations
 from values.invalid import InvalidValueError
@@ -377,7 +377,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         with progress_bar.reporting():
             result = _run_command(args)
     except (errors.Error, OSError) as error:
-        sys.stderr.write(f"etcd-admin: {untrusted.printable(str(error))}\n")
+        sys.stderr.write(f"etcd-admin: {untrusted.printable(disks.explain(error))}\n")
         return 1
     except KeyboardInterrupt:
         sys.stderr.write("etcd-admin: interrupted. An operation that has started may continue\n")

@@ -29,6 +29,7 @@ def _own_machine(
     needrestart = tmp_path_factory.getbasetemp() / "needrestart" / "conf.d" / "etcd-charm.conf"
     monkeypatch.setattr(libraries, "NEEDRESTART_CONFIG", needrestart)
     monkeypatch.setattr(peer_port, "probe", lambda _: PeerPort.UNREACHABLE)
+    monkeypatch.setattr(peer_port, "loses_large_packets", lambda *_: False)
     monkeypatch.setattr(firewall, "_reaches", lambda *_: True)
     monkeypatch.setattr(repair_log, "FILE", tmp_path_factory.getbasetemp() / "repairs.json")
     repair_log.FILE.unlink(missing_ok=True)

@@ -49,7 +49,7 @@ def ours(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(operations.Operations, "archive", lambda *_: archived)
     monkeypatch.setattr(operations.time, "time", lambda: NOW)
     commands = operations.Operations(
-        remote=None,  # type: ignore[arg-type]
+        remote=memory_store.Store(),  # type: ignore[arg-type]
         folder="shared",
         about=None,
         workdir=pathlib.Path("/nowhere"),

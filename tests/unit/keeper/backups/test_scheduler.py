@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import errno
+import math
 import pathlib
 import tempfile
 import threading
@@ -19,7 +20,7 @@ from backup import archiver_status, create, keeper_files, worker
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from backup.verify import InconclusiveError, Verification, VerificationError
-from keeper.backups import scheduler
+from keeper.backups import folder_guard, scheduler
 from keeper.backups.scheduler import BackupScheduler
 from machine import processes
 from support import dead_process, keeper_config, memory_store
@@ -108,6 +109,7 @@ class Unit:
         self.verifying = threading.Event()  # a verification is running
         self.children: list[Child] = []
         monkeypatch.setattr(time, "time", lambda: self.now)
+        monkeypatch.setattr(folder_guard, "_CLOCK_STEP", math.inf)  # This clock always jumps.
         monkeypatch.setattr(keeper_files.Config, "root", lambda _: self.store)
         monkeypatch.setattr(scheduler, "back_up", lambda *_: self.take())
         monkeypatch.setattr(worker, "verify_backup", self.fake_verify)
