@@ -291,7 +291,12 @@ class Backups:
         """
         listing = self._listing(cluster_name)
         manifest = operations.select(listing, wanted)
-        _check_version(manifest, service.version(), empty=upgrade.no_unit_has_data(self._node))
+        _check_version(
+            manifest,
+            service.version(),
+            empty=upgrade.no_unit_has_data(self._node),
+            awaited=upgrade.describe_awaited(self._node),
+        )
         return manifest, self._detail(listing, manifest, cluster_name)
 
     def count_left_out(self, backup: Manifest, cluster_name: str = "") -> latest.LeftOut | None:
@@ -327,7 +332,12 @@ class Backups:
 
     def _point_detail(self, found: restore_target.RestoreTarget, cluster_name: str) -> PointInTime:
         manifest, listing = found.plan.base, found.found.listing
-        _check_version(manifest, service.version(), empty=upgrade.no_unit_has_data(self._node))
+        _check_version(
+            manifest,
+            service.version(),
+            empty=upgrade.no_unit_has_data(self._node),
+            awaited=upgrade.describe_awaited(self._node),
+        )
         detail = self._detail(listing, manifest, cluster_name).to_point_in_time(
             revision=found.plan.revision,
             segments=archive.chain_digest(found.plan.segments),
@@ -521,7 +531,7 @@ def _has_backup(remote: rclone.Remote, detail: RemoteBackup) -> bool:
 
 
 def _check_version(
-    manifest: Manifest, installed: tuple[int, int, int], *, empty: bool = False
+    manifest: Manifest, installed: tuple[int, int, int], *, empty: bool = False, awaited: str = ""
 ) -> None:
     """Reject a backup from a newer minor version of etcd than the installed one.
 
@@ -541,5 +551,5 @@ def _check_version(
         raise operations.BackupError(
             f"backup {manifest.id} is from etcd {taken}, but {own} is installed. Nothing was "
             "changed. Before you restore it, "
-            f"{versions.restore_instructions(installed, minor, empty=empty)}"
+            f"{versions.restore_instructions(installed, minor, empty=empty, awaited=awaited)}"
         )
