@@ -88,7 +88,7 @@ def test_suggested_restore_command_bootstraps_application(
     new = deploy("held", 1, cluster_name="first")
     bucket.use(new.juju, address, new.app)
     wait_for_message(new, "juju run held/leader restore time=latest", "blocked")
-    new.run("restore", backup_id="latest")
+    new.run("restore", time="latest")
     new.wait_healthy(1)
     assert new.get("kept") == "later"
 

@@ -145,8 +145,7 @@ def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:
         if params.get("dry-run") or params.get(admin_command.PREVIEW_KEY):
             results = _results(source, proposal, warning, "nothing was changed yet")
             return {**results, "fingerprint": source.fingerprint}
-        if isinstance(source.detail, RemoteBackup):
-            _check_not_replaced(charm, node)
+        _check_not_replaced(charm, node)
         restore.start_share(node, proposal, source.unpacked)
         if source.file:
             restore.keep_verified_copy(node, source.file)
