@@ -1,8 +1,8 @@
 """Ends `update-status` early when nothing has changed since the last idle reconcile.
 
-Juju sends an event for every change that it knows about. So `update-status` only has to check
-etcd, its configuration, the disk and the keeper. A full reconcile still runs every hour, and when
-a certificate is due for renewal.
+Juju sends an event for nearly every change that it knows about. So `update-status` only has to
+check etcd, its configuration, the disk, the keeper, and that the relations still exist. A full
+reconcile still runs every hour, and when a certificate is due for renewal.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from keeper import reporting
 from keeper.backups import root_access
 from keeper.maintenance import store as maintenance_store
 from machine import codec, files
+from relations import liveness
 from tls import pem_files, renewal
 
 if TYPE_CHECKING:
@@ -60,6 +61,8 @@ class _IdleState:
         message: the message of the active status.
         place: how to reach etcd.
         looks: the result of `_summarize`.
+        unit: this unit's name.
+        relations: the IDs of its relations to other applications.
     """
 
     at: float
@@ -67,12 +70,14 @@ class _IdleState:
     message: str
     place: _Connection
     looks: str
+    unit: str = ""
+    relations: tuple[int, ...] = ()
 
 
 _CODEC = codec.Codec(_IdleState, {"looks": codec.Form(any_text=True, max_length=1 << 20)})
 
 
-def record_idle_state(node: ObservedNode, message: str) -> None:
+def record_idle_state(node: ObservedNode, message: str, relations: tuple[int, ...] = ()) -> None:
     """Record an idle unit's observed state and status message, unless the disk is full."""
     if node.move_to is not None:
         return
@@ -85,7 +90,9 @@ def record_idle_state(node: ObservedNode, message: str) -> None:
     )
     now = time.time()
     due = renewal.next_due([facts for _, facts in node.certificate_facts()], now)
-    idle = _IdleState(now, min(now + MAX_AGE, due), message, place, _summarize(*node.seen))
+    idle = _IdleState(
+        now, min(now + MAX_AGE, due), message, place, _summarize(*node.seen), node.unit, relations
+    )
     try:
         FILE.parent.mkdir(parents=True, exist_ok=True)
         files.write(FILE, _CODEC.to_json(idle))
@@ -118,6 +125,8 @@ def status_if_unchanged() -> str:
         now = time.time()
         trouble = reporting.backup_problem(now) or reporting.task_problem()
         if not idle.at <= now < idle.until or trouble or staging.package_changed():
+            return ""
+        if any(liveness.is_gone(each, idle.unit) for each in idle.relations):
             return ""
         root = DataRoot(pathlib.Path(place.root))
         if root_access.describe_problem(root.path):
