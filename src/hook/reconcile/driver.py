@@ -132,6 +132,8 @@ class Reconciler:
         except (errors.EtcdError, OSError) as error:
             log.warning("Step %s failed: %s", type(step).__name__, error)
             if node.root.inspect_disk().token is None:
+                if isinstance(error, StartError):
+                    node.root.delete_current()  # With its stamp, a reboot would start etcd.
                 self._executor.record_started(last_started)  # Undo, as etcd never started.
             reason = disks.explain(error)
             if isinstance(step, _STARTS) and isinstance(error, (StartError, OSError)):

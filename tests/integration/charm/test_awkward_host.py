@@ -141,9 +141,11 @@ def test_new_unit_names_the_ports_that_a_firewall_blocks(cluster: Cluster):
     cluster.says("etcd/1", "allow TCP ports 2379 and 2380")
     cluster.shell(UNIT, "nft insert rule inet deny in tcp dport 2379 accept")
     await_blocked(cluster, "cannot connect to the peer port", "etcd/1")
-    # A first start that is interrupted leaves this file, which must not count as data.
+    # A first start that is interrupted leaves these files, which must not count as data.
     leftover = f"{DATA}/current/etcd/member/wal.tmp"
-    cluster.juju.exec(f"mkdir -p {leftover} && touch {leftover}/0-0.wal", unit="etcd/1", wait=300)
+    stamp = cluster.shell(UNIT, f"sed s/etcd-0/etcd-1/ {DATA}/current/stamp.json")
+    plant = f"touch {leftover}/0-0.wal && echo {shlex.quote(stamp)} > {DATA}/current/stamp.json"
+    cluster.juju.exec(f"mkdir -p {leftover} && {plant}", unit="etcd/1", wait=300)
     cluster.shell(UNIT, "nft insert rule inet deny in tcp dport 2380 accept")
     assert_nothing_lost(cluster, 2)
     assert not cluster.shell("etcd/1", f"ls {DATA}/kept").strip()

@@ -15,6 +15,7 @@ from cluster import plan as planner
 from cluster.model import steps
 from cluster.model.view import Failure
 from cluster.plan import Plan
+from etcd.datadir.stamp import Stamp
 from etcd.server.first_start import StartError
 from hook.backups import restore
 from hook.context import local_state, repair_log
@@ -83,6 +84,18 @@ def test_failed_first_start_blocks_and_can_be_repeated(hook, error):
     assert "read-only" in plan.message
     assert hook.node.peers.published.last_started == 0
     assert hook.scheduled[-1] == planner.SLOW
+
+
+@pytest.mark.parametrize("has_data", [False, True])
+def test_failed_first_start_deletes_only_an_unused_directory(hook, has_data):
+    def fail(_: object) -> None:
+        folder = hook.node.root.create_current(Stamp(TOKEN, 1, None, "etcd-0"))
+        if has_data:
+            (folder / "file").write_text("data")
+        raise StartError("the port is in use")
+
+    hook.run(Plan((steps.Bootstrap(record(0)),), planner.State.BOOTSTRAPPING, ""), fail)
+    assert hook.node.root.current.exists() is has_data
 
 
 @pytest.mark.parametrize("message", ["no room for it", ""])
