@@ -313,7 +313,7 @@ def report_status(
     busy = busy or node.peers.rotations()  # No event announces a rotation's deadlines.
     if status.status == "active" and not busy and node.runs("record_idle"):
         upgrade.clean_up(node)
-        fast_path.record_idle_state(node, status.message)
+        fast_path.record_idle_state(node, status.message, clients.relations)
     return maintenance.amend_status(node, status)
 
 

@@ -44,7 +44,7 @@ def live_relations(model: ops.Model, endpoint: str) -> list[ops.Relation]:
 
 def live_ids(model: ops.Model) -> tuple[int, ...]:
     """Return the IDs of the relations to other applications."""
-    endpoints = (endpoint for endpoint in model.relations if endpoint != "cluster")
+    endpoints = sorted(model.relations.keys() - {"cluster"})
     return tuple(each.id for endpoint in endpoints for each in live_relations(model, endpoint))
 
 

@@ -195,3 +195,10 @@ def test_nospace_repair_needs_reconcile(unit, monkeypatch):
     report = Report(recoveries=(time.time() + 1,))
     monkeypatch.setattr(fast_path.maintenance_store, "read_report", lambda: report)
     assert fast_path.status_if_unchanged() == ""
+
+
+@pytest.mark.parametrize(("deleted", "status"), [(6, ""), (7, MESSAGE)])
+def test_deleted_relation_needs_full_reconcile(unit, monkeypatch, deleted, status):
+    monkeypatch.setattr(fast_path.liveness, "is_gone", lambda *asked: asked == (deleted, "etcd/0"))
+    fast_path.record_idle_state(unit.node, MESSAGE, (5, 6))
+    assert fast_path.status_if_unchanged() == status
