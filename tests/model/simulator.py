@@ -505,8 +505,8 @@ class World:
             if token == data.token:
                 continue
             served = token in self.opened or begin == 0
-            if self.rewound and not served:
-                continue  # Nothing remembers these revisions, and no client has seen them.
+            if self.rewound and not (served and self.has(token, ())):
+                continue  # No client has seen these revisions, or nothing remembers them.
             if data.base <= end and (begin <= revision or (new and served)):
                 raise Violation(f"revision {revision} of {data.token}, {token} had {begin}..{end}")
         self.served[data.token] = (data.base, revision)

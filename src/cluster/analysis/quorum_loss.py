@@ -181,14 +181,21 @@ def is_choosing_survivor(view: View) -> bool:
 
     etcd must stay stopped while the units' disks are compared. The comparison starts only after
     `Policy.quorum_wait`, because the published voter lists can be out of date, so a member that
-    returns within that time may still restore quorum.
+    returns within that time may still restore quorum. So may the member on a reattached volume,
+    which must be started first.
     """
     return (
         queries.quorum_timed_out(view)
         and may_auto_recover(view)
         and not view.proposal
         and majority_removed(view)
+        and not any(_has_untried_volume(view, u) for u in queries.alive_units(view))
     )
+
+
+def _has_untried_volume(view: View, unit: Unit) -> bool:
+    """Return whether the unit has another unit's usable data, and has not started etcd on it."""
+    return queries.data_owner(view, unit) != unit.name and not (unit.last_started or unit.broken)
 
 
 def all_data_lost(view: View) -> bool:

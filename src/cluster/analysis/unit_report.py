@@ -25,7 +25,7 @@ class LocalFacts:
         voters: the voters that it last saw; see `observed_voters`.
         peer_url: its peer URL, None to keep the published one.
         client_url: its client URL, None to keep the published one.
-        joins: how often it was added as a learner within the last hour.
+        joins: see `Unit.joins`.
         options: fingerprint of the options that its etcd was last started with.
         cut_off: its etcd cannot dial a member that other members can reach.
         waited: seconds since a quorum last responded, or 0 if a quorum responds now.
