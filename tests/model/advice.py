@@ -25,7 +25,7 @@ def kept_revisions(world) -> dict[str, int]:
     archived = max(backup, world.archived.get(token, 0)) if backup else 0
     kept = {"restore backup-id=latest": backup, RESTORE: archived}
     if disks and not world.acknowledges():
-        kept[RECOVER] = max(disks)
+        kept[RECOVER] = max(*disks, archived)  # Its preview advises a restore if that keeps more.
     return kept
 
 

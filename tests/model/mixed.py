@@ -31,7 +31,7 @@ from model import advice, check, pauses, rewinds, simulator, sites, takeover
 from model.simulator import Refused, Violation
 from model.sites import FOLDER
 
-_ADVICE = re.compile(r"`juju run \S+ ([a-z-]+)")
+_ADVICE = re.compile(r"`juju run \S+ ([a-z-]+)([^`]*)")
 OPTIONS = ("paused", "standby", "take_over", "recover_quorum_loss", "recover_total_loss")
 FAULTS = (
     *("kill", "revive", "reboot_all", "silence", "cut", "heal", "wipe", "break", "unable"),
@@ -80,8 +80,7 @@ class Operator(rewinds.Rewinds):
             raise Violation(f"a second cluster may be started in {view.mode.stage}")
 
     def run_rotate_ca(self, view):
-        if view.mode.summary == "none" and view.generation.confirmed:
-            self.op_rotate()
+        self.op_rotate()
 
     def run_upgrade(self, view):
         self.op_release()
@@ -102,15 +101,13 @@ class Operator(rewinds.Rewinds):
                 world.commit(machine, token, tuple(r for r in best.members if r.id != member.id))
 
     def run_export_credentials(self, view):
-        if view.generation.confirmed:
-            self.world.role_record = view.role_record.export(self.world.folder)
+        self.world.role_record = view.role_record.export(self.world.folder)
 
     def run_promote(self, view, force=False, rehearsal=False):
         world, remote, record = self.world, self.world.remote, view.role_record
-        busy = view.proposal or (view.generation and not queries.is_confirm_overdue(view))
         usable = world.policy.standby and record.follow(world.export).primary == world.export
         members = queries.ready_initial_members(view)
-        if busy or not (usable and members and view.me in world.mirrors):
+        if not (usable and members and view.me in world.mirrors):
             return
         if world.export != FOLDER:
             raise Violation("a promotion restores one primary and fences another")
@@ -208,8 +205,9 @@ class Operator(rewinds.Rewinds):
         for name, plan in list(world.ended.items()):
             mode = world.last[name].view.mode
             advice.check(world, plan.message)
-            for action in _ADVICE.findall(plan.message):
-                if table.describe_refusal(action, mode, "etcd"):
+            for action, params in _ADVICE.findall(plan.message):
+                preview = "dry-run" in params or ("grade" in action and "confirm" not in params)
+                if table.describe_refusal(action, mode, "etcd", preview=preview, full=True):
                     raise Violation(f"the status advises a refused action: {plan.message}")
         if any("leader promote" in plan.message for plan in world.ended.values()):
             world.policy = dataclasses.replace(world.policy, standby=True, take_over=False)

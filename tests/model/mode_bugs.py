@@ -7,6 +7,7 @@ import dataclasses
 from unittest import mock
 
 from cluster import pause, plan
+from cluster.analysis import data_gate
 from cluster.model import mode, steps
 from cluster.model.role_record import RoleRecord
 from cluster.modes import promotion, table
@@ -45,6 +46,12 @@ def _keep_last(field, wrap=lambda value: value):
 
 
 BUGS = {
+    "starts without looking for an order": lambda: mock.patch.object(
+        data_gate, "needs_order_check", return_value=False
+    ),
+    "trusts an outdated record": lambda: mock.patch.object(
+        data_gate, "find_ahead", lambda *_: None
+    ),
     "ignores another promotion": lambda: mock.patch.object(
         promotion, "describe_rival", return_value=""
     ),

@@ -8,7 +8,7 @@ from typing import Any
 import errors
 from commands.framework import registry
 from commands.framework.action_base import ActionHost, RefusedError
-from commands.recovery import follow_disks, recover_preview
+from commands.recovery import follow_disks, newer_backups, recover_preview
 from hook.context.unit import Node
 
 _QUICK_QUORUM_CHECK = 1.0  # seconds
@@ -44,7 +44,8 @@ def _recover(host: ActionHost, unit: str, confirm: bool) -> dict[str, Any]:
     best = max(disks, key=lambda name: (name not in broken, disks[name]))
     # Accept a member name (`etcd-0`) as well as a unit name (`etcd/0`), because the action's
     # result lists each unit's data under its member name.
-    unit = re.sub(r"-([0-9]+)$", r"/\1", unit.strip().lower()) or best
+    chosen = re.sub(r"-([0-9]+)$", r"/\1", unit.strip().lower())
+    unit = chosen or best
     if unit not in disks:
         raise RefusedError(
             f"{unit} has no data to recover from. Choose one of {', '.join(sorted(disks))}"
@@ -59,7 +60,10 @@ def _recover(host: ActionHost, unit: str, confirm: bool) -> dict[str, Any]:
     if not confirm:
         command = f"juju run {node.unit} recover unit={unit} confirm=true"
         members, advice = recover_preview.check_other_members(node)
-        message = ". ".join(filter(None, (message, advice)))
+        warning, better = newer_backups.compare(host, disks[unit].revision)
+        if better and not chosen:
+            command = better
+        message = ". ".join(filter(None, (warning, message, advice)))
         return {"disks": summaries, "members": members, "message": message, "run": command}
     host.charm.reconcile(node, recover=unit)
     if node.peers.proposal() is None:  # Quorum is back, or another step was more urgent.

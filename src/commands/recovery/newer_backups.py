@@ -1,0 +1,51 @@
+"""Warns the operator of `recover` if the backups have writes that the surviving disk lacks.
+
+That happens when the survivor was down or cut off before the other members were lost.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+from typing import TYPE_CHECKING
+
+import background
+import errors
+from backup.pitr import recovery_points
+
+if TYPE_CHECKING:
+    from backup.pitr.recovery_points import RecoveryPoints
+    from commands.framework.action_base import ActionHost
+
+_TIMEOUT = 20.0  # seconds; a recovery must not depend on the remote
+
+
+def compare(host: ActionHost, revision: int) -> tuple[str, str]:
+    """Return a warning about a disk at this revision, and a better command. Either can be ""."""
+    found: list[RecoveryPoints] = []
+    with contextlib.suppress(errors.Error):
+        backups = host.charm.build_backups(host.node)
+        if backups.refusal:
+            return "", ""
+        operations, task = backups.build_operations(), background.Task("list-backups")
+        task.start(lambda: found.append(operations.recovery_points()))
+        task.wait(_TIMEOUT)
+    if not found:
+        return "The backups cannot be read now, so the charm cannot tell if they are newer", ""
+    if (newest := _newest_revision(found[0])) <= revision:
+        return "", ""
+    command = f"juju run {host.application}/leader restore time=latest dry-run=true"
+    return (
+        f"WARNING: the backups reach revision {newest}, but this disk's database ends at "
+        f"{revision}. A restore may lose fewer writes: run `{command}`"
+    ), command
+
+
+def _newest_revision(points: RecoveryPoints) -> int:
+    """Return the revision to which the archive continues this application's newest backup."""
+    if not points.listing.signed:
+        return 0
+    base = points.listing.signed[0]
+    segments = points.timelines.get(base.cluster_id, [])
+    chain = recovery_points.segment_chain(segments, base.revision, sys.maxsize)
+    return max([base.revision, *(segment.last for segment in chain)])

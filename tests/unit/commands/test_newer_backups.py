@@ -1,0 +1,42 @@
+"""The preview of `recover` compares the surviving disk with the backups."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from backup.pitr import recovery_points
+from backup.remote.error_map import Kind, RemoteError
+from commands.recovery import newer_backups
+
+RESTORE = "juju run etcd/leader restore time=latest dry-run=true"
+
+
+def host(read_points, refusal=""):
+    operations = SimpleNamespace(recovery_points=read_points)
+    backups = SimpleNamespace(refusal=refusal, build_operations=lambda: operations)
+    charm = SimpleNamespace(build_backups=lambda _: backups)
+    return SimpleNamespace(application="etcd", node=None, charm=charm)
+
+
+def unreachable():
+    raise RemoteError(Kind.UNREACHABLE, "no route")
+
+
+@pytest.mark.parametrize(
+    ("archived", "disk", "better"), [((), 9, True), ((), 10, False), ((20, 30), 25, True)]
+)
+def test_restore_is_advised_only_if_it_keeps_more(monkeypatch, archived, disk, better):
+    chain = [SimpleNamespace(last=last) for last in archived]
+    monkeypatch.setattr(recovery_points, "segment_chain", lambda segments, *_: segments)
+    listing = SimpleNamespace(signed=[SimpleNamespace(cluster_id=7, revision=10)])
+    points = SimpleNamespace(listing=listing, timelines={7: chain})
+    warning, command = newer_backups.compare(host(lambda: points), disk)
+    assert (bool(warning), command) == (better, RESTORE * better)
+
+
+def test_unreadable_remote_only_adds_a_note():
+    warning, command = newer_backups.compare(host(unreachable), 5)
+    assert warning and not command
+    assert newer_backups.compare(host(unreachable, "no remote is configured"), 5) == ("", "")
