@@ -449,7 +449,8 @@ REASONS: Mapping[str, Reason] = {
         "application has yet to provide credentials.",
         "etcd keeps serving. The keeper retries, and the status clears when it succeeds.",
         "Fix the cause that the message names. To retry at once, run "
-        "`juju run etcd/leader create-backup`.",
+        "`juju run etcd/leader create-backup`. If the earlier backups are missing, or the cluster "
+        "went back in time, the message gives the command to run instead.",
     ),
     "keeper": Reason(
         "blocked",
