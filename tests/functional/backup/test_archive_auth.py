@@ -68,8 +68,9 @@ def test_restore_to_revision_keeps_auth_enabled(site):
 
     explicit, _ = site.backups.select_point_in_time(revision, "")
     automatic, _ = site.backups.find_recovery_source()
+    latest, _, _ = site.backups.select_latest()
 
-    for detail in (explicit, automatic):
+    for detail in (explicit, automatic, latest):
         assert detail.revision == revision
         assert stored_auth(site.snapshot_of(detail)) == (True, [b"root"])
         assert "authentication" in detail.extra_state

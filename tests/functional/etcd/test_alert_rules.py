@@ -240,6 +240,26 @@ def test_standby_fires_only_its_own_alerts(tmp_path, changes, expected):
 
 
 @dataclasses.dataclass(frozen=True)
+class Mismatched(Scenario):
+    """One unit whose backups have stopped for this cause."""
+
+    cause: str = ""
+
+    def page(self, unit: int) -> str:
+        config = keeper_config.build(units=1, interval=3600.0)
+        status = keeper_files.Status(role="holder", interval=3600.0, mismatch=self.cause)
+        return metrics.render(config, status, metrics.EtcdMetrics(LEADS.format(1), 1), NOW)
+
+
+@pytest.mark.parametrize(
+    ("cause", "alert"), [("missing", "EtcdBackupsMissing"), ("reverted", "EtcdBehindItsBackups")]
+)
+def test_backup_mismatch_fires_the_alert_for_its_cause(tmp_path, cause, alert):
+    expected = {alert, "EtcdBackupTooOld"}
+    assert firing(tmp_path, Mismatched(1, cause=cause), expected, BEFORE + 10) == ""
+
+
+@dataclasses.dataclass(frozen=True)
 class Maintained(Scenario):
     """One unit whose database file has 1 GiB, with this report of its maintenance."""
 

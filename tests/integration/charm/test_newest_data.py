@@ -1,0 +1,88 @@
+"""The commands in the status bring the newest data back, after a total loss and after a revert."""
+
+from __future__ import annotations
+
+import json
+import re
+
+import bucket
+import pytest
+from cluster_under_test import ETCDCTL, Cluster, eventually
+
+pytestmark = [pytest.mark.slow, pytest.mark.minijuju, pytest.mark.timeout(1200)]
+
+KEYS = 20
+STATE = "var/lib/etcd/current var/lib/etcd-keeper"
+STOP, START = "systemctl stop etcd-keeper etcd", "systemctl start etcd etcd-keeper"
+
+
+@pytest.fixture(scope="module")
+def cluster(juju, etcd_charm) -> Cluster:
+    """One unit that has a backup in a bucket, and archives its changes."""
+    _, address = bucket.serve(juju)
+    config = {"archive": True, "archive-interval": "2s", "backup-interval": "24h"}
+    juju.deploy(etcd_charm, "etcd", config={**config, "backup-retention": "last=2"})
+    bucket.use(juju, address)
+    return Cluster(juju).wait_healthy(1)
+
+
+def write(cluster: Cluster, prefix: str, count: int = KEYS) -> None:
+    put = f"{ETCDCTL} --endpoints=https://127.0.0.1:2379 put {prefix}$n x"
+    cluster.shell(cluster.leader(), f"for n in $(seq {count}); do {put} || exit 1; done")
+
+
+def count_keys(cluster: Cluster, prefix: str) -> int:
+    return len(cluster.etcdctl(cluster.leader(), f"get --prefix --keys-only {prefix}").split())
+
+
+def await_archive(cluster: Cluster) -> None:
+    unit = cluster.leader()
+    revision = cluster.status(unit)["header"]["revision"]
+    read = "cat /var/lib/etcd-keeper/archive.json"
+    eventually(lambda: json.loads(cluster.shell(unit, read))["stored"] >= revision, every=3)
+
+
+def restore_command(message: str) -> list[str]:
+    (command,) = re.findall(r"`juju (run \S+ restore[^`]*)`", message)
+    return [*command.split(), "--wait=5m"]
+
+
+def test_command_in_status_restores_every_archived_write(cluster):
+    await_archive(cluster)
+    write(cluster, "/archived/")
+    await_archive(cluster)
+    cluster.lose_every_machine()
+    (unit,) = cluster.units()
+    message = cluster.says(unit, "/leader restore", 400)
+    plain = cluster.run("restore", backup_id="latest", dry_run=True).results
+
+    print(message, plain, cluster.juju.cli(*restore_command(message)), sep="\n")
+
+    assert count_keys(cluster.wait_healthy(1), "/archived/") == KEYS
+    assert int(plain["left-out"]) >= KEYS and "time=latest" in plain["warning"]
+
+
+def test_reverted_cluster_leaves_its_backups_alone_until_restored(cluster):
+    unit = cluster.leader()
+    await_archive(cluster)
+    cluster.juju.exec(f"{STOP}; tar -C / -cf /root/disk.tar {STATE}; {START}", unit=unit)
+    write(cluster, "/lost/")
+    await_archive(cluster)
+    revert = f"cd / && rm -r {STATE} && tar -xpf /root/disk.tar"
+    cluster.juju.exec(f"{STOP}; {revert}; {START}", unit=unit)
+    message = cluster.says(unit, "went back in time")
+
+    write(cluster, "/fork/", 2 * KEYS)  # The cluster's revision passes that of the archive.
+    cluster.shell(unit, "systemctl restart etcd-keeper")
+    assert "went back in time" in cluster.refusal("create-backup")
+    health = cluster.run("health").results["backups"]
+    assert "went back in time" in health and "at most" not in health
+
+    dry_run = restore_command(message)
+    print(message, health, cluster.juju.cli(*dry_run), sep="\n")
+    assert count_keys(cluster, "/fork/") == 2 * KEYS
+    cluster.juju.cli(*(word for word in dry_run if word != "dry-run=true"))
+    cluster.wait_healthy(1)
+    assert (count_keys(cluster, "/lost/"), count_keys(cluster, "/fork/")) == (KEYS, 0)
+    await_archive(cluster)
+    assert cluster.failed_hooks() == []

@@ -1,0 +1,86 @@
+"""The choice of everything that can be recovered."""
+
+from __future__ import annotations
+
+import hashlib
+import time
+import types
+
+import pytest
+
+import errors
+from backup.admin import latest
+from backup.admin.operations import BackupError, Operations
+from backup.catalog.signing import Keys
+from backup.pitr import auth_history
+from backup.pitr.archive import Segment
+from support import memory_store
+
+KEYS = Keys().rotated(1.0)
+
+
+@pytest.fixture
+def store() -> memory_store.Store:
+    made = memory_store.Store()
+    memory_store.add(made, 1, 10, KEYS)
+    return made
+
+
+@pytest.fixture
+def backups(store, tmp_path, monkeypatch) -> Operations:
+    def connect():
+        raise errors.UnreachableError("every machine is lost")
+
+    monkeypatch.setattr(auth_history, "read_headers", lambda *_: [])
+    return Operations(
+        store, "here", None, tmp_path, types.SimpleNamespace(client=connect), keys=KEYS
+    )
+
+
+def archive(store, first: int, last: int, content: bytes = b"intact") -> None:
+    now, digest = time.time(), hashlib.sha256(b"intact").hexdigest()[:32]
+    segment = Segment(7, first, last, now, now, digest).signed(KEYS, now)
+    store.put_bytes(f"here/archive/{segment.name}", content)
+
+
+@pytest.mark.parametrize(
+    ("segments", "revision", "warns"),
+    [
+        ([], 10, False),
+        ([(11, 20), (21, 30), (31, 30)], 30, False),
+        ([(11, 20), (25, 30)], 20, True),
+        ([(11, 20), (21, 30, b"cut")], 20, True),
+    ],
+    ids=["no archive", "whole", "gap", "interrupted upload"],
+)
+def test_latest_follows_the_archive_as_far_as_possible(store, backups, segments, revision, warns):
+    for each in segments:
+        archive(store, *each)
+    target = latest.choose(backups)
+    assert (target.plan.revision, any(latest.doubts(target))) == (revision, warns)
+
+
+@pytest.mark.parametrize(("first", "users", "base"), [(11, 0, 10), (21, 0, 20), (11, 5, 20)])
+def test_unverified_backup_is_used_only_if_it_adds_data(store, backups, first, users, base):
+    memory_store.add(store, 0, 20, KEYS, verified_at=None, auth_revision=users)
+    archive(store, first, 30)
+    plan = latest.choose(backups).plan
+    assert (plan.base.revision, plan.revision) == (base, 30)
+
+
+def test_newer_unsigned_backup_is_named_but_not_used(store, backups):
+    unsigned = memory_store.add(store, 0, 99)
+    target = latest.choose(backups)
+    assert target.plan.revision == 10 and unsigned.id in next(latest.doubts(target))
+
+
+def test_empty_folder_is_rejected(store, backups):
+    store.objects.clear()
+    with pytest.raises(BackupError):
+        latest.choose(backups)
+
+
+def test_plain_backup_leaves_out_the_archive(store, backups):
+    archive(store, 11, 30)
+    listing = memory_store.folder(store, KEYS).read()
+    assert latest.count_left_out(backups, listing, listing.newest) == latest.LeftOut(20, 20)
