@@ -50,7 +50,13 @@ def choose(backups: operations.Operations, cluster_name: str = "") -> RestoreTar
             f"cannot tell which data is the newest: {listing.primary_error}. Nothing was changed. "
             f"To use the secondary remote, give its last revision as revision=: {found.summary}"
         )
-    newest = next(iter(listing.signed), None) or operations.select(listing, "latest")
+    if not listing.manifests:
+        raise BackupError(
+            f"there is no backup in the folder {cluster_name or backups.folder} of "
+            f"{backups.remote.location}. Nothing was changed. Check cluster-name, and that any "
+            "share is mounted"
+        )
+    newest = (listing.signed or listing.manifests)[0]
     trusted = found.trusted_backups(newest.cluster_id)
     segments = found.timelines.get(newest.cluster_id, [])
     with create.work_directory(backups.workdir) as folder:

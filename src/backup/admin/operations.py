@@ -151,9 +151,10 @@ class Operations:
             RemoteError: the remote cannot be read.
         """
         listing = self._read(cluster_name)
-        found = RecoveryPoints(
-            listing, self.archive(cluster_name, bool(listing.primary_error)).list_segments()
-        )
+        segments = self.archive(cluster_name, bool(listing.primary_error)).list_segments()
+        for cluster_id in listing.reverted:
+            segments = archive.without_fork(segments, cluster_id)
+        found = RecoveryPoints(listing, segments)
         if cluster_name:
             return found
         needed, _ = found.plan_pruning(found.retention_cutoff(self.archive_retention))

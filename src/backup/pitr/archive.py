@@ -325,6 +325,20 @@ def trusted_segments(segments: Sequence[Segment], keys: Keys | None) -> tuple[Se
     return tuple(s for s in segments if s in ours or s.cluster_id in before)
 
 
+def without_fork(segments: Sequence[Segment], cluster_id: int) -> tuple[Segment, ...]:
+    """Filter out the segments that a cluster uploaded after it went back in time.
+
+    An archiver that resumes from a memory snapshot uploads until the keeper notices. Its segments
+    are stored after the end of the archive, and repeat revision numbers for other writes.
+    """
+    own = [each for each in segments if each.cluster_id == cluster_id]
+    _, ended = max(((each.last, each.stored) for each in own), default=(0, 0.0))
+    earlier = [each for each in own if each.stored <= ended]
+    late = (each for each in own if each.stored > ended)
+    fork = {each for each in late if any(s.first <= each.first <= s.last for s in earlier)}
+    return tuple(each for each in segments if each not in fork)
+
+
 def chain_digest(segments: Iterable[Segment]) -> str:
     """Return a fingerprint of a sequence of segments, or "" if it is empty."""
     names = "\n".join(segment.name for segment in segments)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import bisect
 import functools
+import itertools
 import shutil
 from typing import TYPE_CHECKING
 
@@ -109,10 +110,12 @@ def _planned_segments(
     """Return the same consecutive segments that were chosen when the restore was planned.
 
     `digest` is the fingerprint of those segments. They were chosen either from the trusted
-    segments only or from all segments, so this tries both and returns the chain that matches
-    `digest`.
+    segments only, from all segments, or without those of a reverted cluster's second history. This
+    tries each, and returns the chain that matches `digest`.
     """
-    for candidates in (archive.trusted_segments(every, keys), every):
+    trusted = archive.trusted_segments(every, keys)
+    unforked = (archive.without_fork(trusted, each.cluster_id) for each in trusted[:1])
+    for candidates in itertools.chain((trusted, every), unforked):
         found = recovery_points.segment_chain(candidates, after, until)
         if archive.chain_digest(found) == digest:
             return found

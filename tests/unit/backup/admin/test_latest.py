@@ -12,8 +12,8 @@ import errors
 from backup.admin import latest
 from backup.admin.operations import BackupError, Operations
 from backup.catalog.signing import Keys
-from backup.pitr import auth_history
-from backup.pitr.archive import Segment
+from backup.pitr import auth_history, rebuild
+from backup.pitr.archive import Segment, chain_digest
 from support import memory_store
 
 KEYS = Keys().rotated(1.0)
@@ -72,6 +72,17 @@ def test_newer_unsigned_backup_is_named_but_not_used(store, backups):
     unsigned = memory_store.add(store, 0, 99)
     target = latest.choose(backups)
     assert target.plan.revision == 10 and unsigned.id in next(latest.doubts(target))
+
+
+def test_reverted_cluster_is_restored_from_one_history(store, backups):
+    archive(store, 11, 20)
+    archive(store, 21, 30)
+    store.times.update(dict.fromkeys(store.objects, time.time() - 600))
+    archive(store, 11, 24)
+    memory_store.folder(store).mark_reverted(7)
+    chain, every = latest.choose(backups).plan.segments, backups.archive().list_segments(7)
+    assert [each.last for each in chain] == [20, 30]
+    assert rebuild._planned_segments(every, KEYS, 10, 30, chain_digest(chain)) == chain
 
 
 def test_empty_folder_is_rejected(store, backups):
