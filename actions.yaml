@@ -536,7 +536,8 @@ defrag:
   description: |
     Defragment the members' databases one at a time, with the raft leader last. Returns the size of
     each database before and after, in bytes. A member serves no requests while it is defragmented.
-    The action fails if a member is unhealthy, is a learner or is sending a snapshot. It also fails
+    If it has over 32 MiB in use, it is stopped where possible, so that clients use the others. The
+    action fails if a member is unhealthy, is a learner or keeps sending snapshots. It also fails
     if this unit's disk has no room for a second copy of the data in use. While the NOSPACE alarm is
     active, members that are down are skipped instead. It is refused during a restore. Unless that
     alarm is active, it is also refused during an upgrade, a CA rotation, a rolling restart, and

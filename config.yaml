@@ -52,8 +52,8 @@ options:
     default: true
     description: |
       Whether to defragment a member whose unused space exceeds both auto-defrag-free-percent and
-      auto-defrag-free-bytes. The member serves no requests meanwhile. Members go one at a time,
-      followers first, while the cluster is healthy and no other operation runs.
+      auto-defrag-free-bytes. A member with over 32 MiB in use is stopped meanwhile. Members go one
+      at a time, followers first, while the cluster is healthy and no other operation runs.
   auto-defrag-free-percent:
     type: int
     default: 50
@@ -75,6 +75,7 @@ options:
     default: false
     description: |
       Whether auto-defrag applies to a cluster of one member, where it interrupts all requests.
+      Two members with over 32 MiB in use need this too, because neither can be stopped.
   max-request-bytes:
     type: int
     default: 1572864

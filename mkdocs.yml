@@ -95,6 +95,7 @@ nav:
   - Explanation:
       - explanation/architecture.md
       - explanation/membership.md
+      - explanation/routine-work.md
       - explanation/backups.md
       - explanation/restores.md
       - explanation/data-loss.md

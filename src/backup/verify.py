@@ -17,6 +17,7 @@ import errors
 import progress
 from backup.catalog.manifest import Manifest
 from cluster.model import versions
+from etcd.changelog import kv_hash
 from etcd.client import responses
 from etcd.client.api import Client
 from etcd.offline import snapshot
@@ -67,7 +68,7 @@ class Verification:
         hash: HashKV at that revision.
         compacted: the compact revision that the hash was computed with.
         matched: whether the hash equals the cluster's. None if they could not be compared: the
-            cluster has compacted since, is a different cluster, or did not respond.
+            cluster has compacted that revision, is a different cluster, or did not respond.
         seconds: how long the verification took.
         memory: the peak bytes that the temporary etcd allocated.
     """
@@ -101,8 +102,8 @@ def verify_backup(
 ) -> Verification:
     """Download a backup and verify it. See `verify_snapshot` for the arguments and errors.
 
-    The cluster is hashed meanwhile. That saves time, and the cluster is less likely to have
-    compacted the backup's revision.
+    Copies of the members are hashed meanwhile. That saves time, and the cluster is less likely to
+    have compacted the backup's revision.
     """
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
         live = pool.submit(cluster, manifest.revision)
@@ -176,9 +177,12 @@ def _compare(
     Raises:
         VerificationError: the hashes differ.
     """
-    if live is None or live.compact_revision != found.compact_revision:
+    if live is None or max(live.compact_revision, 1) < found.compact_revision:
         return None
-    if live.hash != found.hash:
+    # If the cluster has compacted since, hash the backup again without that history.
+    if live.hash != found.hash and not kv_hash.matches_hash(
+        path, revision, live.compact_revision, live.hash
+    ):
         raise VerificationError(
             f"{path.name} does not match the cluster's data: its hash at revision {revision} is "
             f"{found.hash:08x}, but the cluster's hash is {live.hash:08x}"

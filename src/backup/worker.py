@@ -28,10 +28,11 @@ from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch
 from backup.verify import InconclusiveError, Limits, Verification, VerificationError
+from cluster.model.view import Member
 from etcd.changelog import kv_hash
-from etcd.client import responses
+from etcd.client import responses, snapshot_stream
 from etcd.client.api import Client
-from etcd.faults import consistency
+from etcd.faults import consistency, copy_hashes
 from machine import processes
 from tls import pem_files
 
@@ -49,7 +50,6 @@ _GRACE = 60.0  # seconds that a child process may exceed its timeout before it i
 # peak memory by a fifth.
 _MALLOC_SETTINGS = {"MALLOC_ARENA_MAX": "1", "MALLOC_TRIM_THRESHOLD_": "131072"}
 _NICE = 9  # added to the keeper's niceness for background verifications
-_STRIDE = 64 * 1024  # bytes of a rate-limited snapshot between two pauses
 # The result key which marks an error after which the backup may still be good. It must not
 # change: during a refresh, a keeper of the earlier charm revision can start the new worker.
 _INCONCLUSIVE = "hindered"
@@ -109,6 +109,16 @@ def snapshot(
     return responses.Download(path, result["size"], result["sha256"], result["seconds"])
 
 
+def hash_member(cluster: Cluster, cluster_id: int) -> responses.HashKV:
+    """Hash a copy of the member `cluster.local` in a child process.
+
+    Raises:
+        errors.EtcdError: the member cannot be copied, or is not in the cluster `cluster_id`.
+    """
+    request = {"work": "hash", "path": "", "cluster_id": cluster_id}
+    return responses.HashKV(**_checked(_child(request, cluster, _SNAPSHOT_TIMEOUT)))
+
+
 def verify_backup(
     config: keeper_files.Config,
     manifest: Manifest,
@@ -118,7 +128,7 @@ def verify_backup(
 ) -> Verification:
     """Download and verify a backup in a child process.
 
-    The backup's hash is compared with the hash that this unit's etcd member reports. The caller
+    The backup's hash is compared with the hash of a majority of the members. The caller
     removes `fetched`, the directory to download to. `directory` is as for `verify_snapshot`.
 
     Raises:
@@ -230,11 +240,14 @@ def _work(request: dict[str, Any], send: Callable[[dict[str, Any]], None]) -> di
     if request["work"] == "snapshot":
         progress, source = _progress_sender(send), None
         if request["pace"]:
-            progress, source = _rate_limited(progress, request["pace"]), cluster.local
+            progress, source = snapshot_stream.limit_rate(request["pace"], progress), cluster.local
         with cluster.client() as client:
             download = client.snapshot(path, source, _SNAPSHOT_TIMEOUT, progress, durable=False)
         return {**dataclasses.asdict(download), "path": str(path)}
     os.nice(_NICE)
+    processes.lower_priority()  # The archiver, unlike the keeper, has normal priority.
+    if request["work"] == "hash":
+        return _hash_local(cluster, request["cluster_id"])._asdict()
     manifest = Manifest.from_json(request["manifest"])
     if request["work"] == "archive":
         return _roll_forward(request, manifest, path)
@@ -246,6 +259,17 @@ def _work(request: dict[str, Any], send: Callable[[dict[str, Any]], None]) -> di
         Limits(**request["limits"]),
     )
     return dataclasses.asdict(found)
+
+
+def _hash_local(cluster: Cluster, cluster_id: int) -> responses.HashKV:
+    with Client([cluster.local], cluster.tls) as client:
+        here = client.status(cluster.local)
+        own = Member(here.member_id, "this unit", (), (cluster.local,), size=here.db_size)
+        if here.cluster_id == cluster_id and (
+            found := copy_hashes.hash_copies(client, [own], client.revision()).get(own.id)
+        ):
+            return found
+    raise errors.EtcdError("this unit's member sent no usable snapshot")
 
 
 def _fetch(
@@ -288,24 +312,6 @@ def _progress_sender(send: Callable[[dict[str, Any]], None]) -> Callable[[int], 
             send({"done": done})
 
     return progress
-
-
-def _rate_limited(progress: Callable[[int], None], pace: float) -> Callable[[int], None]:
-    """Wrap a progress callback so that it sleeps to limit a stream to `pace` bytes per second.
-
-    If the stream stalls, it does not speed up afterwards to catch up, because etcd uses a whole
-    CPU core while it sends a snapshot at full speed.
-    """
-    began, counted = time.monotonic(), 0
-
-    def pause(done: int) -> None:
-        nonlocal began, counted
-        progress(done)
-        if done - counted >= _STRIDE:
-            time.sleep(max(0.0, (done - counted) / pace - (time.monotonic() - began)))
-            began, counted = time.monotonic(), done
-
-    return pause
 
 
 def main() -> int:

@@ -1,7 +1,8 @@
 """Compare the data hash of this unit's member with the other members', and print the verdict.
 
 This runs as a child of the keeper, which kills it if it takes too long. The output is a `Fault`
-value or `unknown`, followed by the seconds that hashing took.
+value or `unknown`, followed by the seconds that hashing took. A keeper of an earlier charm
+revision may read it during a refresh.
 """
 
 from __future__ import annotations
@@ -13,7 +14,6 @@ import time
 import errors
 from backup import keeper_files
 from cluster.model.view import Fault
-from etcd.client import grpc_channel
 from etcd.client.api import Client
 from etcd.faults import consistency
 
@@ -23,7 +23,6 @@ def check(config: keeper_files.Config) -> tuple[Fault | None, float]:
 
     The fault is `Fault.NONE` if the hash is confirmed, and None if there is no verdict.
     """
-    grpc_channel.etcd3()  # The import is slow, and must not count as time spent hashing.
     with Client([config.local], config.tls) as online:
         try:
             here = online.status(config.local)

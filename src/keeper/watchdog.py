@@ -10,21 +10,22 @@ import collections
 import contextlib
 import logging
 import math
+import os
 import time
 from typing import TYPE_CHECKING
 
 import errors
 from backup import keeper_files
-from cluster.model.view import Fault, Member
+from cluster.model.view import Fault
 from etcd.client.api import Client
 from etcd.client.comparison import Comparison
-from etcd.faults import consistency, fault_reports, stall
-from etcd.server import service
+from etcd.faults import copy_hashes, fault_reports, stall
+from etcd.server import offline_defrag, service
 from machine import processes
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable
 
 
 log = logging.getLogger("etcd-keeper")
@@ -38,12 +39,10 @@ _WINDOW = 60.0
 # recovering could trigger so many hooks that Juju's own events never run.
 _TRIGGER_GAP = 15.0
 _REVISION_INTERVAL = 15.0  # seconds between two comparisons of revisions
-_HASH_INTERVAL = 600.0  # minimum seconds between two comparisons of hashes
-# The time that the last hashing took, multiplied by this factor, is the minimum interval before
-# hashes are compared again.
-_HASH_COST = 1000
-_HASH_RATE = 500e6  # bytes per second that a comparison is assumed to cover, until one has run
-_RECHECK = 10  # while a fault is reported, hashes are compared this many times as often
+HASH_INTERVALS = (600.0, 86400.0)  # least and most seconds between two comparisons of hashes
+HASH_BUDGET = 50_000
+"""The bytes of database that add one second to that interval. This bounds the average traffic."""
+_HASH_RETRY = 60.0  # seconds until a comparison that did not confirm the data is first repeated
 
 
 class _Notifier:
@@ -130,15 +129,16 @@ class StallWatchdog:
             return stall.take_sample(online, config.local, status)
 
 
-def first_hash_delay(voters: Sequence[Member], member_id: int) -> float:
-    """Return the seconds from the keeper's start to its first comparison of hashes.
+def choose_hash_interval(size: int) -> float:
+    """Return the seconds between two comparisons of a database of `size` bytes."""
+    return min(max(HASH_INTERVALS[0], size / HASH_BUDGET), HASH_INTERVALS[1])
 
-    Each unit gets a different delay. A refresh starts all keepers together, and the cluster serves
-    no writes while all its members are hashing.
-    """
-    interval = max(_HASH_INTERVAL, _HASH_COST * max(m.size for m in voters) / _HASH_RATE)
-    position = sum(member.id < member_id for member in voters)
-    return interval * (1 + position / len(voters))
+
+def _read_mtime(path: pathlib.Path) -> float:
+    """Return the Unix time of a file's last change, or 0 if there is no such file."""
+    with contextlib.suppress(OSError):
+        return path.lstat().st_mtime
+    return 0.0
 
 
 class DataWatchdog:
@@ -153,8 +153,14 @@ class DataWatchdog:
         self._notifier = _Notifier(trigger_hook)
         self._config = config
         self._status = status
-        self._hashed_at = time.monotonic()
-        self._hash_interval = 0.0  # unknown until the first comparison
+        # This time is stored, or the keeper's restarts could postpone the comparison for ever.
+        self._record = status.with_name(keeper_files.DATA_CONFIRMED.name)
+        self._confirmed_at = _read_mtime(self._record)
+        if not self._confirmed_at:
+            self._record_confirmation(time.time())
+        self._unchecked_at = 0.0  # the Unix time of the last start that was left to the keeper
+        self._not_before = 0.0  # monotonic seconds
+        self._retry = _HASH_RETRY
         self._suspicious = False
 
     def check(self) -> float:
@@ -179,35 +185,60 @@ class DataWatchdog:
         elif len(comparison.voters) == 1:
             fault = Fault.NONE
         else:
-            due = self._hash_due(comparison, here.member_id)
+            # A snapshot would delay the recovery from NOSPACE.
+            due = not any("NOSPACE" in e for e in here.errors) and self._hash_due(comparison)
             fault = self._compare_hashes(comparison) if due else None
         if fault is not None:
             fault_reports.write(fault_reports.DATA, fault_reports.Report(fault, here.member_id))
 
-    def _hash_due(self, comparison: Comparison, member_id: int) -> bool:
+    def _hash_due(self, comparison: Comparison) -> bool:
         """Return whether to compare the members' data hashes now.
 
         They are compared at regular intervals, and also at the first sign of different data: a
-        backup fails verification, or the members' revisions differ and no majority agrees.
+        backup fails verification, or the members' revisions differ and no majority agrees. They
+        are also compared after a start at which etcd's own check was left to the keeper.
         """
         suspicious = comparison.disputed or bool(
             keeper_files.Status.read(self._status).verification_error
         )
         new_sign, self._suspicious = suspicious and not self._suspicious, suspicious
         reported = fault_reports.read(fault_reports.DATA).fault is not Fault.NONE
-        first = _HASH_INTERVAL if reported else first_hash_delay(comparison.voters, member_id)
-        interval = (self._hash_interval or first) / (_RECHECK if reported else 1)
-        return new_sign or time.monotonic() - self._hashed_at >= interval
+        now = time.time()
+        if not offline_defrag.SUCCEEDED.exists():  # That restart was planned.
+            self._unchecked_at = _read_mtime(service.UNCHECKED_CONFIG) or self._unchecked_at
+        unchecked = self._confirmed_at < self._unchecked_at <= now
+        interval = choose_hash_interval(max(m.size for m in comparison.voters))
+        due = reported or unchecked or abs(now - self._confirmed_at) >= interval
+        return new_sign or (due and time.monotonic() >= self._not_before)
 
     def _compare_hashes(self, comparison: Comparison) -> Fault | None:
-        """Run `keeper.hash_check`, and return its verdict or None if it has none."""
-        self._hashed_at = time.monotonic()
-        timeout = 2 * sum(consistency.hash_timeout(m.size) for m in comparison.voters)
+        """Compare the hashes and schedule the next comparison. Return the verdict, if any."""
+        began = time.time()
+        fault = self._run_hash_check(4 * copy_hashes.estimate_timeout(comparison.voters))
+        if fault is Fault.NONE:
+            self._record_confirmation(began)
+            self._not_before, self._retry = 0.0, _HASH_RETRY
+        else:
+            interval = choose_hash_interval(max(m.size for m in comparison.voters))
+            self._not_before = time.monotonic() + self._retry
+            self._retry = min(2 * self._retry, interval / 10)
+        return fault
+
+    def _run_hash_check(self, timeout: float) -> Fault | None:
         command = processes.python("keeper.hash_check", str(self._config))
         try:
-            verdict, seconds = processes.check_output(command, timeout).split()
+            done = processes.run_tool(command, timeout)
         except errors.ToolError as error:
-            log.warning("Cannot compare the members' data hashes: %s", error.output or error)
+            log.warning("Cannot compare the members' data hashes: %s", error)
             return None
-        self._hash_interval = max(_HASH_INTERVAL, _HASH_COST * float(seconds))
-        return next((fault for fault in Fault if fault.value == verdict), None)
+        verdict = done.stdout.partition(" ")[0]
+        if (fault := next((each for each in Fault if each.value == verdict), None)) is None:
+            cause = done.stderr.strip() or "too few members could be copied"
+            log.warning("Cannot compare the members' data hashes: %s", cause)
+        return fault
+
+    def _record_confirmation(self, at: float) -> None:
+        self._confirmed_at = at
+        with contextlib.suppress(OSError):  # A full disk must not stop the checks.
+            self._record.touch()
+            os.utime(self._record, (at, at))

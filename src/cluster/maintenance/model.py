@@ -15,7 +15,7 @@ class Options:
     Attributes:
         auto_defrag: defragment a member when the unused part of its database file reaches both
             `free_percent` and `free_bytes`.
-        single_member: defragment even if the cluster has only one member.
+        single_member: defragment even if the cluster is too small to stop a member.
         window: when a planned defragmentation may start; see `values.windows`.
         free_percent: the threshold for the unused share of the database file.
         free_bytes: the threshold for its unused bytes.
@@ -132,6 +132,7 @@ class Situation:
         hold: the cluster operation that maintenance must wait for.
         history: how far the key history may be compacted. It is known only while a NOSPACE alarm
             is active.
+        write_rate: the raft entries that the cluster has recently added per second.
     """
 
     own: Database
@@ -146,6 +147,7 @@ class Situation:
     hold: Hold = Hold.NONE
     history: History = History()
     past: Past = Past()
+    write_rate: float = 0.0
 
     @property
     def members(self) -> tuple[Database, ...]:
@@ -164,10 +166,12 @@ class Compact:
 class Defragment:
     """Defragment this unit's member.
 
-    If `successor` is not 0, first move raft leadership to the member with that ID.
+    If `successor` is not 0, first move raft leadership to the member with that ID. With `offline`,
+    stop the member meanwhile, so that clients use the others.
     """
 
     successor: int = 0
+    offline: bool = False
 
 
 @dataclasses.dataclass(frozen=True)
@@ -190,6 +194,7 @@ class State(enum.Enum):
     SINGLE_MEMBER = "single-member"
     OUTSIDE_WINDOW = "outside-window"
     TOO_SOON = "too-soon"  # this member was defragmented a short time ago
+    BUSY = "busy"  # a stopped member would miss too many writes
     HELD = "held"  # see `Hold`
     DEGRADED = "degraded"
     NO_DISK_SPACE = "no-disk-space"

@@ -164,7 +164,9 @@ def defrag(host: Host, member: str) -> CommandResult:
                 "The load balancer keeps sending clients to each member while this action "
                 "defragments it. To avoid that, run `sudo etcd-admin defrag` on a unit instead"
             )
-        done = compact_defrag.defragment(client, member, lock, host.say, free, drained)
+        done = compact_defrag.defragment(
+            client, member, lock, host.say, free, drained, compact_defrag.SNAPSHOT_WAIT
+        )
     reclaimed = {"reclaimed": str(sum(each.reclaimed for each in done))}
     return CommandResult(
         formatting.defrag_table(done), formatting.defrag_records(done), reclaimed, "members"

@@ -13,7 +13,8 @@ import errors
 from cluster.analysis import queries
 from cluster.maintenance import policy
 from cluster.model.view import Member
-from etcd.admin import membership
+from etcd.admin import blocking_calls, defrag_request, lease_locks, membership
+from etcd.admin.defrag_request import Stage
 from etcd.client import metrics
 from etcd.client.api import Client
 from etcd.faults import stall
@@ -21,15 +22,13 @@ from etcd.offline import snapshot
 from machine.waiting import wait_until
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
 
 _DEFRAG_TIMEOUT = 600.0  # seconds, in addition to the time to copy the database
 _RECOVERY_TIMEOUT = 60.0  # seconds for a defragmented member to serve reads again
-# The ID of the lease that serves as the cluster-wide defragmentation lock.
-_LOCK_LEASE = int.from_bytes(b"defrag", "big")
-_LOCK_TTL = 600  # seconds after which the lock of a process that died is free again
 _LOCK_WAIT = 120.0  # seconds that an operator's command waits for the lock
+SNAPSHOT_WAIT = 300.0  # seconds that it waits for a member to finish sending a snapshot
 _PROBE_TIMEOUT = 2.0  # seconds for the metrics of a member that serves no reads
 
 
@@ -117,46 +116,6 @@ def is_down(client: Client, member: Member) -> bool:
     return True
 
 
-@contextlib.contextmanager
-def cluster_lock(client: Client, wait: float = 0.0) -> Generator[bool]:
-    """Take the cluster-wide defragmentation lock, and yield whether it was acquired.
-
-    The lock is a lease with a fixed ID, so it adds no key and no revision. It cannot be acquired
-    while an alarm is active.
-
-    The lease is not renewed. It only has to last until the defragmentation starts and the member
-    stops serving. From then on, other callers see an unhealthy member, so they do not start a
-    defragmentation of their own.
-
-    Wait up to `wait` seconds while another process holds the lock.
-
-    Raises:
-        errors.EtcdError: etcd did not respond.
-    """
-    try:
-        acquired = wait_until(lambda: _try_lock(client), wait, interval=1.0)
-    except (errors.NoSpaceError, errors.CorruptError):
-        acquired = False
-    expires = time.monotonic() + _LOCK_TTL
-    try:
-        yield acquired
-    finally:
-        # Once the lease has expired, another process may hold the lock.
-        if acquired and time.monotonic() < expires:
-            with contextlib.suppress(errors.EtcdError):
-                client.revoke(_LOCK_LEASE)
-
-
-def _try_lock(client: Client) -> bool:
-    try:
-        client.grant(_LOCK_TTL, _LOCK_LEASE)
-    except errors.RefusedError as error:
-        if "lease already exists" not in error.reason:
-            raise
-        return False
-    return True
-
-
 def defragment(
     client: Client,
     which: str = "",
@@ -164,12 +123,16 @@ def defragment(
     say: Callable[[str], None] = lambda _: None,
     free: Mapping[str, int] = types.MappingProxyType({}),
     drained: Callable[[str], contextlib.AbstractContextManager[object]] = contextlib.nullcontext,
+    snapshot_wait: float = 0.0,
 ) -> tuple[DefragResult, ...]:
     """Defragment the members one at a time, the raft leader last.
 
     A member serves no requests while it is defragmented. The cluster is therefore checked before
     each member, and the operation stops as soon as any member is unhealthy. If the keeper is
     defragmenting a member, this waits for it for up to two minutes.
+
+    A member with a large database is stopped by its own keeper, so that clients use the others.
+    If it cannot be stopped, it is defragmented online.
 
     Under NOSPACE, members that are down are skipped, because writes stay blocked otherwise.
 
@@ -181,13 +144,14 @@ def defragment(
         say: called with a progress message after each member.
         free: free disk space in bytes by member name, where it is known.
         drained: returns a context in which the named member is out of the load balancer.
+        snapshot_wait: seconds to wait for each member to finish sending a snapshot.
 
     Raises:
         membership.OperatorError: a check failed. The message names the members that are done.
         errors.EtcdError: etcd rejected a request, or did not respond.
     """
     # If the lock is not acquired, continue anyway and rely on the health checks.
-    with cluster_lock(client, _LOCK_WAIT):
+    with lease_locks.acquire(client, lease_locks.DEFRAG, _LOCK_WAIT):
         found = client.observe()
         full = any(alarm.kind == "NOSPACE" for alarm in found.alarms or ())
         chosen = [membership.find(found.members, which)] if which else found.members
@@ -203,6 +167,7 @@ def defragment(
                 _check_free_space(client, member, free[member.name])
         done: list[DefragResult] = []
         for member in sorted(chosen, key=lambda m: (m.id == found.leader, m.name)):
+            _await_snapshot(client, member, snapshot_wait, say)
             lock = contextlib.nullcontext(True) if alone is None else alone(member)
             with drained(member.name), lock as acquired:
                 _check_members(client, client.observe().members, skipped, done)
@@ -210,10 +175,43 @@ def defragment(
                 # Defragmenting during a snapshot would block the member until the snapshot ends.
                 if not acquired or metrics.is_handling(client.metrics(url), "Snapshot"):
                     _abort(f"a snapshot of {member.name} is being taken", done)
-                before, after, seconds = defragment_endpoint(client, url)
+                status, sizes = client.status(url), None
+                if policy.needs_offline(status.db_in_use, len(found.members), full=full):
+                    sizes = _defragment_offline(client, member, say, done)
+                before, after, seconds = sizes or defragment_endpoint(client, url, asked=True)
             done.append(DefragResult(member, before, after, seconds))
             say(f"Defragmented {member.name}: its database went from {before} to {after} bytes")
     return tuple(done)
+
+
+def _await_snapshot(
+    client: Client, member: Member, wait: float, say: Callable[[str], None]
+) -> None:
+    def is_idle() -> bool:
+        return not metrics.is_handling(client.metrics(member.client_urls[0]), "Snapshot")
+
+    if wait and not is_idle():
+        say(f"Waiting for {member.name} to finish sending a snapshot")
+        wait_until(is_idle, wait, interval=2.0)
+
+
+def _defragment_offline(
+    client: Client, member: Member, say: Callable[[str], None], done: Sequence[DefragResult]
+) -> tuple[int, int, float] | None:
+    """Do as `defragment_endpoint`, but through the member's keeper. Return None if it declines."""
+    url = member.client_urls[0]
+    before, began = client.status(url).db_size, time.monotonic()
+    client.avoid(url)
+    stage, reason = defrag_request.send(client, member.id, estimate_timeout(before))
+    if stage is Stage.FAILED:
+        _abort(f"{member.name} could not be defragmented: {reason}", done)
+    if stage is Stage.DONE:
+        return before, await_reads(client, url), time.monotonic() - began
+    _check_members(client, client.observe().members, set(), done)
+    if metrics.is_handling(client.metrics(url), "Snapshot"):
+        _abort(f"a snapshot of {member.name} is being taken", done)
+    say(f"Defragmenting {member.name} online, because {reason}. Requests to it wait meanwhile")
+    return None
 
 
 def _check_free_space(client: Client, member: Member, free: int) -> None:
@@ -227,8 +225,12 @@ def _check_free_space(client: Client, member: Member, free: int) -> None:
         )
 
 
-def defragment_endpoint(client: Client, url: str) -> tuple[int, int, float]:
-    """Defragment one member without any checks, and wait until it serves reads again.
+def defragment_endpoint(
+    client: Client, url: str, *, asked: bool = False
+) -> tuple[int, int, float]:
+    """Defragment a running member, and wait until it serves reads again.
+
+    The other members are not checked. `asked` means that the operator accepts the pause.
 
     Returns:
         The size of its database before and after, in bytes, and the seconds that it took.
@@ -237,13 +239,23 @@ def defragment_endpoint(client: Client, url: str) -> tuple[int, int, float]:
         errors.EtcdError: the defragmentation failed, or the member did not come back.
     """
     before, began = client.status(url).db_size, time.monotonic()
-    client.defragment(url, timeout=_DEFRAG_TIMEOUT + before / snapshot.SLOW_DISK)
+    blocking_calls.defragment(client, url, estimate_timeout(before), asked=asked)
     seconds = time.monotonic() - began
+    return before, await_reads(client, url), seconds
+
+
+def estimate_timeout(size: int) -> float:
+    """Return the seconds that defragmenting `size` bytes may take on a slow disk."""
+    return _DEFRAG_TIMEOUT + size / snapshot.SLOW_DISK
+
+
+def await_reads(client: Client, url: str) -> int:
+    """Wait until a defragmented member serves reads, and return its database's size in bytes."""
     until = time.monotonic() + _RECOVERY_TIMEOUT
     while True:
         try:
             client.health(url)
-            return before, client.status(url).db_size, seconds
+            return client.status(url).db_size
         except errors.EtcdError:  # noqa: PERF203 - retry until the deadline
             if time.monotonic() > until:
                 raise

@@ -8,10 +8,10 @@ import contextlib
 import errors
 from cluster.model import view
 from cluster.model.view import Alarm, Member
+from etcd.admin import blocking_calls
 from etcd.client import responses
 from etcd.client.api import Client
 from etcd.client.comparison import Comparison
-from etcd.faults import consistency
 
 _CATCH_UP = 10.0  # seconds for a member to apply the entries before the alarm
 
@@ -40,8 +40,7 @@ def identify_corrupt_members(client: Client) -> tuple[Member, ...]:
     hashes: dict[int, responses.HashKV] = {}
     for member_id in caught_up:
         with contextlib.suppress(errors.EtcdError):
-            timeout = consistency.hash_timeout(client.status(urls[member_id]).db_size)
-            hashes[member_id] = client.hash_kv(urls[member_id], timeout=timeout)
+            hashes[member_id] = blocking_calls.hash_keys(client, urls[member_id])
     unresponsive = [m.name or f"{m.id:x}" for m in voters if m.id not in hashes]
     if view.UNATTRIBUTED_CORRUPT not in client.alarms():
         return ()  # The alarm was disarmed meanwhile, so new writes may explain a difference.

@@ -23,8 +23,8 @@ if TYPE_CHECKING:
 HASH_LIMIT = 256 << 20
 """The size in bytes of the largest database that `check_health` hashes.
 
-A member applies no writes while it hashes, and monitoring may call `health` often. Larger
-databases are hashed only by the keeper's periodic check.
+Each member sends a copy of its database for that, and monitoring may call `health` often.
+Larger databases are hashed only by the keeper's periodic check.
 """
 _OUTAGES = ("quorum-lost", "different", "corrupt", "hung", "down")
 """Status reasons that cannot be true of a healthy cluster."""

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
+import time
 from typing import TYPE_CHECKING
 
 import errors
@@ -13,7 +15,46 @@ from etcd.storage.snapshot_hash import SnapshotHasher
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Callable
+    from collections.abc import Callable, Generator
+
+_STRIDE = 64 * 1024  # bytes of a rate-limited snapshot between two pauses
+
+
+def limit_rate(
+    rate: float, progress: Callable[[int], None] | None = None
+) -> Callable[[int], None]:
+    """Return a progress callback that sleeps to limit a stream to `rate` bytes per second.
+
+    If the stream stalls, it does not speed up afterwards to catch up, because etcd uses a whole
+    CPU core while it sends a snapshot at full speed.
+    """
+    began, counted = time.monotonic(), 0
+
+    def pause(done: int) -> None:
+        nonlocal began, counted
+        if progress:
+            progress(done)
+        if done - counted >= _STRIDE:
+            time.sleep(max(0.0, (done - counted) / rate - (time.monotonic() - began)))
+            began, counted = time.monotonic(), done
+
+    return pause
+
+
+def read(
+    channel: Channel, timeout: float, progress: Callable[[int], None] | None
+) -> Generator[bytes]:
+    """Yield the pieces of a snapshot. Close the generator to cancel it. See `download`."""
+    size = 0
+    with channel.stream("Maintenance/Snapshot", b"", timeout) as responses:
+        for response in responses:
+            blob = bulk.snapshot_blob(response)
+            yield blob
+            size += len(blob)
+            if progress:
+                progress(size)
+    if not snapshot_hash.has_trailer(size):
+        raise errors.SnapshotError(f"the snapshot from {channel.endpoint} is incomplete")
 
 
 def download(
@@ -31,15 +72,10 @@ def download(
     hasher = SnapshotHasher()
     with path.open("wb") as file:
         os.chmod(file.fileno(), 0o600)
-        with channel.stream("Maintenance/Snapshot", b"", timeout) as responses:
-            for response in responses:
-                blob = bulk.snapshot_blob(response)
+        with contextlib.closing(read(channel, timeout, progress)) as blobs:
+            for blob in blobs:
                 file.write(blob)
                 hasher.update(blob)
-                if progress:
-                    progress(hasher.size)
-    if not snapshot_hash.has_trailer(hasher.size):
-        raise errors.SnapshotError(f"the snapshot from {channel.endpoint} is incomplete")
     if not hasher.trailer_matches:
         raise errors.BadHashError(f"the snapshot from {channel.endpoint} does not match its hash")
     return hasher.size, hasher.sha256

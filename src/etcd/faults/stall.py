@@ -36,7 +36,7 @@ class Sample:
         syncs: total seconds and count of WAL syncs, and of database commits. Empty if the member
             did not serve its metrics.
         receiving: it is receiving a snapshot from the raft leader.
-        working: it is defragmenting, hashing or installing a snapshot.
+        working: it is defragmenting or installing a snapshot.
     """
 
     at: float
@@ -56,7 +56,6 @@ def take_sample(
         page = client.metrics(endpoint)
     except errors.EtcdError:
         return Sample(time.monotonic(), applied, size)
-    hashing = metrics.is_handling(page, "Hash")
     return Sample(
         time.monotonic(),
         applied,
@@ -66,7 +65,7 @@ def take_sample(
             for name in _SYNCS
         ),
         receiving=metrics.total(page, _RECEIVING) > 0,
-        working=hashing or any(metrics.total(page, name) > 0 for name in _TASKS),
+        working=any(metrics.total(page, name) > 0 for name in _TASKS),
     )
 
 
@@ -85,10 +84,6 @@ def diagnose(older: Sample, newer: Sample, stalled_for: float) -> Fault:
         return Fault.BUSY
     read_time = newer.size / queries.DISK_READ_RATE
     if newer.working and stalled_for < _TASK_TIMEOUT + read_time:
-        return Fault.BUSY
-    # A write that waits for a hash holds a lock which the metrics page and the status need too.
-    # So a member that reports nothing may be hashing, for as long as that can take.
-    if not newer.syncs and stalled_for < read_time:
         return Fault.BUSY
     for (seconds_before, count_before), (seconds, count) in zip(
         older.syncs, newer.syncs, strict=False

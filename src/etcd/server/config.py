@@ -84,8 +84,6 @@ class Config(EtcdOptions):
         initial: whether a member without data bootstraps or joins.
         gateway: serve the JSON gateway.
         compare: run the initial corruption check against the peers before serving.
-        check_hashes: compare the members' hashes after each compaction, as the raft leader. A
-            difference raises a CORRUPT alarm, which the old members of a takeover never asked for.
         metrics_urls: additional HTTPS URLs that serve only metrics and health.
         revoked: the path of the CRL, or None for no CRL.
         extra_entries: `extra` for this version; see `known_settings.resolve`.
@@ -107,7 +105,6 @@ class Config(EtcdOptions):
     gateway: bool = True
     metrics_urls: tuple[str, ...] = ()
     compare: bool = True
-    check_hashes: bool = True
     revoked: pathlib.Path | None = None
     extra_entries: Entries = ()
 
@@ -145,7 +142,7 @@ def render(config: Config, force_new_cluster: bool = False) -> str:
         "initial": config.initial.value,
         "gates": [
             f"InitialCorruptCheck={str(config.compare).lower()}",
-            f"CompactHashCheck={str(config.check_hashes).lower()}",
+            "CompactHashCheck=false",  # see `cluster.maintenance.blocking`
             "StopGRPCServiceOnDefrag=true",
             *(_LEASE_CHECKPOINT_GATES if config.lease_checkpoints else ()),
             *filter(None, map(str.strip, extra_gates)),
@@ -187,6 +184,12 @@ def ensure_config(config: Config) -> bool:
     return files.write(CONFIG, render(config), 0o644) or wrote
 
 
+def enable_initial_check() -> None:
+    """Turn the initial corruption check on in the configuration file, for the next start."""
+    with contextlib.suppress(OSError):  # The next hook writes the whole file again.
+        files.write(CONFIG, re.sub(CORRUPT_CHECK_PATTERN, r"\1true", CONFIG.read_text()), 0o644)
+
+
 def digest(config: Config) -> str:
     """Return a hash of the configuration, without its start-up options."""
     return hashlib.sha256(strip_startup_options(render(config)).encode()).hexdigest()
@@ -208,6 +211,11 @@ def strip_startup_options(text: str) -> str:
         x for x in text.splitlines(keepends=True) if not re.match(BOOTSTRAP_OPTION_PATTERN, x)
     )
     return "".join(re.sub(CORRUPT_CHECK_PATTERN, "", line) for line in lines)
+
+
+def with_compaction_check(text: str) -> str:
+    """Return a configuration as releases up to 1.0 wrote it, with etcd's compaction check on."""
+    return re.sub("(CompactHashCheck=|compact-hash-check-enabled: )false", r"\1true", text)
 
 
 def closed_to_clients(config: Config) -> Config:

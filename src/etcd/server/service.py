@@ -13,11 +13,12 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
+from cluster.maintenance import blocking
 from cluster.model.view import Service
 from etcd.datadir import inspection, stamp
 from etcd.datadir.root import DataRoot
 from etcd.server import config as etcd_config
-from etcd.server import hold
+from etcd.server import hold, offline_defrag
 from machine import files, libraries, processes, systemd
 from machine.waiting import wait_until
 
@@ -28,6 +29,8 @@ UNIT = "etcd.service"
 USER = "etcd"
 UNIT_FILE = pathlib.Path("/etc/systemd/system/etcd.service")
 STARTED = pathlib.Path("/run/etcd/started")
+UNCHECKED_CONFIG = STARTED.with_name("unchecked.conf.yaml")
+"""Exists if the database was too large for etcd's check at this start. The keeper checks it."""
 INSTALLED = pathlib.Path("/usr/local/lib/etcd")  # a link to the active release; see `staging`
 UNIT_DIR = pathlib.Path(__file__).resolve().parents[4]
 """The Juju unit's directory. It disappears when the unit is removed, even by force."""
@@ -89,6 +92,9 @@ def ensure_unit(data_root: pathlib.Path) -> bool:
         config=etcd_config.CONFIG,
         closed_config=etcd_config.CLOSED_CONFIG,
         hold=hold,
+        defrag=offline_defrag,
+        defrag_command=_defrag_command(DataRoot(data_root)),
+        skip_check=_skip_check_command(DataRoot(data_root)),
         user=USER,
         command=" ".join(f'"{word}"' if "$" in word else word for word in _command()),
         fingerprint=_fingerprint_command(),
@@ -105,6 +111,32 @@ def _command() -> list[str]:
     """Return the command that runs etcd in a clean environment, with systemd's notify socket."""
     variables = {**environment(), "NOTIFY_SOCKET": "$$NOTIFY_SOCKET"}
     return processes.with_clean_environment([str(binary("etcd", must_exist=False))], **variables)
+
+
+def _defrag_command(root: DataRoot) -> str:
+    """Return shell code that defragments the stopped member. etcd 3.4 has no `etcdutl`."""
+    folder = binary("etcd", must_exist=False).parent
+    command = ["$$p", "defrag", "--data-dir", str(root.etcd_dir)]
+    clean = " ".join(processes.with_clean_environment(command, ETCDCTL_API="3"))
+    return f"p={folder}/etcdutl; [ -x $$p ] || p={folder}/etcdctl; {clean}"
+
+
+def _skip_check_command(root: DataRoot) -> str:
+    """Return shell code that turns the initial corruption check off if it would stall the peers.
+
+    The size is tested at each start, because the database grows between hooks. The shell variable
+    `c` holds the path of the configuration file, before and afterwards.
+    """
+    size = f"`stat -c %%s {root.etcd_dir}/member/snap/db 2>/dev/null || echo 0`"
+    turn_off = (
+        "s/CorruptCheck=true/CorruptCheck=false/; s/corrupt-check: true/corrupt-check: false/"
+    )
+    return (
+        f"u={UNCHECKED_CONFIG}; rm -f $$u; "
+        f"if [ {size} -gt {blocking.SMALL_DATABASE} ] && "
+        'grep -qE "(CorruptCheck=|corrupt-check: )true" $$c; '
+        f'then sed "{turn_off}" $$c > $$u && c=$$u; fi'
+    )
 
 
 def environment() -> dict[str, str]:
@@ -218,7 +250,9 @@ def needs_restart() -> bool:
         started = files.read(STARTED).split()[0]  # untrusted: the etcd user writes this file
     except (OSError, ValueError, IndexError):
         return False
-    return started != _fingerprint() or bool(libraries.outdated(pids()))
+    # A refresh restarts nothing, so a member keeps the compaction check until its next restart.
+    current = started == _fingerprint() or started == _fingerprint(compaction_check=True)
+    return not current or bool(libraries.outdated(pids()))
 
 
 def pids() -> list[int]:
@@ -291,7 +325,7 @@ def _fingerprint_command() -> str:
     )
 
 
-def _fingerprint() -> str:
+def _fingerprint(*, compaction_check: bool = False) -> str:
     """Return a digest of the configuration, the trusted CAs, and the binary's size and mtime.
 
     The `initial-*` options and the start-up hash check are excluded: they affect one start only.
@@ -299,7 +333,8 @@ def _fingerprint() -> str:
     digest = hashlib.sha256()
     closed = blocks_clients() and not hold.was_used()
     config = etcd_config.CLOSED_CONFIG if closed else etcd_config.CONFIG
-    digest.update(etcd_config.strip_startup_options(files.read_or_empty(config)).encode())
+    text = etcd_config.strip_startup_options(files.read_or_empty(config))
+    digest.update((etcd_config.with_compaction_check(text) if compaction_check else text).encode())
     for path in _trusted_ca_files():
         with contextlib.suppress(OSError):
             digest.update(path.read_bytes())

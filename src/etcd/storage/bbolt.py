@@ -18,6 +18,7 @@ The layout is that of bbolt 1.3 and 1.4 (`page.go`, `meta.go`, `node.go`). It is
 
 from __future__ import annotations
 
+import abc
 import bisect
 import contextlib
 import dataclasses
@@ -29,7 +30,7 @@ from machine import files
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Sequence
 
 MAGIC, VERSION = 0xED0CDAED, 2
 PAGE = struct.Struct("<QHHI")
@@ -91,38 +92,10 @@ class Element(NamedTuple):
     value: bytes
 
 
-class File:
-    """An open bbolt file. Reads can fail if another process is writing to it."""
+class Tree(abc.ABC):
+    """The buckets of a database, wherever its pages are kept."""
 
-    def __init__(self, path: pathlib.Path) -> None:
-        """Map the file.
-
-        Raises:
-            FormatError: it is not a bbolt file.
-            OSError: it cannot be opened.
-        """
-        with open(path, "rb", opener=files.regular_file_opener) as file:
-            try:
-                self._map = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
-            except ValueError as error:
-                raise FormatError("the file is empty") from error
-        try:
-            self.meta = self._read_meta()
-        except FormatError:
-            self._map.close()
-            raise
-
-    def __enter__(self) -> File:
-        """Return the file, which is unmapped when the block exits."""
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        """Unmap the file."""
-        self._map.close()
-
-    def __len__(self) -> int:
-        """Return the file's size in bytes."""
-        return len(self._map)
+    meta: Meta
 
     def bucket_names(self) -> frozenset[bytes]:
         """Return the names of the top-level buckets."""
@@ -162,22 +135,13 @@ class File:
         if bucket is not None:
             yield from self._leaves(bucket, start, iter(range(self.meta.pages)), 0)
 
+    @abc.abstractmethod
     def page(self, number: int) -> bytes:
         """Return a branch or leaf page, including its overflow pages.
 
         Raises:
             FormatError: the file has no such branch or leaf.
         """
-        size = self.meta.page_size
-        if not 0 < number < self.meta.pages:
-            raise FormatError(f"database page {number} is outside the file")
-        _, kind, _, overflow = _unpack(PAGE, self._map, number * size)
-        if kind not in (BRANCH, LEAF):
-            raise FormatError(f"unexpected page type {kind:#x}")
-        end = (number + overflow + 1) * size
-        if end > min(self.meta.size, len(self)):
-            raise FormatError("a database page extends beyond the end of the file")
-        return self._map[number * size : end]
 
     def _leaves(
         self, page: bytes, start: bytes, left: Iterator[int], depth: int
@@ -197,26 +161,76 @@ class File:
         rows = read_leaf(next(self.leaves(bucket, key)))
         return next((row for row in rows if row.key == key), None)
 
-    def _read_meta(self) -> Meta:
-        found: list[Meta] = []
-        for offset in (0, *_PAGE_SIZES):
-            with contextlib.suppress(FormatError):
-                meta = self._meta_at(offset)
-                if offset in (0, meta.page_size):
-                    found.append(meta)
-        if not found:
-            raise FormatError("the file has no valid meta page")
-        return max(found, key=lambda meta: meta.transaction)
 
-    def _meta_at(self, offset: int) -> Meta:
-        raw = _unpack(META, self._map, offset + PAGE.size)
-        magic, version, page_size, _, root, _, _, pages, transaction, checksum = raw
-        if magic != MAGIC or version != VERSION or page_size not in _PAGE_SIZES:
-            raise FormatError("not a meta page")
-        start = offset + PAGE.size
-        if checksum != fnv(self._map[start : start + META.size - 8]):
-            raise FormatError("the meta page's checksum is wrong")
-        return Meta(page_size, root, pages, transaction)
+class File(Tree):
+    """An open bbolt file. Reads can fail if another process is writing to it."""
+
+    def __init__(self, path: pathlib.Path) -> None:
+        """Map the file.
+
+        Raises:
+            FormatError: it is not a bbolt file.
+            OSError: it cannot be opened.
+        """
+        with open(path, "rb", opener=files.regular_file_opener) as file:
+            try:
+                self._map = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
+            except ValueError as error:
+                raise FormatError("the file is empty") from error
+        try:
+            self.meta = read_meta(self._map)
+        except FormatError:
+            self._map.close()
+            raise
+
+    def __enter__(self) -> File:
+        """Return the file, which is unmapped when the block exits."""
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """Unmap the file."""
+        self._map.close()
+
+    def __len__(self) -> int:
+        """Return the file's size in bytes."""
+        return len(self._map)
+
+    def page(self, number: int) -> bytes:
+        """Return a branch or leaf page, including its overflow pages."""
+        size = self.meta.page_size
+        if not 0 < number < self.meta.pages:
+            raise FormatError(f"database page {number} is outside the file")
+        _, kind, _, overflow = _unpack(PAGE, self._map, number * size)
+        if kind not in (BRANCH, LEAF):
+            raise FormatError(f"unexpected page type {kind:#x}")
+        end = (number + overflow + 1) * size
+        if end > min(self.meta.size, len(self)):
+            raise FormatError("a database page extends beyond the end of the file")
+        return self._map[number * size : end]
+
+
+def read_meta(data: mmap.mmap | bytes) -> Meta:
+    """Return the current meta page from the start of a file, or raise `FormatError`."""
+    found: list[Meta] = []
+    for offset in (0, *_PAGE_SIZES):
+        with contextlib.suppress(FormatError):
+            meta = _meta_at(data, offset)
+            if offset in (0, meta.page_size):
+                found.append(meta)
+    if not found:
+        raise FormatError("the file has no valid meta page")
+    return max(found, key=lambda meta: meta.transaction)
+
+
+def _meta_at(data: mmap.mmap | bytes, offset: int) -> Meta:
+    raw = _unpack(META, data, offset + PAGE.size)
+    magic, version, page_size, _, root, _, _, pages, transaction, checksum = raw
+    if magic != MAGIC or version != VERSION or page_size not in _PAGE_SIZES:
+        raise FormatError("not a meta page")
+    start = offset + PAGE.size
+    if checksum != fnv(data[start : start + META.size - 8]):
+        raise FormatError("the meta page's checksum is wrong")
+    return Meta(page_size, root, pages, transaction)
 
 
 def fnv(data: bytes) -> int:
@@ -252,7 +266,7 @@ def auth_revision(file: File) -> int:
     return _number(file.get(file.bucket(b"auth"), b"authRevision"))
 
 
-def compacted_revision(file: File) -> int:
+def compacted_revision(file: Tree) -> int:
     """Return the oldest revision that can still be read; 1 if the store was never compacted."""
     names = (b"finishedCompactRev", b"scheduledCompactRev")
     return max(1, *(_number(file.get(file.bucket(b"meta"), name)) for name in names))
@@ -300,3 +314,13 @@ def read_leaf(page: bytes) -> list[Element]:
         found.append(Element(flags, page[start:middle], page[middle : middle + value]))
         at += LEAF_ELEMENT.size
     return found
+
+
+def pack_leaf(rows: Sequence[tuple[int, bytes, bytes]]) -> tuple[bytes, bytes]:
+    """Return the table of elements and the data of a leaf page with these rows."""
+    table, data, distance = bytearray(), list[bytes](), len(rows) * LEAF_ELEMENT.size
+    for flags, key, value in rows:
+        table += LEAF_ELEMENT.pack(flags, distance, len(key), len(value))
+        data += (key, value)
+        distance += len(key) + len(value) - LEAF_ELEMENT.size
+    return bytes(table), b"".join(data)

@@ -222,13 +222,8 @@ class Tree:
             self._add_child(level + 1, *self._write_branch(siblings))
 
     def _write_leaf(self) -> tuple[bytes, int]:
-        rows, form = self._rows, bbolt.LEAF_ELEMENT
-        table, data, distance = bytearray(), list[bytes](), len(self._rows) * form.size
-        for flags, key, value in rows:
-            table += form.pack(flags, distance, len(key), len(value))
-            data += (key, value)
-            distance += len(key) + len(value) - form.size
-        page = self._editor.write_page(bbolt.LEAF, bytes(table), b"".join(data), len(rows))
+        rows = self._rows
+        page = self._editor.write_page(bbolt.LEAF, *bbolt.pack_leaf(rows), len(rows))
         return rows[0].key if rows else b"", page
 
     def _write_branch(self, children: list[tuple[bytes, int]]) -> tuple[bytes, int]:

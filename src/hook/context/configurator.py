@@ -145,7 +145,6 @@ class EtcdConfigurator:
             initial_cluster=initial_cluster,
             initial=initial,
             compare=compare,
-            check_hashes=node.takeover is None,
             revoked=etcd_config.CRL if etcd_config.CRL.exists() else None,
             extra_entries=extra,
             **wanted.etcd_values(),

@@ -20,6 +20,7 @@ from etcd.release import install
 from etcd.server.first_start import StartError
 from hook.backups import restore
 from hook.context import config_rollout, progress_status, repair_log
+from hook.reconcile import stop_guard
 from machine import disks, systemd
 
 if TYPE_CHECKING:
@@ -127,7 +128,7 @@ class Reconciler:
         self._start_failure = ""
         boundary("before", step)
         try:
-            with progress_status.reporting(self._unit):
+            with progress_status.reporting(self._unit), stop_guard.guard(node, step, view):
                 self._executor.do(step)
         except (errors.EtcdError, OSError) as error:
             log.warning("Step %s failed: %s", type(step).__name__, error)

@@ -276,14 +276,17 @@ class Executor:
         if step.hung:
             hung_restarts.record()
             service.stop(last=True)
+        moved = self._node.move_to is not None
         if self._node.move_to is not None:
             self._move_data(self._node.move_to)
         if step.release:
             upgrade.prepare_data(self._node, step.release)
             upgrade.switch_release(step.release)
-        self._configure()
+        # etcd's check at start-up stalls the other members, so skip it if the data was left alone.
+        self._configure(compare=step.hung or moved)
         (service.start if step.release else service.restart)(wait=START_WAIT)
         config_rollout.revert_if_failed(self._node, START_WAIT)
+        etcd_config.enable_initial_check()
 
     @do.register
     def _(self, step: steps.SwitchBack) -> None:

@@ -23,8 +23,6 @@ _MAX_LAG = 30.0
 POLL_INTERVAL = 1.0  # seconds between linearizable reads
 # Seconds between reads of the auth revision from the metrics page, which etcd 3.4 requires.
 _SCRAPE_INTERVAL = 5.0
-# Seconds between HashKV requests. Each request blocks writes on the member that computes the hash.
-_HASH_INTERVAL = 3600.0
 # The maximum number of lease TTLs that one call of `fetch_lease_ttls` fetches.
 _LEASE_BATCH = 200
 _MAX_LEASES = 100_000  # the most lease TTLs that are cached, or stored in a segment's header
@@ -41,7 +39,7 @@ class HeaderData(NamedTuple):
 
 
 class Poller:
-    """Polls the current revision, the TTLs of leases, the auth state and, hourly, a HashKV.
+    """Polls the current revision, the TTLs of leases and the auth state.
 
     Except for `run`, a method raises `errors.EtcdError` if etcd does not respond to its request.
 
@@ -61,7 +59,7 @@ class Poller:
         self._ttls: dict[int, int] = {}  # lease ID to TTL in seconds, 0 if unknown
         self._leases: dict[str, int] = {}
         self._hashes: list[responses.HashKV] = []
-        self._hashed_at = self._scraped_at = -math.inf
+        self._scraped_at = -math.inf
         self._readings: list[AuthReading] = []
         self.head = 0
         self.auth: auth.AuthState | None = None
@@ -91,18 +89,11 @@ class Poller:
         if time.monotonic() - self._scraped_at >= _SCRAPE_INTERVAL:
             self.read_auth(self._client, head)
         self.fetch_lease_ttls(self._client)
-        if time.monotonic() - self._hashed_at >= _HASH_INTERVAL:
-            follower, before = self._follower(), self._hashed_at
-            # Record the time before sending the request, so that a request that times out is not
-            # retried: etcd may still be computing the hash.
-            self._hashed_at = time.monotonic()
-            try:
-                hashed = self._client.hash_kv(follower, head)
-            except errors.RefusedError:
-                self._hashed_at = before  # the member lacks that revision or compacted it: retry
-                raise
-            with self._lock:
-                self._hashes.append(hashed)
+
+    def add_hash(self, hashed: responses.HashKV) -> None:
+        """Arrange for a hash to be recorded in a segment's header."""
+        with self._lock:
+            self._hashes.append(hashed)
 
     def read_auth(self, client: Client, head: int) -> None:
         """Take a reading of the auth state.
@@ -139,17 +130,6 @@ class Poller:
             earlier = [r for r in readings if r.revision_after <= last]
             self._readings = earlier[-1:] + [r for r in readings if r.revision_after > last]
         return readings
-
-    def _follower(self) -> str:
-        """Return the endpoint of the member to ask for a HashKV.
-
-        A follower is preferred, because hashing blocks that member's writes.
-        """
-        answers = [probe.status for probe in self._client.statuses() if probe.status]
-        voters = [member for member in answers if not member.learner]
-        if not voters:
-            raise errors.UnreachableError("no voting member responds")
-        return next((m for m in voters if m.member_id != m.leader), voters[0]).endpoint
 
     def track_lease(self, lease: int) -> None:
         """Arrange for a lease's TTL to be recorded in the segment's header. 0 means no lease."""

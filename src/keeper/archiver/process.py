@@ -8,7 +8,7 @@ The archiver runs on the unit that is elected to take backups. It is a separate 
 the keeper, so that changes never wait for a backup to finish.
 
 The archiver skips to the newest revision in two cases: if etcd has compacted the next revision, or
-if the watch is so far behind that catching up would cost etcd more than a snapshot. It then asks
+if the watch is so far behind that catching up would stall the clients of a member. It then asks
 for a backup, whose history fills the gap unless it was compacted. The segment after a gap holds
 the revisions that were polled during the gap. With these, `undelete` can convert a time in the gap
 to a revision, and read that revision from the cluster.
@@ -35,10 +35,11 @@ from backup import archiver_status, keeper_files, source, worker
 from backup.pitr import archive, journal
 from backup.remote.daemon import Uploader
 from backup.remote.error_map import RemoteError
+from cluster.maintenance import blocking
 from etcd.changelog import auth, segment, watch_stream
 from etcd.changelog.events import OversizedError
 from etcd.changelog.segment import Writer
-from keeper.archiver import poller
+from keeper.archiver import backlog, hasher, poller
 from keeper.archiver.poller import Poller
 from keeper.archiver.recorder import RecordingUploader
 from keeper.archiver.spool import Spool
@@ -53,6 +54,8 @@ log = logging.getLogger("etcd-archiver")
 # If the watch is more than this many revisions behind, sending the missed changes costs etcd more
 # than sending a snapshot.
 MAX_LAG_REVISIONS = 20_000
+_QUEUED_REVISIONS = 128  # etcd queues this many for a slow watch, and must load the rest again
+_BACKLOG_CHECK = 5.0  # seconds between two measurements of what a slow watch has missed
 # The number of changes that makes a single revision huge. The time spent receiving a huge revision
 # does not count as the watch falling behind.
 _HUGE_REVISION = 10_000
@@ -104,6 +107,7 @@ class Archiver:
         self._poller = Poller(cluster.client())
         self._endpoints = cluster.endpoints
         self._here = self._client.status(config.local)
+        self._hasher = hasher.Hasher(cluster, self._here.cluster_id, self._poller.add_hash)
         self._stamp = source.UNKNOWN
         self._base, self._base_first = base[:2], base[3]
         self._last = 0  # the last revision that is uploaded or in the spool
@@ -121,6 +125,7 @@ class Archiver:
         # The monotonic times at which the open segment was started, and at which `_check_progress`
         # last ran.
         self._began = self._checked_at = 0.0
+        self._measured_at = 0.0  # when `_check_progress` last measured the backlog
         # Maps the last revision of each segment that is not uploaded yet to the time at which its
         # first change arrived. Key 0 stands for the segment that is being written.
         self._arrivals: dict[int, float] = {}
@@ -140,6 +145,7 @@ class Archiver:
         """Archive until `drain` is called."""
         background.Task("archive-upload").start(self._spool.run, _exit_after_error)
         background.Task("archive-poller").start(self._poller.run, _exit_after_error)
+        background.Task("archive-hash").repeat(self._hasher.step, 0.0, hasher.RETRY)
         wait = _RETRY[0]
         for endpoint in itertools.cycle(self._endpoints):
             began = time.monotonic()
@@ -186,7 +192,7 @@ class Archiver:
         self._head = self._client.revision()
         for last, until in (known, self._base):
             near = 0 <= self._head - last <= MAX_LAG_REVISIONS and not self._behind
-            if last and near and self._client.has_revision(last):
+            if last and near and self._client.has_revision(last) and not self._would_block(last):
                 self._last, self._until = last, until
                 if last != known[0] and 0 < known[0] < self._base_first - 1:
                     gap = f"revisions {known[0] + 1} to {self._base_first - 1} were not archived"
@@ -199,6 +205,12 @@ class Archiver:
         self._header_due = True
         self._update_status(gap=gap, gap_at=now, wanted=now)
         return self._last
+
+    def _would_block(self, after: int) -> bool:
+        """Return whether the changes after a revision are too large for a member to load."""
+        if self._client.revision() <= after or blocking.is_allowed(self._client.status().db_size):
+            return False
+        return backlog.is_too_large(self._config.data_root, after)
 
     def _identify_cluster(self) -> None:
         """Read the generation of the data that the next watch is going to follow.
@@ -406,7 +418,11 @@ class Archiver:
         self._checked_at = time.monotonic()
         behind = self._poller.head - received
         since = max(self._catch_up[1], self._huge_at)
-        if behind > MAX_LAG_REVISIONS or self._poller.is_lagging(received, since):
+        lagging = behind > MAX_LAG_REVISIONS or self._poller.is_lagging(received, since)
+        if behind > _QUEUED_REVISIONS and self._checked_at - self._measured_at > _BACKLOG_CHECK:
+            self._measured_at = self._checked_at
+            lagging = lagging or self._would_block(received + _QUEUED_REVISIONS)
+        if lagging:
             self._behind = True
             raise errors.GapError(f"the archiver has fallen {behind} revisions behind the cluster")
         self._check_auth()

@@ -1,6 +1,7 @@
 """The keeper's maintenance loop: observe the cluster, ask the policy, and take one step.
 
-While there is nothing to do, it only reads the status of this unit's own member.
+While there is nothing to do, it only asks this unit's own member for its status, and for any
+request from the `defrag` action.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 import errors
 from backup import create, keeper_files
-from cluster.maintenance import messages, policy, retention
+from cluster.maintenance import blocking, messages, policy, retention
 from cluster.maintenance.model import (
     Compact,
     Contents,
@@ -26,11 +27,12 @@ from cluster.maintenance.model import (
     Situation,
     State,
 )
-from etcd.admin import compact_defrag
+from etcd.admin import compact_defrag, defrag_request, lease_locks
 from etcd.client.api import Client
 from etcd.server import service
-from keeper.maintenance import store, survey
+from keeper.maintenance import offline, store, survey
 from keeper.maintenance.contents import ContentsScanner
+from keeper.maintenance.write_rate import WriteRate
 from machine import untrusted
 
 if TYPE_CHECKING:
@@ -98,6 +100,7 @@ class Maintainer:
         self._sizes_stale = True
         self._compactions = 0
         self._scanner = ContentsScanner()
+        self._write_rate = WriteRate()
         # Monotonic times.
         self._sampled_at = self._saved_at = time.monotonic()
         self._surveyed_at = self._refreshed_at = self._compacted_at = -math.inf
@@ -115,7 +118,11 @@ class Maintainer:
             return _INTERVAL
         try:
             with Client([config.local, *config.endpoints], config.tls) as client:
-                return self._poll(client, config, instructions)
+                here = client.status(config.local)
+                self._write_rate.add(here.raft_index)
+                if self._serve_request(client, config, instructions, here):
+                    return _ACTIVE_INTERVAL
+                return self._poll(client, config, instructions, here)
         except errors.EtcdError as error:  # the monitor and the watchdog report what is wrong
             log.log(
                 logging.WARNING if self.report.state in _ACTIVE else logging.DEBUG,
@@ -124,10 +131,30 @@ class Maintainer:
             )
             return _INTERVAL
 
+    def _serve_request(
+        self,
+        client: Client,
+        config: keeper_files.Config,
+        instructions: store.Instructions,
+        here: EndpointStatus,
+    ) -> bool:
+        """Serve a request from the `defrag` action, and return whether there was one."""
+        if blocking.is_allowed(here.db_size, alarm=bool(here.errors)):
+            return False  # The action defragments this member online.
+        if not defrag_request.accept(client, here.member_id):
+            return False
+        now = self._observe(client, config, instructions, here)
+        outcome = offline.serve_request(client, config.local, now, instructions.paused)
+        defrag_request.finish(client, here.member_id, *outcome)
+        return True
+
     def _poll(
-        self, client: Client, config: keeper_files.Config, instructions: store.Instructions
+        self,
+        client: Client,
+        config: keeper_files.Config,
+        instructions: store.Instructions,
+        here: EndpointStatus,
     ) -> float:
-        here = client.status(config.local)
         if instructions.options.keep_seconds:
             self._sample_revision(here.cluster_id, client.revision())
         full = any("NOSPACE" in error for error in here.errors)
@@ -213,6 +240,7 @@ class Maintainer:
             hold=instructions.hold,
             history=history,
             past=self._recall(),
+            write_rate=self._write_rate.per_second,
         )
         return dataclasses.replace(now, settled=self._has_settled(client, found, now))
 
@@ -285,7 +313,9 @@ class Maintainer:
         planned = bool(before.others) and not before.full
         with contextlib.ExitStack() as stack:
             decision, now = Decision(State.SNAPSHOT), before
-            if planned and not stack.enter_context(compact_defrag.cluster_lock(client)):
+            if planned and not stack.enter_context(
+                lease_locks.acquire(client, lease_locks.DEFRAG)
+            ):
                 decision = Decision(State.QUEUED)
             elif stack.enter_context(create.member_lock(self._paths.lock)):
                 if planned:
@@ -317,7 +347,12 @@ class Maintainer:
                 with contextlib.suppress(*((errors.EtcdError,) if now.full else ())):
                     client.move_leader(step.successor)
                     log.info("Moved raft leadership to member %x", step.successor)
-            before, after, seconds = compact_defrag.defragment_endpoint(client, url)
+            if step.offline:
+                before, after, seconds = offline.defragment(client, url)
+            else:
+                before, after, seconds = compact_defrag.defragment_endpoint(
+                    client, url, asked=now.options.single_member
+                )
         except errors.EtcdError as error:
             log.warning("Cannot defragment %s: %s", now.own.name, error)
             self._save(error=untrusted.printable(str(error), 200))

@@ -17,7 +17,7 @@ from backup import create
 from cluster.maintenance import policy
 from cluster.maintenance.model import Hold, Options, State
 from cluster.model.view import Alarm
-from etcd.admin import compact_defrag, membership
+from etcd.admin import compact_defrag, lease_locks, membership
 from etcd.server import temporary
 from keeper.maintenance import store
 from keeper.maintenance.maintainer import Maintainer, Paths
@@ -361,7 +361,7 @@ def test_followers_are_defragmented_first(start):
     site.instruct(EAGER, Hold.UPGRADE)
     site.until_state(State.HELD)
     site.instruct(EAGER)
-    with compact_defrag.cluster_lock(site.online) as acquired:
+    with lease_locks.acquire(site.online, lease_locks.DEFRAG) as acquired:
         assert acquired
         site.until_state(State.QUEUED)
     assert not site.drained

@@ -92,7 +92,7 @@ def test_damaged_value_is_found_by_hash(cluster, monkeypatch):
     expected = consistency.majority_hash(online, online.observe(), odd.client_url, revision)
     assert expected == online.hash_kv(good.client_url, revision)
     assert expected != online.hash_kv(odd.client_url, revision)
-    monkeypatch.setattr(watchdog, "first_hash_delay", lambda *_: 0.0)
+    monkeypatch.setattr(watchdog, "choose_hash_interval", lambda *_: 0.0)
     assert check_data(cluster, good) is Fault.NONE
     assert check_data(cluster, odd) is Fault.DIVERGED
 

@@ -14,6 +14,7 @@ import pytest
 
 from backup import verify, worker
 from backup.verify import Limits, Verification
+from etcd.client.snapshot_stream import _STRIDE, limit_rate
 from machine import processes
 from support import memory_store
 from tls import pem_files
@@ -29,20 +30,20 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> list[float]:
 
 def test_stream_pauses_to_keep_its_rate(clock):
     reported = []
-    progress = worker._rate_limited(reported.append, pace=worker._STRIDE / 0.1)
-    for done in (1000, worker._STRIDE, worker._STRIDE + 1000):
+    progress = limit_rate(_STRIDE / 0.1, reported.append)
+    for done in (1000, _STRIDE, _STRIDE + 1000):
         clock[0] += 0.01
         progress(done)
     assert clock[1:] == [pytest.approx(0.1)]
-    assert reported == [1000, worker._STRIDE, worker._STRIDE + 1000]
+    assert reported == [1000, _STRIDE, _STRIDE + 1000]
 
 
 def test_stream_does_not_burst_after_a_stall(clock):
-    progress = worker._rate_limited(lambda _: None, pace=worker._STRIDE / 0.1)
+    progress = limit_rate(_STRIDE / 0.1)
     clock[0] = 20.0
-    progress(worker._STRIDE)
+    progress(_STRIDE)
     clock[0] = 20.04
-    progress(2 * worker._STRIDE)
+    progress(2 * _STRIDE)
     assert clock[1:] == [pytest.approx(20.0), pytest.approx(20.1)]
 
 
@@ -58,6 +59,7 @@ def test_verification_compares_with_hash_of_member_majority(tmp_path, monkeypatc
     monkeypatch.setattr(worker.consistency, "majority_hash", lambda _, *asked: asked)
     monkeypatch.setattr(worker.Cluster, "client", lambda _: online)
     monkeypatch.setattr(worker.os, "nice", lambda _: None)
+    monkeypatch.setattr(processes, "lower_priority", lambda: None)
     monkeypatch.setattr(verify, "verify_snapshot", compare)
     monkeypatch.setattr(worker, "_fetch", lambda *_: worker.fetch.Fetched(tmp_path, 1, ""))
     manifest = memory_store.add(memory_store.Store(), 0, 10, size=8 << 30, cluster_id=7)
@@ -65,7 +67,7 @@ def test_verification_compares_with_hash_of_member_majority(tmp_path, monkeypatc
     request |= {"endpoints": (), "directory": "", "manifest": manifest.to_json()}
     worker._work({**request, "limits": dataclasses.asdict(Limits())}, lambda _: None)
     assert compared == [(members, "here", 10)]
-    assert worker.consistency.hash_timeout(manifest.size) > 400
+    assert worker.copy_hashes.estimate_timeout([manifest]) > 400
 
 
 @pytest.mark.skipif(not processes._AUTOGROUP.exists(), reason="this kernel weighs no sessions")

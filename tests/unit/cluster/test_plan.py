@@ -1151,9 +1151,7 @@ class TestQuorumLost:
         own = unit(0, token="old", started=False, last_started=0, failure=failure)
         v = fresh(units=(own,), planned=1, disk=disk)
         assert planner.plan(v).state is planner.State.NOT_RECOVERED
-        assert planner.plan(v).message.endswith(
-            "run `juju run etcd/leader restore time=latest`"
-        )
+        assert planner.plan(v).message.endswith("run `juju run etcd/leader restore time=latest`")
         proposal = record(0, token="two", source=generation_model.Source.BACKUP, confirmed=False)
         assert do(dataclasses.replace(v, proposal=proposal)) == ["Prepare"]
         disk = dataclasses.replace(disk, prepared=("two",))

@@ -62,7 +62,7 @@ def recover(*members: Database | tuple[int, int], **changes: Any) -> Decision:
     ids=["both", "neither", "share only", "bytes only"],
 )
 def test_defrag_needs_both_size_and_percentage_thresholds(sizes, due):
-    assert decide(sizes, TIDY, TIDY).step == (Defragment() if due else None)
+    assert decide(sizes, TIDY, TIDY).step == (Defragment(offline=True) if due else None)
 
 
 @pytest.mark.parametrize(
@@ -111,7 +111,8 @@ def test_keepers_agree_on_which_member_to_defragment(count, full):
     for sizes in itertools.product((COMPACTED, TIDY), repeat=count):
         needy = [n for n, each in enumerate(sizes) if each == COMPACTED]
         for leader in range(count) if needy else ():
-            steps = [decide(*sizes, me=n, leader=leader + 1, full=full).step for n in range(count)]
+            given = {"leader": leader + 1, "full": full, "options": Options(single_member=True)}
+            steps = [decide(*sizes, me=n, **given).step for n in range(count)]
             ((actor, step),) = [(n, step) for n, step in enumerate(steps) if step]
             assert isinstance(step, Defragment)
             assert (actor == leader) == (needy == [leader]) == bool(step.successor)
@@ -121,7 +122,9 @@ def test_keepers_agree_on_which_member_to_defragment(count, full):
 def test_planned_defrag_skips_a_stuck_member_after_timeout():
     waited = Past(queued_for=policy.QUEUE_TIMEOUT)
     assert decide(FRAGMENTED, TIDY, FRAGMENTED, me=2) == Decision(State.QUEUED, awaited="etcd-0")
-    assert decide(FRAGMENTED, TIDY, FRAGMENTED, me=2, past=waited).step == Defragment(successor=2)
+    assert decide(FRAGMENTED, TIDY, FRAGMENTED, me=2, past=waited).step == Defragment(
+        2, offline=True
+    )
 
 
 def test_nospace_recovery_reports_a_stuck_member():
@@ -293,3 +296,35 @@ def test_defrag_never_runs_twice_in_a_row():
 
 def test_past_nospace_recoveries_are_forgotten_after_an_hour():
     assert policy.count_recoveries([0.0, 5000.0, 7000.0, 9999.0], now=7200.0) == 2
+
+
+def test_only_a_large_database_is_defragmented_offline():
+    assert decide((800, 32), TIDY, TIDY).step == Defragment()
+    assert decide((800, 33), TIDY, TIDY).step == Defragment(offline=True)
+
+
+def test_one_of_two_members_is_never_stopped():
+    assert decide(FRAGMENTED, TIDY) == Decision(State.SINGLE_MEMBER)
+    assert decide(FRAGMENTED, TIDY, options=Options(single_member=True)).step == Defragment()
+
+
+def test_member_is_not_stopped_if_it_could_not_catch_up():
+    assert decide(FRAGMENTED, TIDY, TIDY, write_rate=2000) == Decision(State.BUSY)
+    assert decide(FRAGMENTED, TIDY, TIDY, write_rate=200).step == Defragment(offline=True)
+
+
+@pytest.mark.parametrize(
+    ("changes", "paused", "state"),
+    [
+        ({}, False, State.DEFRAGMENTING),
+        ({}, True, State.HELD),
+        ({"hold": Hold.RESTART}, False, State.HELD),
+        ({"free_disk": MIB}, True, State.NO_DISK_SPACE),
+        ({"write_rate": 2000}, False, State.BUSY),
+        ({"others": (database(1, TIDY),)}, False, State.DEGRADED),
+        ({"others": (database(1, TIDY), database(2, TIDY, ready=False))}, False, State.DEGRADED),
+    ],
+)
+def test_request_stops_a_member_only_if_that_is_safe(changes, paused, state):
+    decision = policy.decide_requested(situation(TIDY, TIDY, TIDY, **changes), paused=paused)
+    assert (decision.state, bool(decision.step)) == (state, state is State.DEFRAGMENTING)

@@ -34,7 +34,7 @@ class Online:
         return tuple(self.armed)
 
     def status(self, endpoint: str) -> types.SimpleNamespace:
-        return types.SimpleNamespace(db_size=self.size)
+        return types.SimpleNamespace(db_size=self.size, db_in_use=self.size)
 
     def hash_kv(self, endpoint: str, timeout: float = 60.0) -> responses.HashKV:
         self.reads_all(timeout)

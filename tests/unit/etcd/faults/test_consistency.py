@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import types
+
 import pytest
 
 from cluster.model.view import Member
@@ -13,14 +15,11 @@ from etcd.faults import consistency
 class Members:
     """Members with a revision offset and a hash each, under a steady rate of writes."""
 
-    def __init__(self, offsets, hashes=None, versions=None, writes: int = 0) -> None:
+    def __init__(self, offsets, hashes=None, writes: int = 0) -> None:
         self.offsets, self.hashes, self.writes = offsets, hashes, writes
-        self.head = 1000
+        self.head, self.timeout = 1000, 1.0
         self.hashed: list[int] = []
-        self.voters = tuple(
-            Member(n, f"etcd-{n}", (), (str(n),), version=versions[n] if versions else "")
-            for n in range(len(offsets))
-        )
+        self.voters = tuple(Member(n, f"etcd-{n}", (), (str(n),)) for n in range(len(offsets)))
 
     def read_revisions(self, endpoints, timeout):
         found = {}
@@ -30,9 +29,14 @@ class Members:
                 found[number] = self.head + self.offsets[number]
         return found
 
-    def hash_kv(self, endpoint, revision, timeout):
-        self.hashed.append(int(endpoint))
-        return responses.HashKV(self.hashes[int(endpoint)], 1, revision)
+    def hash_copies(self, members, revision):
+        """A hash of None stands for damaged pages, and "" for a member that cannot be copied."""
+        self.hashed += [member.id for member in members]
+        found = {m.id: self.hashes[m.id] for m in members if self.hashes[m.id] != ""}
+        return {n: value and responses.HashKV(value, 1, revision) for n, value in found.items()}
+
+    def status(self, endpoint):
+        return types.SimpleNamespace(member_id=int(endpoint))
 
     def compare(self):
         endpoints = {member.id: member.client_urls[0] for member in self.voters}
@@ -73,9 +77,31 @@ def test_single_stale_read_is_no_conflict():
     assert not Stale((0, 0, 0), writes=1).compare().conflicts
 
 
-def test_hashes_of_different_versions_are_not_compared():
-    members = Members((0, 0, 0), (7, 7, 8), ("3.5.16", "3.5.16", "3.5.21"))
-    assert not consistency.compare_hashes(members, members.compare(), leader=0).conflicts
+@pytest.fixture(autouse=True)
+def _copies(monkeypatch):
+    monkeypatch.setattr(consistency.copy_hashes, "hash_copies", Members.hash_copies)
+
+
+@pytest.mark.parametrize(
+    ("hashes", "diverged", "disputed", "expected"),
+    [
+        ((7, 7, 7), set(), False, 7),
+        ((8, 7, 7), {0}, False, 7),
+        ((7, 8, 7), {1}, False, 7),
+        ((None, 7, 7), {0}, False, 7),
+        ((8, 7, ""), set(), True, 7),
+        ((8, "", ""), set(), False, None),
+        ((7, None, None), set(), True, None),
+        ((None, None, None), set(), False, None),
+    ],
+)
+def test_member_cannot_vouch_for_itself(hashes, diverged, disputed, expected):
+    members = Members((0, 0, 0), hashes)
+    result = consistency.compare_hashes(members, members.compare(), leader=2, subject=0)
+    assert (result.diverged, result.disputed) == (diverged, disputed)
+    membership = types.SimpleNamespace(comparison=members.compare(), leader=2)
+    found = consistency.majority_hash(members, membership, "0", 1000)
+    assert (found and found.hash) == expected
 
 
 def test_leader_is_not_hashed_if_followers_agree():

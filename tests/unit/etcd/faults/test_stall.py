@@ -23,7 +23,6 @@ OLDER = stall.Sample(at=100.0, applied=50, syncs=((1.0, 100.0), (1.0, 100.0)))
         ({"syncs": ((9.0, 4000.0), (1.0, 100.0))}, 10, Fault.HUNG),
         ({"syncs": ((9.0, 104.0), (1.0, 100.0))}, 10, Fault.SLOW_DISK),
         ({"syncs": ((1.0, 100.0), (9.0, 101.0))}, 10, Fault.SLOW_DISK),
-        ({"syncs": (), "size": 2 << 30}, 53, Fault.BUSY),
         ({"syncs": (), "size": 2 << 30}, 120, Fault.HUNG),
         ({"size": 2 << 30}, 53, Fault.HUNG),
         ({"applied": 51}, 10, Fault.BUSY),
@@ -38,14 +37,12 @@ def test_diagnosis_distinguishes_hung_from_busy_or_slow(changes, stalled_for, ex
     assert stall.diagnose(OLDER, newer, stalled_for) is expected
 
 
-@pytest.mark.parametrize(("handled", "working"), [(2, True), (3, False)])
-def test_sample_reads_metrics(handled, working):
+@pytest.mark.parametrize("working", [True, False])
+def test_sample_reads_metrics(working):
     page = (
         "etcd_disk_wal_fsync_duration_seconds_sum 5.0555e-05\n"
         "etcd_disk_wal_fsync_duration_seconds_count 14\n"
-        'grpc_server_started_total{grpc_method="HashKV"} 3\n'
-        'grpc_server_started_total{grpc_method="Range"} 9\n'
-        f'grpc_server_handled_total{{grpc_code="OK",grpc_method="HashKV"}} {handled}\n'
+        f"etcd_disk_defrag_inflight {working:d}\n"
     )
     sample = stall.take_sample(types.SimpleNamespace(metrics=lambda _: page), "url", None)
     assert (sample.syncs[0], sample.working) == ((5.0555e-05, 14), working)

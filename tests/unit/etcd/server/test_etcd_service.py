@@ -717,7 +717,10 @@ def test_rendered_config_is_stable(version, digest):
         gateway_tls=etcd_config.tls_files(etcd_config.GATEWAY),
         revoked=etcd_config.CRL,
     )
-    found = hashlib.sha256(etcd_config.render(config).encode()).hexdigest()[:16]
+    text = etcd_config.render(config)
+    assert "HashCheck=true" not in text and "hash-check-enabled: true" not in text
+    # `needs_restart` accepts a member that still runs with that check.
+    found = hashlib.sha256(etcd_config.with_compaction_check(text).encode()).hexdigest()[:16]
     assert found == digest
 
 
@@ -745,3 +748,23 @@ def test_data_failure_is_reported_only_after_the_retry_ends(machine):
 def test_await_exit_follows_systemd_service_state(machine, substate, exited):
     (machine / "systemctl.says").write_text(f"SubState={substate}\n")
     assert service.await_exit(0.1) is exited
+
+
+@pytest.mark.parametrize("setting", ["InitialCorruptCheck=", "initial-corrupt-check: "])
+@pytest.mark.parametrize(
+    ("mib", "configured", "used"),
+    [(17, "true", "true"), (33, "true", "false"), (33, "false", "false")],
+)
+def test_large_database_is_left_to_the_keeper(
+    tmp_path, monkeypatch, setting, mib, configured, used
+):
+    monkeypatch.setattr(service, "UNCHECKED_CONFIG", tmp_path / "unchecked")
+    root = service.DataRoot(tmp_path)
+    (root.etcd_dir / "member/snap").mkdir(parents=True)
+    with (root.etcd_dir / "member/snap/db").open("wb") as database:
+        database.truncate(mib << 20)
+    (tmp_path / "config").write_text(setting + configured)
+    code = service._skip_check_command(root).replace("$$", "$").replace("%%", "%")
+    command = ["/bin/sh", "-c", f"c={tmp_path}/config; {code}; cat $c"]
+    assert subprocess.check_output(command, text=True, timeout=20) == setting + used
+    assert service.UNCHECKED_CONFIG.exists() == (configured != used)

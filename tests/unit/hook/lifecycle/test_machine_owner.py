@@ -468,6 +468,7 @@ def test_removal_covers_every_path():
         "/var/lib/apt/lists/lock": "apt's",
         "/var/lib/juju": "Juju's",
         "/var/log/juju": "Juju's",
+        "/var/tmp": "only files without a name",
         "/etc/os-release": "only read, for the report",
         "/etc/kubernetes/pki/etcd": "only printed, in the flags of kube-apiserver",
     }

@@ -13,7 +13,7 @@ import errors
 from cluster import loop
 from cluster import plan as planner
 from cluster.model import steps
-from cluster.model.view import Failure
+from cluster.model.view import Etcd, Failure
 from cluster.plan import Plan
 from etcd.datadir.stamp import Stamp
 from etcd.server.first_start import StartError
@@ -42,7 +42,9 @@ class Hook:
         """Reconcile, with `do` in place of the execution of each step."""
         self.monkeypatch.setattr(planner, "plan", lambda _: plan)
         observer: Any = types.SimpleNamespace(
-            build_view=lambda **_: types.SimpleNamespace(now=5.0, me="etcd/0", generation=None)
+            build_view=lambda **_: types.SimpleNamespace(
+                now=5.0, me="etcd/0", generation=None, etcd=Etcd()
+            )
         )
         executor = fake_unit.executor(self.node)
         self.monkeypatch.setattr(executor, "do", do)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
 import re
 import time
@@ -10,7 +9,6 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-import errors
 from backup import archiver_status
 from backup.pitr import archive
 from backup.remote import error_map
@@ -63,23 +61,6 @@ class Etcd:
 
     def auth_enabled(self) -> bool:
         return False
-
-    def statuses(self) -> list[responses.Probe]:
-        """Return the statuses of the leader, a learner and a follower."""
-        members = [("leader", 1, False), ("learner", 2, True), ("follower", 3, False)]
-        return [
-            responses.Probe(
-                name,
-                responses.EndpointStatus(
-                    name, number, 7, "3.5.16", 1, 1, 1, learner, 1, 1, 1, (), 0.0
-                ),
-            )
-            for name, number, learner in members
-        ]
-
-    def hash_kv(self, endpoint: str, revision: int) -> responses.HashKV:
-        assert endpoint == "follower"  # writes to that member wait meanwhile
-        return responses.HashKV(99, -1, revision)
 
     def granted_ttl(self, lease: int) -> int:
         return self.leases.get(lease, 0)
@@ -198,6 +179,7 @@ def test_segment_header_stays_small_after_outage():
     polling = Poller(Etcd())  # type: ignore[arg-type]
     for _ in range(10_000):
         polling.poll()
+    polling.add_hash(responses.HashKV(99, -1, 1))
     revision_readings, _, (hashed,) = polling.take_header_data(9_000)
     assert hashed.revision == 1
     assert 300 < len(revision_readings) <= 1000
@@ -205,25 +187,6 @@ def test_segment_header_stays_small_after_outage():
     assert all(
         reading.revision > 9000 for reading in polling.take_header_data(10_000).revision_readings
     )
-
-
-@pytest.mark.parametrize(
-    ("kind", "asked"), [(errors.UnreachableError, 1), (errors.RefusedError, 3)]
-)
-def test_slow_hash_is_not_retried(kind, asked):
-    """The member's writes are blocked while it hashes, even after the request has timed out."""
-    etcd, times = Etcd(), []
-
-    def hash_kv(*_: object) -> responses.HashKV:
-        times.append(1)
-        raise kind("no answer")
-
-    etcd.hash_kv = hash_kv  # type: ignore[method-assign]
-    polling = Poller(etcd)  # type: ignore[arg-type]
-    for _ in range(3):
-        with contextlib.suppress(errors.EtcdError):
-            polling.poll()
-    assert len(times) == asked
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,93 @@
+"""Lets the `defrag` action ask a member's own keeper to defragment that member offline.
+
+Juju passes on no relation data during an action, so the request is a key in etcd. Its value is a
+`Stage`, followed by a reason if there is one. Its lease removes it if the action dies.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import enum
+import time
+from typing import TYPE_CHECKING
+
+import errors
+from cluster.access.model import CHARM_PREFIX
+from machine import untrusted
+
+if TYPE_CHECKING:
+    from etcd.client.api import Client
+
+ACCEPT_WAIT = 30.0  # seconds for the keeper to notice a request
+_TTL = 60  # seconds
+_POLL_INTERVAL = 0.5  # seconds
+
+
+class Stage(enum.Enum):
+    """The progress of a request. Units with different charm revisions share these values."""
+
+    REQUESTED = "requested"
+    RUNNING = "running"
+    DONE = "done"
+    DECLINED = "declined"  # the member must keep running
+    FAILED = "failed"
+
+
+def _key(member_id: int) -> str:
+    return f"{CHARM_PREFIX}defrag/{member_id:x}"
+
+
+def send(client: Client, member_id: int, timeout: float) -> tuple[Stage, str]:
+    """Send a request and wait for its outcome. Return DONE, DECLINED or FAILED, and the reason.
+
+    Raises:
+        errors.EtcdError: the request could not be sent.
+    """
+    lease, began = client.grant(_TTL), time.monotonic()
+    try:
+        client.put(_key(member_id), Stage.REQUESTED.value, lease)
+        while (waited := time.monotonic() - began) < timeout:
+            time.sleep(_POLL_INTERVAL)
+            with contextlib.suppress(errors.EtcdError):  # The member is restarting.
+                client.keep_alive(lease)
+                if outcome := _read_outcome(client, _key(member_id), waited):
+                    return outcome
+        return Stage.FAILED, f"its etcd-keeper reported no result within {timeout:.0f} s"
+    finally:
+        with contextlib.suppress(errors.EtcdError):
+            client.revoke(lease)
+
+
+def _read_outcome(client: Client, key: str, waited: float) -> tuple[Stage, str] | None:
+    if (found := client.get(key)) is None:
+        return Stage.FAILED, "the request expired before its etcd-keeper reported a result"
+    word, _, reason = found.value.decode(errors="replace").partition(" ")
+    stage = next((each for each in Stage if each.value == word), Stage.FAILED)
+    if stage is Stage.REQUESTED:
+        if waited > ACCEPT_WAIT and client.delete_if_unchanged(key, found.mod_revision):
+            return Stage.DECLINED, "its etcd-keeper did not respond"
+        return None
+    return None if stage is Stage.RUNNING else (stage, untrusted.printable(reason, 300))
+
+
+def accept(client: Client, member_id: int) -> bool:
+    """Accept the request for a member, if there is one. The caller must then call `finish`.
+
+    A request that is already running was left by an earlier keeper process, and is ended.
+    """
+    found = client.get(_key(member_id), serializable=True)
+    if found and found.value == Stage.RUNNING.value.encode():
+        finish(client, member_id, Stage.FAILED, "its etcd-keeper was interrupted")
+    if not found or found.value != Stage.REQUESTED.value.encode():
+        return False
+    return bool(
+        client.put_if_unchanged(found.key, Stage.RUNNING.value, found.mod_revision, found.lease)
+    )
+
+
+def finish(client: Client, member_id: int, stage: Stage, reason: str = "") -> None:
+    """Report the outcome of an accepted request, if the action is still waiting for it."""
+    found = client.get(_key(member_id))
+    if found and found.value == Stage.RUNNING.value.encode():
+        value = f"{stage.value} {reason}"
+        client.put_if_unchanged(found.key, value, found.mod_revision, found.lease)
