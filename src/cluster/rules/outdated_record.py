@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from cluster.analysis import data_gate, queries, revision_bump
 from cluster.model import steps
 from cluster.model.generation import Generation, InitialMember, Rollback, Source
+from cluster.model.view import Service
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -65,6 +66,8 @@ def follow_disks(view: View) -> Steps | None:
 
 def delay_departure(view: View) -> Steps | None:
     """Keep a departing unit, whose member cannot be removed yet, unless all units are leaving."""
+    if view.generation is None and view.etcd.service is not Service.RUNNING:
+        return None  # Juju may hide the peer relation's data from a unit that has already left.
     needed = view.dying and view.disk.token is not None and queries.alive_units(view)
     return (steps.ScheduleReconcile(1.0),) if needed else None
 
