@@ -12,7 +12,7 @@ from backup.admin.undelete import past
 from backup.pitr import recovery_points
 from backup.remote import process as rclone_process
 from cluster.access import trust
-from cluster.analysis import queries, revision_bump, routing
+from cluster.analysis import data_gate, queries, revision_bump, routing
 from cluster.maintenance import policy as maintenance
 from cluster.model import versions
 from cluster.model.view import Policy
@@ -24,6 +24,7 @@ from etcd.changelog import events
 from etcd.release import dry_run
 from etcd.server import config, config_check
 from hook.lifecycle import upgrade
+from hook.standby import orders
 from keeper.archiver import poller, spool
 from keeper.archiver import process as archiver
 from keeper.backups import verifier
@@ -192,6 +193,11 @@ def timeouts() -> Rows:
         (
             "For a learner that makes no progress, before it is removed and added again",
             scaled(Policy.learner_deadline, queries.TRANSFER_RATE),
+        ),
+        (
+            "For the remote of a cluster with a standby, before a hook starts etcd anyway",
+            f"{duration(orders.LOOKUP_TIMEOUT)}. A new unit with a reattached volume keeps trying "
+            f"for {duration(data_gate.ORDER_WAIT)}, unless the cluster has quorum.",
         ),
         (
             "For all units to prepare a restore",
