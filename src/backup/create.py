@@ -144,6 +144,34 @@ def create_backup(
         errors.EtcdError: the snapshot failed.
         RemoteError: the upload failed. No incomplete backup is listed.
     """
+    progress = _Progress(say, "read from etcd").update
+    staged = stage_snapshot(client, cluster, workdir, origin, pace, progress, lock, lock_timeout)
+    with staged as (manifest, path):
+        if compact:
+            manifest = dataclasses.replace(manifest, full_size=manifest.size)
+            manifest, path = _without_free_pages(manifest, path, say)
+        if method := compression.choose(path):
+            manifest, path = compress_snapshot(manifest, path, method)
+        uploaded = _Progress(say, f"uploaded to {catalog.remote.location}").update
+        return catalog.publish(manifest, path, uploaded)
+
+
+@contextlib.contextmanager
+def stage_snapshot(
+    client: Client,
+    cluster: worker.Cluster,
+    workdir: pathlib.Path,
+    origin: Origin,
+    pace: float,
+    progress: Callable[[int], None],
+    lock: pathlib.Path,
+    lock_timeout: float,
+) -> Generator[tuple[Manifest, pathlib.Path]]:
+    """Yield the manifest and the file of a new snapshot, in a temporary directory.
+
+    `progress` is called with the bytes read so far, and may raise to cancel the snapshot. For the
+    other arguments, see `create_backup`.
+    """
     taken_at = time.time()
     with work_directory(workdir) as folder, contextlib.ExitStack() as stack:
         membership = client.observe()
@@ -155,7 +183,6 @@ def create_backup(
         if problem := files.space_problem(workdir, 2 * status.db_size):
             raise errors.TargetError(f"no backup was taken: {problem}. Free some space")
         with snapshot_lock(lock_timeout, lock):
-            progress = _Progress(say, "read from etcd").update
             path = folder / "snapshot.db"
             snapshot, facts = _snapshot(
                 client, lambda: worker.snapshot(cluster, path, progress, pace)
@@ -164,19 +191,10 @@ def create_backup(
             raise errors.UnreachableError(
                 "no backup was taken: a restore or a recovery replaced the cluster meanwhile"
             )
-        streamed = snapshot.size
-        if compact:
-            snapshot = _without_free_pages(snapshot, say)
-        stored, method = snapshot.path, compression.choose(snapshot.path)
-        found = compression.Digest(snapshot.size, snapshot.sha256)
-        if method:
-            stored = folder / "packed"
-            found = compression.compress(snapshot.path, stored, method)
-            snapshot.path.unlink()
         name = backup_manifest.new_id(taken_at, stamp.generation, facts.revision)
         manifest = Manifest(
             id=name,
-            file=name + backup_manifest.SUFFIXES[method],
+            file=name + backup_manifest.SUFFIXES[""],
             cluster_id=status.cluster_id,
             generation=stamp.generation,
             token=stamp.token,
@@ -186,9 +204,9 @@ def create_backup(
             storage_version=facts.storage_version,
             size=snapshot.size,
             sha256=snapshot.sha256,
-            stored_size=found.size,
-            stored_sha256=found.sha256,
-            compression=method,
+            stored_size=snapshot.size,
+            stored_sha256=snapshot.sha256,
+            compression="",
             keys=0,
             # etcd allows any member name, but unprintable characters make a manifest invalid.
             members=tuple(untrusted.printable(member.name, 256) for member in members),
@@ -197,12 +215,27 @@ def create_backup(
             duration=0.0,
             extra_state=facts.extra_state,
             highest_revision=max(origin.highest_revision, facts.revision),
-            full_size=streamed if compact else 0,
             compacted=facts.compacted,
             auth_revision=facts.auth_revision,
         )
-        uploaded = _Progress(say, f"uploaded to {catalog.remote.location}").update
-        return catalog.publish(manifest, stored, uploaded)
+        yield manifest, snapshot.path
+
+
+def compress_snapshot(
+    manifest: Manifest, path: pathlib.Path, method: str
+) -> tuple[Manifest, pathlib.Path]:
+    """Replace a staged snapshot with a compressed copy. Return the new manifest and file."""
+    stored = path.with_name("packed")
+    found = compression.compress(path, stored, method)
+    path.unlink()
+    manifest = dataclasses.replace(
+        manifest,
+        file=manifest.id + backup_manifest.SUFFIXES[method],
+        stored_size=found.size,
+        stored_sha256=found.sha256,
+        compression=method,
+    )
+    return manifest, stored
 
 
 @contextlib.contextmanager
@@ -297,16 +330,16 @@ def _snapshot(
 
 
 def _without_free_pages(
-    snapshot: responses.Download, say: Callable[[str], None] | None
-) -> responses.Download:
-    """Return a copy of the snapshot without free pages.
+    manifest: Manifest, path: pathlib.Path, say: Callable[[str], None] | None
+) -> tuple[Manifest, pathlib.Path]:
+    """Return the manifest and the file of a copy of the snapshot without free pages.
 
     Return the original snapshot if the copy fails, or if its data differs from the original's.
     """
-    live = snapshot.path.with_name("live.db")
+    live = path.with_name("live.db")
     try:
-        size, sha256 = bbolt_compact.copy_live_pages(snapshot.path, live)
-        if etcd_snapshot.check_pages(live) != etcd_snapshot.check_pages(snapshot.path):
+        size, sha256 = bbolt_compact.copy_live_pages(path, live)
+        if etcd_snapshot.check_pages(live) != etcd_snapshot.check_pages(path):
             raise errors.BadHashError(
                 "the data in the copy has a different checksum than the original"
             )
@@ -316,9 +349,12 @@ def _without_free_pages(
             say(
                 f"Could not remove the database's free pages, so the backup includes them: {error}"
             )
-        return snapshot
-    snapshot.path.unlink()
-    return dataclasses.replace(snapshot, path=live, size=size, sha256=sha256)
+        return manifest, path
+    path.unlink()
+    manifest = dataclasses.replace(
+        manifest, size=size, sha256=sha256, stored_size=size, stored_sha256=sha256
+    )
+    return manifest, live
 
 
 def _read_facts(path: pathlib.Path) -> _Facts:

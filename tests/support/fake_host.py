@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import pathlib
 import types
 from typing import Any
 
 from cluster.model.mode import Mode
+from etcd.datadir.root import DataRoot
 from hook.lifecycle.admin_command import AdminConfig
 
 
@@ -20,6 +22,7 @@ def create(client: Any = None, backups: Any = None, **others: Any) -> Any:
         "in_action": True,
         "mode": Mode(),
         "application": "etcd",
+        "root": DataRoot(pathlib.Path("/nonexistent")),
         "say": print,
     }
     return types.SimpleNamespace(**attributes | others)

@@ -17,6 +17,7 @@ from cluster.model import generation
 from cluster.model.mode import Stage
 from cluster.model.view import Member
 from cluster.status import repairs
+from commands.backups import local_snapshots
 from commands.framework import registry
 from commands.framework.host import Host
 from commands.framework.result import CommandResult
@@ -54,7 +55,10 @@ def health(host: Host) -> CommandResult:
     days = {name: int((end - now) // certificate.DAY) for name, end in host.expiries().items()}
     free = None
     with contextlib.suppress(ValueError):  # the keeper is not configured yet
-        free = keeper_files.Config.read().free_bytes
+        config = keeper_files.Config.read()
+        free = config.free_bytes
+        if local := local_snapshots.describe_health(config, now):
+            extra["local-snapshots"] = local
     extra |= {"backups": text, "repairs": repairs.to_text(repair_log.read())}
     with host.client() as client:
         found = admin_health.check_health(client, host.config.quota, days, extra, free)

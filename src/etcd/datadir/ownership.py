@@ -7,9 +7,11 @@ have created them.
 from __future__ import annotations
 
 import os
+import pwd
 import stat
 from typing import TYPE_CHECKING
 
+import errors
 from etcd.datadir import inspection
 from machine import files
 
@@ -42,6 +44,27 @@ def reclaim_all(folder: pathlib.Path, root: int, owner: str | None) -> bool:
             else:
                 files.remove(folder / name)
     return True
+
+
+def reclaim_tree(folder: pathlib.Path, root: int) -> bool:
+    """Make a folder and its contents private to root again. Return whether anything changed.
+
+    If another user has put a link or a special file there, the folder is not trusted, and is
+    renamed out of the way.
+    """
+    details = lstat(folder.name, root)
+    if details is None:
+        return False
+    if not stat.S_ISDIR(details.st_mode):
+        return files.remove(folder)
+    try:
+        if foreign := not is_own_directory(details):
+            files.chown_tree(folder.name, pwd.getpwuid(os.geteuid()).pw_name, root)
+    except errors.DataError:
+        files.rename(folder, folder.with_suffix(f".found-{details.st_ino}"))
+        return True
+    with files.open_directory(folder.name, root) as descriptor:
+        return set_owner_and_mode(descriptor, OWNER_ONLY, None) or foreign
 
 
 def reclaim(path: pathlib.Path, parent: int, owner: str | None) -> bool:

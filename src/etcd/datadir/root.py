@@ -34,6 +34,8 @@ if TYPE_CHECKING:
 _PART = ".part"
 WORK_DIRS = ("fetched", "backup", "trial")
 """Directories for temporary files in the data root. Their contents can always be recreated."""
+LOCAL_SNAPSHOTS = "local-snapshots"
+"""The directory in the data root for `backup.local.store`."""
 
 
 def locate_data(
@@ -128,6 +130,7 @@ class DataRoot:
                         files.rename(self.path / name, self.path / f"{name}.found")
             for folder in (self.prepared_dir, self.kept_dir):
                 changed = ownership.reclaim_all(folder, descriptor, self.owner) or changed
+            changed = ownership.reclaim_tree(self.path / LOCAL_SNAPSHOTS, descriptor) or changed
             details = ownership.lstat(self.current.name, descriptor)
             if details and not stat.S_ISDIR(details.st_mode):
                 raise errors.DataError(
@@ -269,11 +272,13 @@ class DataRoot:
         """Delete the current data after it was copied to another root.
 
         The directory is renamed first, so that partly deleted data is never taken as current.
+        The local snapshots are deleted too, because nothing would list or expire them here.
         """
         with contextlib.suppress(OSError):
             files.remove(self._current_part)
             files.rename(self.current, self._current_part)
             files.remove(self._current_part)
+            files.remove(self.path / LOCAL_SNAPSHOTS)
 
     def prepared_tokens(self) -> tuple[str, ...]:
         """Return the generation tokens of all completely prepared data."""

@@ -28,6 +28,7 @@ import errors
 import progress
 from backup import create, keeper_files
 from backup.admin import operations
+from backup.local.store import LocalStore
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch, peer_transfer, snapshot_file, unpacker
 from cluster.analysis import revision_bump
@@ -510,13 +511,15 @@ def prepare(
 def _check_free_space(node: Node, need: int) -> None:
     """Check the free space. Files left by an interrupted download count as free: they are reused.
 
+    Local snapshots are deleted if that makes enough room.
+
     Raises:
         errors.TargetError: there is too little.
     """
     free = node.root.free_bytes()
     if node.download_dir.is_dir():
         free += files.used_bytes(node.download_dir)
-    if free < need:
+    if free + LocalStore(node.root.path).make_room(need - free) < need:
         raise errors.TargetError(
             f"the restore needs {(need >> 20) + 1} MiB on the data disk, but only {free >> 20} "
             "MiB are free. The cluster is unchanged. Free some space and restore again"

@@ -1,0 +1,1 @@
+"""Local snapshots, which each unit keeps on its own data disk while there is no remote."""

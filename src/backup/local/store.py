@@ -1,0 +1,127 @@
+"""The folder of a unit's local snapshots.
+
+Each snapshot has a numbered subfolder with the same two files as a backup on a remote: the
+compressed database and its manifest. The numbers give the order. Times and revisions cannot,
+because a clock or a disk may go back.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import os
+import time
+from typing import TYPE_CHECKING
+
+from backup.catalog.manifest import Manifest
+from etcd.datadir import root as data_root
+from machine import files
+
+if TYPE_CHECKING:
+    import pathlib
+    from collections.abc import Callable, Sequence
+
+ID_PREFIX = "local-"
+_MANIFEST = "manifest.json"
+_CHUNK = 1 << 20  # bytes that are flushed to disk at a time
+
+
+@dataclasses.dataclass(frozen=True)
+class LocalSnapshot:
+    """A complete snapshot in the store."""
+
+    folder: pathlib.Path
+    manifest: Manifest
+
+    @property
+    def id(self) -> str:
+        """The ID that operators see, which no backup on a remote can have."""
+        return ID_PREFIX + self.manifest.id
+
+    @property
+    def path(self) -> pathlib.Path:
+        """The compressed database."""
+        return self.folder / self.manifest.file
+
+    def delete(self) -> None:
+        """Delete the snapshot. A hook and the keeper may both do so at the same time."""
+        with contextlib.suppress(FileNotFoundError):
+            self.path.unlink()  # The large file goes first, in case of a crash.
+            files.remove(self.folder)
+
+
+class LocalStore:
+    """The local snapshots in a data root. Only the keeper adds to them."""
+
+    def __init__(self, root: pathlib.Path) -> None:
+        self.path = root / data_root.LOCAL_SNAPSHOTS
+
+    def read(self) -> list[LocalSnapshot]:
+        """Return the complete and readable snapshots, newest first."""
+        found: list[LocalSnapshot] = []
+        for number in sorted(self._list_numbers(), reverse=True):
+            folder = self.path / str(number)
+            with contextlib.suppress(OSError, ValueError):
+                each = LocalSnapshot(folder, Manifest.from_json(files.read(folder / _MANIFEST)))
+                if each.path.stat().st_size == each.manifest.stored_size:
+                    found.append(each)
+        return found
+
+    def add(
+        self, manifest: Manifest, stored: pathlib.Path, rate: float, check: Callable[[], object]
+    ) -> LocalSnapshot:
+        """Add the file `stored`, which is in a work directory of the same data root.
+
+        The file is copied and flushed piece by piece, at `rate` bytes per second. One flush of the
+        whole file would hold up etcd's own flushes. `check` may raise to cancel the copy.
+        """
+        part = stored.with_name("local")
+        part.mkdir(mode=0o700)
+        with stored.open("rb") as source, (part / manifest.file).open("xb") as target:
+            os.fchmod(target.fileno(), 0o600)
+            while block := source.read(_CHUNK):
+                check()
+                target.write(block)
+                target.flush()
+                os.fdatasync(target)
+                time.sleep(len(block) / rate)
+        files.write(part / _MANIFEST, manifest.to_json(), 0o600)
+        files.ensure_dir(self.path, 0o700)
+        folder = self.path / str(max(self._list_numbers(), default=0) + 1)
+        files.rename(part, folder)
+        return LocalSnapshot(folder, manifest)
+
+    def delete_older_than(self, oldest: LocalSnapshot) -> None:
+        """Delete everything that was added before `oldest`, including damaged snapshots."""
+        for number in self._list_numbers():
+            if number < int(oldest.folder.name):
+                files.remove(self.path / str(number))
+
+    def make_room(self, missing: int, *, keep: int = 0) -> int:
+        """Delete the oldest snapshots if that frees `missing` bytes. Return the bytes freed.
+
+        The newest `keep` snapshots stay in any case.
+        """
+        chosen = select_oldest(self.read()[keep:], missing)
+        freed = sum(each.manifest.stored_size for each in chosen)
+        if freed < missing:
+            return 0
+        for each in chosen:
+            each.delete()
+        return freed
+
+    def _list_numbers(self) -> list[int]:
+        with contextlib.suppress(OSError):
+            return [int(each.name) for each in self.path.iterdir() if each.name.isdecimal()]
+        return []
+
+
+def select_oldest(newest_first: Sequence[LocalSnapshot], size: int) -> list[LocalSnapshot]:
+    """Return the fewest of the oldest snapshots that take `size` bytes, or else all of them."""
+    chosen: list[LocalSnapshot] = []
+    for each in reversed(newest_first):
+        if size <= 0:
+            break
+        chosen.append(each)
+        size -= each.manifest.stored_size
+    return chosen

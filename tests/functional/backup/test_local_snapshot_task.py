@@ -1,0 +1,163 @@
+"""The keeper's task for local snapshots, with a real etcd."""
+
+from __future__ import annotations
+
+import dataclasses
+import shutil
+import time
+
+import pytest
+
+import errors
+from backup import schedule, worker
+from backup.local import policy
+from backup.local.store import LocalSnapshot, LocalStore
+from backup.restore import snapshot_file
+from cluster.maintenance.model import Hold, Options
+from etcd.client import metrics
+from etcd.client.api import Client
+from etcd.datadir.root import DataRoot
+from etcd.datadir.stamp import Stamp
+from etcd.offline import snapshot
+from keeper.local_snapshots import LocalSnapshots, Paths
+from keeper.maintenance import store
+from support import keeper_config, local_store
+from support.ports import closed_port
+
+LONG_AGO = 1.6e9
+DISK = 100 << 30
+
+
+class Unit:
+    """A data root and the task, on a disk with `room` bytes for snapshots and free space."""
+
+    def __init__(self, etcd, folder) -> None:
+        self.folder, self.store, self.room = folder, LocalStore(folder), DISK
+        self.paths = Paths(*(folder / field.name for field in dataclasses.fields(Paths)))
+        self.config = keeper_config.build(
+            local=etcd.endpoint, tls=etcd.config.server_tls, folder=folder
+        )
+        self.configure(remote="", local_snapshot_interval=3600.0)
+        DataRoot(folder, None).create_current(Stamp("t", 1, None))
+        self.task = LocalSnapshots(self.paths)
+
+    def configure(self, **changes) -> None:
+        self.config = dataclasses.replace(self.config, **changes)
+        self.paths.config.write_text(self.config.to_json())
+
+    def hold(self, hold: Hold) -> None:
+        store.write_instructions(store.Instructions(Options(), hold), self.paths.instructions)
+
+    def fill(self, count: int, taken_at: float = LONG_AGO) -> list[LocalSnapshot]:
+        return [local_store.add(self.folder, taken_at) for _ in range(count)][::-1]
+
+    def free(self) -> int:
+        return self.room - sum(each.manifest.stored_size for each in self.store.read())
+
+    def poll(self) -> list[LocalSnapshot]:
+        self.task.poll()
+        return self.store.read()
+
+
+@pytest.fixture
+def unit(etcd, tmp_path, monkeypatch) -> Unit:
+    made, usage = Unit(etcd, tmp_path), shutil.disk_usage(tmp_path)._replace(total=DISK)
+    monkeypatch.setattr(policy, "may_start", lambda *_: True)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: usage._replace(free=made.free()))
+    return made
+
+
+def test_snapshot_is_rate_limited_and_restorable(unit, etcd, tmp_path, monkeypatch):
+    rates, take = [], worker.snapshot
+    monkeypatch.setattr(worker, "snapshot", lambda *args: rates.append(args[3]) or take(*args))
+    old = unit.fill(policy.COUNT)
+    with etcd.client() as client:
+
+        def count_hashes() -> float:
+            page = client.metrics(etcd.endpoint)
+            return metrics.total(page, "grpc_server_started_total", 'grpc_method="Hash')
+
+        revision, hashes = client.put("local", "value"), count_hashes()
+        taken, *others = unit.poll()
+        assert (client.revision(), count_hashes()) == (revision, hashes)
+    assert others == old[:-1]
+    assert rates == [schedule.rate_limits(0, 3600).read]
+    copy = snapshot_file.copy_database(taken.path, tmp_path / "copy")
+    info = snapshot_file.verify(copy, allow_missing_hash=False).info
+    assert copy.unpacked and (info.revision, info.sha256) == (revision, taken.manifest.sha256)
+    unit.configure(local_snapshot_interval=0.001)
+    assert unit.poll()[0] == taken, "nothing was written, so no snapshot is replaced"
+
+
+@pytest.mark.slow
+def test_first_snapshot_after_a_restore_replaces_none(unit):
+    old = unit.fill(policy.COUNT, time.time())
+    assert unit.poll() == old
+    DataRoot(unit.folder, None).create_current(Stamp("restored", 2, None))
+    assert unit.poll()[1:] == old
+
+
+@pytest.mark.slow
+def test_damaged_snapshot_replaces_none(unit, monkeypatch):
+    def check_pages(_):
+        raise errors.BadHashError("damaged")
+
+    monkeypatch.setattr(snapshot, "check_pages", check_pages)
+    assert unit.fill(policy.COUNT) == unit.poll()
+    assert unit.paths.error.read_text() == "damaged"
+
+
+@pytest.mark.slow
+def test_restart_cancels_a_snapshot(unit, monkeypatch):
+    take = worker.snapshot
+    monkeypatch.setattr(worker, "snapshot", lambda *args: unit.hold(Hold.RESTART) or take(*args))
+    assert not unit.poll() and not unit.paths.error.exists()
+    assert not list((unit.folder / "work").iterdir())
+
+
+@pytest.mark.parametrize("change", [{"remote": "remote.json"}, {"local_snapshot_interval": 0.0}])
+def test_remote_or_option_stops_snapshots(unit, change):
+    unit.configure(**change)
+    assert unit.fill(2) == unit.poll()
+
+
+def test_old_snapshots_go_once_the_remote_is_verified(unit):
+    unit.fill(2)
+    unit.configure(remote="remote.json")
+    unit.paths.status.write_text(keeper_config.healthy_status(time.time()).to_json())
+    assert unit.fill(1, time.time()) == unit.poll()
+
+
+@pytest.mark.parametrize("hold", [Hold.RESTORE, Hold.RESTART, Hold.UPGRADE])
+def test_snapshot_waits_for_an_operation(unit, hold):
+    unit.hold(hold)
+    assert not unit.poll() and not unit.paths.error.exists()
+
+
+def test_snapshot_waits_for_another_snapshot(unit, monkeypatch):
+    page = 'grpc_server_started_total{grpc_method="Snapshot"} 1\n'
+    monkeypatch.setattr(Client, "metrics", lambda *_: page)
+    assert not unit.poll() and not unit.paths.error.exists()
+
+
+def test_snapshot_does_not_use_the_reserve(unit):
+    unit.room = policy.min_free(DISK) + 1000
+    assert unit.fill(2) == unit.poll()
+    assert "MiB free" in unit.paths.error.read_text()
+
+
+def test_snapshots_give_way_as_the_disk_fills(unit, monkeypatch):
+    old = unit.fill(3, time.time())
+    unit.room = policy.min_free(DISK) + 250
+    assert unit.poll() == old[:2]
+    monkeypatch.setattr(policy, "SHORTAGE_WAIT", 0.0)
+    unit.hold(Hold.RESTORE)
+    assert unit.poll() == old[:2], "a restore may use the reserve"
+    unit.hold(Hold.NONE)
+    assert not unit.poll()
+
+
+def test_last_snapshot_stays_while_the_member_is_down(unit):
+    old, unit.room = unit.fill(3, time.time()), 300
+    unit.configure(local=f"https://127.0.0.1:{closed_port()}")
+    assert unit.poll() == old[:1]
