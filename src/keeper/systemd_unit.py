@@ -25,6 +25,7 @@ _NO_PROGRAM = 203  # systemd's exit code for a missing executable (systemd.exec)
 _REMOVAL_GRACE = 3  # seconds for which the unit's directory must be missing to count as removed
 _FIRST_UNPRIVILEGED_PORT = 1024
 _HOMES = ("/home", "/root", "/run/user")
+_TEMPORARY = ("/tmp/", "/var/tmp/")  # noqa: S108 - the folders that PrivateTmp hides
 # The memory limit in bytes for the keeper and its child processes. Memory for the temporary etcd
 # that verifies a backup is added to this.
 _BASE_MEMORY = 384 << 20
@@ -217,9 +218,12 @@ def _sandbox(workdir: str, remotes: list[Settings], metrics_port: int) -> str:
     changes = {"CapabilityBoundingSet": " ".join(caps)}
     if any(path.startswith(_HOMES) for path in (*folders, *read)):
         changes["ProtectHome"] = "read-only"
-    return sandbox.unit_settings(
-        [str(pathlib.Path(workdir).parent), *map(_nearest_existing, folders)], **changes
-    )
+    writable = [str(pathlib.Path(workdir).parent), *map(_nearest_existing, folders)]
+    if any(f"{path}/".startswith(_TEMPORARY) for path in (*folders, *read)):
+        # A bind mount of a token file would keep showing the old token after it is replaced.
+        changes["PrivateTmp"] = "no"
+        writable += _TEMPORARY
+    return sandbox.unit_settings(writable, **changes)
 
 
 def _nearest_existing(folder: str) -> str:

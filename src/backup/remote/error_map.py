@@ -106,6 +106,7 @@ _CAUSES: tuple[tuple[Kind, str], ...] = (
     (Kind.CREDENTIALS, r"InvalidAccessKeyId|SignatureDoesNotMatch|InvalidToken|ExpiredToken"),
     (Kind.CREDENTIALS, r"NoCredentialProviders|no valid credential|unable to authenticate"),
     (Kind.CREDENTIALS, r"Unauthorized|invalid_grant|Login incorrect|bad credentials"),
+    (Kind.CREDENTIALS, r"InvalidIdentityToken|IDPRejectedClaim|AuthenticationFailed"),
     (Kind.CREDENTIALS, _http("401")),
     (Kind.READ_ONLY, r"read-only|permission denied|MethodNotAllowed|AccessDenied|Forbidden"),
     (Kind.READ_ONLY, _http("403|405")),
@@ -128,6 +129,16 @@ _CONFIG_NOT_SAVED = re.compile(r"Failed to save config")
 
 _REQUEST_IDS = re.compile(r"status code: \d+, request id: ")
 """Matches the line that older S3 clients print below the cause of an error."""
+
+_NO_CREDENTIALS = {
+    "NoCredentialProviders": "it has no access key, and the machine's metadata service gave no "
+    "role. Attach an instance profile to every machine, or add an access key",
+    "no authentication method configured": "this rclone cannot log in to Azure with these "
+    "options. In rclone-config, set key, sas_url, service_principal_file or use_msi",
+    "could not find default credentials": "the machine has no Google service account. Attach one "
+    "to every machine, or set service_account_credentials in rclone-config",
+}
+"""What to say instead of rclone's text, which does not name the cause or the remedy."""
 
 _PHRASES = {
     Kind.UNREACHABLE: "cannot be reached: ",
@@ -155,6 +166,9 @@ def to_error(
     `location` must contain no secret. The secrets in rclone's `config` are redacted from the
     message. `listed` means that rclone printed entries before it failed, so the folder exists.
     """
+    for sign, why in _NO_CREDENTIALS.items():
+        if sign in stderr:
+            return RemoteError(Kind.CREDENTIALS, f"{location} has no credentials: {why}")
     kind, reason = classify(code, stderr, location)
     absent = kind is Kind.NOT_FOUND and code == _FOLDER_NOT_FOUND and not listed
     message = f"{location} {_PHRASES[kind]}{_redact(reason, config)}"

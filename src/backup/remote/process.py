@@ -13,7 +13,7 @@ import selectors
 import time
 from typing import TYPE_CHECKING, Any
 
-from backup.remote import defaults, error_map
+from backup.remote import cloud_roles, defaults, error_map
 from backup.remote.error_map import RemoteError
 from backup.remote.settings import Settings
 from machine import processes
@@ -207,8 +207,10 @@ class Process:
     ) -> Generator[tuple[list[str], tuple[int, ...], dict[str, str]]]:
         """Yield rclone's command line, the descriptors that it inherits, and its environment."""
         settings = self.settings
+        if arguments != ["version"]:
+            self._check_token_destination()
         with contextlib.ExitStack() as stack:
-            text = defaults.with_defaults(settings.config)
+            text = defaults.with_defaults(settings.config, settings.environment)
             config = stack.enter_context(memory_file("rclone", text.encode()))
             descriptors = [config, *more]
             command = [str(self._binary or find_binary()), "--config", fd_path(config)]
@@ -231,6 +233,29 @@ class Process:
                 command += [f"--client-{option}", fd_path(held)]
             yield command + arguments, tuple(descriptors), _environment(settings)
 
+    def _check_token_destination(self) -> None:
+        """Raise RemoteError if rclone would send a web identity token to the wrong service."""
+        options, variables = self.settings.store_options, dict(self.settings.environment)
+        if cloud_roles.needs_separate_sts(options, variables) and (
+            version := self._version_below(cloud_roles.SEPARATE_STS_SINCE)
+        ):
+            raise RemoteError(
+                error_map.Kind.CONFIG,
+                f"rclone {version} would send the web identity token to the endpoint of "
+                f"{self.location} instead of STS, so nothing was sent. In rclone-config, use an "
+                "access key or, for AWS, set region instead of endpoint",
+            )
+
+    def _version_below(self, needed: tuple[int, int]) -> str:
+        """Return rclone's version, such as `1.60`, if it is older than `needed`, or else ""."""
+        match = re.match(r"rclone v([0-9]+)\.([0-9]+)", self._version_text)
+        older = match and (int(match[1]), int(match[2])) < needed
+        return f"{match[1]}.{match[2]}" if match and older else ""
+
+    @functools.cached_property
+    def _version_text(self) -> str:
+        return self._run(["version"]).decode(errors="replace")
+
     @functools.cached_property
     def _runs_unprivileged(self) -> bool:
         """Whether rclone can run as an unprivileged user, because it needs no local files."""
@@ -239,16 +264,14 @@ class Process:
     def _to_error(self, code: int, stderr: str, *, listed: bool = False) -> RemoteError:
         # Older versions of rclone include the Accept-Encoding header in a request's signature.
         # Google rewrites that header, so the signature no longer matches.
-        if "SignatureDoesNotMatch" in stderr and self.settings.uses_google_s3:
-            match = re.match(rb"rclone v([0-9]+)\.([0-9]+)", self._run(["version"]))
-            if match and (version := (int(match[1]), int(match[2]))) < _GOOGLE_S3_SINCE:
-                return RemoteError(
-                    error_map.Kind.TOOL,
-                    "Google's S3 API needs rclone 1.63 or later, but this unit has rclone "
-                    f"{version[0]}.{version[1]}. In rclone-config, define a remote of type "
-                    "`google cloud storage` with a service account, and point backup-remote at "
-                    "that remote",
-                )
+        rejected = "SignatureDoesNotMatch" in stderr and self.settings.uses_google_s3
+        if rejected and (version := self._version_below(_GOOGLE_S3_SINCE)):
+            return RemoteError(
+                error_map.Kind.TOOL,
+                f"Google's S3 API needs rclone 1.63 or later, but this unit has rclone {version}. "
+                "In rclone-config, define a remote of type `google cloud storage` with a service "
+                "account, and point backup-remote at that remote",
+            )
         return error_map.to_error(self.location, code, stderr, self.settings.config, listed=listed)
 
 
@@ -297,6 +320,9 @@ def _environment(settings: Settings) -> dict[str, str]:
     # rclone 1.60 rejects every S3 remote if this is set. `Settings.ca` serves the same purpose.
     environment.pop("AWS_CA_BUNDLE", None)
     environment.update((k, v) for k, v in settings.proxies if k in processes.PROXIES)
+    if settings.proxies:
+        direct = (environment.get("NO_PROXY"), *cloud_roles.METADATA_HOSTS)
+        environment["NO_PROXY"] = ",".join(filter(None, direct))
     environment["RCLONE_S3_USE_MULTIPART_ETAG"] = "false"
     if not re.search(r"^\s*(chunk_size|upload_concurrency)\s*=", settings.config, re.MULTILINE):
         environment.update(_SMALL_BUFFERS)

@@ -36,6 +36,7 @@ if TYPE_CHECKING:
 
 Progress = Callable[[int, int], None]
 """Called about once a second with the bytes transferred and the total, or 0 if that is unknown."""
+_Run = Callable[[list[str]], object]
 _MAX_LISTING = 64 << 20  # bytes; about 300,000 objects
 # `mirror` fails once this many objects have sent more data than the caller allows.
 _MAX_OVERSIZED = 5
@@ -49,6 +50,7 @@ _NO_MD5 = ("--ignore-checksum",)  # rclone still compares sizes
 UPLOAD_OPTIONS = ("--no-check-dest", "--copy-links", *_NO_MD5)
 """Options for every upload. Object names are unique, so the destination need not be checked."""
 _UPLOAD = ("copyto", *UPLOAD_OPTIONS)
+_CREATE_BUCKET = "--s3-no-check-bucket=false"
 _LIST = ("lsjson", "--files-only", "--no-mimetype", "--use-server-modtime")
 # The rclone options that select test objects left by earlier calls of `Remote.check`. Recent test
 # objects are excluded, because another unit may be running a check.
@@ -123,7 +125,7 @@ class Remote(Process):
         except RemoteError as error:
             if error.kind is not error_map.Kind.NOT_FOUND or not self.location.startswith("s3:"):
                 raise
-            self._run(["mkdir", "--s3-no-check-bucket=false", self.location.partition("/")[0]])
+            self._run(["mkdir", _CREATE_BUCKET, self.location.partition("/")[0]])
             self.put_bytes(name, content)
         try:
             back = self.get_bytes(name)
@@ -164,13 +166,13 @@ class Remote(Process):
         with local.open("rb") as file:
             os.fchmod(file.fileno(), 0o644)  # for rclone's user; the directory is private
             try:
-                with self._upload_name(name) as upload_name:
-                    self._transfer(
-                        [*_UPLOAD, remote_process.fd_path(file.fileno()), self._path(upload_name)],
-                        lambda: sent,
-                        on_stats=report,
-                        descriptors=(file.fileno(),),
-                    )
+                self._upload(
+                    file.fileno(),
+                    name,
+                    lambda command: self._transfer(
+                        command, lambda: sent, on_stats=report, descriptors=(file.fileno(),)
+                    ),
+                )
             except RemoteError as error:
                 stored = self.find(name) if error.protected else None
                 if stored is None or stored.size != total:
@@ -255,8 +257,23 @@ class Remote(Process):
     def put_bytes(self, name: str, data: bytes) -> None:
         """Upload a small object."""
         # Do not use `rcat`: it omits the Content-MD5 header that buckets with object lock require.
+        self._upload(0, name, lambda command: self._run(command, data=data))
+
+    def _upload(self, descriptor: int, name: str, run: _Run) -> None:
+        """Call `run` with the command that uploads rclone's file descriptor as an object.
+
+        A missing S3 bucket is created, unless the configuration sets `no_check_bucket`.
+        """
         with self._upload_name(name) as upload_name:
-            self._run([*_UPLOAD, remote_process.fd_path(0), self._path(upload_name)], data=data)
+            command = [*_UPLOAD, remote_process.fd_path(descriptor), self._path(upload_name)]
+            try:
+                run(command)
+            except RemoteError as error:
+                store = self.settings.store_options
+                may_create = store.get("type") == "s3" and "no_check_bucket" not in store
+                if error.kind is not error_map.Kind.NOT_FOUND or not may_create:
+                    raise
+                run([*command, _CREATE_BUCKET])
 
     @contextlib.contextmanager
     def _upload_name(self, name: str) -> Generator[str]:

@@ -8,7 +8,7 @@ import hashlib
 import itertools
 import re
 
-from backup.remote import error_map, paths
+from backup.remote import error_map, paths, variables
 from backup.remote.error_map import RemoteError
 from machine import codec, untrusted
 from machine.untrusted import InputError
@@ -24,8 +24,6 @@ _FILE_OPTION = re.compile(
 
 The value alone is not enough to tell, because a secret key may also start with a slash.
 """
-# Prefixes of the environment variables that rclone's backends read.
-ENVIRONMENT_PREFIXES = ("AWS_", "AZURE_", "GOOGLE_", "OS_")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -81,15 +79,20 @@ class Settings:
         return self._remotes.get(self.path.partition(":")[0], {}).get("type", "")
 
     @property
-    def uses_google_s3(self) -> bool:
-        """Whether the remote uses Google's S3 API, directly or through a wrapper like `crypt`."""
+    def store_options(self) -> dict[str, str]:
+        """The options of the remote that holds the objects, behind any wrapper like `crypt`."""
         unvisited, path = self._remotes, self.path
         while options := unvisited.pop(path.partition(":")[0], None):
-            if options.get("type") == "s3":
-                endpoint = options.get("endpoint", "")
-                return options.get("provider") == "GCS" or "googleapis.com" in endpoint
-            path = options.get("remote", "")
-        return False
+            if not (path := options.get("remote", "")):
+                return options
+        return {}
+
+    @property
+    def uses_google_s3(self) -> bool:
+        """Whether the remote uses Google's S3 API."""
+        store = self.store_options
+        google = store.get("provider") == "GCS" or "googleapis.com" in store.get("endpoint", "")
+        return google and store.get("type") == "s3"
 
     @property
     def local_folders(self) -> tuple[str, ...]:
@@ -277,17 +280,16 @@ def from_config(path: str, config: str, bandwidth: str = "", environment: str = 
     """Return the settings for any rclone remote.
 
     `path` is the `backup-remote` option, and `config` comes from the `rclone-config` secret.
-    `environment` has lines of `NAME=value`. For `bandwidth`, see `Settings`.
+    For `environment`, see `variables`. For `bandwidth`, see `Settings`.
 
     Raises:
         RemoteError: of kind CONFIG.
     """
-    lines = [line.strip() for line in environment.splitlines() if line.strip()]
     return Settings(
         config=config.replace("\r\n", "\n"),
         path=path.strip(),
         bandwidth=bandwidth.strip(),
-        environment=tuple((k.strip(), v.strip()) for k, _, v in (x.partition("=") for x in lines)),
+        environment=variables.parse(environment),
     )
 
 
@@ -306,15 +308,8 @@ def _problem(settings: Settings) -> str:
         r"off|\d+(\.\d+)?[bkmgtpBKMGTP]?", settings.bandwidth
     ):
         return f"the bandwidth limit {settings.bandwidth!r} must be a number with B, K, M or G"
-    for variable, value in settings.environment:
-        if (
-            not re.fullmatch(rf"({'|'.join(ENVIRONMENT_PREFIXES)})[A-Z0-9_]+", variable)
-            or not value
-        ):
-            return (
-                "each line in the environment field of rclone-config must be NAME=value, where "
-                "NAME starts with AWS_, AZURE_, GOOGLE_ or OS_"
-            )
+    if not all(variables.NAME.fullmatch(name) and value for name, value in settings.environment):
+        return f"each line in the environment field of rclone-config must be {variables.FORM}"
     return "" if path.startswith("/") else _path_problem(path, config)
 
 

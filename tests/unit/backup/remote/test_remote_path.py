@@ -93,7 +93,7 @@ def test_defaults_do_not_override_the_configuration():
     parser = configparser.RawConfigParser()
     parser.read_string(defaults.with_defaults(CONFIG + "[own]\nshell_type=unix\ntype=sftp"))
     assert {name: dict(parser[name]) for name in parser.sections()} == {
-        "aws": {"type": "s3", "no_head": "true"},
+        "aws": {"type": "s3", "no_head": "true", "no_check_bucket": "true"},
         "box": {"type": "sftp", "shell_type": "none", "disable_hashcheck": "true"},
         "vault": {"type": "crypt", "remote": "aws:b"},
         "own": {"type": "sftp", "shell_type": "unix", "disable_hashcheck": "true"},
