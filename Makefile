@@ -17,7 +17,7 @@ ALLOW_OUTDATED :=
 VERSION :=
 
 .DEFAULT_GOAL := help
-.PHONY: help demo demo-down test test-all lint static format unit coverage histories functional releases core core-package dist-check integration juju-four faults proof bench docs pack dist lock etcd-version clean setup machines
+.PHONY: help demo demo-down test test-all lint static format unit coverage histories functional clouds releases core core-package dist-check integration juju-four faults proof bench docs pack dist lock etcd-version clean setup machines
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -57,6 +57,10 @@ histories: setup ## Run 100,000 random histories against the planner (CHECK="--s
 
 functional: machines ## Run all tests against real etcd and rclone, without Juju
 	@$(AS_ROOT) $(PYTHON) scripts/suite.py run functional $(PYTEST)
+
+clouds: machines ## Back up to local emulators of AWS, Azure and Google Cloud (needs npm)
+	@$(AS_ROOT) $(PYTHON) scripts/cloud_emulators.py
+	@$(AS_ROOT) $(PYTHON) scripts/suite.py run clouds $(PYTEST)
 
 releases: machines ## Run the etcd and archive tests on each minor release from 3.4 to 3.7
 	@$(AS_ROOT) $(PYTHON) scripts/releases.py

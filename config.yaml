@@ -139,7 +139,7 @@ options:
     description: |
       A Juju user secret, granted to this application, whose field rclone-conf holds an rclone
       configuration file. The optional field environment holds variables such as AWS_ROLE_ARN, one
-      NAME=value per line.
+      NAME=value per line. Quotes, comments and export are accepted.
   backup-interval:
     type: string
     default: 1h
@@ -191,6 +191,13 @@ options:
     default: false
     description: |
       Whether to make backups smaller by leaving out free pages. The member is not defragmented.
+  local-snapshot-interval:
+    type: string
+    default: 6h
+    description: |
+      How often each unit saves a snapshot on its own data disk while there is no remote for
+      backups: a duration such as 1h or daily, or off. A unit keeps five, or fewer if its disk is
+      filling up. They do not survive the loss of the machines.
   s3-encryption:
     type: string
     default: ""

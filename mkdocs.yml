@@ -59,6 +59,8 @@ nav:
           - how-to/change-ca.md
       - Backups and recovery:
           - how-to/backups.md
+          - how-to/cloud-backups.md
+          - how-to/local-snapshots.md
           - how-to/undelete.md
           - how-to/restore.md
           - how-to/recover-quorum-loss.md

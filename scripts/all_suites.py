@@ -28,7 +28,7 @@ import sampling
 import suite
 
 TARGETS = (
-    *("lint", "unit", "histories", "functional", "releases", "dist-check"),
+    *("lint", "unit", "histories", "functional", "clouds", "releases", "dist-check"),
     *("core-package", "integration", "juju-four", "faults", "proof"),
 )
 """The make targets to run. `core` is part of `integration`."""

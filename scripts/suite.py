@@ -85,12 +85,16 @@ def _fault_tests() -> list[str]:
 _UNIT = ["tests/years", "tests/unit", "minijuju/tests/unit"]
 _CONFORMANCE = "minijuju/tests/conformance"
 _ARCHIVE = "tests/functional/backup/test_archive.py"
+_CLOUDS = "tests/functional/backup/test_cloud_emulators.py"
 SUITES = {
     "unit": Suite(_UNIT),
     "coverage": Suite(_UNIT, coverage=True),
     "functional": Suite(
-        ["tests/functional", "minijuju/tests/functional"], workers=3, duplicates=(_ARCHIVE,)
+        ["tests/functional", "minijuju/tests/functional"],
+        workers=3,
+        duplicates=(_ARCHIVE, _CLOUDS),
     ),
+    "clouds": Suite([_CLOUDS], workers=1, env={"CLOUD_EMULATORS": "1"}),
     "releases": Suite(
         [_ARCHIVE, "tests/functional/etcd"],
         env={"ETCD_RELEASES": "1"},

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 import errors
 from backup import schedule
 from backup.catalog import repository
+from backup.local import policy as local_policy
 from backup.remote import settings as remote_settings
 from cluster.maintenance.model import Options
 from cluster.model.view import Policy
@@ -118,6 +119,9 @@ class Settings(EtcdOptions):
     )
     backup_bandwidth: int = options.integer("backup-bandwidth", 0, 1, 10_000_000, off=True)
     backup_compact: bool = options.plain("backup-compact", False)
+    local_snapshot_interval: float = options.text(
+        "local-snapshot-interval", "6h", local_policy.parse_interval
+    )
     archive: bool = options.plain("archive", False)
     archive_interval: float = options.text(
         "archive-interval", "10s", _archive_interval, may_be_empty=True

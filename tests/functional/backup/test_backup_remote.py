@@ -313,9 +313,9 @@ xmlns="https://sts.amazonaws.com/doc/2011-06-15/"><AssumeRoleWithWebIdentityResu
 </AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>"""
 
 
-def test_oidc_token_file_assumes_a_role(s3_server, bucket, tmp_path, also_debian_rclone):
-    if also_debian_rclone == "debian":
-        pytest.skip("rclone 1.60 ignores AWS_ENDPOINT_URL_STS, so it cannot use the local service")
+@pytest.mark.parametrize("also_debian_rclone", ["latest"], indirect=True)
+def test_oidc_token_file_assumes_a_role(s3_server, bucket, tmp_path):
+    """rclone 1.60 cannot use a separate STS. Its cases are in `test_s3_access.py`."""
     asked: list[str] = []
 
     class TokenService(http.server.BaseHTTPRequestHandler):
@@ -340,6 +340,7 @@ def test_oidc_token_file_assumes_a_role(s3_server, bucket, tmp_path, also_debian
             f"s3:{bucket}",
             config,
             environment=(
+                "AWS_EC2_METADATA_DISABLED=true\n"
                 "AWS_ROLE_ARN=arn:aws:iam::123456789012:role/etcd\n"
                 f"AWS_WEB_IDENTITY_TOKEN_FILE={tmp_path / 'token'}\n"
                 f"AWS_ENDPOINT_URL_STS=http://127.0.0.1:{server.server_port}\n"

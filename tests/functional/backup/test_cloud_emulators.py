@@ -14,12 +14,12 @@ import subprocess
 
 import archive_site
 import backup_parts as parts
+import cloud_emulators
 import cloud_parts
 import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
-import cloud_emulators
 from backup.admin import diff
 from backup.remote import rclone, settings
 

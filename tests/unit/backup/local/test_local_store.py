@@ -53,7 +53,9 @@ def test_snapshots_are_private_again_after_a_recursive_chown(tmp_path):
 
 @pytest.mark.parametrize("members", [1, 3, 5, 7])
 def test_members_start_apart_and_within_two_minutes(members):
-    starts = [(t, n) for t in range(100) for n in range(members) if policy.may_start(n, members, t)]
+    starts = [
+        (t, n) for t in range(100) for n in range(members) if policy.may_start(n, members, t)
+    ]
     assert {n for _, n in starts} == set(range(members))
     assert all(abs(t - u) > 5 for t, n in starts for u, m in starts if n != m)
 

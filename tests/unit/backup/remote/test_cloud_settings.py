@@ -107,7 +107,13 @@ def test_variable_is_read_as_it_was_meant(text, value):
 
 @pytest.mark.parametrize(
     "line",
-    ["export OS_A=$SECRET", 'OS_A="$SECRET"', 'export OS_A="SECRET', "read SECRET", "OS_A= # SECRET"],
+    [
+        "export OS_A=$SECRET",
+        'OS_A="$SECRET"',
+        'export OS_A="SECRET',
+        "read SECRET",
+        "OS_A= # SECRET",
+    ],
 )
 def test_unusable_line_is_named_but_not_quoted(line):
     with pytest.raises(RemoteError, match="line 2 ") as caught:
