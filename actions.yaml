@@ -64,6 +64,7 @@ restore:
       description: |
         An ID from list-backups, "latest" for the newest backup, or "proven" for the newest verified
         backup. The result left-out counts the later revisions. To include them, use time=latest.
+        Without a remote, "latest" is the leader's newest local snapshot.
     time:
       type: [string, number]
       minimum: 1
@@ -626,7 +627,8 @@ list-backups:
     List the backups on the remote, with ID, time, revision, database size and backup size (in
     bytes), etcd version and cluster ID. Also shows whether each backup is verified, signed by this
     application, copied to backup-copy-remote, or pinned (protected from deletion). With the option
-    archive=true, the action also shows which times can be restored.
+    archive=true, the action also shows which times can be restored. Without a remote, it lists this
+    unit's local snapshots. With one, any that remain are in the result local-snapshots.
   params:
     cluster-name:
       type: string

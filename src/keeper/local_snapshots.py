@@ -77,7 +77,8 @@ class LocalSnapshots:
         store = LocalStore(config.data_root)
         try:
             self._free_space(config, store)
-            if config.remote:
+            # While the remote disagrees with the cluster, it gets no backups.
+            if config.remote and not keeper_files.Status.read(self._paths.status).mismatch:
                 self._delete_superseded(store)
             elif config.local_snapshot_interval and time.monotonic() >= self._retry_at:
                 self._take_if_due(config, store)

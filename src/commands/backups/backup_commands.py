@@ -14,6 +14,7 @@ from backup.admin.operations import BackupError
 from backup.catalog import manifest
 from backup.pitr.history import Change
 from backup.pitr.recovery_points import Window
+from commands.backups import local_snapshots
 from commands.framework import registry
 from commands.framework.host import Host
 from commands.framework.result import CommandResult
@@ -37,7 +38,13 @@ def backup_create(host: Host, take_over: bool, start_over: bool) -> CommandResul
 
 @registry.shared("list-backups", "backup list")
 def backup_list(host: Host, cluster_name: str) -> CommandResult:
-    """List the backups on the remote, and the points in time that can be restored."""
+    """List the backups, local snapshots and points in time that can be restored."""
+    if cluster_name:
+        return _list_remote(host, cluster_name)
+    return local_snapshots.add_to_listing(host, lambda: _list_remote(host, ""))
+
+
+def _list_remote(host: Host, cluster_name: str) -> CommandResult:
     found = host.backups().recovery_points(cluster_name)
     listing = found.listing
     summary = {

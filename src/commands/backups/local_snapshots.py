@@ -90,17 +90,10 @@ def select(root: pathlib.Path, wanted: str, *, has_remote: bool) -> LocalSnapsho
     )
 
 
-def describe_source(snapshot: LocalSnapshot) -> tuple[str, dict[str, str]]:
-    """Return the note and the results of a restore from a local snapshot."""
-    taken = manifest.format_time(snapshot.manifest.taken_at)
-    note = f"snapshot {snapshot.id}, taken at {taken}, without any later writes"
-    return note, {"backup-id": snapshot.id, "backup-time": taken}
-
-
-def describe_health(config: keeper_files.Config, now: float) -> str:
+def describe_health(config: keeper_files.Config, status: keeper_files.Status, now: float) -> str:
     """Return the summary of local snapshots for `health`, or "" if there is nothing to say."""
     snapshots = LocalStore(config.data_root).read()
-    enabled = config.local_snapshot_interval and not config.remote
+    enabled = config.local_snapshot_interval and (not config.remote or status.mismatch)
     if not snapshots and not enabled:
         return ""
     text = "None on this unit yet"

@@ -57,7 +57,7 @@ def health(host: Host) -> CommandResult:
     with contextlib.suppress(ValueError):  # the keeper is not configured yet
         config = keeper_files.Config.read()
         free = config.free_bytes
-        if local := local_snapshots.describe_health(config, now):
+        if local := local_snapshots.describe_health(config, status, now):
             extra["local-snapshots"] = local
     extra |= {"backups": text, "repairs": repairs.to_text(repair_log.read())}
     with host.client() as client:

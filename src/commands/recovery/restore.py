@@ -12,11 +12,13 @@ from typing import TYPE_CHECKING, Any
 import ops
 
 import errors
+from backup import keeper_files
 from backup.admin import latest
 from backup.pitr import auth_history
 from backup.restore import firewall, peer_transfer
 from cluster.model.generation import PointInTime, RemoteBackup, SharedFile
 from cluster.modes import table
+from commands.backups import local_snapshots
 from commands.framework import registry
 from commands.framework.action_base import ActionHost, CharmInterface, RefusedError
 from etcd.offline import snapshot
@@ -31,6 +33,7 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Generator, Mapping
 
+    from backup.local.store import LocalSnapshot
     from backup.restore.snapshot_file import VerifiedFile
     from cluster.model.generation import Generation, Snapshot
     from hook.backups.manager import Backups
@@ -87,6 +90,7 @@ class Source:
         file: the verified file, if the source is one.
         warnings: sentences about data that the restore leaves out.
         left_out: for a plain backup, the number of later revisions, if that is known.
+        local: the local snapshot that `file` came from, if any.
     """
 
     detail: Snapshot
@@ -95,6 +99,7 @@ class Source:
     file: VerifiedFile | None = None
     warnings: tuple[str, ...] = ()
     left_out: int | None = None
+    local: LocalSnapshot | None = None
 
     @property
     def fingerprint(self) -> str:
@@ -224,6 +229,8 @@ def _results(source: Source, proposal: Generation, warning: str, state: str) -> 
     }
     if backup:
         results |= {"backup-id": backup.id, "backup-time": _backup_time(backup.id)}
+    if local := source.local:
+        results |= {"backup-id": local.id, "backup-time": _backup_time(local.manifest.id)}
     if source.left_out is not None:
         results["left-out"] = str(source.left_out)
     if warning:
@@ -274,10 +281,12 @@ def _open_source(
     given = [key for key in _SOURCES if params.get(key)]
     if len(given) > 1:
         raise RefusedError(f"{' and '.join(given)} cannot be combined. Give only one of them")
-    if given and given != ["path"]:
+    local = _select_local(charm, node, params)
+    if given and given != ["path"] and not local:
         yield _stored_source(charm, node, params)
         return
-    path = params.get("path") or install.fetch_resource(charm.model, "snapshot")
+    named = local.path if local else params.get("path")
+    path = named or install.fetch_resource(charm.model, "snapshot")
     if not path:
         raise RefusedError(
             "There is nothing to restore. For the newest backed-up data, give time=latest. "
@@ -287,10 +296,30 @@ def _open_source(
     with restore.verified_file(node, str(path), allow_missing_hash=allowed) as file:
         yield Source(
             restore.file_detail(node, str(path), file.info),
-            _file_notes(file, params),
+            _local_notes(local) if local else _file_notes(file, params),
             file.copy.path if file.copy.unpacked else None,
             file,
+            local=local,
         )
+
+
+def _select_local(
+    charm: CharmInterface, node: Node, params: Mapping[str, Any]
+) -> LocalSnapshot | None:
+    """Return the local snapshot that the parameters name, if they name one."""
+    wanted = "latest" if latest.is_named(params.get("time")) else params.get("backup-id")
+    if not wanted or params.get("cluster-name"):
+        return None
+    has_remote = charm.build_backups(node).refusal != keeper_files.NO_REMOTE
+    return local_snapshots.select(node.root.path, wanted, has_remote=has_remote)
+
+
+def _local_notes(local: LocalSnapshot) -> tuple[str, ...]:
+    return (
+        f"snapshot {local.id}, taken at {_backup_time(local.manifest.id)}",
+        "all later writes are left out",
+        "the snapshot holds no keys" if local.manifest.revision <= 1 else "",
+    )
 
 
 def _stored_source(charm: CharmInterface, node: Node, params: Mapping[str, Any]) -> Source:

@@ -512,6 +512,7 @@ class Backups:
             archive_interval=settings.archive_interval if settings.archive else 0.0,
             archive_retention=settings.archive_retention,
             unavailable_reason=self.refusal,
+            local_snapshot_interval=settings.local_snapshot_interval,
             cron=settings.backup_cron,
             takeover=node.takeover is not None,
             metrics_address=node.addresses.client_bind if scraped else "",

@@ -121,6 +121,14 @@ def test_remote_or_option_stops_snapshots(unit, change):
     assert unit.fill(2) == unit.poll()
 
 
+@pytest.mark.slow
+def test_snapshots_resume_if_the_remote_has_lost_its_folder(unit):
+    unit.configure(remote="remote.json")
+    status = keeper_config.healthy_status(time.time(), mismatch="missing")
+    unit.paths.status.write_text(status.to_json())
+    assert len(unit.poll()) == 1
+
+
 def test_old_snapshots_go_once_the_remote_is_verified(unit):
     unit.fill(2)
     unit.configure(remote="remote.json")

@@ -52,6 +52,8 @@ def test_health_names_the_limit_and_the_last_error(tmp_path, monkeypatch):
     monkeypatch.setattr(keeper_files, "LOCAL_SNAPSHOT_ERROR", tmp_path / "error")
     keeper_files.LOCAL_SNAPSHOT_ERROR.write_text("too little space")
     config = keeper_config.build(folder=tmp_path, remote="", local_snapshot_interval=60.0)
-    text = local_snapshots.describe_health(config, 0.0)
+    text = local_snapshots.describe_health(config, keeper_files.Status(), 0.0)
     assert "do not survive" in text and "too little space" in text
-    assert not local_snapshots.describe_health(keeper_config.build(folder=tmp_path), 0.0)
+    assert not local_snapshots.describe_health(
+        keeper_config.build(folder=tmp_path), keeper_files.Status(), 0.0
+    )
