@@ -432,7 +432,8 @@ recover:
     can be reached. Make sure that the others are powered off: a running majority accepts writes
     until it contacts the new cluster, and those writes are lost. Writes after any damage in the
     unit's write-ahead log may be lost too. If no unit has the data, or to go back in time, use
-    restore.
+    restore. If Juju's records are older than etcd's data, as after a restore of the controller,
+    this action only updates the records.
   params:
     unit:
       type: string

@@ -65,6 +65,7 @@ nav:
           - how-to/restore.md
           - how-to/recover-quorum-loss.md
           - how-to/recover-total-loss.md
+          - how-to/restore-controller.md
           - how-to/standby.md
       - Upgrades and migration:
           - how-to/upgrade.md

@@ -70,6 +70,7 @@ def charm(tmp_path, monkeypatch):
         select_latest=lambda *_: (made.detail, "revision 7", []),
         count_left_out=lambda *_: made.later,
         highest_revision=lambda: 9,
+        refusal="",
         ownership_note=lambda _: "",
     )
     made.file = tmp_path / "given.db"
