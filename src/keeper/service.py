@@ -30,7 +30,15 @@ import background
 from cluster.modes import table
 from etcd.admin import drain
 from etcd.usage import trend
-from keeper import disk_watch, mode_file, reporting, size_recorder, systemd_unit, watchdog
+from keeper import (
+    disk_watch,
+    local_snapshots,
+    mode_file,
+    reporting,
+    size_recorder,
+    systemd_unit,
+    watchdog,
+)
 from keeper.auth_watch import AuthWatch
 from keeper.backups.scheduler import BackupScheduler
 from keeper.exporter import Exporter
@@ -78,6 +86,12 @@ def _start_tasks(
     # Verifying a large backup can take hours, so this task has no timeout.
     tasks = [background.Task("standby-backups")]
     tasks[0].repeat(_in_its_modes("standby-backups", standby.follow_backups), 5.0, 60.0)
+    # The time for a snapshot also grows with the database.
+    snapshots = local_snapshots.LocalSnapshots(local_snapshots.Paths())
+    tasks.append(background.Task("local-snapshots"))
+    tasks[-1].repeat(
+        _in_its_modes("local-snapshots", snapshots.poll), local_snapshots.INTERVAL, 60.0
+    )
     # Each row has the task's name, its step, its usual interval, and the delay after an error.
     for name, step, interval, retry in (
         ("monitor", monitor.poll, 5.0, 5.0),

@@ -116,6 +116,7 @@ PHASES = _parse("""
 TASKS = _parse("""
                                   new own pre tko sby pro rep pause
     backups                        -   y   -   y   -   -   -   y
+    local-snapshots                -   y   -   y   -   -   -   y
     maintenance                    -   y   -   -   -   -   -   y
     monitor                        y   y   y   y   y   y   y   y
     stall-watchdog                 y   y   y   y   -   y   -   y
