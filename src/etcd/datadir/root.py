@@ -269,7 +269,7 @@ class DataRoot:
             )
 
     def delete_current(self) -> None:
-        """Delete the current data after it was copied to another root.
+        """Delete the current data, which must be unused or have a copy in another root.
 
         The directory is renamed first, so that partly deleted data is never taken as current.
         The local snapshots are deleted too, because nothing would list or expire them here.
@@ -451,6 +451,8 @@ class DataRoot:
 
     def _make_current(self, source: pathlib.Path | None, token: str) -> bool:
         self.reclaim_ownership()
+        if source is not None and source.is_dir() and inspection.is_untouched(self.etcd_dir):
+            self.delete_current()  # An interrupted first start leaves a stamp without data.
         stamp = self.stamp()
         if stamp is not None and stamp.token == token:
             return False

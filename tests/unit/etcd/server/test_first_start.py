@@ -7,6 +7,8 @@ import json
 import pytest
 
 from etcd.datadir import inspection
+from etcd.datadir.root import DataRoot
+from etcd.datadir.stamp import Stamp
 from etcd.server import exit_reason, first_start, service
 
 
@@ -58,6 +60,15 @@ def test_failed_start_names_its_cause_and_leaves_no_data(tmp_path, monkeypatch, 
         first_start.start(tmp_path)
     assert not etcd.started
     assert inspection.is_untouched(tmp_path)
+
+
+def test_interrupted_start_does_not_block_a_restore(tmp_path, monkeypatch):
+    root, restored = DataRoot(tmp_path, None), Stamp("b" * 32, 2, None, "etcd-0")
+    FakeService(root.create_current(Stamp("a" * 32, 1, None, "etcd-0")), monkeypatch).start()
+    root.begin_prepare(restored)
+    root.finish_prepare(restored.token)
+    assert root.adopt_prepared(restored.token)
+    assert root.stamp() == restored
 
 
 def test_changed_member_list_is_no_fault_of_the_machine(tmp_path, monkeypatch):
