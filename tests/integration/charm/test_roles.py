@@ -88,9 +88,10 @@ def test_only_reinstate_starts_a_replaced_primary(sites):
     assert "reinstate" in primary.refusal("restore", backup_id="latest")
     assert "reinstate" in primary.shell("etcd/0", "etcd-admin open", ok=False)
     assert "standby first" in primary.run("reinstate").results["overrules"]
+    assert "may be running" in primary.refusal("reinstate", confirm=True)
     sites.remove(sites.first)
     assert not primary.serves("etcd/0")
-    primary.run("reinstate", confirm=True)
+    primary.run("reinstate", confirm=True, force=True)
     assert primary.wait_healthy(1).get("kept") == "yes"
     eventually(lambda: "first" not in sites.second.run("promote").results["obstacles"], every=10)
 
@@ -125,7 +126,7 @@ def test_recovery_first_looks_for_a_promotion(sites, etcd_charm):
     third.says(next(iter(eventually(third.units))), "the standby second")
     revision = sites.second.status("second/0")["header"]["revision"]
     sites.remove(sites.second)
-    sites.primary.run("reinstate", confirm=True)
+    sites.primary.run("reinstate", confirm=True, force=True)
     sites.primary.says("etcd/1", "would restore the newest verified backup")
     assert promote(third) > revision
     sites.juju.config("etcd", {"paused": False})

@@ -1,0 +1,79 @@
+"""On a replaced primary: looks on the remote for signs that the promoted application still runs.
+
+That application writes backups, segments and heartbeats to a folder of its own. Its option
+`cluster-name` can move that folder at any time, so the folder is found by its owner record.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import TYPE_CHECKING
+
+from backup.catalog import listing, owner, write_access
+from backup.catalog.repository import Catalog
+
+if TYPE_CHECKING:
+    from backup.remote.lsjson import Entry
+    from backup.remote.rclone import Remote
+    from cluster.model.role_record import Order
+
+FIRST_WRITE = 300.0
+"""Seconds that a promoted application may need for its first write to the remote."""
+_OWNER_FILE = f"/{listing.SNAPSHOTS}/{owner.FILE}"
+
+
+@dataclasses.dataclass(frozen=True)
+class Activity:
+    """What one folder shows of the promoted application. Times are Unix seconds.
+
+    Attributes:
+        wrote_at: the time of its last write.
+        gone_at: the time by which it writes again if it is running.
+        regular: the folder has a heartbeat. Otherwise an idle application may write nothing.
+    """
+
+    wrote_at: float
+    gone_at: float
+    regular: bool
+
+
+def find_activity(remote: Remote, order: Order, own: write_access.Claimant) -> list[Activity]:
+    """Return the activity since the order in each folder that belongs to the order's author.
+
+    `own` is the primary, which may have the same names on another controller.
+
+    Raises:
+        RemoteError: the remote cannot be read.
+    """
+    found: list[Activity] = []
+    for folder in _list_folders(remote):
+        try:
+            who = owner.Owner.from_json(remote.get_bytes(folder + _OWNER_FILE).decode())
+        except ValueError:
+            continue
+        named = (who.application, who.model) == (order.application, order.model)
+        if named and not own.is_recorded_as(who):
+            found.append(_read_activity(remote, folder))
+    return [each for each in found if each.wrote_at >= order.at]
+
+
+def _list_folders(remote: Remote) -> list[str]:
+    folders: list[str] = []
+
+    def collect(entry: Entry) -> None:
+        if entry.name.endswith(_OWNER_FILE):
+            folders.append(entry.name.removesuffix(_OWNER_FILE))
+
+    remote.scan("", collect)
+    return folders
+
+
+def _read_activity(remote: Remote, folder: str) -> Activity:
+    backups = Catalog(remote, folder).read()
+    # Count every object, because a copy has no heartbeat, and some stores never overwrite one.
+    times = [float(backups.last_written)]
+    remote.scan(folder, lambda entry: times.append(entry.modified))
+    period = backups.heartbeat.period
+    last = owner.Heartbeat(max(times), period or write_access.HEARTBEAT)
+    gone_at = write_access.gone_at(dataclasses.replace(backups, heartbeat=last))
+    return Activity(last.at, gone_at, regular=bool(period))
