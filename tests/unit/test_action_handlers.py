@@ -22,7 +22,7 @@ from commands import etcd_admin
 from commands.backups import undelete
 from commands.framework import action_base
 from commands.members import cluster_commands
-from commands.recovery import recover_preview, restore
+from commands.recovery import recover_preview, restore_source
 from etcd.admin import compact_defrag
 from etcd.admin.compact_defrag import DefragResult
 from etcd.datadir.root import DataRoot
@@ -141,7 +141,9 @@ def test_restore_sets_maintenance_status_at_once(
     detail = RemoteBackup(first_revision=9, revision=5)
     initial_members = (InitialMember("etcd/0", "https://198.18.0.10:2380"),)
     proposal = Generation(2, "two", generation.Source.BACKUP, initial_members, detail)
-    monkeypatch.setattr(restore, "_stored_source", lambda *_: restore.Source(detail, ()))
+    monkeypatch.setattr(
+        restore_source, "_stored_source", lambda *_: restore_source.Source(detail, ())
+    )
     monkeypatch.setattr(backups_restore, "build_proposal", lambda *_, **__: proposal)
     monkeypatch.setattr(backups_restore, "start_share", lambda *_: None)
     before = state(leader=True, unit_status=testing.ActiveStatus("Healthy with 1 known peers"))
@@ -311,7 +313,7 @@ def test_defrag_locks_member_and_returns_a_table(
 ):
     member = Member(10, "etcd-0", (), ())
 
-    def defragment(_, which, alone, say, free, drained):
+    def defragment(_, which, alone, say, free, drained, *_rest):
         with alone(member) as had:
             assert had
             with create.member_lock(tmp_path / "lock") as again:

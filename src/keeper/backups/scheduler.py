@@ -157,7 +157,7 @@ class BackupScheduler:
             if config is None or config.off:
                 self.close()
                 off = {"error": "", "verification_error": "", "failures": 0, "interval": 0.0}
-                self._update_status(now, role="off", archive_since=0.0, **off)
+                self._update_status(now, role="off", archive_since=0.0, mismatch="", **off)
                 return _POLL_INTERVAL
             self._follow_generation(config, now)
             if self._closed():

@@ -10,6 +10,7 @@ import pytest
 
 import errors
 from backup.restore import peer_transfer
+from cluster.analysis import queries
 from cluster.model import generation
 from cluster.model.generation import (
     Generation,
@@ -17,7 +18,7 @@ from cluster.model.generation import (
     SharedFile,
     SourceDetail,
 )
-from commands.recovery import restore
+from commands.recovery import restore, restore_source
 from hook.backups import restore as backups_restore
 from hook.context.local_state import LocalState
 from support import fake_unit
@@ -51,11 +52,7 @@ def served(monkeypatch):
 
 def node(tmp_path, monkeypatch, proposal=None, committed=None, unit="etcd/0", began=0.0):
     """Return a unit that sees these generation records."""
-    clocks = (
-        {backups_restore.queries.confirm_timer_key(committed): began}
-        if committed and began
-        else {}
-    )
+    clocks = {queries.confirm_timer_key(committed): began} if committed and began else {}
     monkeypatch.setattr(LocalState, "read_timers", lambda _: clocks)
     peers = fake_unit.Peers(unit, committed, proposal, address="fd00::1", bind="fd00::2")
     return fake_unit.create(tmp_path, peers)
@@ -110,8 +107,8 @@ def test_rejected_second_restore_keeps_serving_file_of_first_restore(served, mon
     def refuse(*_, **__):
         raise errors.DataError("a restore is under way already")
 
-    source = contextlib.nullcontext(restore.Source(DETAIL, ()))
-    monkeypatch.setattr(restore, "_open_source", lambda *_: source)
+    source = contextlib.nullcontext(restore_source.Source(DETAIL, ()))
+    monkeypatch.setattr(restore_source, "open_source", lambda *_: source)
     monkeypatch.setattr(restore, "_keep_authentication", lambda _, found: found)
     monkeypatch.setattr(backups_restore, "build_proposal", refuse)
     charm = types.SimpleNamespace(

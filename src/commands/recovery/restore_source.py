@@ -1,0 +1,171 @@
+"""Chooses and checks the data that the parameters of `restore` name."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import datetime
+from typing import TYPE_CHECKING, Any
+
+from backup import keeper_files
+from backup.admin import latest
+from cluster.model.generation import PointInTime
+from commands.backups import local_snapshots
+from commands.framework.action_base import CharmInterface, RefusedError
+from hook.backups import restore
+from hook.lifecycle import install
+
+if TYPE_CHECKING:
+    import pathlib
+    from collections.abc import Generator, Mapping
+
+    from backup.local.store import LocalSnapshot
+    from backup.restore.snapshot_file import VerifiedFile
+    from cluster.model.generation import Snapshot
+    from hook.backups.manager import Backups
+    from hook.context.unit import Node
+
+
+_SOURCES = ("path", "backup-id", "revision", "time")
+_NO_HASH = (
+    "the file has no integrity hash, so every page of the database was checked instead. It came "
+    "without a write-ahead log, so it may lack its member's last writes. To include them, restore "
+    "the member's whole data directory"
+)
+_NO_KEYS = "the snapshot holds no keys. Keys written with the etcd 2 API are never in a snapshot"
+
+
+@dataclasses.dataclass(frozen=True)
+class Source:
+    """The backup, point in time or file that will be restored.
+
+    Attributes:
+        detail: the description of this source that is published to the other units.
+        notes: sentences for the operator. The first names the source.
+        unpacked: a temporary file to serve to the other units instead of `detail.path`.
+        file: the verified file, if the source is one.
+        warnings: sentences about data that the restore leaves out.
+        left_out: for a plain backup, the number of later revisions, if that is known.
+        local: the local snapshot that `file` came from, if any.
+    """
+
+    detail: Snapshot
+    notes: tuple[str, ...]
+    unpacked: pathlib.Path | None = None
+    file: VerifiedFile | None = None
+    warnings: tuple[str, ...] = ()
+    left_out: int | None = None
+    local: LocalSnapshot | None = None
+
+    @property
+    def fingerprint(self) -> str:
+        """Return a string that identifies the data to restore. Different data changes it."""
+        detail = self.detail
+        content = detail.cluster if isinstance(detail, PointInTime) else detail.sha256
+        content = self.file.fingerprint if self.file else content
+        return f"{content}:{detail.revision}:{detail.extra_state}"
+
+
+@contextlib.contextmanager
+def open_source(charm: CharmInterface, node: Node, params: Mapping[str, Any]) -> Generator[Source]:
+    """Yield the backup, point in time or file to restore."""
+    given = [key for key in _SOURCES if params.get(key)]
+    if len(given) > 1:
+        raise RefusedError(f"{' and '.join(given)} cannot be combined. Give only one of them")
+    local = _select_local(charm, node, params)
+    if given and given != ["path"] and not local:
+        yield _stored_source(charm, node, params)
+        return
+    named = local.path if local else params.get("path")
+    path = named or install.fetch_resource(charm.model, "snapshot")
+    if not path:
+        raise RefusedError(
+            "There is nothing to restore. For the newest backed-up data, give time=latest. "
+            "Otherwise give path=, backup-id=, time= or revision=, or attach the snapshot resource"
+        )
+    allowed = params["allow-missing-hash"]
+    with restore.verified_file(node, str(path), allow_missing_hash=allowed) as file:
+        yield Source(
+            restore.file_detail(node, str(path), file.info),
+            _local_notes(local) if local else _file_notes(file, params),
+            file.copy.path if file.copy.unpacked else None,
+            file,
+            local=local,
+        )
+
+
+def _select_local(
+    charm: CharmInterface, node: Node, params: Mapping[str, Any]
+) -> LocalSnapshot | None:
+    """Return the local snapshot that the parameters name, if they name one."""
+    wanted = "latest" if latest.is_named(params.get("time")) else params.get("backup-id")
+    if not wanted or params.get("cluster-name"):
+        return None
+    has_remote = charm.build_backups(node).refusal != keeper_files.NO_REMOTE
+    return local_snapshots.select(node.root.path, wanted, has_remote=has_remote)
+
+
+def _local_notes(local: LocalSnapshot) -> tuple[str, ...]:
+    return (
+        f"snapshot {local.id}, taken at {backup_time(local.manifest.id)}",
+        "all later writes are left out",
+        "the snapshot holds no keys" if local.manifest.revision <= 1 else "",
+    )
+
+
+def _stored_source(charm: CharmInterface, node: Node, params: Mapping[str, Any]) -> Source:
+    """Return the backup or the point in time that the parameters name."""
+    backups, cluster_name = charm.build_backups(node), params.get("cluster-name", "")
+    if params.get("backup-id"):
+        source = _backup_source(backups, params["backup-id"], cluster_name)
+    elif latest.is_named(params.get("time")):
+        detail, note, warnings = backups.select_latest(cluster_name)
+        source = Source(detail, (note, backups.ownership_note(detail)), warnings=tuple(warnings))
+    else:
+        detail, note = backups.select_point_in_time(
+            params.get("revision", 0), params.get("time", ""), cluster_name
+        )
+        source = Source(detail, (note, backups.ownership_note(detail)))
+    restore.check_quota(node, source.detail.size)
+    return source
+
+
+def _backup_source(backups: Backups, wanted: str, cluster_name: str) -> Source:
+    """Return a plain backup, with a note on the later revisions that it leaves out."""
+    manifest, detail = backups.select_backup(wanted, cluster_name)
+    later, warnings = backups.count_left_out(manifest, cluster_name), ()
+    if later is None:
+        warnings = ("WARNING: the archive cannot be listed, so it may have later revisions",)
+    elif later.restorable and wanted.strip().lower() in ("latest", "proven"):
+        warnings = (
+            f"WARNING: the remote has {later.restorable} later revisions than this backup. To "
+            "include them, restore time=latest instead",
+        )
+    notes = (
+        f"backup {detail.id}, taken at {backup_time(detail.id)}",
+        f"{later.known} later revisions are left out" if later else "",
+        backups.ownership_note(detail),
+    )
+    return Source(detail, notes, warnings=warnings, left_out=later.known if later else None)
+
+
+def _file_notes(file: VerifiedFile, params: Mapping[str, Any]) -> tuple[str, ...]:
+    origin = params.get("path") or "the snapshot resource"
+    notes = [f"verified {file.copy.name} in {origin}" if file.copy.name else f"verified {origin}"]
+    if params.get("cluster-name"):
+        notes.append("cluster-name is ignored, as it applies only to backup-id, time and revision")
+    if file.note:
+        notes.append(file.note)
+    if not file.info.hashed:
+        notes.append(_NO_HASH)
+    if file.info.revision <= 1:
+        notes.append(_NO_KEYS)
+    return tuple(notes)
+
+
+def backup_time(backup_id: str) -> str:
+    """Return the time at the start of a backup's ID in RFC 3339 form."""
+    digits = backup_id.partition("-")[0]
+    with contextlib.suppress(ValueError):
+        return f"{datetime.datetime.strptime(digits, '%Y%m%dT%H%M%S%z'):%Y-%m-%dT%H:%M:%SZ}"
+    return digits
