@@ -91,6 +91,8 @@ class Observer:
             "`health`": lambda shared: shared.cluster.run("health"),
             "`usage`": lambda shared: shared.cluster.run("usage", wait=900, sample=0),
         }
+        if not single and routine_work.has_local_snapshots(self._shared):
+            checks["Local snapshot"] = routine_work.take_local_snapshot
         for name, work in checks.items():
             if work is routine_work.resume_archiver:
                 routine_work.leave_archiver_behind(self._shared)

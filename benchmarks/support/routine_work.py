@@ -35,6 +35,19 @@ with worker.cluster_from_config(config).client() as client:
     manifest = scheduler.back_up(config, client, config.root())
 verifier.verify_backup(config, config.catalog(config.root()), manifest)
 """
+_LOCAL_SNAPSHOT = """\
+import pathlib, shutil, time
+from keeper import local_snapshots
+paths = local_snapshots.Paths(config=pathlib.Path("/run/no-remote.json"))
+paths.config.write_text(dataclasses.replace(config, remote="").to_json())
+task, store = local_snapshots.LocalSnapshots(paths), local_snapshots.LocalStore(config.data_root)
+shutil.rmtree(store.path, ignore_errors=True)
+while not store.read():
+    time.sleep(1)
+    task.poll()
+    assert not paths.error.exists(), paths.error.read_text()
+shutil.rmtree(store.path)
+"""
 _COMPARE = """\
 command = processes.python("keeper.hash_check", str(keeper_files.CONFIG))
 output = processes.check_output(command, 1800)
@@ -56,13 +69,20 @@ def _run_as_keeper(script: str, shared: SharedCluster) -> None:
     cluster.shell(
         unit,
         f"echo {shlex.quote(_PRELUDE + script)} >{SCRIPT}; "
-        f"systemd-run --quiet --wait --pipe {scheduled_backup.KEEPER_PRIORITY} "
+        f"systemd-run --quiet --wait --pipe -p RuntimeMaxSec=3600 "
+        f"{scheduled_backup.KEEPER_PRIORITY} "
         f"--setenv=PYTHONPATH={charm}/lib:{charm}/src {charm}/venv/bin/python {SCRIPT} </dev/null",
     )
 
 
 back_up_and_verify = functools.partial(_run_as_keeper, _BACK_UP)
+take_local_snapshot = functools.partial(_run_as_keeper, _LOCAL_SNAPSHOT)
 compare_members = functools.partial(_run_as_keeper, _COMPARE)
+
+
+def has_local_snapshots(shared: SharedCluster) -> bool:
+    """Return whether the charm takes local snapshots, which release 1.0 does not."""
+    return "local-snapshot-interval" in shared.cluster.juju.config(shared.cluster.app)
 
 
 def leave_archiver_behind(shared: SharedCluster) -> None:
