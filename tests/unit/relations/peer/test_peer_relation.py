@@ -20,7 +20,7 @@ from cluster import leadership
 from cluster.model import generation, overlap
 from cluster.model.generation import Generation, InitialMember
 from cluster.model.rotation_record import Stage
-from cluster.model.view import DiskFacts, Failure, Fault, ReleaseOffer, RestartLock, Unit
+from cluster.model.view import Ahead, DiskFacts, Failure, Fault, ReleaseOffer, RestartLock, Unit
 from etcd.server import config as etcd_config
 from relations.peer import app_secrets, databags, goal_state, network, schema
 from relations.peer.databags import LeadershipLostError
@@ -55,6 +55,7 @@ STRATEGIES_BY_TYPE = {
         ReleaseOffer, TOKENS, URLS.map("{}/snapshot.db".format), NUMBERS, st.just("0" * 64)
     ),
     DiskFacts | None: st.none() | st.builds(DiskFacts, NUMBERS, NUMBERS, NUMBERS),
+    Ahead | None: st.none() | st.builds(Ahead, NUMBERS, st.just("") | TOKENS, NUMBERS, NUMBERS),
 }
 STRATEGIES_BY_FIELD = {
     "peer_url": st.none() | URLS,
