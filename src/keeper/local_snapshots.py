@@ -22,6 +22,7 @@ from backup.local import store as local_store
 from backup.local.store import LocalSnapshot, LocalStore
 from backup.remote.error_map import RemoteError
 from cluster.maintenance.model import Hold
+from etcd.admin import lease_locks
 from etcd.client import metrics
 from etcd.client.api import Client
 from etcd.datadir.root import DataRoot
@@ -165,9 +166,9 @@ class LocalSnapshots:
             return True
         if time.monotonic() - self._due_since > _MAX_WAIT:
             return False
-        return self._read_hold() in _OPERATIONS or any(
-            _is_busy(client, url) for member in voters for url in member.client_urls[:1]
-        )
+        if self._read_hold() in _OPERATIONS or client.granted_ttl(lease_locks.DEFRAG.lease):
+            return True
+        return any(_is_busy(client, url) for member in voters for url in member.client_urls[:1])
 
     def _take(self, config: Config, client: Client, store: LocalStore, size: int) -> LocalSnapshot:
         workdir = pathlib.Path(config.workdir)  # The scheduler may clear `own_workdir`.

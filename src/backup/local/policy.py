@@ -40,7 +40,7 @@ def is_due(last: float, interval: float, now: float) -> bool:
 def may_start(position: int, members: int, now: float) -> bool:
     """Return whether the member at `position` in the member list may start a snapshot now.
 
-    Members have time slots, because a lock in etcd would change the cluster's revision. Nothing
+    Members have time slots rather than a lock, which etcd does not grant under an alarm. Nothing
     starts late in a slot, so that the next member can see the snapshot in progress and wait.
     """
     slot, elapsed = divmod(now, _SLOT)

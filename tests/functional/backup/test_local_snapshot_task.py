@@ -14,6 +14,7 @@ from backup.local import policy
 from backup.local.store import LocalSnapshot, LocalStore
 from backup.restore import snapshot_file
 from cluster.maintenance.model import Hold, Options
+from etcd.admin import lease_locks
 from etcd.client import metrics
 from etcd.client.api import Client
 from etcd.datadir.root import DataRoot
@@ -140,6 +141,11 @@ def test_old_snapshots_go_once_the_remote_is_verified(unit):
 def test_snapshot_waits_for_an_operation(unit, hold):
     unit.hold(hold)
     assert not unit.poll() and not unit.paths.error.exists()
+
+
+def test_snapshot_waits_for_a_defragmentation(unit, etcd):
+    with etcd.client() as client, lease_locks.acquire(client, lease_locks.DEFRAG):
+        assert not unit.poll() and not unit.paths.error.exists()
 
 
 def test_snapshot_waits_for_another_snapshot(unit, monkeypatch):
