@@ -99,7 +99,7 @@ _CAUSES: tuple[tuple[Kind, str], ...] = (
     (Kind.CONFIG, r"didn't find section|couldn't find type|unknown backend|can't be blank"),
     (Kind.CONFIG, r"unable to decrypt configuration|Failed to (load|parse) config|unknown flag"),
     (Kind.CONFIG, r"InvalidBucketName|need (user|pass|bucket|url)|password not set"),
-    (Kind.CONFIG, r"must be set|obscure"),
+    (Kind.CONFIG, r"must be set|obscure|failed fetching WebIdentity token"),
     (Kind.CLOCK, r"RequestTimeTooSkewed|request time and the (server|current) time|clock skew"),
     (Kind.LOCKED, r"\bWORM\b|object ?lock|\blegal hold|retention (period|policy)|\bimmutab"),
     (Kind.LOCKED, r"BlobImmutable"),
@@ -127,7 +127,7 @@ _ARCHIVED = re.compile(r"InvalidObjectState|Object in GLACIER|BlobArchived|blob 
 _CONFIG_NOT_SAVED = re.compile(r"Failed to save config")
 """rclone logs this whenever it tries to update its configuration, and then continues."""
 
-_REQUEST_IDS = re.compile(r"status code: \d+, request id: ")
+_REQUEST_IDS = re.compile(r"status code: \d+, request id:")
 """Matches the line that older S3 clients print below the cause of an error."""
 
 _NO_CREDENTIALS = {
