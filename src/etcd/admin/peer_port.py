@@ -74,9 +74,8 @@ def _echoes(peer_url: str, tls: TLSFiles, *, large: bool) -> bool:
         OSError: the port is unreachable, or the member rejects the connection.
     """
     url, context = urllib.parse.urlsplit(peer_url), https.context(tls.ca, tls.cert, tls.key)
-    family, kind, _, _, address = socket.getaddrinfo(
-        url.hostname, url.port, 0, socket.SOCK_STREAM
-    )[0]
+    records = socket.getaddrinfo(url.hostname, url.port, type=socket.SOCK_STREAM)
+    family, kind, _, _, address = records[0]
     with socket.socket(family, kind) as plain:
         if not large:  # This limits the member's packets too.
             plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, _SMALL_SEGMENT)
@@ -85,11 +84,10 @@ def _echoes(peer_url: str, tls: TLSFiles, *, large: bool) -> bool:
         plain.settimeout(_ECHO_TIMEOUT)
         try:
             with context.wrap_socket(plain, server_hostname=url.hostname) as secure:
-                secure.sendall(
-                    b"GET //%b HTTP/1.0\r\n\r\n" % (b"x" * (_ECHO_BYTES if large else 1))
-                )
+                path = b"x" * (_ECHO_BYTES if large else 1)
+                secure.sendall(b"GET //%b HTTP/1.0\r\n\r\n" % path)
                 with secure.makefile("rb") as response:
-                    response.read(_MAX_RESPONSE)
+                    response.read(len(path))  # etcd can take seconds to close the connection.
         except TimeoutError:
             return False
     return True

@@ -101,8 +101,10 @@ def test_first_start_names_each_obstacle(cluster: Cluster):
 
 
 def test_backup_and_restore_work_on_hardened_mounts(cluster: Cluster):
-    cluster.run("create-backup", wait=300)
+    cluster.juju.config("etcd", {"backup-remote": "/srv/backups", "backup-interval": "1d"})
+    cluster.wait_healthy(1).run("create-backup", wait=300)
     cluster.run("verify-backup", wait=300)
+    cluster.juju.config("etcd", reset="backup-remote")  # Later units could not share the folder.
     path = cluster.run("snapshot").results["snapshot"]["path"]
     cluster.put("key", "mistake")
     cluster.run("restore", path=path, wait=300)
@@ -171,6 +173,22 @@ def test_lost_large_packets_are_named(cluster: Cluster):
     assert f"Large packets are lost between this unit and {victim}." in found["summary"]
     assert_nothing_lost(cluster, 3)
     assert cluster.shell(victim, "systemctl show --property=MainPID etcd") == process
+
+
+def test_successful_joins_do_not_block_a_repair(cluster: Cluster):
+    """The repair of the corrupt database is this unit's fourth join within an hour."""
+    victim, wipe = "etcd/2", f"rm -r {DATA}/current"
+    corrupt = f"dd if=/dev/urandom of={DATA}/current/etcd/member/snap/db count=64 conv=notrunc"
+
+    def member_id() -> int:
+        return cluster.status(victim)["header"]["member_id"]
+
+    for damage in (wipe, wipe, corrupt):
+        before = member_id()
+        cluster.juju.exec(f"systemctl stop etcd && {damage}", unit=victim, wait=300)
+        run_hook(cluster, victim)
+        eventually(lambda before=before: member_id() != before, every=3)
+        assert_nothing_lost(cluster, 3)
 
 
 def test_other_python_is_named(cluster: Cluster):
