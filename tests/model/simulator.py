@@ -827,7 +827,8 @@ class World:
             machine.joins.clear()
         joins = len(machine.joins) - bisect.bisect(machine.joins, self.now - 3600)
         believes, shows = _in_order(machine.trusts), _in_order(machine.presented_cas)
-        started = max(hook.me.last_started, machine.last_started)
+        on_volume = machine.current.number if machine.current else 0
+        started = max(hook.me.last_started, machine.last_started, on_volume)
         ahead = data_gate.find_ahead(generation, started, machine.last_served())
         if ahead != hook.me.ahead:
             hook.me = dataclasses.replace(hook.me, ahead=ahead)

@@ -131,6 +131,7 @@ def find_ahead(
     has started a later generation, or if the disk has this deployment's data of one. The stamps of
     earlier charm revisions name no deployment, and count only in the first case.
 
+    `last_started` is the last generation that was started on this machine or on its volume.
     `served` is the last data on this unit's disk that was open to clients.
     """
     started_later = last_started > (record.number if record else 0)

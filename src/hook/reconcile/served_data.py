@@ -23,6 +23,9 @@ def update_report(node: Node) -> None:
         ours = stamp.deployment == node.peers.deployment
         served = ServedData(stamp.token, stamp.generation, stamp.first_revision, ours)
     started = max(node.state.me.last_started, node.local_state.read_counters().get("begun", 0))
+    with contextlib.suppress(errors.DataError):  # Another machine may have started this volume.
+        if (current := node.root.stamp()) and current.deployment == node.peers.deployment:
+            started = max(started, current.generation)
     node.state.update_me(ahead=data_gate.find_ahead(node.peers.generation(), started, served))
 
 

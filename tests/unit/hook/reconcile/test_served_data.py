@@ -56,7 +56,7 @@ def test_unconfirmed_restore_reports_the_data_that_it_replaced(root):
     for number in (3, 4):
         root.move_aside("replaced")
         root.create_current(Stamp(f"t{number}", number, None, "etcd-0", "ours"), closed=True)
-    assert report(root, begun=4) == Ahead(4, "two", 2)
+    assert report(root, begun=4) == report(root, begun=0) == Ahead(4, "two", 2)
 
 
 def test_unit_without_data_reports_its_last_start(root):
