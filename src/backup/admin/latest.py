@@ -101,7 +101,17 @@ def describe(target: RestoreTarget) -> str:
     own = target.found.timelines.get(plan.base.cluster_id, ())
     ends = (each.ended for each in own if each.last == plan.revision)
     until = manifest.format_time(max((target.found.listing.time_of(plan.base), *ends)))
-    return f"the newest data on the remote, with every write up to {until}: {target.description}"
+    # A lost cluster may have had unknown later writes, and a reverted one has reused revisions.
+    counted = target.later_revisions and plan.base.cluster_id not in target.found.listing.reverted
+    later = f"{target.later_revisions} later revisions" if counted else "any later writes"
+    return "; ".join(
+        (
+            f"revision {plan.revision}, the newest on the remote, with every write up to {until}",
+            f"{later} are left out",
+            f"built from backup {plan.description}",
+            *target.auth.remarks(plan.base),
+        )
+    )
 
 
 def doubts(target: RestoreTarget) -> Iterator[str]:

@@ -58,6 +58,7 @@ def test_latest_follows_the_archive_as_far_as_possible(store, backups, segments,
         archive(store, *each)
     target = latest.choose(backups)
     assert (target.plan.revision, any(latest.doubts(target))) == (revision, warns)
+    assert " 0 later" not in latest.describe(target)
 
 
 @pytest.mark.parametrize(("first", "users", "base"), [(11, 0, 10), (21, 0, 20), (11, 5, 20)])
