@@ -89,7 +89,7 @@ def test_marked_member_stays_unless_all_is_ready(changes: dict[str, object]):
 
 
 def test_check_names_the_member_and_passes():
-    result = actions.pre_upgrade_check(marked(upgrade=None))
+    result = actions.pre_upgrade_check(marked(upgrade=None, restart_lock=RestartLock()))
     assert "etcd-1 leave and join again" in result.text
     assert "run" in result.results
 
