@@ -19,7 +19,7 @@ def store(juju):
 @pytest.fixture(scope="module")
 def primary(juju, etcd_charm, store):
     """One unit on a volume, with a standby that has verified its backup."""
-    juju.deploy(etcd_charm, "etcd", storage={"data": "lxd,1G"})
+    juju.deploy(etcd_charm, "etcd", config={"archive": True}, storage={"data": "lxd,1G"})
     primary = Cluster(juju).wait_healthy(1)
     primary.put("kept", "yes")
     bucket.use(juju, store[1])
