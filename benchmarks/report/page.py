@@ -55,8 +55,9 @@ _CLIENT_NOTES = """\
 The members hold the 500,000 keys described under [Sizing](#sizing), with backups and the archive
 on. The client is etcd's Go client, with all endpoints and default settings. Each second it starts
 ten writes and ten linearizable reads, without waiting or retrying. It also holds a watch, and a
-lease with a TTL of 5 s. Each row is a single run, before which the databases are read into the page
-cache or evicted from it. A bold figure misses its goal: it is above the figure in parentheses, or
+lease with a TTL of 5 s. Each row is a single run, before which the databases are read into the
+page cache or evicted from it.
+A bold figure misses its goal: it is above the figure in parentheses, or
 above 0 if there is none. [Routine work](../explanation/routine-work.md) explains the design.
 
 "Snapshot" is the slowest request during `etcdctl snapshot save`. The scheduled backup has the rate

@@ -43,7 +43,7 @@ def limit_rate(
 
 def read(
     channel: Channel, timeout: float, progress: Callable[[int], None] | None
-) -> Generator[bytes]:
+) -> Generator[bytes | memoryview]:
     """Yield the pieces of a snapshot. Close the generator to cancel it. See `download`."""
     size = 0
     with channel.stream("Maintenance/Snapshot", b"", timeout) as responses:

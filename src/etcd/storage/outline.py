@@ -35,7 +35,9 @@ _SPACE_CHECK_INTERVAL = 4096  # pages
 class Outline(bbolt.Tree):
     """The outline of one database, in a temporary file. Use it as a context manager."""
 
-    def __init__(self, stream: Iterable[bytes], summarize: Callable[[bytes], bytes]) -> None:
+    def __init__(
+        self, stream: Iterable[bytes | memoryview], summarize: Callable[[bytes], bytes]
+    ) -> None:
         """Read a whole database or snapshot. `summarize` returns the summary of a value.
 
         Raises:
@@ -79,7 +81,7 @@ class Outline(bbolt.Tree):
         return self._file.read(end - start)
 
 
-def _fill(buffer: bytearray, chunks: Iterator[bytes], size: int) -> bool:
+def _fill(buffer: bytearray, chunks: Iterator[bytes | memoryview], size: int) -> bool:
     """Read until the buffer holds `size` bytes. Return False if the stream ends first."""
     while len(buffer) < size:
         if (chunk := next(chunks, None)) is None:
@@ -88,7 +90,9 @@ def _fill(buffer: bytearray, chunks: Iterator[bytes], size: int) -> bool:
     return True
 
 
-def _split_pages(buffer: bytearray, chunks: Iterator[bytes], meta: bbolt.Meta) -> Iterator[bytes]:
+def _split_pages(
+    buffer: bytearray, chunks: Iterator[bytes | memoryview], meta: bbolt.Meta
+) -> Iterator[bytes]:
     """Yield, for each page number, the branch or leaf that seems to start there, or b"".
 
     Overflow pages are examined too, because those of a free page may be in use again.

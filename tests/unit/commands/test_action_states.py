@@ -194,6 +194,9 @@ class FakeTransport:
             return proto.AlarmResponse(alarms=alarms)
         return self.send(self.preferred, method, require_leader=True)
 
+    def channel(self, endpoint: str) -> Any:
+        raise errors.UnreachableError(f"{endpoint}: connection refused")
+
     def get_page(self, *_: Any) -> str:
         self._reach(False)
         return '{"etcdserver": "3.5.16", "etcdcluster": "3.5.0"}'
