@@ -246,7 +246,7 @@ def test_interrupted_nospace_recovery_is_retried_at_once(start, monkeypatch):
     site = start()
     (keeper,) = site.keepers
 
-    def cut_power(*_: object) -> None:
+    def cut_power(*_: object, **_options) -> None:
         site.members[0].stop(signal.SIGKILL)
         raise SystemExit
 
