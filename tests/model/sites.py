@@ -148,6 +148,8 @@ class Site:
         known = self.replaced_at is not None and hook.read_at > self.replaced_at
         if known and not isinstance(step, steps.Fence | steps.ScheduleReconcile):
             raise Violation(f"a replaced primary does {type(step).__name__}")
+        if known and hook.leaves and isinstance(step, steps.ScheduleReconcile):
+            raise Violation("a unit of a replaced primary waits to leave")
         data = machine.current
         served = data is not None and not data.blocks_clients
         serves = isinstance(step, steps.Open) or (served and isinstance(step, steps.Start))
