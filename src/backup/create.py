@@ -95,14 +95,18 @@ def snapshot_lock(wait: float = 0.0, path: pathlib.Path = LOCK) -> Generator[Non
         yield
 
 
-def local_member_lock(name: str) -> Callable[[Member], contextlib.AbstractContextManager[bool]]:
+def local_member_lock(
+    name: str, wait: float = 0.0
+) -> Callable[[Member], contextlib.AbstractContextManager[bool]]:
     """Return a function that keeps backups from taking a snapshot of this unit's member.
 
     `name` is the name of this unit's member. The returned function takes a member and returns a
     context manager. For this unit's member, that is `member_lock`. For any other member, the
-    context manager locks nothing and yields True.
+    context manager locks nothing and yields True. `wait` is in seconds, as for `member_lock`.
     """
-    return lambda member: member_lock() if member.name == name else contextlib.nullcontext(True)
+    return lambda member: (
+        member_lock(LOCK, wait) if member.name == name else contextlib.nullcontext(True)
+    )
 
 
 def _try_lock(file: int, shared: bool = False) -> bool:

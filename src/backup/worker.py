@@ -245,8 +245,8 @@ def _work(request: dict[str, Any], send: Callable[[dict[str, Any]], None]) -> di
             download = client.snapshot(path, source, _SNAPSHOT_TIMEOUT, progress, durable=False)
         return {**dataclasses.asdict(download), "path": str(path)}
     os.nice(_NICE)
-    processes.lower_priority()  # The archiver, unlike the keeper, has normal priority.
     if request["work"] == "hash":
+        processes.lower_priority()  # The archiver, unlike the keeper, has normal priority.
         return _hash_local(cluster, request["cluster_id"])._asdict()
     manifest = Manifest.from_json(request["manifest"])
     if request["work"] == "archive":

@@ -161,7 +161,8 @@ def defrag(host: Host, member: str) -> CommandResult:
     drained = contextlib.nullcontext if host.in_action else drain.drained
     local, root = host.config.member, service.configured_data_root()
     free = {local: DataRoot(root).free_bytes()} if root else {}
-    lock = create.local_member_lock(local)  # A backup may be reading from this unit's member.
+    # A backup may be reading from this unit's member.
+    lock = create.local_member_lock(local, compact_defrag.SNAPSHOT_WAIT)
     with host.client() as client:
         if host.in_action and drain.is_balanced():
             host.say(

@@ -59,7 +59,6 @@ def test_verification_compares_with_hash_of_member_majority(tmp_path, monkeypatc
     monkeypatch.setattr(worker.consistency, "majority_hash", lambda _, *asked: asked)
     monkeypatch.setattr(worker.Cluster, "client", lambda _: online)
     monkeypatch.setattr(worker.os, "nice", lambda _: None)
-    monkeypatch.setattr(processes, "lower_priority", lambda: None)
     monkeypatch.setattr(verify, "verify_snapshot", compare)
     monkeypatch.setattr(worker, "_fetch", lambda *_: worker.fetch.Fetched(tmp_path, 1, ""))
     manifest = memory_store.add(memory_store.Store(), 0, 10, size=8 << 30, cluster_id=7)
