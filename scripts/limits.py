@@ -197,7 +197,7 @@ def timeouts() -> Rows:
         (
             "For the remote of a cluster with a standby, before a hook starts etcd anyway",
             f"{duration(orders.LOOKUP_TIMEOUT)}. A new unit with a reattached volume keeps trying "
-            f"for {duration(data_gate.ORDER_WAIT)}, unless the cluster has quorum.",
+            f"for at least {duration(data_gate.ORDER_WAIT)}, unless the cluster has quorum.",
         ),
         (
             "For all units to prepare a restore",

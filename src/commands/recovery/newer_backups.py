@@ -20,25 +20,25 @@ if TYPE_CHECKING:
 _TIMEOUT = 20.0  # seconds; a recovery must not depend on the remote
 
 
-def compare(host: ActionHost, revision: int) -> tuple[str, str]:
-    """Return a warning about a disk at this revision, and a better command. Either can be ""."""
+def compare(host: ActionHost, revision: int) -> str:
+    """Return a warning about a disk at this revision, with a better command, or ""."""
     found: list[RecoveryPoints] = []
     with contextlib.suppress(errors.Error):
         backups = host.charm.build_backups(host.node)
         if backups.refusal:
-            return "", ""
+            return ""
         operations, task = backups.build_operations(), background.Task("list-backups")
         task.start(lambda: found.append(operations.recovery_points()))
         task.wait(_TIMEOUT)
     if not found:
-        return "The backups cannot be read now, so the charm cannot tell if they are newer", ""
+        return "The backups cannot be read now, so the charm cannot tell if they are newer"
     if (newest := _newest_revision(found[0])) <= revision:
-        return "", ""
+        return ""
     command = f"juju run {host.application}/leader restore time=latest dry-run=true"
     return (
         f"WARNING: the backups reach revision {newest}, but this disk's database ends at "
         f"{revision}. A restore may lose fewer writes: run `{command}`"
-    ), command
+    )
 
 
 def _newest_revision(points: RecoveryPoints) -> int:

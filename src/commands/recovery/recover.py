@@ -44,8 +44,7 @@ def _recover(host: ActionHost, unit: str, confirm: bool) -> dict[str, Any]:
     best = max(disks, key=lambda name: (name not in broken, disks[name]))
     # Accept a member name (`etcd-0`) as well as a unit name (`etcd/0`), because the action's
     # result lists each unit's data under its member name.
-    chosen = re.sub(r"-([0-9]+)$", r"/\1", unit.strip().lower())
-    unit = chosen or best
+    unit = re.sub(r"-([0-9]+)$", r"/\1", unit.strip().lower()) or best
     if unit not in disks:
         raise RefusedError(
             f"{unit} has no data to recover from. Choose one of {', '.join(sorted(disks))}"
@@ -60,9 +59,7 @@ def _recover(host: ActionHost, unit: str, confirm: bool) -> dict[str, Any]:
     if not confirm:
         command = f"juju run {node.unit} recover unit={unit} confirm=true"
         members, advice = recover_preview.check_other_members(node)
-        warning, better = newer_backups.compare(host, disks[unit].revision)
-        if better and not chosen:
-            command = better
+        warning = newer_backups.compare(host, disks[unit].revision)
         message = ". ".join(filter(None, (warning, message, advice)))
         return {"disks": summaries, "members": members, "message": message, "run": command}
     host.charm.reconcile(node, recover=unit)

@@ -32,11 +32,11 @@ def test_restore_is_advised_only_if_it_keeps_more(monkeypatch, archived, disk, b
     monkeypatch.setattr(recovery_points, "segment_chain", lambda segments, *_: segments)
     listing = SimpleNamespace(signed=[SimpleNamespace(cluster_id=7, revision=10)])
     points = SimpleNamespace(listing=listing, timelines={7: chain})
-    warning, command = newer_backups.compare(host(lambda: points), disk)
-    assert (bool(warning), command) == (better, RESTORE * better)
+    warning = newer_backups.compare(host(lambda: points), disk)
+    assert bool(warning) == (RESTORE in warning) == better
 
 
 def test_unreadable_remote_only_adds_a_note():
-    warning, command = newer_backups.compare(host(unreachable), 5)
-    assert warning and not command
-    assert newer_backups.compare(host(unreachable, "no remote is configured"), 5) == ("", "")
+    warning = newer_backups.compare(host(unreachable), 5)
+    assert warning and RESTORE not in warning
+    assert newer_backups.compare(host(unreachable, "no remote is configured"), 5) == ""
