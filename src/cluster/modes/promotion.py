@@ -79,7 +79,9 @@ def describe_late_rival(found: Order | None, own: Promotion) -> str:
 def confirm(view: View) -> Steps | None:
     """Leader: once the standby's cluster is healthy, stop the primary and let clients in.
 
-    A stalled promotion expires, because the primary may have come back and taken new writes.
+    A stalled promotion expires, because the primary may have come back and taken new writes. A
+    later `promote` supersedes it even if that attempt fails, because the new order is for other
+    data.
     """
     planned = restore.confirm(view) if view.proposal is None else None
     match planned, view.role_record.promotion:
@@ -87,7 +89,10 @@ def confirm(view: View) -> Steps | None:
             limit = restore.prepare_timeout(generation, view.policy)
             limit += 2 * queries.confirm_timeout(generation, view.policy)
             expired = view.now - promotion.order.at > limit
-            return None if expired else (steps.ConfirmPromotion(generation, promotion),)
+            superseded = promotion.order.revision not in (0, generation.detail.first_revision)
+            return (
+                None if expired or superseded else (steps.ConfirmPromotion(generation, promotion),)
+            )
         case _:
             return planned
 

@@ -90,7 +90,8 @@ def test_every_keeper_task_is_declared():
 
 
 def test_mixed_histories_pass():
-    assert {seed: why for seed in range(100) if (why := mixed.play(seed))} == {}
+    seeds = (*range(100), 20965)  # In the last, a second `promote` fails while the first stalls.
+    assert {seed: why for seed in seeds if (why := mixed.play(seed))} == {}
 
 
 @pytest.mark.slow

@@ -43,7 +43,7 @@ def test_round_trip_needs_no_listener():
 def test_disk_is_named_by_its_innermost_mount(tmp_path, monkeypatch):
     (tmp_path / "self").mkdir()
     rows = ["/dev/a / ext4", "/dev/b /my\\040data xfs", "/dev/c /my\\040database xfs"]
-    (tmp_path / "self" / "mounts").write_text("\n".join(rows))
+    (tmp_path / "self" / "mounts").write_text("".join(f"{row} rw 0 0\n" for row in rows))
     monkeypatch.setattr(procfs, "_PROC", tmp_path)
     assert procfs.describe_disk(tmp_path.parents[-1] / "my data/etcd") == "/dev/b on /my data"
 
@@ -51,7 +51,7 @@ def test_disk_is_named_by_its_innermost_mount(tmp_path, monkeypatch):
 def test_volume_in_memory_is_recognized(tmp_path, monkeypatch):
     (tmp_path / "self").mkdir()
     rows = ["/dev/a / ext4", "none /a tmpfs", "/dev/b /a/disk xfs", "/dev/zram0 /b ext4"]
-    (tmp_path / "self" / "mounts").write_text("\n".join(rows))
+    (tmp_path / "self" / "mounts").write_text("".join(f"{row} rw 0 0\n" for row in rows))
     monkeypatch.setattr(procfs, "_PROC", tmp_path)
     folders = [tmp_path.parents[-1] / name for name in ("a/etcd", "a/disk/etcd", "b", "c")]
     assert list(map(procfs.is_in_memory, folders)) == [True, False, True, False]
