@@ -84,7 +84,8 @@ _CAUSES = """\
 compression, as a backup by hand does. A scheduled backup is slower on purpose.
 
 **A verification takes longer than by hand** because it also compares the backup with a majority
-of the live members, which send rate-limited snapshots for that.
+of the live members, which send rate-limited snapshots for that. The verification times on this
+page are from release 1.0, which hashed the members directly.
 
 **A small restore takes longer than by hand** because the units agree on each step through Juju.
 Six hooks must run one after the other: the action, the preparation, one for each other unit's

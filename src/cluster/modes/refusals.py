@@ -1,4 +1,4 @@
-"""What the operator is told when a role, an operation or the pause refuses an action.
+"""What the operator reads when a role, an operation or the pause refuses an action.
 
 Each reason answers what the operator wanted from that action. A command in it must be one that the
 mode accepts, and that changes nothing for good. `tests/unit/cluster/test_refusal_texts.py` has

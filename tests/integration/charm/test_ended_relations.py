@@ -26,7 +26,7 @@ IDLE = "/run/etcd-charm/idle.json"
 def deployed(juju, etcd_charm, easyrsa_charm, pack_charm, on_minijuju, tmp_path_factory):
     """One unit of etcd, and an unrelated application for each of its endpoints."""
     if not on_minijuju:
-        pytest.skip("Juju cannot be told to drop a relation")
+        pytest.skip("only minijuju can drop a relation")
     folder = tmp_path_factory.mktemp("charms")
     juju.model_config({"minijuju-remote-applications": "new", "update-status-hook-interval": "1h"})
     juju.deploy(

@@ -75,5 +75,5 @@ def test_restore_into_empty_cluster_needs_no_upgrade_path():
 
 
 def test_restore_advises_no_release_during_a_downgrade():
-    told = versions.restore_instructions((3, 5, 37), (3, 6), empty=False, awaited="resume it")
-    assert told.startswith("resume it") and "attach" not in told
+    text = versions.restore_instructions((3, 5, 37), (3, 6), empty=False, awaited="resume it")
+    assert text.startswith("resume it") and "attach" not in text
