@@ -172,7 +172,8 @@ class Site:
         self.epoch += 1
         machine.running = machine.failed = False
         if machine.current:
-            machine.current.fenced = Fenced(self.generation.number, "standby", step.order)
+            number = max(machine.current.number, self.generation.number if self.generation else 0)
+            machine.current.fenced = Fenced(number, "standby", step.order)
 
     def do_Unfence(self, machine, hook, step):
         if machine.current:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from cluster.analysis import queries, quorum_loss, wording
 from cluster.model import steps
+from cluster.model.mode import Operation
 from cluster.model.steps import Steps
 from cluster.model.view import Service, View
 from cluster.rules import join, local_member, restore
@@ -57,6 +58,8 @@ def describe_wait(view: View) -> str:
     if view.etcd.members is None:
         if not queries.is_data_needed(view):
             return ""
+        if view.mode.has(Operation.RESTORE):
+            return "this unit's data may be needed until the restore or recovery ends"
         if quorum_loss.majority_removed(view) or quorum_loss.no_unit_sees_quorum(view):
             return (
                 "quorum is lost and this unit may have the newest data. To recover from another "

@@ -204,7 +204,7 @@ def _describe_survivor_choice(view: View, headline: str) -> Status:
         if not any(
             u.name != best.name and queries.token_of(view, u) for u in queries.alive_units(view)
         ):
-            command = wording.action_command(view, "restore time=latest")
+            command = wording.action_command(view, _PREVIEW_RESTORE)
         return State.NOT_RECOVERED, (
             f"Recovery from the newest data ({best.name}) failed: "
             f"{best.failure.reason}. The data is unchanged. Retrying every minute. "
@@ -229,7 +229,7 @@ def _check_data(view: View) -> Status | None:
         # A raft index of 0 means that the write-ahead log is missing or unreadable.
         own_database = facts and facts.revision and (view.disk.wal_damaged or not facts.index)
         recoverable = own_database or _other_unit_has_data(view)
-        action = "recover" if recoverable else "restore time=latest"
+        action = "recover" if recoverable else _PREVIEW_RESTORE
         lost = len(view.units) == 1 or quorum_loss.no_unit_sees_quorum(view)
         advice = f"Run {wording.action_command(view, action)}" if lost else _reconnect_advice(view)
         return State.CORRUPT, _sentences(f"{headline} and there is no quorum", advice)

@@ -90,7 +90,12 @@ def test_every_keeper_task_is_declared():
 
 
 def test_mixed_histories_pass():
-    seeds = (*range(100), 20965)  # In the last, a second `promote` fails while the first stalls.
+    seeds = (
+        *range(100),
+        20965,  # A second `promote` fails while the first stalls.
+        30882,  # A unit leaves an unconfirmed restore that has no quorum.
+        51585,  # A keeper finds an order after Juju has lost the generation record.
+    )
     assert {seed: why for seed in seeds if (why := mixed.play(seed))} == {}
 
 
