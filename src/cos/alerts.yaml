@@ -1,5 +1,6 @@
 # Prometheus alert rules for one application. %%juju_topology%% is replaced by label matchers for the
-# model and the application. Thresholds on etcd's own metrics follow etcd's monitoring mixin.
+# model and the application. A rule on a rate waits for longer than its window, so that one short
+# event, such as a restart, cannot fire it.
 groups:
   - name: etcd
     rules:
@@ -105,14 +106,73 @@ groups:
           runbook_url: docs/troubleshooting/alerts.md#etcdnoleader
           summary: etcd on {{ $labels.juju_unit }} has no leader
           description: This member cannot accept writes. Run `juju status` to see what to do.
+      # A member hands over leadership when it restarts, so each restart excuses one change. An
+      # upgrade or a CA rotation can restart a member twice. More restarts may be crashes.
       - alert: EtcdLeaderChanges
-        expr: increase(etcd_server_leader_changes_seen_total{%%juju_topology%%}[15m]) >= 4
+        expr: >-
+          increase(etcd_server_leader_changes_seen_total{%%juju_topology%%}[15m]) >= 4
+          unless increase(etcd_server_leader_changes_seen_total{%%juju_topology%%}[15m])
+          - scalar(sum(clamp_max(changes(process_start_time_seconds{%%juju_topology%%}[20m]), 2))) < 4
         for: 5m
         labels: {severity: warning}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdleaderchanges
           summary: etcd on {{ $labels.juju_unit }} saw {{ $value | printf "%.0f" }} leader changes in 15 minutes
           description: The disks or the network may be too slow for the configured election-timeout.
+      # Watches are left out, because etcd counts a closed watch as Unavailable. So are mistakes of
+      # clients, such as a denied permission or a compacted revision.
+      - alert: EtcdFailedRequests
+        expr: >-
+          sum without (grpc_type, grpc_service, grpc_method, grpc_code) (rate(grpc_server_handled_total{
+          grpc_code=~"Unknown|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded",
+          grpc_method=~"Range|Put|Txn|DeleteRange|LeaseGrant|LeaseRevoke",%%juju_topology%%}[5m]))
+          / sum without (grpc_type, grpc_service, grpc_method, grpc_code) (rate(grpc_server_handled_total{
+          grpc_method=~"Range|Put|Txn|DeleteRange|LeaseGrant|LeaseRevoke",%%juju_topology%%}[5m])) > 0.01
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdfailedrequests
+          summary: etcd on {{ $labels.juju_unit }} fails {{ $value | humanizePercentage }} of requests
+          description: >-
+            Clients get errors from this member. To look for the cause, run
+            `juju run {{ $labels.juju_unit }} health`.
+      - alert: EtcdSlowRequests
+        expr: >-
+          histogram_quantile(0.99, sum without (grpc_type, grpc_service, grpc_method)
+          (rate(grpc_server_handling_seconds_bucket{
+          grpc_method=~"Range|Put|Txn|DeleteRange|LeaseGrant|LeaseRevoke",%%juju_topology%%}[5m]))) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdslowrequests
+          summary: Requests to {{ $labels.juju_unit }} take {{ $value | humanizeDuration }} (p99)
+          description: >-
+            The disk or the network is slow, or clients read large ranges. Run
+            `juju run {{ $labels.juju_unit }} check-machine`.
+      - alert: EtcdFailedProposals
+        expr: >-
+          increase(etcd_server_proposals_failed_total{%%juju_topology%%}[5m]) > 5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdfailedproposals
+          summary: etcd on {{ $labels.juju_unit }} failed to commit {{ $value | printf "%.0f" }} writes in five minutes
+          description: >-
+            Writes time out, or their clients give up. To look for the cause, run
+            `juju run {{ $labels.juju_unit }} health`.
+      # etcd probes a peer only twice a minute, which is too rare for a percentile.
+      - alert: EtcdSlowPeers
+        expr: >-
+          max without (To) (rate(etcd_network_peer_round_trip_time_seconds_sum{%%juju_topology%%}[5m])
+          / rate(etcd_network_peer_round_trip_time_seconds_count{%%juju_topology%%}[5m])) > 0.15
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdslowpeers
+          summary: A round trip from {{ $labels.juju_unit }} to a peer takes {{ $value | humanizeDuration }}
+          description: >-
+            This delays writes, and can cause elections. To see which peer is slow, run
+            `juju run {{ $labels.juju_unit }} check-machine`.
       - alert: EtcdSlowFsync
         expr: >-
           histogram_quantile(0.99,
@@ -133,6 +193,21 @@ groups:
           runbook_url: docs/troubleshooting/alerts.md#etcdslowcommit
           summary: Database commits on {{ $labels.juju_unit }} take {{ $value | humanizeDuration }} (p99)
           description: Move etcd's data to a faster or dedicated disk by attaching the `data` storage.
+      # The shorter window excludes a single step, such as an import or a restore.
+      - alert: EtcdDatabaseFillingUp
+        expr: >-
+          predict_linear(etcd_mvcc_db_total_size_in_bytes{%%juju_topology%%}[1h], 4 * 3600)
+          > etcd_server_quota_backend_bytes{%%juju_topology%%}
+          and predict_linear(etcd_mvcc_db_total_size_in_bytes{%%juju_topology%%}[15m], 4 * 3600)
+          > etcd_server_quota_backend_bytes{%%juju_topology%%}
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcddatabasefillingup
+          summary: The database on {{ $labels.juju_unit }} will reach its quota within four hours
+          description: >-
+            The whole cluster then rejects writes. To see what fills the database, run
+            `juju run {{ $labels.juju_application }}/leader usage`.
       - alert: EtcdDatabaseNearQuota
         expr: >-
           etcd_mvcc_db_total_size_in_bytes{%%juju_topology%%}

@@ -213,8 +213,12 @@ def strip_startup_options(text: str) -> str:
     return "".join(re.sub(CORRUPT_CHECK_PATTERN, "", line) for line in lines)
 
 
-def with_compaction_check(text: str) -> str:
-    """Return a configuration as releases up to 1.0 wrote it, with etcd's compaction check on."""
+def with_earlier_defaults(text: str) -> str:
+    """Return a configuration as releases up to 1.0 wrote it.
+
+    They ran etcd's compaction check, and exported no histogram of request times.
+    """
+    text = text.replace("\nmetrics: extensive\n", "\n")  # A value from `extra` has quotes.
     return re.sub("(CompactHashCheck=|compact-hash-check-enabled: )false", r"\1true", text)
 
 

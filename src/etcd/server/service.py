@@ -250,8 +250,8 @@ def needs_restart() -> bool:
         started = files.read(STARTED).split()[0]  # untrusted: the etcd user writes this file
     except (OSError, ValueError, IndexError):
         return False
-    # A refresh restarts nothing, so a member keeps the compaction check until its next restart.
-    current = started == _fingerprint() or started == _fingerprint(compaction_check=True)
+    # A refresh restarts nothing, so a member keeps the earlier defaults until its next restart.
+    current = started == _fingerprint() or started == _fingerprint(earlier_defaults=True)
     return not current or bool(libraries.outdated(pids()))
 
 
@@ -325,7 +325,7 @@ def _fingerprint_command() -> str:
     )
 
 
-def _fingerprint(*, compaction_check: bool = False) -> str:
+def _fingerprint(*, earlier_defaults: bool = False) -> str:
     """Return a digest of the configuration, the trusted CAs, and the binary's size and mtime.
 
     The `initial-*` options and the start-up hash check are excluded: they affect one start only.
@@ -334,7 +334,7 @@ def _fingerprint(*, compaction_check: bool = False) -> str:
     closed = blocks_clients() and not hold.was_used()
     config = etcd_config.CLOSED_CONFIG if closed else etcd_config.CONFIG
     text = etcd_config.strip_startup_options(files.read_or_empty(config))
-    digest.update((etcd_config.with_compaction_check(text) if compaction_check else text).encode())
+    digest.update((etcd_config.with_earlier_defaults(text) if earlier_defaults else text).encode())
     for path in _trusted_ca_files():
         with contextlib.suppress(OSError):
             digest.update(path.read_bytes())

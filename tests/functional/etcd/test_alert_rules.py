@@ -133,9 +133,7 @@ def series(scenario: Scenario | Grows | Archives) -> list[dict[str, str]]:
     return [{"series": key, "values": " ".join(values)} for key, values in found.items()]
 
 
-def firing(
-    folder: pathlib.Path, scenario: Scenario | Grows | Archives, expected: set[str], minute: int
-) -> str:
+def firing(folder: pathlib.Path, scenario, expected: set[str], *minutes: int) -> str:
     """Return promtool's errors unless exactly the expected alerts fire, otherwise ""."""
     (folder / "rules.yaml").write_text(yaml.safe_dump(cos.alert_rules(dict(TOPOLOGY), "etcd")))
     test = {
@@ -154,6 +152,7 @@ def firing(
                             for name in sorted(expected)
                         ],
                     }
+                    for minute in minutes
                 ],
             }
         ],

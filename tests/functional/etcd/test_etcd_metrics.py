@@ -32,6 +32,8 @@ LATER = {
     "etcd_charm_deadline_days",
     "etcd_charm_status",
     "etcd_network_peer_round_trip_time_seconds_bucket",
+    "etcd_network_peer_round_trip_time_seconds_count",
+    "etcd_network_peer_round_trip_time_seconds_sum",
     "etcd_standby_export_outdated",
     "etcd_standby_interval_seconds",
     "etcd_standby_lag_seconds",
@@ -113,7 +115,7 @@ def test_rules_and_dashboard_use_exported_metrics(cluster, three):
     rules = cos.alert_rules(TOPOLOGY, "etcd")["groups"]
     wanted = [rule["expr"] for group in rules for rule in group["rules"]]
     wanted.append(lzma.decompress(base64.b64decode(cos.dashboard())).decode())
-    named = {name for each in wanted for name in re.findall(r"\betcd_\w+", each)}
+    named = {name for each in wanted for name in re.findall(r"\b([a-z]+_\w+)\{", each)}
     assert named - there <= LATER
 
 

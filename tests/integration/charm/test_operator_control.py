@@ -3,22 +3,18 @@
 from __future__ import annotations
 
 import contextlib
-import json
 import pathlib
 import shutil
 import subprocess
 import sys
-import urllib.request
 
 import jubilant
+import prometheus
 import pytest
 from cluster_under_test import Cluster, eventually, run_on_host
 from reader import Shell, follow
 
-from etcd.server import temporary
-
 ROOT = pathlib.Path(__file__).parents[3]
-PROMETHEUS = ROOT / "build" / "prometheus" / "prometheus"
 STARTED = "systemctl show etcd --property=InvocationID"
 pytestmark = pytest.mark.minijuju
 
@@ -107,23 +103,11 @@ def test_outside_prometheus_loads_the_files(cluster: Cluster, shell: Shell):
     for section in ("Use a Prometheus outside Juju", "Check by hand"):
         follow("how-to/monitor.md", shell, cluster, section)
     folder = shell.home / "etcd-prometheus"
-    address = f"127.0.0.1:{temporary.free_ports(1)[0]}"
-
-    def ask(path: str) -> dict:
-        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        with contextlib.suppress(OSError), direct.open(f"http://{address}/api/v1/{path}") as reply:
-            return json.load(reply)["data"]
-        return {}
-
-    def units_with(metric: str) -> set[str]:
-        found = ask(f"query?query={metric}").get("result", [])
-        return {each["metric"]["juju_unit"] for each in found if each["value"][1] == "1"}
-
-    flags = [f"--config.file={folder}/prometheus.yml", f"--web.listen-address={address}"]
-    with running(PROMETHEUS, *flags, f"--storage.tsdb.path={shell.home}/tsdb"):
-        for metric in ("etcd_charm_member_up", "etcd_server_has_leader"):
-            eventually(lambda: units_with(metric) == set(cluster.units()), every=5)  # noqa: B023
-        rules = [rule for group in ask("rules")["groups"] for rule in group["rules"]]
+    with prometheus.running(folder / "prometheus.yml") as server:
+        serving = "etcd_charm_member_up * etcd_server_has_leader"
+        wanted = dict.fromkeys(cluster.units(), 1)
+        eventually(lambda: server.values(serving, "juju_unit") == wanted, every=5)
+        rules = [rule for group in server.get("rules")["groups"] for rule in group["rules"]]
         assert len(rules) > 30 and all(rule["health"] != "err" for rule in rules)
 
     host = cluster.address("etcd/1")

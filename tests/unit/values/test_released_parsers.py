@@ -369,5 +369,5 @@ def test_rendered_file_is_unchanged(releases, commit, version, changed):
         )
         for module in (releases[commit].renderer, etcd_config)
     )
-    # `service.needs_restart` accepts this one difference.
-    assert etcd_config.with_compaction_check(after) == before
+    # `service.needs_restart` accepts these differences.
+    assert etcd_config.with_earlier_defaults(after) == before

@@ -719,8 +719,8 @@ def test_rendered_config_is_stable(version, digest):
     )
     text = etcd_config.render(config)
     assert "HashCheck=true" not in text and "hash-check-enabled: true" not in text
-    # `needs_restart` accepts a member that still runs with that check.
-    found = hashlib.sha256(etcd_config.with_compaction_check(text).encode()).hexdigest()[:16]
+    # `needs_restart` accepts a member that still runs with the earlier defaults.
+    found = hashlib.sha256(etcd_config.with_earlier_defaults(text).encode()).hexdigest()[:16]
     assert found == digest
 
 
