@@ -114,13 +114,13 @@ def find_proxies() -> str:
         return ""
 
 
-def download(path: str) -> bytes:
-    """Return a file from the module proxies in GOPROXY.
+def download(path: str, proxies: str = "") -> bytes:
+    """Return a file from the module proxies in `proxies`, or else in GOPROXY.
 
     As in Go, the proxy after a comma is tried only if the file was not found. The proxy after a
     `|` is tried after any error.
     """
-    proxies = find_proxies() or (_ORIGIN if path.startswith(MODULE) else "")
+    proxies = proxies or find_proxies() or (_ORIGIN if path.startswith(MODULE) else "")
     problem = "no module proxy is configured"
     for proxy, separator in re.findall(r"([^,|\s]+)\s*([,|]?)", proxies):
         if proxy in ("off", "direct"):

@@ -79,7 +79,7 @@ def pin(version: str, cache: pathlib.Path) -> None:
     """Pin a release, its modules and the toolchain that it names. A failure changes no pin."""
     if not re.fullmatch(r"3\.\d+\.\d+", version):
         raise BuildError(f"{version!r} is not an etcd release such as 3.6.18.")
-    upstream = go_toolchain.download(f"{MODULES['etcd']}/@v/v{version}.mod").decode()
+    upstream = _read_from_proxy(f"v{version}.mod", cache)
     directives = dict(re.findall(r"^(go|toolchain) (\S+)", upstream, re.MULTILINE))
     compiler = directives.get("toolchain", f"go{directives['go']}")
     with tempfile.TemporaryDirectory() as name:
@@ -104,10 +104,17 @@ def pin(version: str, cache: pathlib.Path) -> None:
 
 def published() -> list[str]:
     """Return the versions of etcd's published releases."""
-    words = go_toolchain.download(f"{MODULES['etcd']}/@v/list").decode().split()
+    words = _read_from_proxy("list", user_cache()).split()
     if not (found := [word[1:] for word in words if re.fullmatch(r"v\d+\.\d+\.\d+", word)]):
         raise BuildError("The module proxy lists no etcd release. Check GOPROXY.")
     return found
+
+
+def _read_from_proxy(name: str, cache: pathlib.Path) -> str:
+    """Return a file about etcd's module. Without a proxy, use the pinned toolchain's default."""
+    pins = PINS / BUNDLED[-1]
+    proxies = go_toolchain.find_proxies() or toolchain(pins, cache).run(["env", "GOPROXY"], pins)
+    return go_toolchain.download(f"{MODULES['etcd']}/@v/{name}", proxies).decode()
 
 
 def user_cache() -> pathlib.Path:

@@ -119,3 +119,15 @@ def test_published_releases_exclude_previews(proxy):
     listing.write_text("")
     with pytest.raises(BuildError):
         releases.published()
+
+
+def test_host_without_go_lists_releases_through_the_pinned_toolchain(proxy, tmp_path, monkeypatch):
+    monkeypatch.delenv("GOPROXY")
+    monkeypatch.setenv("PATH", str(tmp_path))
+    go, listing = tmp_path / "bin/go", proxy / releases.MODULES["etcd"] / "@v/list"
+    for file, text in ((go, f"#!/bin/sh\necho {proxy.as_uri()},direct\n"), (listing, "v3.6.18\n")):
+        file.parent.mkdir(parents=True)
+        file.write_text(text)
+    go.chmod(0o755)
+    monkeypatch.setattr(go_toolchain, "ensure", lambda *_: go_toolchain.Toolchain(tmp_path, proxy))
+    assert releases.published() == ["3.6.18"]
