@@ -32,6 +32,7 @@ class Shell:
 
     def __init__(self, juju: jubilant.Juju, home: pathlib.Path, charm: pathlib.Path):
         self.home = home
+        self.output = ""  # of all blocks so far
         (home / CHARM_NAME).symlink_to(charm)
         binary = shutil.which(juju.cli_binary)
         assert binary
@@ -57,11 +58,18 @@ class Shell:
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
         )  # fmt: skip
         print(f"$ {commands.strip()}\n{done.stdout}", flush=True)
+        self.output += done.stdout
         if done.returncode == 0:
             saved = self._saved.read_text().split("\0")[:-1]
             self._env = dict(line.split("=", 1) for line in saved)
         assert done.returncode == 0 or not check, f"{commands}\n{done.stdout}"
         return done.stdout
+
+    def provide(self, name: str, charm: pathlib.Path) -> None:
+        """Make `juju deploy NAME` use a local charm, because minijuju has no Charmhub."""
+        wrapper = self.home / "bin" / "juju"
+        replace = f'[ "$*" != "deploy {name}" ] || set -- deploy "{charm}" {name}'
+        wrapper.write_text(wrapper.read_text().replace("\n", f"\n{replace}\n", 1))
 
     def repeat(self, commands: str, pattern: str) -> None:
         """Run a block until its output matches."""

@@ -1,0 +1,21 @@
+"""The README's commands work as they are written, and print what it shows."""
+
+from __future__ import annotations
+
+import re
+
+from cluster_under_test import Cluster
+from reader import DOCS, Shell, follow
+
+
+def test_readme_commands_work(juju, etcd_charm, easyrsa_charm, tmp_path):
+    cluster, shell = Cluster(juju), Shell(juju, tmp_path, etcd_charm)
+    shell.provide("easyrsa", easyrsa_charm)
+    follow("../README.md", shell, cluster, "Deploy it")
+    cluster.wait_healthy(5)
+    assert shell.run("etcdctl get greeting") == "greeting\nhello\n"
+    examples = re.findall(r"```text\n(.*?)```", (DOCS.parent / "README.md").read_text(), re.DOTALL)
+    assert examples
+    for line in "".join(examples).replace("...\n", "").splitlines():
+        assert re.search(re.sub(r"\d+", r"\\d+", re.escape(line)), shell.output), line
+    assert cluster.failed_hooks() == []
