@@ -73,7 +73,7 @@ def _time_replay(standby: Cluster, folder: pathlib.Path) -> float:
     """Return the seconds for replaying the leader's segments onto a copy of its backup."""
     leader, archive = standby.leader(), "/home/ubuntu/mirror.tar"
     standby.shell(leader, f"tar -C /var/lib/etcd/backup -cf {archive} standby")
-    standby.juju.scp(f"{leader}:{archive}", folder)
+    standby.juju.scp(f"{leader}:{archive}", folder / "mirror.tar")
     subprocess.run(["tar", "xf", "mirror.tar"], cwd=folder, check=True)
     mirror = Mirror(folder)
     point = mirror.point()

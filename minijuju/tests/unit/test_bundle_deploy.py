@@ -138,12 +138,19 @@ def test_overlays_add_change_and_remove(model: Model) -> None:
 def test_paths_in_overlay_are_relative_to_the_overlay_file(model: Model) -> None:
     (model.folder / "probe").symlink_to(PROBE)
     options = {"text": "include-file://../blob.bin", "unset": "include-base64://../blob.bin"}
-    bundle = "applications: {one: {charm: probe, channel: edge}}\n---\n" + yaml.safe_dump(
+    bundle = "applications: {one: {charm: probe}}\n---\n" + yaml.safe_dump(
         apps(one={"num_units": 1})
     )
     assert model.deploy(apps(one={"charm": "../probe", "options": options}), bundle=bundle) == 0
     assert model.state.applications["one"].config == {"text": "first", "unset": "Zmlyc3Q="}
     assert model.machines() == {"one/0": "0"}
+
+
+def test_local_charm_cannot_have_a_channel(model: Model) -> None:
+    bundle = "applications: {one: {charm: probe, channel: edge}}"
+    assert model.deploy(apps(one={"charm": str(PROBE)}), bundle=bundle) != 0
+    assert not model.state.applications
+    assert model.deploy(apps(one={"charm": str(PROBE), "channel": ""}), bundle=bundle) == 0
 
 
 def test_units_are_placed_on_given_machines_and_units(model: Model) -> None:

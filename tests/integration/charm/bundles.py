@@ -42,7 +42,9 @@ def deploy(
     """
     local = folder / "local.yaml"
     easyrsa = {"easyrsa": {"charm": pack("easyrsa", folder)}}
-    overrides = {"applications": {**easyrsa, **applications}, "relations": list(relations)}
+    # Juju rejects a local charm that has a channel.
+    changed = {name: {"channel": "", **each} for name, each in (easyrsa | applications).items()}
+    overrides = {"applications": changed, "relations": list(relations)}
     local.write_text(yaml.safe_dump(overrides))
     overlays = ("--overlay", str(ROOT / "overlays" / overlay), "--overlay", str(local))
     juju.cli("deploy", str(ROOT / "bundle.yaml"), *overlays)

@@ -210,12 +210,18 @@ class Cluster:
     ) -> pathlib.Path:
         """Issue a client certificate, and copy it to `directory` as the action suggests."""
         task = self.run("generate-client-certificates", common_name=common_name, **params)
-        words = shlex.split(task.results["copy"]["cmd"])
-        assert words[:2] == ["juju", "scp"], words
-        self.juju.scp(words[2], str(directory))
-        archive = directory / pathlib.Path(words[2].partition(":")[2]).name
+        archive = self.download(task.results, directory)
         subprocess.run(["tar", "xzf", archive.name], cwd=directory, check=True)
         return directory
+
+    def download(self, results: dict[str, Any], directory: pathlib.Path) -> pathlib.Path:
+        """Copy the file that an action's `copy.cmd` names to `directory`, and return its path."""
+        words = shlex.split(results["copy"]["cmd"])
+        assert words[:2] == ["juju", "scp"], words
+        # Name the file. With the Juju snap, jubilant would call a copy in a folder `_temp`.
+        target = directory / pathlib.Path(words[2].partition(":")[2]).name
+        self.juju.scp(words[2], target)
+        return target
 
     def address(self, unit: str) -> str:
         """Return a unit's address."""

@@ -94,8 +94,6 @@ def test_credentials_from_classic_action_can_connect_to_etcd(clusters, tmp_path)
 
 def fetch(cluster: Cluster, results: dict, folder: pathlib.Path) -> str:
     """Copy and unpack the tarball that an action's results name, and return its file name."""
-    source = shlex.split(results["copy"]["cmd"])[2]
-    cluster.juju.scp(source, str(folder))
-    name = pathlib.Path(source.partition(":")[2]).name
+    name = cluster.download(results, folder).name
     subprocess.run(["tar", "xzf", name], cwd=folder, check=True)
     return name

@@ -228,10 +228,7 @@ def test_snapshot_is_restored_on_every_member(cluster: Cluster, tmp_path: pathli
     cluster.put("kept", "before")
     before = cluster.statuses()[0]["Status"]["header"]
     taken = cluster.run("snapshot", leader).results
-    command = shlex.split(taken["copy"]["cmd"])
-    assert command[:2] == ["juju", "scp"]
-    cluster.juju.scp(command[2], tmp_path)
-    copied = (tmp_path / pathlib.Path(command[2].partition(":")[2]).name).read_bytes()
+    copied = cluster.download(taken, tmp_path).read_bytes()
     assert hashlib.sha256(copied).hexdigest() == taken["snapshot"]["sha256"]
     cluster.put("kept", "after")
     cluster.put("late", "lost")

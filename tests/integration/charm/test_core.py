@@ -10,7 +10,6 @@ import hashlib
 import json
 import os
 import pathlib
-import shlex
 
 import bucket
 import pytest
@@ -75,9 +74,7 @@ def test_restore_brings_back_snapshot_data(cluster: Cluster, tmp_path: pathlib.P
     leader = cluster.leader()
     cluster.put("kept", "before")
     results = cluster.run("snapshot", leader).results
-    source = shlex.split(results["copy"]["cmd"])[2]
-    cluster.juju.scp(source, tmp_path / "copy.db")
-    copied = (tmp_path / "copy.db").read_bytes()
+    copied = cluster.download(results, tmp_path).read_bytes()
     assert hashlib.sha256(copied).hexdigest() == results["snapshot"]["sha256"]
     cluster.put("kept", "after")
     cluster.put("late", "lost")

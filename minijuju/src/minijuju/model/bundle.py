@@ -34,8 +34,6 @@ _BUNDLE_FIELDS: dict[str, type] = {
     "website": str,
     "tags": list,
 }
-# `channel` and `revision` only apply to Charmhub. They are accepted so that an overlay can replace
-# a Charmhub charm with a local file.
 _APPLICATION_FIELDS: dict[str, type] = {
     "charm": str,
     "channel": str,
@@ -218,6 +216,11 @@ def _parse_application(entry: Document, default_base: str, problems: list[str]) 
     def values(field: str) -> dict[str, Any]:
         return {str(k): v for k, v in (entry.get(field) or {}).items() if v is not None}
 
+    if entry.get("channel") and (entry.get("charm") or "").startswith("/"):
+        problems.append(
+            f'the local charm "{entry["charm"]}" cannot have a channel. Delete the field, or set '
+            'it to "" in an overlay'
+        )
     return Application(
         charm=entry.get("charm") or "",
         base=entry.get("base") or default_base,
