@@ -17,10 +17,10 @@ ALLOW_OUTDATED :=
 VERSION :=
 
 .DEFAULT_GOAL := help
-.PHONY: help demo demo-down test test-all lint static format unit coverage histories functional clouds releases core core-package dist-check integration juju-four faults proof bench docs pack dist lock etcd-version clean setup machines
+.PHONY: help demo demo-down test test-all lint static format unit coverage histories functional clouds releases core core-package core-26-04 dist-check integration juju-four faults proof bench docs pack dist lock etcd-version clean setup machines
 
 help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 demo: ## Deploy three units of etcd on this machine and show how to use them
 	@$(AS_ROOT) tests/demo/demo up
@@ -71,6 +71,9 @@ core: pack ## Run the tests on real machines that are part of make test
 
 core-package: pack ## Run the everyday operations on real machines with etcd-source=package
 	@$(AS_ROOT) $(PYTHON) scripts/suite.py run core-package $(PYTEST)
+
+core-26-04: pack ## Run the core tests on machines like Ubuntu 26.04, and the move from 24.04
+	@$(AS_ROOT) $(PYTHON) scripts/suite.py run core-26-04 $(PYTEST)
 
 dist-check: machines ## Run make dist in a fresh clone, and follow the tutorial with its charm
 	@$(AS_ROOT) $(PYTHON) scripts/suite.py run dist-check $(PYTEST)

@@ -69,6 +69,7 @@ nav:
           - how-to/standby.md
       - Upgrades and migration:
           - how-to/upgrade.md
+          - how-to/change-base.md
           - how-to/take-over.md
           - how-to/migrate-classic.md
           - how-to/migrate.md

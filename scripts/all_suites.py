@@ -29,7 +29,7 @@ import suite
 
 TARGETS = (
     *("lint", "unit", "histories", "functional", "clouds", "releases", "dist-check"),
-    *("core-package", "integration", "juju-four", "faults", "proof"),
+    *("core-package", "core-26-04", "integration", "juju-four", "faults", "proof"),
 )
 """The make targets to run. `core` is part of `integration`."""
 SINGLE_CHECKS = ("lint", "histories")

@@ -25,6 +25,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import base_image
+import next_base_image
 import releases
 import yaml
 
@@ -90,6 +91,8 @@ def inputs(charm: pathlib.Path) -> Iterator[pathlib.Path]:
 
 def platform(recipe: image_recipe.Recipe) -> str:
     """Return the platform to pack for. On Ubuntu, charmcraft accepts only the running release."""
+    if next_base_image.is_imitation(recipe):
+        return f"ubuntu@{next_base_image.RELEASE}"
     ours = recipe.distribution == "ubuntu"
     return f"ubuntu@{system.os_release()['VERSION_ID'] if ours else '24.04'}"
 
@@ -112,7 +115,8 @@ def pack(charm: pathlib.Path, *, demo: bool = False, dist: bool = False) -> path
     an older cluster, so it stays in the cache, where it is not mistaken for the full charm.
 
     With `dist`, the charm is packed with the Python of its Ubuntu base, even on Debian. It also
-    stays in the cache, because Debian's usual machines cannot run it.
+    stays in the cache, because Debian's usual machines cannot run it. The same holds if
+    MINIJUJU_SUITE selects the image of `next_base_image`.
 
     Raises:
         system.Error: it could not be packed; the message names the log.
@@ -124,7 +128,7 @@ def pack(charm: pathlib.Path, *, demo: bool = False, dist: bool = False) -> path
     if not cached.exists():
         _build(charm, name, recipe, cached, demo=demo)
     os.utime(cached)
-    if demo or dist:
+    if demo or dist or next_base_image.is_imitation(recipe):
         return cached
     if not (result.exists() and result.samefile(cached)):
         part = result.with_suffix(".part")
@@ -192,7 +196,7 @@ def _build(
     project, built = BUILD / "projects" / name, releases.host_cache()
     usual = image_recipe.read(ROOT).digest
     tools = BUILD / f"tools-{usual}"  # charmcraft itself runs on the same Python in both images.
-    for pattern in ("root-*", "tools-*"):
+    for pattern in () if next_base_image.is_imitation(recipe) else ("root-*", "tools-*"):
         for old in BUILD.glob(pattern):
             if not old.name.endswith((usual, recipe.digest)):
                 shutil.rmtree(old, ignore_errors=True)

@@ -108,6 +108,8 @@ SUITES = {
         uses_juju=True,
         env={"ETCD_SOURCE": "package"},
     ),
+    # One worker, because these tests change the image of the controller's new machines.
+    "core-26-04": Suite(["tests/next_base"], timeout=3600, workers=1, uses_juju=True),
     "dist-check": Suite(["tests/publishing"], timeout=2400, workers=1, uses_juju=True),
     "integration": Suite(
         [*_integration_tests(), _CONFORMANCE], timeout=2400, workers=CLUSTERS, uses_juju=True
