@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
 _MEMORY_LIMIT = 200.0  # MiB
 _THROUGHPUT = 0.97  # the least share of the write throughput that idle keepers must leave
-_PAIRS = 3  # of throughput measurements
+_ORDER = ("stop", "start", "start", "stop") * 3  # so that a steady drift cancels out
 _KEEPER_START = 8.0  # seconds until a started keeper is idle
 _PROGRAMS = (process_usage.HOOKS, process_usage.KEEPER, routine_work.SCRIPT.encode())
 
@@ -147,9 +147,9 @@ def enable_backups(shared: SharedCluster) -> None:
 def measure_throughput(shared: SharedCluster) -> Figure:
     """Write at full speed, alternately with stopped keepers and with idle keepers."""
     rates: dict[str, list[float]] = {"stop": [], "start": []}
-    for verb in ("stop", "start") * _PAIRS:
+    for verb in _ORDER:
         shared.cluster.everywhere(f"systemctl {verb} etcd-keeper")
-        time.sleep(_KEEPER_START if verb == "start" else 0)
+        time.sleep(_KEEPER_START)
         rates[verb].append(go_client.measure_write_rate(shared.cluster.endpoints(), shared.tls))
     log(f"Writes per second: {rates}")
     idle, stopped = (1e6 / statistics.median(rates[verb]) for verb in ("start", "stop"))

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import pathlib
 from typing import TYPE_CHECKING
 
@@ -198,7 +199,7 @@ class Config:
             ValueError: the text is malformed.
         """
         try:
-            return _CONFIG.read_json(text)
+            return _parse_config(text)
         except InputError as error:
             raise ValueError(f"the configuration of etcd-keeper is invalid: {error}") from error
 
@@ -600,3 +601,5 @@ _ERRORS = ("error", "verification_error", "inconclusive_error", "delete_error", 
 _STATUS = codec.Codec(
     Status, dict.fromkeys((*_ERRORS, "problems", "write_denial"), _MESSAGE), names=_STATUS_KEYS
 )
+# The keeper's tasks read the same text several times a second.
+_parse_config = functools.lru_cache(1)(_CONFIG.read_json)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 from typing import TYPE_CHECKING
 
 from backup import keeper_files
@@ -38,6 +39,7 @@ class _Stored:
 
 
 _CODEC = codec.Codec(_Stored)
+_parse = functools.lru_cache(1)(_CODEC.read_json)  # Each task reads the file before each step.
 
 
 def write(mode: Mode, record: RoleRecord) -> None:
@@ -51,7 +53,7 @@ def write(mode: Mode, record: RoleRecord) -> None:
 def read(config: pathlib.Path = keeper_files.CONFIG) -> Content:
     """Read the file next to `config`. Until a refreshed charm has written it, use older files."""
     with contextlib.suppress(OSError, ValueError):
-        stored = _CODEC.read_json(config.with_name(keeper_files.MODE.name).read_text())
+        stored = _parse(config.with_name(keeper_files.MODE.name).read_text())
         known = tuple(o for o in Operation if o.value in stored.operations or stored.mode.has(o))
         return Content(dataclasses.replace(stored.mode, operations=known), stored.record)
     standby = config.with_name(keeper_files.STANDBY.name).exists()

@@ -29,6 +29,7 @@ from typing import TYPE_CHECKING
 import background
 from cluster.modes import table
 from etcd.admin import drain
+from etcd.client import grpc_channel
 from etcd.usage import trend
 from keeper import (
     disk_watch,
@@ -143,7 +144,8 @@ def main() -> int:
     backups = background.Task("backups")
     tasks = _start_tasks(hooks, on_removal=backups.stop)
     try:
-        backups.run(step, 0.0, _RETRY)
+        with grpc_channel.keep_library_started():
+            backups.run(step, 0.0, _RETRY)
     finally:
         for task in tasks:
             task.stop(0)

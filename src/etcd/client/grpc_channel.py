@@ -55,6 +55,20 @@ def etcd3() -> Any:
     return etcd3
 
 
+@contextlib.contextmanager
+def keep_library_started() -> Generator[None]:
+    """Keep gRPC's threads alive during the block, by holding a channel that never connects.
+
+    gRPC stops its threads when the last channel is gone. For a process that polls etcd, starting
+    them again costs more than the requests.
+    """
+    etcd3()
+    import grpc  # type: ignore[import-untyped]
+
+    with grpc.insecure_channel("unix:/dev/null"):
+        yield
+
+
 class Channel:
     """A connection to one endpoint. It is established by the first request.
 
