@@ -244,7 +244,7 @@ def test_recover_preview_names_units_that_have_not_reported():
     assert "revision 40" in message and "5 more revisions" in message
     message = recover_preview.describe_loss("etcd/1", disks, ["etcd/2", "etcd/3"])
     assert "etcd/2, etcd/3 did not report, and may still serve clients" in message
-    assert "run `juju remove-unit --force etcd/2 etcd/3` first" in message
+    assert "run `juju remove-unit --force UNIT` first" in message, "one may be a survivor"
 
 
 def test_recover_preview_advises_on_old_members():

@@ -74,7 +74,7 @@ TYPICAL: dict[State, tuple[View, list[str]]] = {
     State.RECOVERING: (changed(ATTACHED, 1, token="old"), [f"{RUN} recover"]),
     State.NOT_RECOVERED: (
         changed(ATTACHED, 0, failure=Failure("two", "the disk is full")),
-        [RESTORE],
+        [PREVIEW],
     ),
     State.LEAVING: (
         changed(view(dying=True, etcd=etcd(0, 0)), 0, alive=False),
