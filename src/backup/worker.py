@@ -247,6 +247,7 @@ def _work(request: dict[str, Any], send: Callable[[dict[str, Any]], None]) -> di
     os.nice(_NICE)
     if request["work"] == "hash":
         processes.lower_priority()  # The archiver, unlike the keeper, has normal priority.
+        processes.die_with_parent()  # The archiver exits without waiting for a hash.
         return _hash_local(cluster, request["cluster_id"])._asdict()
     manifest = Manifest.from_json(request["manifest"])
     if request["work"] == "archive":

@@ -34,6 +34,7 @@ WORKER = "etcd-worker"
 """An unprivileged user for processing untrusted input."""
 DEVNULL, PIPE, STDOUT = subprocess.DEVNULL, subprocess.PIPE, subprocess.STDOUT
 _SETPRIV = ("/usr/bin/setpriv", "--clear-groups", "--no-new-privs")
+_PR_SET_PDEATHSIG = 1
 _AUTOGROUP = pathlib.Path("/proc/self/autogroup")
 _AUTOGROUP_ATTEMPTS = 10
 _TIME_SLICE = 5_000_000  # nanoseconds; Linux's default is at most 3 ms
@@ -256,6 +257,11 @@ def lengthen_slice(thread: int = 0) -> None:
             _SCHED_ATTR.size, 0, _KEEP_POLICY, nice, 0, _TIME_SLICE, 0, 0
         )
         ctypes.CDLL(None).syscall(call, thread, attributes, 0)
+
+
+def die_with_parent() -> None:
+    """Have Linux kill this process when the thread that started it ends."""
+    ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, int(signal.SIGKILL))
 
 
 def kill_session(process: subprocess.Popen[bytes], grace: float = 0.5) -> None:
