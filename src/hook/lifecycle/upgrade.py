@@ -24,7 +24,7 @@ from etcd.server import config as etcd_config
 from etcd.server import known_settings, service
 from hook.context import config_validation, configurator
 from hook.context.configurator import EtcdConfigurator
-from machine import files, systemd
+from machine import files, systemd, writeback
 from relations.peer import relation
 
 if TYPE_CHECKING:
@@ -156,7 +156,8 @@ def _cluster_version(node: Node) -> str:
 
 def dry_run_release(node: Node, record: Upgrade) -> None:
     """Run the new release on a copy of this unit's data, and report the result to the peers."""
-    why = _run_checks(node, record)
+    with writeback.flush_steadily(node.root.path):
+        why = _run_checks(node, record)
     if why:
         log.warning("The dry run of etcd %s failed: %s", record.to, why)
         unfit = Failure(str(record.number), why)

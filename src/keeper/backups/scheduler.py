@@ -37,6 +37,7 @@ from keeper.backups.election import BackupElection
 from keeper.backups.folder_guard import FolderGuard
 from keeper.backups.replicator import CopyJob, Replicator
 from keeper.backups.verifier import Verifier
+from machine import writeback
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -75,18 +76,19 @@ def back_up(
         RemoteError: the upload failed.
     """
     pace = schedule.rate_limits(client.status(config.local).db_size, config.interval)
-    return create.create_backup(
-        client,
-        worker.cluster_from_config(config),
-        config.catalog(remote.with_rate_limit(pace.transfer), cache),
-        config.own_workdir,
-        create.Origin(config.unit, config.data_root, config.highest_revision),
-        pace=pace.read,
-        say=log.info,
-        lock=lock,
-        lock_timeout=_DEFRAG_WAIT,
-        compact=config.compact,
-    )
+    with writeback.flush_steadily(config.own_workdir):
+        return create.create_backup(
+            client,
+            worker.cluster_from_config(config),
+            config.catalog(remote.with_rate_limit(pace.transfer), cache),
+            config.own_workdir,
+            create.Origin(config.unit, config.data_root, config.highest_revision),
+            pace=pace.read,
+            say=log.info,
+            lock=lock,
+            lock_timeout=_DEFRAG_WAIT,
+            compact=config.compact,
+        )
 
 
 def is_member_down() -> bool:

@@ -24,7 +24,7 @@ from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
 from backup.verify import InconclusiveError, VerificationError
-from machine import files
+from machine import files, writeback
 
 if TYPE_CHECKING:
     import pathlib
@@ -200,9 +200,10 @@ def verify_backup(
     """
     began, folder = time.monotonic(), config.own_workdir
     try:
-        found = worker.verify_backup(
-            config, manifest, folder / "proof-fetched", folder / "proof", started
-        )
+        with writeback.flush_steadily(config.own_workdir):
+            found = worker.verify_backup(
+                config, manifest, folder / "proof-fetched", folder / "proof", started
+            )
     finally:
         remove_work_files(config)
     hashed = (found.hash, found.compacted)
@@ -249,9 +250,10 @@ def verify_archive(
         return manifest
     began, folder = time.monotonic(), config.own_workdir / "proof-fetched"
     try:
-        worker.verify_archive(
-            config, plan.base, plan.segments, manifest, folder, plan.cost, started
-        )
+        with writeback.flush_steadily(config.own_workdir):
+            worker.verify_archive(
+                config, plan.base, plan.segments, manifest, folder, plan.cost, started
+            )
     except VerificationError as error:
         if set(plan.segments) <= set(recorded.list_segments(manifest.cluster_id)):
             raise
