@@ -68,7 +68,8 @@ class Observer:
         with PeakMemory(*_PROGRAMS) as peak:
             report = go_client.observe(lambda: work(shared), endpoints, shared.tls)
         self.memory = max(self.memory, peak.mib)
-        log(f"{report.requests} requests, {share:.0%} cached, {peak.mib:.0f} MiB")
+        failed = f"{len(report.errors)} of {report.requests} requests failed"
+        log(f"{failed}, {share:.0%} cached, {peak.mib:.0f} MiB")
         for error in report.errors[:3]:
             log(f"Failed at {error}")
         return report

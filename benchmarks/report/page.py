@@ -31,12 +31,20 @@ _PLOTS = {
     ),
     "images/restore-downtime.svg": (figures.DOWNTIME, {figures.DOWNTIME: "The charm"}),
 }
+_RESTORE_ROWS = (figures.FILE_RESTORE, figures.DOWNTIME)
 _SIZING_ROWS = (
-    *(figures.MEMBER_MEMORY, figures.BACKUP, figures.VERIFICATION, figures.FILE_RESTORE),
-    *(figures.DOWNTIME, figures.ADD_UNIT, figures.USAGE, figures.UNDELETE),
+    *(figures.MEMBER_MEMORY, figures.BACKUP, figures.VERIFICATION),
+    *(figures.ADD_UNIT, figures.USAGE, figures.UNDELETE),
 )
+_SIZING_HEAD = ["With three units", *(f"{keys:,} keys" for keys in _SIZING)]
 _HEAD = ["Figure", "Result", "Baseline", "Ratio"]
 _INTRODUCTION = """\
+This page says [what clients see](#what-clients-see) during the charm's work, [how long a restore
+takes](#how-long-a-restore-takes), and [how large a machine must be](#sizing). All members share two
+slow cores and one disk in these [measurements](#method). The figures about clients are from this
+release, and the others from 1.0.
+"""
+_METHOD = """\
 `make bench` compares the charm with the same work done by hand, in the same run. It records a
 time here only if the machine was idle when the run began. `make bench BENCH=list` prints all
 benchmarks, including any that have no figure here.
@@ -64,7 +72,11 @@ above 0 if there is none. [Routine work](../explanation/routine-work.md) explain
 limits of `backup-interval=10m`, which are higher than the default ones. A restart by hand is
 `systemctl restart` on each member, and is also the baseline of the upgrade. A defragmentation by
 hand is `etcdctl defrag --cluster`. A real kube-apiserver renews a Lease every 2 s during the
-charm's work on three members. The write throughput is measured before backups are turned on.
+charm's work on three members. The write throughput is measured with backups and the archive off.
+
+The benchmark takes over two hours. The recorded run is partial: it measured restarts, changes of
+members and the single member only with the database out of the cache. The cached snapshot by hand
+caused an election, so that baseline is high.
 """
 _SIZING_NOTES = """\
 The data is like that of a Kubernetes cluster: objects of 1 to 4 KiB in 100 namespaces, of which
@@ -80,6 +92,16 @@ and the temporary etcd of a verification. The time for a new unit starts when it
 packages. The `undelete` finds the objects in the cluster's own history.
 """
 _CAUSES = """\
+**The slowest request during a backup and its verification** can exceed that during a snapshot by
+hand. The slow requests coincide with the steps that write or delete gigabytes on etcd's disk. The
+row also lasts several times as long as the snapshot, so it has more chances of a slow request.
+
+**An idle keeper** uses about 2% of a core, mostly for the TLS connections of its checks, and etcd
+pays for the other end of each. Every check connects again, so that it finds the faults that a new
+client would meet. Here three keepers compete with three busy members for two cores. That
+explains only part of the measured difference, and the rounds with stopped keepers alone vary by 15%
+either way.
+
 **`create-backup`** spends half of its time waiting for etcd to send the snapshot, and a third on
 compression, as a backup by hand does. A scheduled backup is slower on purpose.
 
@@ -150,11 +172,14 @@ def render(recorded: Sequence[Result]) -> dict[str, str]:
         "## What clients see",
         *_client_tables(recorded),
         _wrap(_CLIENT_NOTES),
-        *(["## Restore time against size"] if plots else []),
+        "## How long a restore takes",
+        _table(_SIZING_HEAD, [_estimates(n, _by_keys(recorded, n)) for n in _RESTORE_ROWS]),
         *(f"![{_PLOTS[name][0]}, against the size of the database](../{name})" for name in plots),
         "## Sizing",
         _sizing_table(recorded),
         _wrap(_SIZING_NOTES),
+        "## Method",
+        _wrap(_METHOD),
         "## Figures",
         *(_figure_tables(others) if others else ["No figures have been recorded yet."]),
         "## Where the time goes",
@@ -194,9 +219,13 @@ def _sizing_table(recorded: Sequence[Result]) -> str:
         "Disk": _by_keys(recorded, figures.DATABASE_SIZE, _DISK_FACTOR),
         **{name: _by_keys(recorded, name) for name in _SIZING_ROWS},
     }
-    rows = [[name, *(estimate(each, keys) for keys in _SIZING)] for name, each in series.items()]
+    rows = [_estimates(name, each) for name, each in series.items()]
     rows[1] = [cell.replace("measured)", "calculated)") for cell in rows[1]]
-    return _table(["With three units", *(f"{keys:,} keys" for keys in _SIZING)], rows)
+    return _table(_SIZING_HEAD, rows)
+
+
+def _estimates(name: str, measured: Sequence[Figure]) -> list[str]:
+    return [name, *(estimate(measured, keys) for keys in _SIZING)]
 
 
 def estimate(measured: Sequence[Figure], size: int) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import concurrent.futures
 import contextlib
 import datetime
+import http.client
 import itertools
 import pathlib
 import tempfile
@@ -48,7 +49,8 @@ def renewing(plane: ControlPlane, gaps: list[float]) -> Iterator[None]:
 
     def renew() -> None:
         while not done.wait(_PERIOD):
-            with contextlib.suppress(AssertionError):  # A rejected request lengthens the gap.
+            # A request that fails only lengthens the gap.
+            with contextlib.suppress(AssertionError, OSError, http.client.HTTPException):
                 now = datetime.datetime.now(datetime.timezone.utc)
                 spec = {"renewTime": now.strftime("%Y-%m-%dT%H:%M:%S.%fZ")}
                 plane.request("PUT", path, plane.request("GET", path) | {"spec": spec})
