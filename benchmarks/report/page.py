@@ -40,9 +40,9 @@ _SIZING_HEAD = ["With three units", *(f"{keys:,} keys" for keys in _SIZING)]
 _HEAD = ["Figure", "Result", "Baseline", "Ratio"]
 _INTRODUCTION = """\
 This page says [what clients see](#what-clients-see) during the charm's work, [how long a restore
-takes](#how-long-a-restore-takes), and [how large a machine must be](#sizing). All members share two
-slow cores and one disk in these [measurements](#method). The figures about clients are from this
-release, and the others from 1.0.
+takes](#how-long-a-restore-takes), and [how large a machine must be](#sizing). All members share
+two slow cores and one disk in these [measurements](#method). The figures about clients are from
+this release, and the others from 1.0.
 """
 _METHOD = """\
 `make bench` compares the charm with the same work done by hand, in the same run. It records a
@@ -99,8 +99,8 @@ row also lasts several times as long as the snapshot, so it has more chances of 
 **An idle keeper** uses about 2% of a core, mostly for the TLS connections of its checks, and etcd
 pays for the other end of each. Every check connects again, so that it finds the faults that a new
 client would meet. Here three keepers compete with three busy members for two cores. That
-explains only part of the measured difference, and the rounds with stopped keepers alone vary by 15%
-either way.
+explains only part of the measured difference, and the rounds with stopped keepers alone vary by
+15% either way.
 
 **`create-backup`** spends half of its time waiting for etcd to send the snapshot, and a third on
 compression, as a backup by hand does. A scheduled backup is slower on purpose.
