@@ -78,9 +78,9 @@ def test_documented_actions_exist():
 
 
 def test_documented_make_targets_exist():
-    targets = set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE))
+    targets = set(re.findall(r"^([a-z0-9-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE))
     for document in DOCUMENTS:
-        found = re.findall(r"`make ([a-z-]+)", document.read_text())
+        found = re.findall(r"`make ([a-z0-9-]+)", document.read_text())
         assert set(found) <= targets, document
 
 

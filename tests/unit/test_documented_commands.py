@@ -92,7 +92,8 @@ def _action(unit: str, action: str, *parameters: str) -> str:
     return f"{action} lacks one of {source}" if source and not source & given else ""
 
 
-COMMANDS = sorted(set(find_commands()))
+JUJU_2 = {"juju run-action --wait etcd/0 health"}  # The README translates this old spelling.
+COMMANDS = sorted(set(find_commands()) - JUJU_2)
 
 
 @pytest.mark.parametrize("command", COMMANDS)
