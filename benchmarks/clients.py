@@ -39,7 +39,8 @@ if TYPE_CHECKING:
 
 _MEMORY_LIMIT = 200.0  # MiB
 _THROUGHPUT = 0.97  # the least share of the write throughput that idle keepers must leave
-_ORDER = ("stop", "start", "start", "stop") * 3  # so that a steady drift cancels out
+# What to do with the keepers before each throughput round. This order cancels a steady drift.
+_KEEPER_COMMANDS = ("stop", "start", "start", "stop") * 3
 _KEEPER_START = 8.0  # seconds until a started keeper is idle
 _PROGRAMS = (process_usage.HOOKS, process_usage.KEEPER, routine_work.SCRIPT.encode())
 
@@ -148,7 +149,7 @@ def enable_backups(shared: SharedCluster) -> None:
 def measure_throughput(shared: SharedCluster) -> Figure:
     """Write at full speed, alternately with stopped keepers and with idle keepers."""
     rates: dict[str, list[float]] = {"stop": [], "start": []}
-    for verb in _ORDER:
+    for verb in _KEEPER_COMMANDS:
         shared.cluster.everywhere(f"systemctl {verb} etcd-keeper")
         time.sleep(_KEEPER_START)
         rates[verb].append(go_client.measure_write_rate(shared.cluster.endpoints(), shared.tls))

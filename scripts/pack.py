@@ -196,6 +196,7 @@ def _build(
     project, built = BUILD / "projects" / name, releases.host_cache()
     usual = image_recipe.read(ROOT).digest
     tools = BUILD / f"tools-{usual}"  # charmcraft itself runs on the same Python in both images.
+    # Delete the build folders of other images. A build for 26.04 must keep the default image's.
     for pattern in () if next_base_image.is_imitation(recipe) else ("root-*", "tools-*"):
         for old in BUILD.glob(pattern):
             if not old.name.endswith((usual, recipe.digest)):

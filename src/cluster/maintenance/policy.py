@@ -60,8 +60,7 @@ ARCHIVE_WAIT = 90.0
 OFFLINE_MEMBERS = 3  # the smallest cluster that keeps quorum while a member is stopped
 CATCH_UP_ENTRIES = 5000  # raft entries that etcd keeps for a member that is behind
 _RESTART_TIME = 5.0  # seconds that a stopped member is assumed to miss, in addition to the copy
-# Bytes per second at which it is assumed to copy and load its data. A slow machine reached 40 MiB.
-_OFFLINE_RATE = 32 << 20
+_OFFLINE_RATE = 32 << 20  # bytes per second at which it is assumed to copy and load its data
 _COPIES = 16  # see `target_size`
 _WAL_MARGIN = 64 << 20  # bytes by which the WAL may grow during a defragmentation
 

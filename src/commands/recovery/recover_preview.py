@@ -150,7 +150,7 @@ def describe_loss(unit: str, disks: Mapping[str, DiskFacts], unreported: Sequenc
     # The command names no unit, because a survivor is also unreported until its next hook.
     return (
         f"{', '.join(unreported)} did not report, and may still serve clients. Bring those "
-        "machines back if you can. A unit that runs reports within minutes, so preview again. For "
+        "machines back if you can. If they are running, wait a few minutes and preview again. For "
         "each machine that is permanently lost, run `juju remove-unit --force UNIT` first. The "
         "recovered cluster starts only after those units have stopped etcd or have been removed. "
         f"{loss}"

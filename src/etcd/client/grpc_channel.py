@@ -59,8 +59,8 @@ def etcd3() -> Any:
 def keep_library_started() -> Generator[None]:
     """Keep gRPC's threads alive during the block, by holding a channel that never connects.
 
-    gRPC stops its threads when the last channel is gone. For a process that polls etcd, starting
-    them again costs more than the requests.
+    gRPC stops its threads when the last channel is gone. A process that polls etcd would
+    otherwise start them again for each poll.
     """
     etcd3()
     import grpc  # type: ignore[import-untyped]

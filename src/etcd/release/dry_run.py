@@ -38,7 +38,7 @@ _WRITES = 3
 _KEY = b"\0etcd-charm/rehearsal"
 _RAFT_SNAPSHOT_NAME = re.compile(r"[0-9a-f]{16}-[0-9a-f]{16}\.snap")  # term and index
 _ZEROS = bytes(64 << 10)
-_SYNC_STEP = 4 << 20  # bytes
+_SYNC_STEP = 4 << 20  # bytes to copy between two syncs
 _LARGEST_SNAPSHOT = 64 << 20  # bytes; a raft snapshot holds the membership but no keys
 
 
