@@ -238,6 +238,25 @@ def test_recover_skips_replaced_or_damaged_data(
     assert ("etcd-1" in context.action_results["disks"]) == (other["token"] == "two")
 
 
+@pytest.mark.parametrize("unit", ["etcd/0", "etcd/1"])
+def test_recover_preview_says_that_another_chosen_unit_must_run(
+    context: testing.Context, monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path, unit: str
+):
+    monkeypatch.setattr(service, "DATA_ROOT", tmp_path)
+    facts = DiskFacts(2, 90, 40)
+    monkeypatch.setattr(DataRoot, "inspect_disk", lambda *_, **__: Disk("one", facts=facts))
+    record = Generation(1, "one", generation.Source.SURVIVOR, (), confirmed=True)
+    relation = testing.PeerRelation(
+        "cluster",
+        peers_data={1: {"unit": schema.encode_unit(Unit("etcd/1", token="one", facts=facts))}},
+        local_app_data={"generation": schema.encode_generation(record)},
+    )
+    asked = context.on.action("recover", params={"unit": unit, "confirm": False})
+    context.run(asked, testing.State(relations={relation}, leader=True))
+    message = context.action_results["message"]
+    assert (f"The machine of {unit} must be running" in message) == (unit == "etcd/1")
+
+
 def test_recover_preview_names_units_that_have_not_reported():
     disks = {"etcd/0": DiskFacts(2, 90, 40), "etcd/1": DiskFacts(2, 95, 45)}
     message = recover_preview.describe_loss("etcd/0", disks, [])

@@ -60,7 +60,8 @@ def _recover(host: ActionHost, unit: str, confirm: bool) -> dict[str, Any]:
         command = f"juju run {node.unit} recover unit={unit} confirm=true"
         members, advice = recover_preview.check_other_members(node)
         warning = newer_backups.compare(host, disks[unit].revision)
-        message = ". ".join(filter(None, (warning, message, advice)))
+        needed = recover_preview.describe_needed_machine(unit) if unit != node.unit else ""
+        message = ". ".join(filter(None, (warning, message, advice, needed)))
         return {"disks": summaries, "members": members, "message": message, "run": command}
     host.charm.reconcile(node, recover=unit)
     if node.peers.proposal() is None:  # Quorum is back, or another step was more urgent.

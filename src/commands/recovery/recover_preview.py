@@ -82,6 +82,14 @@ def describe_other_members(unit: str, reached: Sequence[str], unreachable: Seque
     return ". ".join(sentences)
 
 
+def describe_needed_machine(unit: str) -> str:
+    """Return a reminder that the chosen unit must run. Its report may have outlived it."""
+    return (
+        f"The machine of {unit} must be running, because the recovery waits for its data. If it "
+        "is permanently lost, remove that unit and preview again"
+    )
+
+
 def describe_missing_data(others: Sequence[str]) -> str:
     """Return why there is no data to recover from, and what to do.
 
