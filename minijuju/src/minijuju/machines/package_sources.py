@@ -17,6 +17,8 @@ Acquire::Languages "none";
 Acquire::PDiffs "false";
 Acquire::IndexTargets::deb::DEP-11::DefaultEnabled "false";
 """
+# A host whose mirror is a snapshot turns off Check-Valid-Until, and the image uses that mirror.
+_INHERITED = ("acquire::http", "acquire::retries", "acquire::check-valid-until")
 _CONNECTION = ("etc/apt/sources.list.d/build.list", "etc/apt/apt.conf.d/99build",
                "usr/sbin/policy-rc.d")  # fmt: skip
 
@@ -145,14 +147,14 @@ def _resolve_mirror(uri: str) -> str:
 
 
 def _apt_transport() -> tuple[str, list[pathlib.Path]]:
-    """Return the HTTP settings of the host's apt as text, and the files that they refer to."""
+    """Return the download settings of the host's apt as text, and the files that they name."""
     lines: list[str] = []
     files: list[pathlib.Path] = []
     for line in system.run("apt-config", "dump").splitlines():
         key, _, value = line.partition(" ")
         kind = key.lower().rsplit("::", 1)[-1]
         value = value.strip('";')
-        wanted = key.lower().startswith(("acquire::http", "acquire::retries"))
+        wanted = key.lower().startswith(_INHERITED)
         if not wanted or not value or kind == "proxy-auto-detect":
             continue
         lines.append(line)
