@@ -68,7 +68,11 @@ def test_routine_operations_fire_no_alert(juju, server, tmp_path):
     }
 
 
-def test_every_panel_shows_each_application(server):
+def test_every_panel_shows_each_application(juju, server):
+    for app in ("etcd", "single"):  # Without a recent write, there is no commit time to show.
+        Cluster(juju, app).put("key", "value")
+    committed = "rate(etcd_disk_backend_commit_duration_seconds_count[3m]) > 0"
+    eventually(lambda: len(server.query(committed)) == 4, every=5)
     missing = []
     for panel in DASHBOARD["panels"]:
         for target in panel["targets"]:
