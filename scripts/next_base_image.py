@@ -9,6 +9,7 @@ The script prints the value of MINIJUJU_SUITE that selects this image for machin
 from __future__ import annotations
 
 import dataclasses
+import json
 import pathlib
 import sys
 
@@ -60,7 +61,10 @@ def _build(usual: image_recipe.Recipe, target: pathlib.Path) -> None:
     print(f"Making a machine image like Ubuntu {RELEASE} (first run only)", file=sys.stderr)
     source, root = image.ensure(usual), target / "root"
     system.run("cp", "--archive", "--reflink=auto", f"{source.parent}/.", str(target), timeout=900)
-    package_sources.connect(root, dataclasses.replace(usual, suite=_DONOR))
+    donor = dataclasses.replace(usual, suite=_DONOR)
+    # Packing installs python3-dev from the suite that this file names.
+    (target / "recipe.json").write_text(json.dumps(dataclasses.asdict(donor)))
+    package_sources.connect(root, donor)
     _run(root, _CONVERT)
     package_sources.disconnect(root)
     for name in ("os-release", "lsb-release", "resolv.conf", "apt/sources.list"):
