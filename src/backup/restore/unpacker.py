@@ -73,16 +73,18 @@ _LOG_FILE = re.compile(r"(.*/)?(?:wal/[0-9a-f-]{33}\.wal|snap/[0-9a-f]{16}\.snap
 # What an interrupted defragmentation or download leaves behind.
 _LEFTOVER = re.compile(r"(.*/)?snap/(?:db\.)?tmp[.0-9]*", re.DOTALL)
 
+# Sorted by offset. A compressor copies data that it cannot shrink, so the signature of its content
+# can appear at the usual offset, after the compressor's own.
 _SIGNATURES = (
-    ("bolt", bbolt.PAGE.size, bbolt.MAGIC.to_bytes(4, "little")),
-    ("tar", 257, b"ustar"),
     ("gzip", 0, b"\x1f\x8b\x08"),
     ("zstd", 0, b"\x28\xb5\x2f\xfd"),
     ("zstd", 0, b"\x50\x2a\x4d\x18"),  # pzstd starts with a skippable frame
     ("xz", 0, b"\xfd7zXZ\x00"),
-    ("bzip2", 4, b"1AY&SY"),
     ("zip", 0, b"PK\x03\x04"),
     ("zip", 0, b"PK\x05\x06"),  # without entries
+    ("bzip2", 4, b"1AY&SY"),
+    ("bolt", bbolt.PAGE.size, bbolt.MAGIC.to_bytes(4, "little")),
+    ("tar", 257, b"ustar"),
 )
 _DECOMPRESSORS: dict[str, Callable[[Any], Any]] = {
     "gzip": gzip.open,

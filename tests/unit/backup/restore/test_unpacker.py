@@ -53,6 +53,14 @@ def test_compressed_snapshot_is_extracted(tmp_path, compressor):
     assert (found, content) == (unpacker.Found("", archived=False), SNAPSHOT)
 
 
+@pytest.mark.parametrize("compressor", COMPRESSORS)
+@pytest.mark.parametrize("inner", [SNAPSHOT, tar({"db": SNAPSHOT})], ids=["database", "tar"])
+def test_outer_format_wins_when_the_inner_signature_shows_through(compressor, inner):
+    """With zstd this happens to a database of encrypted values, which hardly compresses."""
+    packed = COMPRESSORS[compressor](inner)
+    assert unpacker.detect_format(packed[:12] + inner[12:]) == unpacker.detect_format(packed)
+
+
 @pytest.mark.parametrize("seed", range(40))
 def test_database_is_extracted_from_random_archive_formats(tmp_path, seed):
     chance, content, archived = random.Random(seed), SNAPSHOT, False
