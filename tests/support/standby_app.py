@@ -90,6 +90,7 @@ class Application:
         """Write the unit's certificates and its CRL, as a hook does."""
         unrelated: Any = types.SimpleNamespace(
             related=False,
+            relation_id=None,
             client_ca=lambda: b"",
             response=lambda *_: certificates.Response(certificates.State.NOT_RELATED),
         )
