@@ -77,6 +77,7 @@ class NoExternalCA:
     """A fake of the `certificates` endpoint without a relation."""
 
     related = False
+    relation_id = None
 
     def client_ca(self) -> bytes:
         return b""
