@@ -19,7 +19,7 @@ from minijuju.machines import build_root, image, image_recipe, package_sources, 
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 RELEASE = "26.04"
-_SUITE = f"{image_recipe.DEBIAN_SUITE}+ubuntu{RELEASE}-1"
+_SUITE = f"{image_recipe.DEBIAN_SUITE}+ubuntu{RELEASE}-2"
 """Raise the last number when the image's content changes, so that a cached image is not used."""
 _DONOR = "forky"
 _CONVERT = """\

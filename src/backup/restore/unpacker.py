@@ -73,8 +73,8 @@ _LOG_FILE = re.compile(r"(.*/)?(?:wal/[0-9a-f-]{33}\.wal|snap/[0-9a-f]{16}\.snap
 # What an interrupted defragmentation or download leaves behind.
 _LEFTOVER = re.compile(r"(.*/)?snap/(?:db\.)?tmp[.0-9]*", re.DOTALL)
 
-# Sorted by offset. A compressor copies data that it cannot shrink, so the signature of its content
-# can appear at the usual offset, after the compressor's own.
+# The first match wins, so keep these sorted by offset. A compressor copies data that it cannot
+# shrink, so a compressed file may also match the signature of its content.
 _SIGNATURES = (
     ("gzip", 0, b"\x1f\x8b\x08"),
     ("zstd", 0, b"\x28\xb5\x2f\xfd"),

@@ -83,7 +83,7 @@ def describe_other_members(unit: str, reached: Sequence[str], unreachable: Seque
 
 
 def describe_needed_machine(unit: str) -> str:
-    """Return a reminder that the chosen unit must run. Its report may have outlived it."""
+    """Return a reminder that the chosen unit must run. It may have died since it reported."""
     return (
         f"The machine of {unit} must be running, because the recovery waits for its data. If it "
         "is permanently lost, remove that unit and preview again"

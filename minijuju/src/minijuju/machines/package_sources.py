@@ -18,7 +18,7 @@ Acquire::PDiffs "false";
 Acquire::IndexTargets::deb::DEP-11::DefaultEnabled "false";
 """
 # A host whose mirror is a snapshot turns off Check-Valid-Until, and the image uses that mirror.
-_INHERITED = ("acquire::http", "acquire::retries", "acquire::check-valid-until")
+_INHERITED_SETTINGS = ("acquire::http", "acquire::retries", "acquire::check-valid-until")
 _CONNECTION = ("etc/apt/sources.list.d/build.list", "etc/apt/apt.conf.d/99build",
                "usr/sbin/policy-rc.d")  # fmt: skip
 
@@ -154,7 +154,7 @@ def _apt_transport() -> tuple[str, list[pathlib.Path]]:
         key, _, value = line.partition(" ")
         kind = key.lower().rsplit("::", 1)[-1]
         value = value.strip('";')
-        wanted = key.lower().startswith(_INHERITED)
+        wanted = key.lower().startswith(_INHERITED_SETTINGS)
         if not wanted or not value or kind == "proxy-auto-detect":
             continue
         lines.append(line)
