@@ -58,7 +58,7 @@ def _recover(host: ActionHost, unit: str, confirm: bool) -> dict[str, Any]:
         message = f"{damage}. {message}"
     if not confirm:
         command = f"juju run {node.unit} recover unit={unit} confirm=true"
-        members, advice = recover_preview.check_other_members(node)
+        members, advice = recover_preview.check_other_members(node, unit)
         warning = newer_backups.compare(host, disks[unit].revision)
         needed = recover_preview.describe_needed_machine(unit) if unit != node.unit else ""
         message = ". ".join(filter(None, (warning, message, advice, needed)))

@@ -17,8 +17,11 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
 
-def check_other_members(node: Node) -> tuple[dict[str, str], str]:
-    """Contact the other members. Return the state of each one, and advice for the operator."""
+def check_other_members(node: Node, chosen: str) -> tuple[dict[str, str], str]:
+    """Contact the other members. Return the state of each one, and advice for the operator.
+
+    The recovery needs the machine of the `chosen` unit, so the advice is never to switch it off.
+    """
     known = KnownPeers.read()
     members: Mapping[str, str] = known.members if known is not None else {}
     without_address: list[str] = []
@@ -27,8 +30,11 @@ def check_other_members(node: Node) -> tuple[dict[str, str], str]:
     responses = fencing.query_generations(node, members)
     reached = [keeper_fencing.describe_peer(members, url) for url in members if url in responses]
     unreachable = [
-        keeper_fencing.describe_peer(members, url) for url in members if url not in responses
+        keeper_fencing.describe_peer(members, url)
+        for url, name in members.items()
+        if url not in responses and name != chosen
     ]
+    unreachable += [name for name in without_address if name != chosen]
     keys = formatting.result_key_labels(
         [name.replace("/", "-").replace(" ", "-") for name in members.values()]
     )
@@ -36,7 +42,7 @@ def check_other_members(node: Node) -> tuple[dict[str, str], str]:
         key: f"{url} {'answers' if url in responses else 'cannot be reached'}"
         for key, url in zip(keys, members, strict=True)
     }
-    return states, describe_other_members(node.unit, reached, unreachable + without_address)
+    return states, describe_other_members(node.unit, reached, unreachable)
 
 
 def _members_from_databags(node: Node) -> tuple[dict[str, str], list[str]]:

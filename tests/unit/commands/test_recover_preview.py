@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 
 from cluster.model import generation
@@ -28,14 +30,23 @@ def test_new_leader_lists_members_from_databags(tmp_path, monkeypatch):
     voters = ("etcd/1", "etcd/2", "etcd/3")
     old = Unit("etcd/1", peer_url="https://b:2380", voters=voters, voters_of="one")
     peers = fake_unit.Peers(name="etcd/7", published=Unit("etcd/7"), record=record, others=(old,))
-    told, words = recover_preview.check_other_members(fake_unit.create(tmp_path, peers))
+    node = fake_unit.create(tmp_path, peers)
+    told, words = recover_preview.check_other_members(node, "etcd/7")
     assert list(told.values()) == ["https://b:2380 answers", "https://c:2380 cannot be reached"]
     assert "etcd/7 cannot reach etcd/2 at c:2380, etcd/3." in words
     assert "etcd/1 at b:2380 can be reached" in words
     peers.others = (Unit("etcd/1"),)
-    assert (
-        "etcd/3" not in recover_preview.check_other_members(fake_unit.create(tmp_path, peers))[1]
-    )
+    assert "etcd/3" not in recover_preview.check_other_members(node, "etcd/7")[1]
+
+
+def test_advice_never_switches_off_the_chosen_unit(tmp_path, monkeypatch):
+    members = {"https://b:2380": "etcd/1", "https://c:2380": "etcd/2"}
+    monkeypatch.setattr(KnownPeers, "read", lambda: SimpleNamespace(members=members))
+    monkeypatch.setattr(fencing, "query_generations", lambda *_: {})
+    node = fake_unit.create(tmp_path, fake_unit.Peers(published=Unit("etcd/0")))
+    states, advice = recover_preview.check_other_members(node, "etcd/1")
+    assert states["etcd-1"] == "https://b:2380 cannot be reached"
+    assert advice.startswith("etcd/0 cannot reach etcd/2 at c:2380. Make sure")
 
 
 @pytest.mark.parametrize(("state", "warns"), [(Service.FAILED, True), (Service.RUNNING, False)])
