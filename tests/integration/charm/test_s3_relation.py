@@ -285,7 +285,10 @@ def test_second_application_needs_take_over_to_use_same_folder(cluster: Cluster,
     cluster.juju.config("etcd", {"backup-interval": "30s"})
     said = cluster.says(cluster.leader(), "belongs to application second", timeout=180)
     assert "`juju run etcd/leader create-backup take-over=true`" in said
-    assert taken in cluster.run("list-backups", format="json").results["backups"]
+    # With last=1, a scheduled backup of the new owner may already have replaced `taken`.
+    backups = json.loads(cluster.run("list-backups", format="json").results["backups"])
+    writers = {int(backup["cluster-id"], 16) for backup in backups if backup["id"] >= taken}
+    assert writers == {second.status("second/0")["header"]["cluster_id"]}
     cluster.juju.config("etcd", {"backup-interval": "0"})
     cluster.juju.config("etcd", reset="cluster-name")
     cluster.wait_healthy(UNITS)
