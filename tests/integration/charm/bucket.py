@@ -28,6 +28,7 @@ def serve(juju: jubilant.Juju) -> tuple[str, str]:
 
     The server stands in for an external service, so it runs at a lower priority than etcd.
     """
+    assert not juju.status().machines, "serve the bucket before adding other machines"
     juju.cli("add-machine")
     (machine,) = eventually(
         lambda: [

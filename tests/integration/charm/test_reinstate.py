@@ -16,8 +16,8 @@ class Sites:
 
     def __init__(self, juju, charm):
         self.juju = juju
-        juju.deploy(charm, "etcd", config={"archive": True})
         self.store, address = bucket.serve(juju)
+        juju.deploy(charm, "etcd", config={"archive": True})
         self.primary = Cluster(juju).wait_healthy(1, 600)
         self.primary.put("kept", "yes")
         bucket.use(juju, address)
