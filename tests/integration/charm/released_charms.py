@@ -6,6 +6,7 @@ import hashlib
 import io
 import os
 import pathlib
+import re
 import subprocess
 import sys
 import tarfile
@@ -117,10 +118,17 @@ def await_bundled_etcd(cluster: Cluster, timeout: float = 600) -> None:
 
 def refresh(cluster: Cluster, charm: pathlib.Path, timeout: float = 300) -> None:
     """Refresh to `charm`, and wait until every unit runs its code and reports healthy."""
-    count = len(cluster.units())
+    count, before = len(cluster.units()), _count_upgrade_hooks(cluster)
     start_refresh(cluster, charm, timeout)
+    # While a unit unpacks the charm, it is idle and shows the status of the previous revision.
+    eventually(lambda: _count_upgrade_hooks(cluster) >= before + count, timeout, every=2)
     eventually(lambda: set(cluster.everywhere(_UNIT_IS_CURRENT).values()) == {"current"}, timeout)
     cluster.wait_healthy(count, timeout)
+
+
+def _count_upgrade_hooks(cluster: Cluster) -> int:
+    pattern = rf'^unit-{cluster.app}-\d+: .* ran "upgrade-charm" hook'
+    return len(re.findall(pattern, cluster.juju.debug_log(), re.MULTILINE))
 
 
 def start_refresh(cluster: Cluster, charm: pathlib.Path, timeout: float = 300) -> None:
@@ -137,6 +145,7 @@ def start_refresh(cluster: Cluster, charm: pathlib.Path, timeout: float = 300) -
         return digest in cluster.shell(unit, command, ok=False)
 
     eventually(lambda: all(map(unpacked, cluster.units())), timeout)
+    eventually(lambda: not any(unit.upgrading_from for unit in cluster.units().values()), timeout)
 
 
 def check_refreshed(cluster: Cluster, load: Load | None = None) -> None:
