@@ -31,10 +31,10 @@ def test_new_leader_lists_members_from_databags(tmp_path, monkeypatch):
     old = Unit("etcd/1", peer_url="https://b:2380", voters=voters, voters_of="one")
     peers = fake_unit.Peers(name="etcd/7", published=Unit("etcd/7"), record=record, others=(old,))
     node = fake_unit.create(tmp_path, peers)
-    told, words = recover_preview.check_other_members(node, "etcd/7")
-    assert list(told.values()) == ["https://b:2380 answers", "https://c:2380 cannot be reached"]
-    assert "etcd/7 cannot reach etcd/2 at c:2380, etcd/3." in words
-    assert "etcd/1 at b:2380 can be reached" in words
+    states, advice = recover_preview.check_other_members(node, "etcd/7")
+    assert list(states.values()) == ["https://b:2380 answers", "https://c:2380 cannot be reached"]
+    assert "etcd/7 cannot reach etcd/2 at c:2380, etcd/3." in advice
+    assert "etcd/1 at b:2380 can be reached" in advice
     peers.others = (Unit("etcd/1"),)
     assert "etcd/3" not in recover_preview.check_other_members(node, "etcd/7")[1]
 
