@@ -101,6 +101,8 @@ def test_restore_shows_progress_bar_on_terminal(cluster: Cluster):
 
 
 def test_joining_unit_reports_progress(cluster: Cluster):
+    # The remote is a folder on the first machine. A unit without it would be blocked.
+    cluster.juju.config("etcd", reset=["backup-remote", "rclone-config"])
     device = "$(ip -o address show scope global | awk '{print $2; exit}')"
     cluster.shell(UNIT, f"tc qdisc add dev {device} root tbf rate 8mbit burst 64kb latency 1s")
     try:
