@@ -154,6 +154,7 @@ def describe_incompatible(view: View) -> str:
     here, others = map(upgrade_record.version_of, (view.releases.active, in_use))
     advice = "Attach a release that the members can upgrade to"
     record = view.upgrade
-    if record and record.is_downgrade and record.is_running_on(view.generation):
+    can_finish = view.etcd.members is not None  # A downgrade needs a quorum.
+    if record and record.is_downgrade and record.is_running_on(view.generation) and can_finish:
         advice = f"First {record.describe_wait(view.application)}"
     return f"etcd {here} cannot join members that run {others}. {advice}"

@@ -106,18 +106,21 @@ def test_reinstate_lifts_an_empty_fence(fence, dismissed, lifted):
     assert (steps.Unfence() in plan.decide(found)) is lifted
 
 
-def test_restore_on_an_older_release_advises_resuming_the_downgrade():
+@pytest.mark.parametrize("quorum", [True, False])
+def test_restore_on_an_older_release_waits_only_for_a_downgrade_that_can_finish(quorum):
     paused = Upgrade(1, "3.6.16-b", "3.5.37-a", paused=True, generation=1)
     found = dataclasses.replace(
         HEALTHY,
         units=(unit(0, token=None), unit(1, release=paused.previous)),
+        etcd=HEALTHY.etcd if quorum else dataclasses.replace(HEALTHY.etcd, members=None),
         disk=Disk(),
         releases=Releases(paused.to),
         upgrade=paused,
         proposal=dataclasses.replace(RESTORED, number=2, token="two"),
     )
     (failure,) = restore.prepare(found)
-    assert "resume-upgrade" in failure.reason and "Attach" not in failure.reason
+    assert ("resume-upgrade" in failure.reason) is quorum
+    assert ("Attach a release" in failure.reason) is not quorum
 
 
 def test_label_gives_back_its_order():
