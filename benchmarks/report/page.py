@@ -42,7 +42,7 @@ _INTRODUCTION = """\
 This page says [what clients see](#what-clients-see) during the charm's work, [how long a restore
 takes](#how-long-a-restore-takes), and [how large a machine must be](#sizing). All members share
 two slow cores and one disk in these [measurements](#method). The figures of the benchmarks
-`clients` and `update-status` are from this release, and the others from 1.0.
+`clients`, `many-keys` and `update-status` are from this release, and the others from 1.0.
 """
 _METHOD = """\
 `make bench` compares the charm with the same work done by hand, in the same run. It records a
@@ -106,8 +106,8 @@ explains only part of the measured difference, and the rounds with stopped keepe
 compression, as a backup by hand does. A scheduled backup is slower on purpose.
 
 **A verification takes longer than by hand** because it also compares the backup with a majority
-of the live members, which send rate-limited snapshots for that. The verification times on this
-page are from release 1.0, which hashed the members directly.
+of the live members, which send rate-limited snapshots for that. Hashing the members directly
+would be faster, but would block their clients.
 
 **A small restore takes longer than by hand** because the units agree on each step through Juju.
 Six hooks must run one after the other: the action, the preparation, one for each other unit's
