@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import functools
+import glob
 import math
 import os
 import pathlib
@@ -153,7 +154,8 @@ def _lower_priority_of_bucket(juju: jubilant.Juju, machine: str) -> None:
     """
     juju.ssh(machine, "echo 10 | sudo tee /proc/$(pidof rclone)/autogroup || true")
     namespace = juju.ssh(machine, "readlink /proc/self/ns/pid").strip()
-    for thread in pathlib.Path("/proc").glob("[0-9]*/task/*"):
+    # Path.glob raises if a process exits during the search.
+    for thread in map(pathlib.Path, glob.glob("/proc/[0-9]*/task/*")):
         with contextlib.suppress(OSError):  # it has exited
             is_rclone = (thread / "comm").read_text() == "rclone\n"
             if is_rclone and os.readlink(thread / "ns/pid") == namespace:

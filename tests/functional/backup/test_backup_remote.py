@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import glob
 import http.server
 import os
 import pathlib
@@ -230,9 +231,10 @@ def test_credentials_stay_off_the_command_line(proxy, s3_server, bucket, tmp_pat
     done.start()
     lines = b""
     while done.is_alive():
-        for entry in pathlib.Path("/proc").glob("[0-9]*/cmdline"):
+        # Path.glob raises if a process exits during the search.
+        for entry in glob.glob("/proc/[0-9]*/cmdline"):
             try:
-                line = entry.read_bytes()
+                line = pathlib.Path(entry).read_bytes()
             except OSError:
                 continue
             if b"copyto" in line:

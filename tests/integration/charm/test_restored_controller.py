@@ -38,7 +38,7 @@ def restore_controller(home: pathlib.Path, backup: pathlib.Path) -> None:
     """Stop the controller, and replace its database. The next command starts it again."""
     pid = int((home / "pid").read_text())
     os.kill(pid, signal.SIGTERM)
-    eventually(lambda: not pathlib.Path(f"/proc/{pid}/exe").exists())
+    eventually(lambda: not os.path.exists(f"/proc/{pid}/exe"))
     copy_database(backup, home / "state.db")
 
 
