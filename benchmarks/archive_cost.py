@@ -154,7 +154,7 @@ def _lower_priority_of_bucket(juju: jubilant.Juju, machine: str) -> None:
     """
     juju.ssh(machine, "echo 10 | sudo tee /proc/$(pidof rclone)/autogroup || true")
     namespace = juju.ssh(machine, "readlink /proc/self/ns/pid").strip()
-    # Path.glob raises if a process exits during the search.
+    # Unlike Path.glob, glob.glob does not raise if a process exits during the search.
     for thread in map(pathlib.Path, glob.glob("/proc/[0-9]*/task/*")):
         with contextlib.suppress(OSError):  # it has exited
             is_rclone = (thread / "comm").read_text() == "rclone\n"

@@ -231,7 +231,7 @@ def test_credentials_stay_off_the_command_line(proxy, s3_server, bucket, tmp_pat
     done.start()
     lines = b""
     while done.is_alive():
-        # Path.glob raises if a process exits during the search.
+        # Unlike Path.glob, glob.glob does not raise if a process exits during the search.
         for entry in glob.glob("/proc/[0-9]*/cmdline"):
             try:
                 line = pathlib.Path(entry).read_bytes()
