@@ -81,6 +81,17 @@ class Verification:
     seconds: float
     memory: int
 
+    def record(self, manifest: Manifest, at: float) -> Manifest:
+        """Return the backup's manifest with this result, which is from the Unix time `at`."""
+        return dataclasses.replace(
+            manifest,
+            verified_at=float(int(at)),
+            keys=self.keys,
+            hash=self.hash,
+            hash_compacted=self.compacted,
+            compared=bool(self.matched or manifest.compared),
+        )
+
 
 class VerificationError(errors.EtcdError):
     """A backup cannot be restored, or holds the wrong data."""

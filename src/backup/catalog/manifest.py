@@ -65,6 +65,9 @@ class Manifest:
             this backup exactly, or None.
         compacted: the oldest revision that the snapshot holds completely, or 0 if it is unknown.
         auth_revision: etcd's counter of changes to users and roles, or 0 if it is unknown.
+        compared: whether the verification found the same data as in the cluster. False means that
+            the backup was only restored. None means that it is not verified, or that the release
+            which verified it did not record this.
     """
 
     id: str
@@ -95,6 +98,7 @@ class Manifest:
     archive_verified_at: float | None = None
     compacted: int = 0
     auth_revision: int = 0
+    compared: bool | None = None
 
     @property
     def database_size(self) -> int:

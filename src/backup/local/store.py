@@ -43,6 +43,12 @@ class LocalSnapshot:
         """The compressed database."""
         return self.folder / self.manifest.file
 
+    def update_manifest(self, manifest: Manifest) -> None:
+        """Replace the manifest, unless the snapshot has been deleted meanwhile."""
+        with contextlib.suppress(FileNotFoundError):
+            if self.path.exists():
+                files.write(self.folder / _MANIFEST, manifest.to_json(), 0o600)
+
     def delete(self) -> None:
         """Delete the snapshot. A hook and the keeper may both do so at the same time."""
         with contextlib.suppress(FileNotFoundError):

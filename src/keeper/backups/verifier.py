@@ -206,8 +206,8 @@ def verify_backup(
             )
     finally:
         remove_work_files(config)
-    hashed = (found.hash, found.compacted)
-    verified = catalog.mark_verified(manifest, time.time(), found.keys, hashed)
+    verified = found.record(manifest, time.time())
+    catalog.update_manifest(verified)
     log.info("Verified backup %s in %.1f s", manifest.id, time.monotonic() - began)
     return verified
 
