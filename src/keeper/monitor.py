@@ -16,6 +16,7 @@ from backup import keeper_files
 from cluster.model.view import Member
 from etcd.client.api import Client
 from keeper import mode_file
+from machine.waiting import Backoff
 
 if TYPE_CHECKING:
     import pathlib
@@ -83,7 +84,8 @@ class ClusterMonitor:
         self._responded = True
         self._reported: tuple[tuple[str, ...], tuple[str, ...]] = ((), ())
         self._reported_at: float | None = None
-        self._gap = _BACKOFF[0]
+        self._backoff = Backoff(*_BACKOFF)
+        self._gap = 0.0
         self._rechecked_at: float | None = None
 
     @property
@@ -128,9 +130,9 @@ class ClusterMonitor:
         those events.
         """
         self._trigger_hook()
-        least, most = _BACKOFF
-        rested = self._reported_at is None or now - self._reported_at > 2 * most
-        self._gap = least if rested else min(2 * self._gap, most)
+        if self._reported_at is None or now - self._reported_at > 2 * self._backoff.maximum:
+            self._backoff.reset()
+        self._gap = self._backoff.next_delay()
         self._reported, self._reported_at, self._rechecked_at = found.problems, now, now
 
     def _recheck_due(self, now: float) -> bool:

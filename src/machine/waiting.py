@@ -1,4 +1,4 @@
-"""Polling with a timeout."""
+"""Polling with a timeout, and the back-off between failed attempts."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 _T = TypeVar("_T")
+_MAX_DOUBLINGS = 64  # A float overflows after about a thousand.
 
 
 def wait_until(condition: Callable[[], _T], timeout: float, interval: float = 0.2) -> _T:
@@ -21,3 +22,25 @@ def wait_until(condition: Callable[[], _T], timeout: float, interval: float = 0.
     while not (result := condition()) and time.monotonic() < deadline:
         time.sleep(interval)
     return result
+
+
+class Backoff:
+    """A delay in seconds that starts at `first`, and doubles with each failure up to `maximum`."""
+
+    def __init__(self, first: float, maximum: float) -> None:
+        self.first = first
+        self.maximum = maximum
+        self._failures = 0
+
+    def delay_after(self, failures: int) -> float:
+        """Return the delay after this many consecutive failures, for a caller that counts them."""
+        return min(self.first * 2.0 ** min(failures - 1, _MAX_DOUBLINGS), self.maximum)
+
+    def next_delay(self) -> float:
+        """Count a failure, and return the delay before the next attempt."""
+        self._failures += 1
+        return self.delay_after(self._failures)
+
+    def reset(self) -> None:
+        """Start again from the first delay."""
+        self._failures = 0

@@ -1,4 +1,4 @@
-"""Polling with `wait_until`."""
+"""Polling with `wait_until`, and `Backoff`."""
 
 from __future__ import annotations
 
@@ -41,3 +41,14 @@ def test_zero_timeout_checks_once(clock, timeout):
     calls = []
     assert waiting.wait_until(lambda: calls.append(1), timeout) is None
     assert (calls, clock.now) == ([1], 0)
+
+
+def test_backoff_doubles_up_to_its_maximum_until_reset():
+    backoff = waiting.Backoff(2, 10)
+    assert [backoff.next_delay() for _ in range(5)] == [2, 4, 8, 10, 10]
+    backoff.reset()
+    assert backoff.next_delay() == 2
+
+
+def test_backoff_survives_years_of_failures():
+    assert waiting.Backoff(1, 30).delay_after(10**7) == 30
