@@ -33,7 +33,8 @@ _PERIODS = {
     "yearly": YEAR,
     "annually": YEAR,
 }
-_OFF = ("off", "none", "never", "disabled")
+# YAML turns an unquoted `off` or `no` into `false`.
+_OFF = ("off", "none", "never", "disabled", "no", "false")
 _TERM = re.compile(r"(\d{1,100}(?:\.\d{1,20})?|\.\d{1,20})\s*([a-z]+)\s*")
 _EXAMPLES = "Use a duration such as 30s, 15min, 1h30m or 7d"
 

@@ -286,7 +286,7 @@ def from_config(path: str, config: str, bandwidth: str = "", environment: str = 
         RemoteError: of kind CONFIG.
     """
     return Settings(
-        config=config.replace("\r\n", "\n"),
+        config=config.removeprefix("\ufeff").replace("\r\n", "\n"),
         path=path.strip(),
         bandwidth=bandwidth.strip(),
         environment=variables.parse(environment),

@@ -1,7 +1,8 @@
 """Parse the field `environment` of the `rclone-config` secret.
 
 It may be written like a shell file, with `export`, quotes and comments. Nothing is executed or
-expanded. Without `export` or quotes, characters such as `$` are part of the value.
+expanded. Without `export` or quotes, characters such as `$` are part of the value. So are
+spaces, unless another variable follows them.
 """
 
 from __future__ import annotations
@@ -16,6 +17,8 @@ FORM = "NAME=value, where NAME starts with AWS_, AZURE_, GOOGLE_ or OS_"
 _ASSIGNMENT = re.compile(rf"(export\s+)?({NAME.pattern})\s*=(.*)")
 _QUOTED = re.compile(r"""(?:'([^']*)'|"((?:[^"\\]|\\.)*)")(?:\s+#.*)?""")
 _ESCAPE = re.compile(r'\\([$`"\\])')
+_NEXT_OR_COMMENT = re.compile(r"\s#|[;,]?\s(?=(?:export\s+)?[A-Z]+_[A-Z0-9_]+=)")
+_FIRST_QUOTED = re.compile(rf"[^=]*=(?:\s*{_QUOTED.pattern})?")
 _NEEDS_SHELL = "needs a shell, which the charm does not run. Write the value in single quotes"
 
 
@@ -26,18 +29,45 @@ def parse(text: str) -> tuple[tuple[str, str], ...]:
         RemoteError: of kind CONFIG. It never quotes the line, which may hold a password.
     """
     found: list[tuple[str, str]] = []
-    for number, line in enumerate(map(str.strip, text.splitlines()), 1):
+    for number, text_line in enumerate(text.splitlines(), 1):
+        # Files that were joined can have a byte order mark on any line.
+        line = text_line.removeprefix("\ufeff").strip()
         if not line or line.startswith("#"):
             continue
-        match = _ASSIGNMENT.fullmatch(line)
-        value = _read_value(match[3], exported=bool(match[1])) if match else ""
-        if not match or not value or "\0" in value:
-            problem = _NEEDS_SHELL if value is None else f"must be {FORM}"
+        try:
+            exported = line.startswith("export")
+            found += [_read_assignment(each, exported=exported) for each in _split(line)]
+        except ValueError as error:
             raise RemoteError(
-                Kind.CONFIG, f"line {number} of the environment field of rclone-config {problem}"
-            )
-        found.append((match[2], value))
+                Kind.CONFIG, f"line {number} of the environment field of rclone-config {error}"
+            ) from error
     return tuple(found)
+
+
+def _split(line: str) -> list[str]:
+    """Return the assignments in a line. It is never split inside quotes or a comment."""
+    parts: list[str] = []
+    start = 0
+    while first := _FIRST_QUOTED.match(line, start):
+        separator = _NEXT_OR_COMMENT.search(line, first.end())
+        if not separator or separator[0].endswith("#"):
+            break
+        parts.append(line[start : separator.start()])
+        start = separator.end()
+    return [*parts, line[start:]]
+
+
+def _read_assignment(text: str, *, exported: bool) -> tuple[str, str]:
+    """Return the name and the value. Raise ValueError with the end of a sentence."""
+    match = _ASSIGNMENT.fullmatch(text)
+    if not match or "\0" in text:
+        raise ValueError(f"must be {FORM}")
+    value = _read_value(match[3], exported=exported or bool(match[1]))
+    if value is None:
+        raise ValueError(_NEEDS_SHELL)
+    if not value:
+        raise ValueError(f"gives {match[2]} an empty value. Set a value, or remove the variable")
+    return match[2], value
 
 
 def _read_value(text: str, *, exported: bool) -> str | None:

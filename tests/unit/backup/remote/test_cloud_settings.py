@@ -119,3 +119,39 @@ def test_unusable_line_is_named_but_not_quoted(line):
     with pytest.raises(RemoteError, match="line 2 ") as caught:
         build("type = swift", f"OS_B=fine\n{line}")
     assert "SECRET" not in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "OS_A=1 AWS_B=2",
+        "export OS_A='1'\t AWS_B=\"2\" # OS_C=3",
+        "export OS_A=1; export AWS_B=2",
+        "OS_A=1, AWS_B=2 # OS_C=3",
+        "\ufeffOS_A=1\r\n\ufeff# note\r\nAWS_B=2",
+    ],
+)
+def test_two_variables_stay_separate(text):
+    assert build("type = swift", text).environment == (("OS_A", "1"), ("AWS_B", "2"))
+
+
+@pytest.mark.parametrize("value", ["two words=1", "pass WORD==", "'a OS_B=2'"])
+def test_password_with_space_stays_whole(value):
+    assert build("type = swift", f"OS_A={value}").environment == (("OS_A", value.strip("'")),)
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        *((text, "OS_A an empty value") for text in ("OS_A=", 'export OS_A=""', "OS_A= OS_B=2")),
+        ("OS_A=1 LD_PRELOAD=/x", "NAME starts with"),
+        ("export OS_A=1 OS_B=$B", "needs a shell"),
+    ],
+)
+def test_variable_error_names_the_cause(text, cause):
+    with pytest.raises(RemoteError, match=cause):
+        build("type = swift", text)
+
+
+def test_configuration_may_have_a_byte_order_mark():
+    assert settings.from_config("store:bucket", "\ufeff[store]\ntype = s3\n").type == "s3"
