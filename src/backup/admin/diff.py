@@ -80,11 +80,17 @@ def serve_target(backups: operations.Operations, target: RestoreTarget) -> Gener
 
     This raises the same exceptions as `read_target`.
     """
-    base, segments = target.plan.base, archive.chain_digest(target.plan.segments)
-    backup = fetch.source_of(backups.folder, base)
+    base, revision, listing = target.plan.base, target.plan.revision, target.found.listing
+    remote = other = None
+    if listing.local:
+        backups.require_own(listing, base)
+        source = fetch.local_source_of(listing.local[base.id], base, revision)
+    else:
+        remote, other = backups.remotes_for(listing, base.id)
+        source = fetch.source_of(backups.folder, base).to_point_in_time(
+            revision=revision, segments=archive.chain_digest(target.plan.segments)
+        )
     with create.work_directory(backups.workdir) as folder:
-        source = backup.to_point_in_time(revision=target.plan.revision, segments=segments)
-        remote, other = backups.remotes_for(target.found.listing, base.id)
         fetched = fetch.fetch(source, folder / "fetched", remote, other=other, keys=backups.keys)
         with verify.serve_snapshot(fetched.path, folder / "past") as client:
             yield client

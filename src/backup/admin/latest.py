@@ -36,13 +36,24 @@ def is_named(time_text: object) -> bool:
 def choose(backups: operations.Operations, cluster_name: str = "") -> RestoreTarget:
     """Return the newest state in this cluster's folder, or in the folder `cluster_name`.
 
-    Unsigned backups count only if this application has signed none.
+    Unsigned backups count only if this application has signed none. If no remote is configured,
+    the result is this unit's newest local snapshot.
 
     Raises:
         BackupError: there is no backup, or the primary remote cannot be read.
         errors.ArchiveError: a segment cannot be parsed.
         RemoteError: the remote cannot be read.
     """
+    if backups.is_local_only and not cluster_name:
+        listing, newest = backups.find("latest")
+        found = RecoveryPoints(listing)
+        later = restore_target.newest_revision(backups, found, newest.cluster_id) - newest.revision
+        return RestoreTarget(RebuildPlan(newest.revision, newest), found, later)
+    with backups.suggesting_snapshots(cluster_name):
+        return _choose_remote(backups, cluster_name)
+
+
+def _choose_remote(backups: operations.Operations, cluster_name: str) -> RestoreTarget:
     found = backups.recovery_points(cluster_name)
     listing, archive = found.listing, backups.archive(cluster_name)
     if listing.primary_error:
@@ -53,8 +64,8 @@ def choose(backups: operations.Operations, cluster_name: str = "") -> RestoreTar
     if not listing.manifests:
         raise BackupError(
             f"there is no backup in the folder {cluster_name or backups.folder} of "
-            f"{backups.remote.location}. Nothing was changed. Check cluster-name, and that any "
-            "share is mounted"
+            f"{backups.require_remote().location}. Nothing was changed. Check cluster-name, and "
+            "that any share is mounted"
         )
     newest = (listing.signed or listing.manifests)[0]
     trusted = found.trusted_backups(newest.cluster_id)
@@ -104,9 +115,10 @@ def describe(target: RestoreTarget) -> str:
     # A lost cluster may have had unknown later writes, and a reverted one has reused revisions.
     counted = target.later_revisions and plan.base.cluster_id not in target.found.listing.reverted
     later = f"{target.later_revisions} later revisions" if counted else "any later writes"
+    place = "this unit" if target.found.listing.local else "the remote"
     return "; ".join(
         (
-            f"revision {plan.revision}, the newest on the remote, with every write up to {until}",
+            f"revision {plan.revision}, the newest on {place}, with every write up to {until}",
             f"{later} are left out",
             f"built from backup {plan.description}",
             *target.auth.remarks(plan.base),
@@ -132,6 +144,23 @@ def doubts(target: RestoreTarget) -> Iterator[str]:
         )
     if plan.base.cluster_id in listing.reverted:
         yield "WARNING: the cluster went back in time, and its writes since then are left out"
+    if target.later_revisions and (listing.local or not own):
+        yield (
+            f"WARNING: this restore discards {target.later_revisions} later revisions, which are "
+            "in no archive"
+        )
+
+
+def describe_newer_snapshot(backups: operations.Operations, target: RestoreTarget) -> str:
+    """Return a warning if a local snapshot has later data than the result of `choose`, or ""."""
+    listing, plan = backups.local.read(), target.plan
+    newest = max(listing.manifests, key=lambda each: each.revision, default=None)
+    if newest is None or newest.revision <= plan.revision:
+        return ""
+    return (
+        f"WARNING: {listing.local[newest.id].unit} has a snapshot with later data. To use it, "
+        f"give backup-id={newest.id} instead"
+    )
 
 
 @dataclasses.dataclass(frozen=True)
@@ -151,12 +180,15 @@ def count_left_out(
     backups: operations.Operations, listing: Listing, backup: Manifest, cluster_name: str = ""
 ) -> LeftOut | None:
     """Return what a backup leaves out, or None if the archive cannot be listed."""
-    archive = backups.archive(cluster_name, bool(listing.primary_error))
+    segments = ()
     try:
-        found = RecoveryPoints(listing, archive.list_segments(backup.cluster_id))
+        if not listing.local:
+            archive = backups.archive(cluster_name, bool(listing.primary_error))
+            segments = archive.list_segments(backup.cluster_id)
     except RemoteError as error:  # The backup itself can still be restored.
         log.warning("Cannot list the archive: %s", error)
         return None
+    found = RecoveryPoints(listing, segments)
     restorable = max(w.last for w in found.windows if w.cluster_id == backup.cluster_id)
     known = restore_target.newest_revision(backups, found, backup.cluster_id)
     return LeftOut(known - backup.revision, restorable - backup.revision)

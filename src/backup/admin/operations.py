@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import datetime
 import functools
-import itertools
 import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import errors
 from backup import create, keeper_files, schedule, secondary, verify, worker
 from backup.catalog import listing as backup_listing
-from backup.catalog import manifest, pins, repository
+from backup.catalog import pins, repository
 from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
@@ -21,21 +19,23 @@ from backup.catalog.signing import Keys
 from backup.catalog.write_access import Claimant
 from backup.continuity import missing, reverted
 from backup.continuity.missing import FolderMemory
+from backup.local.catalog import LocalCatalog
+from backup.local.store import ID_PREFIX, LocalSnapshot
 from backup.pitr import archive
 from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote import rclone
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch
 from backup.verify import Verification
-from etcd.admin import formatting
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Callable
+    from collections.abc import Callable, Generator
 
     from etcd.client.api import Client
 
 
+_MAX_SUGGESTED = 5  # local snapshots in an error message
 _PRUNING_TIME = 600.0  # seconds that pruning may take after a backup
 
 
@@ -47,8 +47,11 @@ class BackupError(errors.Error):
 class Operations:
     """Operations on one cluster's backups, run from this unit.
 
+    Backups are on the remotes, or are local snapshots on the units. `find` chooses among both.
+
     Attributes:
-        remote: the root of the primary remote, which several clusters may share.
+        remote: the root of the primary remote, which several clusters may share. None if there
+            is no usable remote.
         folder: this cluster's folder.
         about: the unit that takes new backups, or None if there is no cluster.
         workdir: a directory on a disk with room for a snapshot.
@@ -59,9 +62,11 @@ class Operations:
         compact: omit the database's free pages from backups.
         archive_retention: seconds for which recovery points are kept, or 0 for no limit.
         copy: the root of the secondary remote, or None.
+        local: the local snapshots.
+        unavailable_reason: why `remote` is None.
     """
 
-    remote: rclone.Remote
+    remote: rclone.Remote | None
     folder: str
     about: create.Origin | None
     workdir: pathlib.Path
@@ -72,6 +77,65 @@ class Operations:
     compact: bool = False
     archive_retention: float = 0.0
     copy: rclone.Remote | None = None
+    local: LocalCatalog = dataclasses.field(default_factory=LocalCatalog)
+    unavailable_reason: str = keeper_files.NO_REMOTE
+
+    @property
+    def is_local_only(self) -> bool:
+        """Whether no remote is configured. This is False for a remote with invalid settings."""
+        return self.remote is None and self.unavailable_reason == keeper_files.NO_REMOTE
+
+    def require_remote(self) -> rclone.Remote:
+        """Return the primary remote. Raise `BackupError` if there is no usable remote."""
+        if self.remote is None:
+            raise BackupError(self.unavailable_reason)
+        return self.remote
+
+    def find(self, wanted: str, cluster_name: str = "") -> tuple[Listing, Manifest]:
+        """Return the backup that a `backup-id` names, and the listing that has it.
+
+        `latest` and `proven` mean this unit's local snapshots only if no remote is configured. A
+        remote that fails may have far newer data.
+
+        Raises:
+            BackupError: no backup matches, or several do.
+            RemoteError: the remote cannot be read. A local snapshot's ID never needs the remote.
+        """
+        with self.suggesting_snapshots(cluster_name):
+            if cluster_name or not self._is_local(wanted):
+                listing = self._read(cluster_name)
+            else:
+                own_only = backup_listing.is_alias(wanted)
+                listing = self.local.read_own() if own_only else self.local.read()
+                if not listing.manifests:
+                    also = f", and {keeper_files.NO_REMOTE}" if self.is_local_only else ""
+                    raise BackupError(f"this unit has no local snapshot{also}")
+            return listing, select(listing, wanted)
+
+    def _is_local(self, wanted: str) -> bool:
+        return self.is_local_only or wanted.strip().startswith(ID_PREFIX)
+
+    @contextlib.contextmanager
+    def suggesting_snapshots(self, cluster_name: str = "") -> Generator[None]:
+        """Add the IDs of local snapshots to the error of a search that finds no backup."""
+        try:
+            yield
+        except (BackupError, RemoteError) as error:
+            found = self.local.read_own().manifests or self.local.read().manifests
+            if cluster_name or not found:
+                raise
+            names = ", ".join(each.id for each in found[:_MAX_SUGGESTED])
+            raise BackupError(f"{error}. These local snapshots are available: {names}") from error
+
+    def require_own(self, listing: Listing, manifest: Manifest) -> LocalSnapshot:
+        """Return a listed local snapshot. Raise `BackupError` unless it is on this unit."""
+        if found := self.local.find_own(manifest.id):
+            return found
+        unit = listing.local[manifest.id].unit
+        raise BackupError(
+            f"The snapshot {manifest.id} is on {unit}. Nothing was changed. Run the same command "
+            f"on {unit}"
+        )
 
     def create(
         self, say: Callable[[str], None], *, take_over: bool = False, start_over: bool = False
@@ -87,9 +151,9 @@ class Operations:
             errors.EtcdError: the snapshot failed.
             RemoteError: the upload failed.
         """
+        catalog = self._catalog()
         if self.about is None:
             raise BackupError("there is no cluster to back up yet")
-        catalog = self._catalog()
         with self.cluster.client() as client:
             cluster_id = client.members(linearizable=False).cluster_id
             listing = catalog.read()
@@ -120,14 +184,14 @@ class Operations:
 
     @property
     def _memory(self) -> FolderMemory:
-        return FolderMemory(keeper_files.FOLDERS, self.remote.settings, self.folder)
+        return FolderMemory(keeper_files.FOLDERS, self.require_remote().settings, self.folder)
 
     def _describe_missing(self, listing: Listing, cluster_id: int = 0) -> str:
         """Return a message if the primary remote has lost this application's backups, or ""."""
         foreign = self.claimant.denial_reason(listing, self.folder, cluster_id)
         if foreign or listing.primary_error or not self._memory.is_lost(listing):
             return ""
-        return missing.describe(self.remote.location, self.claimant.application)
+        return missing.describe(self.require_remote().location, self.claimant.application)
 
     def _is_copy_empty(self) -> bool:
         with contextlib.suppress(RemoteError):  # The keeper reports a secondary remote that fails.
@@ -179,7 +243,8 @@ class Operations:
             cluster_name: another cluster's folder, or "" for this cluster's.
             secondary_only: skip the primary remote, because it does not respond.
         """
-        remotes = (self.copy, None) if secondary_only and self.copy else (self.remote, self.copy)
+        primary = self.require_remote()
+        remotes = (self.copy, None) if secondary_only and self.copy else (primary, self.copy)
         folder = resolve_folder(self.folder, cluster_name)
         return archive.Archive(remotes[0], folder, remotes[1], self.keys)
 
@@ -210,28 +275,35 @@ class Operations:
             errors.EtcdError: the verification failed or was inconclusive.
             RemoteError: the backup cannot be downloaded.
         """
-        listing = self._read()
-        manifest = select(listing, wanted)
+        listing, manifest = self.find(wanted)
+        if listing.local:
+            own = self.require_own(listing, manifest)
+            source = fetch.local_source_of(listing.local[manifest.id], manifest)
+            found = self._restore_and_compare(source, None, manifest)
+            own.update_manifest(found.record(own.manifest, time.time()))
+            return manifest, found
         remote, _ = self.remotes_for(listing, manifest.id)
-        may_write = not self.claimant.denial_reason(listing, self.folder, 0)
-        stored = fetch.source_of(self.folder, manifest)
-        cluster_hash = functools.partial(self.cluster.majority_hash, manifest.cluster_id)
-        with create.work_directory(self.workdir) as folder:
-            download = functools.partial(fetch.fetch, stored, folder / "fetched", remote)
-            found = verify.verify_backup(download, folder / "proof", manifest, cluster_hash)
-        if may_write:
-            hashed, sign = (found.hash, found.compacted), manifest.id in listing.authentic
-            catalog = self._catalog(remote)
+        found = self._restore_and_compare(fetch.source_of(self.folder, manifest), remote, manifest)
+        if not self.claimant.denial_reason(listing, self.folder, 0):
+            catalog, sign = self._catalog(remote), manifest.id in listing.authentic
             # The keeper may have updated the manifest meanwhile.
             present = next((m for m in catalog.read().signed if m.id == manifest.id), manifest)
-            catalog.mark_verified(present, time.time(), found.keys, hashed, sign=sign)
+            catalog.update_manifest(found.record(present, time.time()), sign=sign)
         return manifest, found
+
+    def _restore_and_compare(
+        self, source: fetch.Source, remote: rclone.Remote | None, manifest: Manifest
+    ) -> Verification:
+        cluster_hash = functools.partial(self.cluster.majority_hash, manifest.cluster_id)
+        with create.work_directory(self.workdir) as folder:
+            download = functools.partial(fetch.fetch, source, folder / "fetched", remote)
+            return verify.verify_backup(download, folder / "proof", manifest, cluster_hash)
 
     def delete(self, wanted: str) -> tuple[Manifest, str, str]:
         """Delete a backup and its copy.
 
         Pinned backups, the newest verified backup and backups that the archive needs are
-        protected.
+        protected. So is a unit's last local snapshot while the cluster is down.
 
         Returns:
             The deleted backup, the revisions that can no longer be restored, and the reason why
@@ -242,6 +314,8 @@ class Operations:
             BackupError: there is no such backup, or it is protected.
             RemoteError: the delete failed.
         """
+        if self._is_local(wanted):
+            return self._delete_local(*self.find(wanted)), "", ""
         known = self.recovery_points()
         found = known.listing
         manifest = select(found, wanted)
@@ -273,6 +347,20 @@ class Operations:
             return manifest, lost, str(error)
         return manifest, lost, ""
 
+    def _delete_local(self, listing: Listing, manifest: Manifest) -> Manifest:
+        own = self.require_own(listing, manifest)
+        if len(self.local.read_own().manifests) == 1:
+            try:
+                with self.cluster.client() as client:
+                    client.revision()
+            except errors.EtcdError as error:
+                raise BackupError(
+                    f"{manifest.id} was not deleted. The cluster does not respond, so this may be "
+                    "the last good copy of its data"
+                ) from error
+        own.delete()
+        return manifest
+
     def pin(self, wanted: str, label: str, by: str) -> tuple[Manifest, pins.Pin]:
         """Keep a backup until it is unpinned, regardless of `backup-retention`.
 
@@ -286,8 +374,13 @@ class Operations:
             pin = pins.new_pin(label, by, time.time())
         except ValueError as error:
             raise BackupError(str(error)) from error
-        found = self._read()
-        manifest = select(found, wanted)
+        found, manifest = self.find(wanted)
+        if location := found.local.get(manifest.id):
+            raise BackupError(
+                f"{manifest.id} was not pinned. A local snapshot cannot be pinned, because it "
+                f"must make room if etcd's disk fills. To keep it, copy {location.path} from "
+                f"{location.unit} to another machine"
+            )
         # A pin must be written to the primary remote. The keeper service copies pins from there to
         # the secondary remote, but never in the other direction.
         if found.primary_error:
@@ -307,11 +400,11 @@ class Operations:
             BackupError: there is no such backup, or it is not pinned.
             RemoteError: the pin could not be deleted.
         """
-        found = self._read()
+        found = self.find(wanted)[0] if self._is_local(wanted) else self._read()
         name = wanted if wanted in found.pins else select(found, wanted).id
-        self._check_write_access(found, 0)
         if name not in found.pins:
             raise BackupError(f"{name} is not pinned. Nothing was changed")
+        self._check_write_access(found, 0)
         self._catalog(self.remotes_for(found, name)[0]).unpin(name)
         if self.copy:  # if this fails, the keeper removes the copy's pin later
             with contextlib.suppress(RemoteError):
@@ -328,12 +421,12 @@ class Operations:
         """
         if self.copy and wanted in listing.secondary_only:
             return self.copy, self.remote
-        return self.remote, self.copy
+        return self.require_remote(), self.copy
 
     def _catalog(self, remote: rclone.Remote | None = None, cluster_name: str = "") -> Catalog:
         """Return a cluster's folder. The defaults are the primary remote and this cluster."""
         folder = resolve_folder(self.folder, cluster_name)
-        return Catalog(remote or self.remote, folder, keys=self.keys)
+        return Catalog(remote or self.require_remote(), folder, keys=self.keys)
 
 
 def resolve_folder(own: str, cluster_name: str) -> str:
@@ -358,86 +451,3 @@ def select(listing: Listing, wanted: str) -> Manifest:
         return backup_listing.select(listing, wanted)
     except LookupError as error:
         raise BackupError(str(error)) from error
-
-
-_COLUMNS = (
-    "ID", "TAKEN AT", "REVISION", "DB SIZE", "SIZE", "ETCD", "CLUSTER", "PROVEN AT", "AUTHENTIC",
-    "COPY", "PINNED",
-)  # fmt: skip
-_OPTIONAL_COLUMNS = ("COPY", "PINNED")  # shown only if some backup has a value
-_UNSIGNED_NOTE = (
-    "not authentic: the backup's manifest has no valid signature from this application, so its "
-    "contents, including the verification time, cannot be trusted. Either an earlier charm "
-    "revision or another application wrote the manifest, or it was modified later. The restore "
-    "and verify-backup actions accept such a backup, but recover-total-loss does not use it"
-)
-
-
-def table(listing: Listing) -> str:
-    """Return a table of the backups, newest first, followed by the problems on the remote."""
-    rows = [
-        (
-            m.id,
-            manifest.format_time(listing.time_of(m)),
-            str(m.revision),
-            formatting.format_size(m.database_size),
-            formatting.format_size(m.size),
-            m.etcd_version,
-            f"{m.cluster_id:x}",
-            manifest.format_time(m.verified_at) if m.verified_at else "-",
-            "yes" if m.id in listing.authentic else "no",
-            listing.copy_state(m.id) or "-",
-            listing.pins[m.id].description if m.id in listing.pins else "-",
-        )
-        for m in listing.manifests
-    ]
-    visible = [
-        name not in _OPTIONAL_COLUMNS or any(r[n] != "-" for r in rows)
-        for n, name in enumerate(_COLUMNS)
-    ]
-    shown = [tuple(itertools.compress(each, visible)) for each in (_COLUMNS, *rows)]
-    text = formatting.format_table(shown[0], shown[1:]) if rows else "no backups"
-    note = [_UNSIGNED_NOTE] if len(listing.authentic) < len(rows) else []
-    owner = [f"the folder belongs to {listing.owner.description}"] if listing.owner else []
-    return "\n".join([text, *note, *owner, *listing.problems])
-
-
-def records(listing: Listing) -> list[dict[str, Any]]:
-    """Return the backups for machine-readable output, newest first."""
-    return [
-        {
-            "id": m.id,
-            "taken-at": manifest.format_time(listing.time_of(m)),
-            "revision": m.revision,
-            "db-size": m.database_size,
-            "size": m.size,
-            "etcd-version": m.etcd_version,
-            "cluster-id": f"{m.cluster_id:x}",
-            "generation": m.generation,
-            "proven-at": manifest.format_time(m.verified_at) if m.verified_at else None,
-            "authentic": m.id in listing.authentic,
-            "copy": listing.copy_state(m.id) or None,
-            "pinned": listing.pins[m.id].to_result() if m.id in listing.pins else None,
-        }
-        for m in listing.manifests
-    ]
-
-
-def backup_results(manifest: Manifest) -> dict[str, str]:
-    """Return the action results that describe a backup."""
-    taken = datetime.datetime.fromtimestamp(manifest.taken_at, datetime.timezone.utc)
-    return {
-        "id": manifest.id,
-        "revision": str(manifest.revision),
-        "db-size": str(manifest.database_size),
-        "size": str(manifest.size),
-        "stored-size": str(manifest.stored_size),
-        "sha256": manifest.sha256,
-        "taken-at": taken.isoformat(timespec="seconds"),
-    }
-
-
-def verification_results(found: Verification) -> dict[str, str]:
-    """Return the action results that describe a verification."""
-    compared = "equal to the cluster's" if found.matched else "not compared"
-    return {"hash": compared, "seconds": f"{found.seconds:.1f}"}

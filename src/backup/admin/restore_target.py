@@ -16,9 +16,12 @@ from backup.pitr import auth_history
 from backup.pitr import history as pitr_history
 from backup.pitr.history import Change, HistoryReader, RecoveryPoint
 from backup.pitr.recovery_points import RebuildPlan, RecoveryPointError, RecoveryPoints
+from backup.remote.error_map import RemoteError
 
 if TYPE_CHECKING:
     from collections.abc import Generator
+
+_UNCHANGED = ". Nothing was changed"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -34,6 +37,7 @@ class RestoreTarget:
         uncertainty: the possible error of that time, in seconds.
         auth: the state of etcd's authentication (users, roles, and whether it is enabled) that the
             restore should produce.
+        fallback: why a local snapshot is used although a remote is configured, or "".
     """
 
     plan: RebuildPlan
@@ -42,6 +46,7 @@ class RestoreTarget:
     at: float | None = None
     uncertainty: float = 0.0
     auth: auth_history.AuthTarget = dataclasses.field(default_factory=auth_history.AuthTarget)
+    fallback: str = ""
 
     @property
     def description(self) -> str:
@@ -50,10 +55,11 @@ class RestoreTarget:
         if self.at is not None:
             at = manifest.format_time(self.at)
             when = f", which was the newest revision at {at} (within {self.uncertainty:.1f} s)"
-        users = "".join(f"; {remark}" for remark in self.auth.remarks(self.plan.base))
+        remarks = (*self.auth.remarks(self.plan.base), self.fallback)
+        suffix = "".join(f"; {remark}" for remark in remarks if remark)
         return (
             f"revision {self.plan.revision}{when}; {self.later_revisions} later revisions are "
-            f"left out; built from backup {self.plan.description}{users}"
+            f"left out; built from backup {self.plan.description}{suffix}"
         )
 
     def authentic(self, keys: Keys) -> bool:
@@ -83,8 +89,43 @@ def choose_at(
 ) -> RestoreTarget:
     """Return the restore target for the Unix time `at`, or for `revision` if `at` is None.
 
-    The other arguments and the exceptions are as for `choose`.
+    Local snapshots are used if the remote cannot provide the target. The other arguments and the
+    exceptions are as for `choose`.
     """
+    try:
+        return _choose_remote(backups, revision, at, cluster_name)
+    except (operations.BackupError, RemoteError) as error:
+        if cluster_name:
+            raise
+        return _choose_local(backups, revision, at, error)
+
+
+def _choose_local(
+    backups: operations.Operations, revision: int, at: float | None, remote_error: errors.Error
+) -> RestoreTarget:
+    """Return the target from a local snapshot, preferably this unit's."""
+    problem = remote_error
+    for listing in (backups.local.read_own(), backups.local.read()):
+        found = RecoveryPoints(listing)
+        try:
+            with _as_backup_error():
+                base = None if at is None else found.backup_at(at)
+                plan = RebuildPlan(base.revision, base) if base else found.plan_rebuild(revision)
+        except operations.BackupError as error:
+            if backups.is_local_only and listing.manifests:
+                problem = error
+            continue
+        later = newest_revision(backups, found, plan.base.cluster_id) - plan.revision
+        cause = str(remote_error).removesuffix(_UNCHANGED)
+        note = f"a local snapshot is used, because the remote cannot provide the data ({cause})"
+        return RestoreTarget(plan, found, later, fallback="" if backups.is_local_only else note)
+    with backups.suggesting_snapshots():
+        raise problem
+
+
+def _choose_remote(
+    backups: operations.Operations, revision: int, at: float | None, cluster_name: str
+) -> RestoreTarget:
     with _as_backup_error():
         with open_history(backups, cluster_name) as records:
             point = RecoveryPoint(revision) if at is None else records.point_at(at)
@@ -101,13 +142,21 @@ def choose_at(
 
 
 def point_at(backups: operations.Operations, at: float) -> RecoveryPoint:
-    """Return the revision that was current at Unix time `at`, according to the archive.
+    """Return the revision that was current at Unix time `at`.
 
     If `at` falls in a gap of the archive, the revision may still be known and is then returned,
     although the archive cannot rebuild its data.
 
     The exceptions are as for `choose`.
     """
+    try:
+        return _find_remote_point(backups, at)
+    except (operations.BackupError, RemoteError) as error:
+        plan = _choose_local(backups, 0, at, error).plan
+        return RecoveryPoint(plan.revision, plan.base.cluster_id)
+
+
+def _find_remote_point(backups: operations.Operations, at: float) -> RecoveryPoint:
     with _as_backup_error(), open_history(backups) as records:
         try:
             return records.point_at(at)
@@ -131,7 +180,11 @@ def preview(
     The other arguments and the exceptions are as for `choose`.
     """
     at = parse_point(revision, time_text)
-    with _as_backup_error(), open_history(backups, cluster_name) as records:
+    with (
+        _needing_archive(backups),
+        _as_backup_error(),
+        open_history(backups, cluster_name) as records,
+    ):
         point = RecoveryPoint(revision) if at is None else records.point_at(at)
         return point.revision, records.changes_around(point, count)
 
@@ -146,8 +199,23 @@ def history(
     """
     with _as_backup_error():
         at = pitr_history.parse_time(since, time.time())
-        with open_history(backups, cluster_name) as records:
+        with _needing_archive(backups), open_history(backups, cluster_name) as records:
             return records.recent_changes(prefix.encode(), at, count)
+
+
+@contextlib.contextmanager
+def _needing_archive(backups: operations.Operations) -> Generator[None]:
+    """Explain in an error why the local snapshots, if there are any, cannot be used instead."""
+    try:
+        yield
+    except (operations.BackupError, RemoteError) as error:
+        if not backups.local.read().manifests:
+            raise
+        raise operations.BackupError(
+            f"{error}. This command needs the change archive, because a local snapshot does not "
+            "record when keys changed. To compare a snapshot with the cluster, give its revision "
+            "to diff-backup"
+        ) from error
 
 
 @contextlib.contextmanager
@@ -155,7 +223,7 @@ def _as_backup_error() -> Generator[None]:
     try:
         yield
     except RecoveryPointError as problem:
-        raise operations.BackupError(f"{problem}. Nothing was changed") from problem
+        raise operations.BackupError(f"{problem}{_UNCHANGED}") from problem
 
 
 def parse_point(revision: int, time_text: str) -> float | None:

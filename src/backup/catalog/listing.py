@@ -34,8 +34,18 @@ _REVERTED = re.compile(r"reverted-([0-9a-f]{1,16})")
 
 
 @dataclasses.dataclass(frozen=True)
+class Location:
+    """The unit that has a local snapshot, and the path of its file there."""
+
+    unit: str
+    path: str
+
+
+@dataclasses.dataclass(frozen=True)
 class Listing:
-    """The contents of a cluster's folder. Times are in seconds since the epoch.
+    """The backups in one place: a cluster's folder, or the units' disks (`backup.local.catalog`).
+
+    Times are in seconds since the epoch.
 
     Attributes:
         manifests: the complete backups, in the order of `sort_newest_first`.
@@ -59,6 +69,7 @@ class Listing:
         heartbeat: the owner's last heartbeat.
         stored_ids: IDs of the backups that have any object in the folder, even a damaged one.
         reverted: IDs of the clusters that went back in time. See `backup.continuity.reverted`.
+        local: the location of each local snapshot, by ID. It is empty for a folder on a remote.
     """
 
     manifests: tuple[Manifest, ...]
@@ -80,6 +91,7 @@ class Listing:
     listed_at: float = dataclasses.field(default=0.0, compare=False)
     stored_ids: frozenset[str] = dataclasses.field(default=frozenset(), compare=False)
     reverted: frozenset[int] = frozenset()
+    local: Mapping[str, Location] = dataclasses.field(default_factory=dict[str, Location])
 
     def time_of(self, manifest: Manifest) -> float:
         """Return when a backup was taken, in seconds since the epoch."""
@@ -191,6 +203,11 @@ class Listing:
         return self.newest_verified or next(unsigned, None)
 
 
+def is_alias(wanted: str) -> bool:
+    """Return whether a `backup-id` leaves the choice of the backup to the charm."""
+    return wanted.strip().lower() in ("latest", "proven")
+
+
 def select(listing: Listing, wanted: str) -> Manifest:
     """Return the backup that an operator names.
 
@@ -203,11 +220,11 @@ def select(listing: Listing, wanted: str) -> Manifest:
         LookupError: no backup matches, or several do.
     """
     newest_first, wanted = listing.manifests, wanted.strip()
-    if wanted.lower() in ("latest", "proven"):
+    if is_alias(wanted):
         wanted = wanted.lower()
     if not wanted:
         raise LookupError("no backup was specified. Give an ID from list-backups, or latest")
-    if listing.primary_error and wanted in ("latest", "proven"):
+    if listing.primary_error and is_alias(wanted):
         raise LookupError(
             f"cannot tell which backup {wanted!r} refers to: {listing.primary_error}. Run "
             "list-backups to see the backups on the secondary remote, and choose a backup by its "

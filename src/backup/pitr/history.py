@@ -108,9 +108,13 @@ class HistoryReader:
         """Return the newest revision at a Unix time.
 
         Raises:
-            RecoveryPointError: the archive does not cover that time.
+            RecoveryPointError: the archive does not cover that time, and no backup has it.
         """
-        held = self.points.segment_at(time)
+        try:
+            held = self.points.segment_at(time)
+        except RecoveryPointError:
+            backup = self.points.backup_at(time)
+            return RecoveryPoint(backup.revision, backup.cluster_id, backup.duration)
         (path,) = self._source.download([held], self._folder)
         polls = segment.read_header_at(path).revision_readings
         then = int(time * 1e9)

@@ -151,7 +151,9 @@ class RecoveryPoints:
                 return min(
                     plans, key=lambda w: (w.base.id not in signed, mismatch(w.base), w.cost)
                 )
-        raise RecoveryPointError(f"revision {revision} cannot be restored: {self.summary}")
+        earlier = max((w.last for w in self.windows if w.last < revision), default=0)
+        advice = f". The nearest earlier revision is {earlier}" if earlier else ""
+        raise RecoveryPointError(f"revision {revision} cannot be restored: {self.summary}{advice}")
 
     def _plans(self, revision: int, cluster_id: int) -> list[RebuildPlan]:
         """Return the candidate plans for rebuilding a revision.
@@ -181,6 +183,17 @@ class RecoveryPoints:
                     return RebuildPlan(revision, base, chain)
         return None
 
+    def backup_at(self, at: float) -> Manifest:
+        """Return the backup whose listed time is the Unix time `at`, for a time without a segment.
+
+        Raises:
+            RecoveryPointError: there is none. The message names the nearest earlier point.
+        """
+        for each in self.listing.manifests:
+            if int(self.listing.time_of(each)) == at:
+                return each
+        raise self._build_time_error(at)
+
     def segment_at(self, at: float) -> archive.Segment:
         """Return the segment that shows which revision was current at a Unix time.
 
@@ -198,10 +211,14 @@ class RecoveryPoints:
             same = (m for m in self._bases(found.cluster_id) if m.revision == found.last)
             if at <= found.ended or later or any(self.listing.time_of(m) >= at for m in same):
                 return found
-        raise RecoveryPointError(
-            f"the change archive does not cover {manifest.format_time(at)} "
-            f"({self.summary}){self._suggestion(at)}"
-        )
+        raise self._build_time_error(at)
+
+    def _build_time_error(self, at: float) -> RecoveryPointError:
+        when = manifest.format_time(at)
+        problem = f"the change archive does not cover {when}"
+        if self.listing.local:
+            problem = f"no local snapshot was taken at {when}, and other times need the archive"
+        return RecoveryPointError(f"{problem} ({self.summary}){self._suggestion(at)}")
 
     def _suggestion(self, at: float) -> str:
         """Return a clause that names the newest restorable point before a time, "" if none."""

@@ -13,12 +13,15 @@ from backup.pitr import archive, rebuild
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
 from backup.restore import peer_transfer
-from cluster.model.generation import PointInTime, RemoteBackup, SharedFile
+from cluster.model.generation import PointInTime, RemoteBackup, SharedFile, UnitSnapshot
+from etcd.changelog import replay
+from etcd.offline import snapshot
 from machine import files
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from backup.catalog.listing import Location
     from backup.catalog.manifest import Manifest
     from backup.catalog.signing import Keys
 
@@ -73,6 +76,22 @@ def source_of(folder: str, manifest: Manifest) -> RemoteBackup:
     return RemoteBackup(folder=folder, id=manifest.id, sha256=manifest.sha256, size=manifest.size)
 
 
+def local_source_of(location: Location, manifest: Manifest, revision: int = 0) -> UnitSnapshot:
+    """Return the source that refers to a local snapshot, or to an earlier `revision` in it."""
+    return UnitSnapshot(
+        unit=location.unit,
+        path=location.path,
+        id=manifest.id,
+        revision=revision or manifest.revision,
+        extra_state=manifest.extra_state,
+        size=manifest.size,
+        sha256=manifest.sha256,
+        compression=manifest.compression,
+        stored_size=manifest.stored_size,
+        stored_sha256=manifest.stored_sha256,
+    )
+
+
 def fetch(
     source: Source,
     directory: pathlib.Path,
@@ -88,7 +107,7 @@ def fetch(
     complete download of the same backup is reused.
 
     Args:
-        source: where the snapshot is.
+        source: where the snapshot is. A `UnitSnapshot` without a URL must be on this unit.
         directory: the destination. It is created, and holds only the snapshot afterwards.
         remote: the root of the remote, for a `RemoteBackup` or a `PointInTime`.
         tls: this unit's peer certificate, its key and the peer CA, for a `SharedFile`.
@@ -103,6 +122,8 @@ def fetch(
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         if isinstance(source, File):
             return _fetch_file(source, directory)
+        if isinstance(source, UnitSnapshot):
+            return _fetch_unit_snapshot(source, directory, tls)
         if isinstance(source, SharedFile):
             return _fetch_shared(source, directory, tls)
         if isinstance(source, PointInTime):
@@ -144,6 +165,28 @@ def _fetch_shared(source: SharedFile, directory: pathlib.Path, tls: TLS | None) 
     download = functools.partial(peer_transfer.fetch, source.url, target, source.size, *tls)
     found = _download_checked(download, target, source.url, source.sha256, source.size)
     return Fetched(target, found.size, found.sha256)
+
+
+def _fetch_unit_snapshot(
+    source: UnitSnapshot, directory: pathlib.Path, tls: TLS | None
+) -> Fetched:
+    stored, target = pathlib.Path(source.path), directory / _FILE
+    download, name = directory / "compressed", f"snapshot {source.id}"
+    if source.url:
+        shared = SharedFile(url=source.url, size=source.stored_size, sha256=source.stored_sha256)
+        stored = _fetch_shared(shared, directory, tls).path.replace(download)
+    try:
+        _check_free_space(directory, source.size)
+        found = compression.decompress(stored, target, source.compression, source.size)
+    except FileNotFoundError as error:
+        raise RemoteError(error_map.Kind.NOT_FOUND, f"{name} has been deleted") from error
+    finally:
+        download.unlink(missing_ok=True)
+    _check_digest(name, found, source.sha256, source.size)
+    if source.revision < snapshot.revision(target):
+        replay.truncate(target, source.revision)
+        found = compression.digest(target)
+    return Fetched(target, found.size, found.sha256, trailer_checked=found.trailer_checked)
 
 
 def _fetch_stored(

@@ -35,6 +35,12 @@ def find_blocked(peer_urls: Mapping[str, str], port: int) -> list[str]:
     ]
 
 
+def is_machine_up(peer_url: str) -> bool:
+    """Return whether a unit's machine can be reached, even if its etcd is stopped."""
+    url = urllib.parse.urlsplit(peer_url)
+    return _reaches(url.hostname or "", url.port or 0)
+
+
 def _reaches(host: str, port: int) -> bool:
     """Return whether a connection request gets to a machine, even if nothing listens there."""
     with contextlib.suppress(OSError):

@@ -14,6 +14,7 @@ import re
 import secrets
 import socket
 import subprocess
+import urllib.parse
 from typing import TYPE_CHECKING
 
 import progress
@@ -32,6 +33,7 @@ SHARE_UNIT = "etcd-share.service"
 RELEASE_UNIT = "etcd-loan.service"
 NAME = "snapshot.db"  # every file is served under this name, which earlier charm revisions expect
 _SYSTEMD_TIMEOUT = 30.0  # seconds
+_CONNECT_TIMEOUT = 5.0  # seconds
 PORTS = range(20000, 30000)  # below Linux's ephemeral ports
 OPEN_PORTS = f"Allow TCP ports {PORTS[0]} to {PORTS[-1]} between all units"
 
@@ -62,7 +64,7 @@ class Share:
     @property
     def url(self) -> str:
         """The URL that peers download."""
-        return f"{etcd_config.url(self.host, self.port)}/{NAME}"
+        return build_url(self.host, self.port)
 
     def argv(self) -> list[str]:
         """Return the server's command line. The server reads the file from its standard input."""
@@ -112,6 +114,20 @@ class Share:
         """Stop the server if it is running."""
         with contextlib.suppress(OSError, subprocess.SubprocessError):
             processes.run(["systemctl", "stop", "--quiet", unit], _SYSTEMD_TIMEOUT)
+
+
+def build_url(host: str, port: int) -> str:
+    """Return the URL of the file that a unit serves."""
+    return f"{etcd_config.url(host, port)}/{NAME}"
+
+
+def is_served(url: str) -> bool:
+    """Return whether the server of a file accepts connections."""
+    parts = urllib.parse.urlsplit(url)
+    with contextlib.suppress(OSError):
+        socket.create_connection((parts.hostname, parts.port or 0), _CONNECT_TIMEOUT).close()
+        return True
+    return False
 
 
 def free_port(address: str) -> int:

@@ -113,6 +113,21 @@ class SharedFile(LocalFile):
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
+class UnitSnapshot(SharedFile):
+    """A local snapshot on `unit`, which is cut back to `revision` if it has later revisions.
+
+    That unit serves the compressed file when it sees the proposal. `url` is "" if no other unit
+    needs the file. The other fields are those of the snapshot's manifest.
+    """
+
+    source: ClassVar[str] = "local"
+    id: str = ""
+    compression: str = ""
+    stored_size: int = 0
+    stored_sha256: str = ""
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoteBackup(Snapshot):
     """A backup on the remote.
 
@@ -269,7 +284,10 @@ _STORED_AS: dict[str, str] = {
     "extra_state": "carries",
 }
 """The keys of the fields that are stored under another name, which earlier revisions read."""
-_NUMBERS = {"size", "revision", "high", "bump", "previous_number", "number", "owner_wrote_at"}
+_NUMBERS = {
+    "size", "stored_size", "revision", "high", "bump", "previous_number", "number",
+    "owner_wrote_at",
+}  # fmt: skip
 _D = TypeVar("_D", bound=SourceDetail)
 
 
@@ -278,7 +296,7 @@ def _detail_type(source: Source, raw: Mapping[str, str]) -> type[SourceDetail]:
         return Survivor
     if source is Source.PREVIOUS:
         return Rollback
-    for kind in (SharedFile, RemoteBackup, PointInTime):
+    for kind in (SharedFile, UnitSnapshot, RemoteBackup, PointInTime):
         if raw.get("source") == kind.source:
             return kind
     return LocalFile if "path" in raw else SourceDetail

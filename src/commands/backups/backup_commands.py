@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import math
 import pathlib
 from typing import TYPE_CHECKING, Any
 
 import progress
-from backup.admin import diff, operations, restore_target
+from backup.admin import diff, output, restore_target
 from backup.admin.diff import DiffSummary
 from backup.admin.operations import BackupError
 from backup.catalog import manifest
 from backup.pitr.history import Change
-from backup.pitr.recovery_points import Window
-from commands.backups import local_snapshots
+from backup.pitr.recovery_points import RecoveryPoints, Window
 from commands.framework import registry
 from commands.framework.host import Host
 from commands.framework.result import CommandResult
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 def backup_create(host: Host, take_over: bool, start_over: bool) -> CommandResult:
     """Take a backup now."""
     taken = host.backups().create(host.say, take_over=take_over, start_over=start_over)
-    backup = operations.backup_results(taken)
+    backup = output.backup_results(taken)
     return CommandResult(
         f"{backup['id']}, revision {backup['revision']}", backup, {"backup": backup}
     )
@@ -39,13 +39,24 @@ def backup_create(host: Host, take_over: bool, start_over: bool) -> CommandResul
 @registry.shared("list-backups", "backup list")
 def backup_list(host: Host, cluster_name: str) -> CommandResult:
     """List the backups, local snapshots and points in time that can be restored."""
-    if cluster_name:
-        return _list_remote(host, cluster_name)
-    return local_snapshots.add_to_listing(host, lambda: _list_remote(host, ""))
+    backups = host.backups()
+    own, remaining = backups.local.read_own(), backups.local.read()
+    # Scripts read the main list, so it has either the remote's backups or this unit's snapshots.
+    if backups.is_local_only and own.manifests and not cluster_name:
+        found, remaining = RecoveryPoints(own), remaining.without(own.local)
+    else:
+        with backups.suggesting_snapshots(cluster_name):
+            found = backups.recovery_points(cluster_name)
+    result = _list_result(host, found)
+    if cluster_name or not remaining.manifests:
+        return result
+    table = output.table(remaining)
+    if host.in_action:
+        return dataclasses.replace(result, results={**result.results, "local-snapshots": table})
+    return dataclasses.replace(result, text=f"{result.text}\n\n{table}")
 
 
-def _list_remote(host: Host, cluster_name: str) -> CommandResult:
-    found = host.backups().recovery_points(cluster_name)
+def _list_result(host: Host, found: RecoveryPoints) -> CommandResult:
     listing = found.listing
     summary = {
         "recoverable": [_window_record(each) for each in found.windows] if found.segments else [],
@@ -53,7 +64,7 @@ def _list_remote(host: Host, cluster_name: str) -> CommandResult:
         "owner": listing.owner.description if listing.owner else None,
         "problems": list(listing.problems),
     }
-    table, records = operations.table(listing), _with_summary(operations.records(listing), summary)
+    table, records = output.table(listing), _with_summary(output.records(listing), summary)
     results = {"problems": "; ".join(listing.problems)} if listing.problems else {}
     if results and not records and not host.in_action:
         host.say(results["problems"])  # The JSON output has no record that could hold them.
@@ -206,8 +217,8 @@ def backup_verify(host: Host, backup_id: str) -> CommandResult:
     """Verify a backup by restoring it into a temporary etcd on this unit."""
     manifest, found = host.backups().verify(backup_id)
     keys = {
-        "backup": operations.backup_results(manifest),
-        "proof": operations.verification_results(found),
+        "backup": output.backup_results(manifest),
+        "proof": output.verification_results(found),
     }
     proof = keys["proof"]
     text = f"Verified {manifest.id} in {proof['seconds']} s. Its hash is {proof['hash']}"

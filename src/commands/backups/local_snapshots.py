@@ -6,7 +6,7 @@ import dataclasses
 from typing import TYPE_CHECKING
 
 from backup import keeper_files
-from backup.admin import operations
+from backup.admin import output
 from backup.admin.operations import BackupError
 from backup.catalog import listing, manifest
 from backup.local import store
@@ -39,7 +39,7 @@ def add_to_listing(host: Host, list_remote: Callable[[], CommandResult]) -> Comm
     except BackupError as error:
         if str(error) != keeper_files.NO_REMOTE:
             raise
-        plain = operations.records(listing.Listing(tuple(each.manifest for each in snapshots)))
+        plain = output.records(listing.Listing(tuple(each.manifest for each in snapshots)))
         records = [
             {**record, "id": each.id, "local": True, "path": str(each.path)}
             for record, each in zip(plain, snapshots, strict=True)

@@ -134,6 +134,8 @@ def _summary(outcome: Outcome, request: Request, *, truncated: bool) -> str:
     ]
     if not request.revision and not request.time_text:
         sentences[0] += ", the last revision before the deletion of the namespace began"
+    if outcome.backup:
+        sentences.append(f"The keys come from backup {outcome.backup}")
     sentences += [f"{n} keys {_EXPLANATIONS[reason]}" for reason, n in outcome.skipped.items()]
     if request.save_to:
         sentences.append(f"The full list is in {request.save_to}")

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from backup import create, keeper_files, worker
 from backup.admin.operations import BackupError, Operations
+from backup.local.catalog import LocalCatalog
 from cluster.model.mode import Mode, Stage
 from commands.framework import progress_bar
 from etcd.datadir.root import DataRoot
@@ -64,12 +65,13 @@ class AdminHost:
     def backups(self) -> Operations:
         """See `Host`. The remote is the one that the actions use."""
         config = keeper_config()
-        if config.unavailable_reason:
-            raise BackupError(config.unavailable_reason)
         if keeper_files.CHOSEN.exists():
             config = dataclasses.replace(config, remote=str(keeper_files.CHOSEN))
+        usable = config.remote and not config.unavailable_reason
         return Operations(
-            remote=config.root(),
+            remote=config.root() if usable else None,
+            unavailable_reason=config.unavailable_reason or keeper_files.NO_REMOTE,
+            local=LocalCatalog(config.unit, config.data_root),
             folder=config.folder,
             about=create.Origin(config.unit, config.data_root, config.highest_revision)
             if config.token
@@ -80,7 +82,7 @@ class AdminHost:
             claimant=config.claimant,
             compact=config.compact,
             archive_retention=config.archive_retention,
-            copy=config.copy_root(),
+            copy=config.copy_root() if usable else None,
             cluster=dataclasses.replace(
                 worker.cluster_from_config(config), tls=admin_command.admin_tls()
             ),

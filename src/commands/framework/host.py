@@ -55,7 +55,7 @@ class Host(Protocol):
         ...
 
     def backups(self) -> Operations:
-        """Return the operations on the backup remote. Raise BackupError if there is none."""
+        """Return the operations on the backups and local snapshots."""
         ...
 
     def expiries(self) -> Mapping[str, float]:

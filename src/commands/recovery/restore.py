@@ -13,7 +13,7 @@ import ops
 import errors
 from backup.pitr import auth_history
 from backup.restore import firewall, peer_transfer
-from cluster.model.generation import RemoteBackup, SharedFile
+from cluster.model.generation import RemoteBackup, SharedFile, UnitSnapshot
 from cluster.modes import table
 from commands.framework import registry
 from commands.framework.action_base import ActionHost, CharmInterface, RefusedError
@@ -103,15 +103,15 @@ def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:
         # The test is indirect, so it does not prevent a restore, which is safe to attempt.
         blocked = _describe_firewall(proposal)
         if blocked and params.get("dry-run"):
-            raise RefusedError(f"The file is valid, but {blocked}. Nothing was changed")
+            raise RefusedError(f"The dry run found that {blocked}. Nothing was changed")
         warnings = (blocked, lost, *source.warnings, authentication_warning(node, source.detail))
         warning = "; ".join(filter(None, warnings))
         if params.get("dry-run") or params.get(admin_command.PREVIEW_KEY):
             results = _results(source, proposal, warning, "nothing was changed yet")
             return {**results, "fingerprint": source.fingerprint}
         _check_not_replaced(charm, node)
-        restore.start_share(node, proposal, source.unpacked)
         if source.file:
+            restore.start_share(node, proposal, source.unpacked)
             restore.keep_verified_copy(node, source.file)
     # Make the next update-status hook do a full reconcile. Otherwise it could set the status back
     # to active.
@@ -137,7 +137,7 @@ def _check_not_replaced(charm: CharmInterface, node: Node) -> None:
 
 def _describe_firewall(proposal: Generation) -> str:
     """Return a message if the other units probably cannot fetch the proposal's file, or ""."""
-    if not isinstance(proposal.detail, SharedFile):
+    if not isinstance(proposal.detail, SharedFile) or not proposal.detail.url:
         return ""
     urls = {each.unit: each.peer_url for each in proposal.initial_members}
     blocked = firewall.find_blocked(urls, urllib.parse.urlsplit(proposal.detail.url).port or 0)
@@ -186,13 +186,8 @@ def _results(source: Source, proposal: Generation, warning: str, state: str) -> 
         "authentication": "on" if "authentication" in carried else "off",
         "message": "; ".join(filter(None, sentences)),
     }
-    if backup:
-        results |= {"backup-id": backup.id, "backup-time": restore_source.backup_time(backup.id)}
-    if local := source.local:
-        results |= {
-            "backup-id": local.id,
-            "backup-time": restore_source.backup_time(local.manifest.id),
-        }
+    if isinstance(detail, (RemoteBackup, UnitSnapshot)):
+        results |= {"backup-id": detail.id, "backup-time": restore_source.backup_time(detail.id)}
     if source.left_out is not None:
         results["left-out"] = str(source.left_out)
     if warning:

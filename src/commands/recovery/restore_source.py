@@ -7,11 +7,12 @@ import dataclasses
 import datetime
 from typing import TYPE_CHECKING, Any
 
-from backup import keeper_files
 from backup.admin import latest
-from cluster.model.generation import PointInTime
-from commands.backups import local_snapshots
+from backup.catalog import listing
+from backup.local.store import ID_PREFIX
+from cluster.model.generation import PointInTime, UnitSnapshot
 from commands.framework.action_base import CharmInterface, RefusedError
+from commands.recovery import snapshot_checks
 from hook.backups import restore
 from hook.lifecycle import install
 
@@ -19,7 +20,6 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Generator, Mapping
 
-    from backup.local.store import LocalSnapshot
     from backup.restore.snapshot_file import VerifiedFile
     from cluster.model.generation import Snapshot
     from hook.backups.manager import Backups
@@ -46,7 +46,6 @@ class Source:
         file: the verified file, if the source is one.
         warnings: sentences about data that the restore leaves out.
         left_out: for a plain backup, the number of later revisions, if that is known.
-        local: the local snapshot that `file` came from, if any.
     """
 
     detail: Snapshot
@@ -55,7 +54,6 @@ class Source:
     file: VerifiedFile | None = None
     warnings: tuple[str, ...] = ()
     left_out: int | None = None
-    local: LocalSnapshot | None = None
 
     @property
     def fingerprint(self) -> str:
@@ -72,12 +70,10 @@ def open_source(charm: CharmInterface, node: Node, params: Mapping[str, Any]) ->
     given = [key for key in _SOURCES if params.get(key)]
     if len(given) > 1:
         raise RefusedError(f"{' and '.join(given)} cannot be combined. Give only one of them")
-    local = _select_local(charm, node, params)
-    if given and given != ["path"] and not local:
+    if given and given != ["path"]:
         yield _stored_source(charm, node, params)
         return
-    named = local.path if local else params.get("path")
-    path = named or install.fetch_resource(charm.model, "snapshot")
+    path = params.get("path") or install.fetch_resource(charm.model, "snapshot")
     if not path:
         raise RefusedError(
             "There is nothing to restore. For the newest backed-up data, give time=latest. "
@@ -87,30 +83,10 @@ def open_source(charm: CharmInterface, node: Node, params: Mapping[str, Any]) ->
     with restore.verified_file(node, str(path), allow_missing_hash=allowed) as file:
         yield Source(
             restore.file_detail(node, str(path), file.info),
-            _local_notes(local) if local else _file_notes(file, params),
+            _file_notes(file, params),
             file.copy.path if file.copy.unpacked else None,
             file,
-            local=local,
         )
-
-
-def _select_local(
-    charm: CharmInterface, node: Node, params: Mapping[str, Any]
-) -> LocalSnapshot | None:
-    """Return the local snapshot that the parameters name, if they name one."""
-    wanted = "latest" if latest.is_named(params.get("time")) else params.get("backup-id")
-    if not wanted or params.get("cluster-name"):
-        return None
-    has_remote = charm.build_backups(node).refusal != keeper_files.NO_REMOTE
-    return local_snapshots.select(node.root.path, wanted, has_remote=has_remote)
-
-
-def _local_notes(local: LocalSnapshot) -> tuple[str, ...]:
-    return (
-        f"snapshot {local.id}, taken at {backup_time(local.manifest.id)}",
-        "all later writes are left out",
-        "the snapshot holds no keys" if local.manifest.revision <= 1 else "",
-    )
 
 
 def _stored_source(charm: CharmInterface, node: Node, params: Mapping[str, Any]) -> Source:
@@ -127,7 +103,22 @@ def _stored_source(charm: CharmInterface, node: Node, params: Mapping[str, Any])
         )
         source = Source(detail, (note, backups.ownership_note(detail)))
     restore.check_quota(node, source.detail.size)
+    if isinstance(source.detail, UnitSnapshot):
+        chosen = listing.is_alias(str(params.get("backup-id") or params.get("time")))
+        return _check_local(node, source, source.detail, explicit=not chosen)
     return source
+
+
+def _check_local(node: Node, source: Source, detail: UnitSnapshot, *, explicit: bool) -> Source:
+    """Return a local snapshot's source, checked and with the URL at which it will be served."""
+    warnings = snapshot_checks.check_snapshot(node, detail, explicit=explicit)
+    unchecked = f"the file is on {detail.unit}, and is checked only when the restore prepares it"
+    return dataclasses.replace(
+        source,
+        detail=dataclasses.replace(detail, url=restore.choose_share_url(node, detail.unit)),
+        notes=(*source.notes, "" if detail.unit == node.unit else unchecked),
+        warnings=(*warnings, *source.warnings),
+    )
 
 
 def _backup_source(backups: Backups, wanted: str, cluster_name: str) -> Source:
@@ -136,9 +127,9 @@ def _backup_source(backups: Backups, wanted: str, cluster_name: str) -> Source:
     later, warnings = backups.count_left_out(manifest, cluster_name), ()
     if later is None:
         warnings = ("WARNING: the archive cannot be listed, so it may have later revisions",)
-    elif later.restorable and wanted.strip().lower() in ("latest", "proven"):
+    elif later.restorable and listing.is_alias(wanted):
         warnings = (
-            f"WARNING: the remote has {later.restorable} later revisions than this backup. To "
+            f"WARNING: {later.restorable} later revisions than this backup can be restored. To "
             "include them, restore time=latest instead",
         )
     notes = (
@@ -165,7 +156,7 @@ def _file_notes(file: VerifiedFile, params: Mapping[str, Any]) -> tuple[str, ...
 
 def backup_time(backup_id: str) -> str:
     """Return the time at the start of a backup's ID in RFC 3339 form."""
-    digits = backup_id.partition("-")[0]
+    digits = backup_id.removeprefix(ID_PREFIX).partition("-")[0]
     with contextlib.suppress(ValueError):
         return f"{datetime.datetime.strptime(digits, '%Y%m%dT%H%M%S%z'):%Y-%m-%dT%H:%M:%SZ}"
     return digits

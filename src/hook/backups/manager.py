@@ -25,6 +25,7 @@ from cluster.model.generation import RemoteBackup
 from cluster.model.mode import Role
 from cluster.modes import table
 from etcd.server import service
+from hook.backups import snapshot_sharing
 from hook.certificates import operator_clients
 from hook.lifecycle import upgrade
 from keeper import reporting, systemd_unit
@@ -41,7 +42,7 @@ if TYPE_CHECKING:
     from backup.catalog.signing import Keys
     from backup.remote.selection import Choice
     from backup.remote.settings import Settings
-    from cluster.model.generation import PointInTime
+    from cluster.model.generation import PointInTime, UnitSnapshot
     from hook.context.unit import Node, ObservedNode
 
 
@@ -139,6 +140,7 @@ class Backups:
         unreadable.
         """
         self._node.root.reclaim_ownership()  # See `keeper.backups.root_access`.
+        snapshot_sharing.publish_snapshots(self._node)
         scrapers = b"".join(operator_clients.scraper_certificates(self._node).values())
         if scrapers or keeper_files.SCRAPERS.exists():
             files.write(keeper_files.SCRAPERS, scrapers.decode(), 0o644)
@@ -211,8 +213,10 @@ class Backups:
         owner = Catalog(self.remote(), self.folder).read_owner()
         return owner is not None and not self._claimant.is_recorded_as(owner)
 
-    def ownership_note(self, detail: RemoteBackup) -> str:
+    def ownership_note(self, detail: RemoteBackup | UnitSnapshot) -> str:
         """Return why restoring this backup will not give this application its folder, or ""."""
+        if not isinstance(detail, RemoteBackup):
+            return ""
         if detail.folder != self.folder or detail.authentic == "yes":
             return ""
         heir = dataclasses.replace(
@@ -236,7 +240,7 @@ class Backups:
 
     @property
     def refusal(self) -> str:
-        """Why backup commands are unavailable, or "" if there is a remote."""
+        """Why there is no usable remote, or "" if there is one."""
         return "" if self._chosen.settings else self._chosen.message or keeper_files.NO_REMOTE
 
     def secondary_remote(self) -> rclone.Remote | None:
@@ -258,14 +262,12 @@ class Backups:
         return first, copy
 
     def build_operations(self) -> operations.Operations:
-        """Return the operator's commands on these backups.
-
-        Raises:
-            BackupError: no usable remote is configured.
-        """
+        """Return the operator's commands on these backups."""
         node, committed = self._node, self._node.peers.generation()
         return operations.Operations(
-            remote=self.remote(),
+            remote=None if self.refusal else self.remote(),
+            unavailable_reason=self.refusal,
+            local=snapshot_sharing.build_catalog(node),
             folder=self.folder,
             about=create.Origin(node.unit, node.root.path, revision_bump.highest_known(committed))
             if committed
@@ -282,42 +284,46 @@ class Backups:
             ),
         )
 
-    def select_backup(self, wanted: str, cluster_name: str = "") -> tuple[Manifest, RemoteBackup]:
+    def select_backup(
+        self, wanted: str, cluster_name: str = ""
+    ) -> tuple[Manifest, RemoteBackup | UnitSnapshot]:
         """Return a backup's manifest, and the description from which the units restore it.
 
         Args:
             wanted: a backup ID, part of one, `latest` or `proven`.
             cluster_name: another cluster's folder, or "" for this application's.
         """
-        listing = self._listing(cluster_name)
-        manifest = operations.select(listing, wanted)
-        _check_version(
-            manifest,
-            service.version(),
-            empty=upgrade.no_unit_has_data(self._node),
-            awaited=upgrade.describe_awaited(self._node),
-        )
+        listing, manifest = self.build_operations().find(wanted, cluster_name)
+        self._check_readable(manifest)
+        if location := listing.local.get(manifest.id):
+            return manifest, fetch.local_source_of(location, manifest)
         return manifest, self._detail(listing, manifest, cluster_name)
 
     def count_left_out(self, backup: Manifest, cluster_name: str = "") -> latest.LeftOut | None:
         """Return the later revisions that a backup lacks, or None if that is unknown."""
-        listing = self._listing(cluster_name).with_backup(backup)
-        return latest.count_left_out(self.build_operations(), listing, backup, cluster_name)
+        backups = self.build_operations()
+        listing, _ = backups.find(backup.id, cluster_name)
+        return latest.count_left_out(backups, listing, backup, cluster_name)
 
-    def select_latest(self, cluster_name: str = "") -> tuple[RemoteBackup, str, list[str]]:
+    def select_latest(
+        self, cluster_name: str = ""
+    ) -> tuple[RemoteBackup | UnitSnapshot, str, list[str]]:
         """Return the record of everything that can be recovered, a description, and warnings."""
-        found, peers = latest.choose(self.build_operations(), cluster_name), self._node.peers
+        backups, peers = self.build_operations(), self._node.peers
+        found = latest.choose(backups, cluster_name)
         detail, warnings = self._point_detail(found, cluster_name), list(latest.doubts(found))
         if not cluster_name:
             if not recovery_source.taken_since([found.plan.base], peers.restored()):
                 warnings.append("WARNING: this data is from before the last restore")
+            warnings += filter(None, [latest.describe_newer_snapshot(backups, found)])
             if peers.state().get(AUTH_KEY):
-                detail = total_loss.with_authentication(detail)
+                extra_state = auth_history.with_authentication(detail.extra_state)
+                detail = dataclasses.replace(detail, extra_state=extra_state)
         return detail, latest.describe(found), warnings
 
     def select_point_in_time(
         self, revision: int, named: str, cluster_name: str = ""
-    ) -> tuple[PointInTime, str]:
+    ) -> tuple[PointInTime | UnitSnapshot, str]:
         """Choose a point in time to restore.
 
         Return the record that names the data to restore, and a description for the operator.
@@ -330,14 +336,21 @@ class Backups:
         found = restore_target.choose(self.build_operations(), revision, named, cluster_name)
         return self._point_detail(found, cluster_name), found.description
 
-    def _point_detail(self, found: restore_target.RestoreTarget, cluster_name: str) -> PointInTime:
-        manifest, listing = found.plan.base, found.found.listing
+    def _check_readable(self, manifest: Manifest) -> None:
         _check_version(
             manifest,
             service.version(),
             empty=upgrade.no_unit_has_data(self._node),
             awaited=upgrade.describe_awaited(self._node),
         )
+
+    def _point_detail(
+        self, found: restore_target.RestoreTarget, cluster_name: str
+    ) -> PointInTime | UnitSnapshot:
+        manifest, listing = found.plan.base, found.found.listing
+        self._check_readable(manifest)
+        if location := listing.local.get(manifest.id):
+            return fetch.local_source_of(location, manifest, found.plan.revision)
         detail = self._detail(listing, manifest, cluster_name).to_point_in_time(
             revision=found.plan.revision,
             segments=archive.chain_digest(found.plan.segments),
@@ -349,12 +362,13 @@ class Backups:
         return detail
 
     def highest_revision(self) -> int:
-        """Return the highest revision recorded in the backups, or 0 if they cannot be listed."""
+        """Return the highest revision in the local snapshots and the readable backups."""
+        local = snapshot_sharing.build_catalog(self._node).read().highest_revision
         try:
-            return self._listing().highest_revision
+            return max(local, self._listing().highest_revision)
         except (operations.BackupError, RemoteError) as error:
             log.info("Cannot list the backups to find their highest revision: %s", error)
-            return 0
+            return local
 
     def find_recovery_source(self) -> tuple[RemoteBackup | None, str]:
         """Decide how a cluster without any data starts, according to the options.

@@ -41,6 +41,7 @@ from cluster.model.generation import (
     SharedFile,
     SourceDetail,
     Survivor,
+    UnitSnapshot,
 )
 from cluster.model.mode import Operation
 from cluster.rules import restore
@@ -49,7 +50,7 @@ from etcd.datadir import root as data_root
 from etcd.datadir.stamp import Stamp
 from etcd.offline import in_place, salvage, snapshot
 from hook.lifecycle import upgrade
-from machine import files, processes, procfs
+from machine import files, processes, procfs, waiting
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
@@ -65,6 +66,7 @@ if TYPE_CHECKING:
 MARGIN = 64 * 1024**2  # bytes that must stay free
 _LOGIN_USER = "ubuntu"  # the user of `juju scp` and `juju ssh`
 _GIB = 1 << 30
+_SHARE_WAIT = 180.0  # seconds for another unit to see a proposal, and serve its local snapshot
 
 
 class ReplayFailedError(errors.EtcdError):
@@ -286,11 +288,22 @@ def file_detail(node: Node, path: str, info: SnapshotInfo) -> LocalFile:
         size=info.size,
         sha256=info.sha256,
     )
-    if any(unit.alive and unit.name != node.unit for unit in node.peers.units()):
-        port = peer_transfer.free_port(node.addresses.peer_bind)
-        share = _share(node, pathlib.Path(path), port)
-        return detail.shared_at(share.url)
-    return detail
+    url = choose_share_url(node, node.unit)
+    return detail.shared_at(url) if url else detail
+
+
+def choose_share_url(node: Node, owner: str) -> str:
+    """Return the URL at which the unit `owner` will serve a file, or "" if it is the only unit.
+
+    For another unit, the port may turn out to be in use. That cancels the restore.
+    """
+    units = {unit.name: unit for unit in node.peers.units() if unit.alive}
+    if units.keys() <= {owner}:
+        return ""
+    host = node.addresses.peer
+    if owner != node.unit:
+        host = urllib.parse.urlsplit(units[owner].peer_url or "").hostname or ""
+    return peer_transfer.build_url(host, peer_transfer.free_port(node.addresses.peer_bind))
 
 
 def _share(node: Node, path: pathlib.Path, port: int) -> peer_transfer.Share:
@@ -352,7 +365,32 @@ def stop_share_if_unused(node: Node) -> None:
 def _file_shared_by(node: Node, record: Generation) -> SharedFile | None:
     """Return the snapshot file that this unit serves for the restore in `record`, or None."""
     detail = record.detail
-    return detail if isinstance(detail, SharedFile) and detail.unit == node.unit else None
+    if isinstance(detail, SharedFile) and detail.url and detail.unit == node.unit:
+        return detail
+    return None
+
+
+def _await_snapshot(node: Node, proposal: Generation, detail: UnitSnapshot) -> None:
+    """Serve a proposal's local snapshot if it is on this unit, or else wait until it is served.
+
+    Raises:
+        errors.EtcdError: the snapshot is gone, or its unit does not serve it in time.
+        RemoteError: the server cannot start.
+    """
+    if detail.unit == node.unit:
+        if not any(str(each.path) == detail.path for each in LocalStore(node.root.path).read()):
+            raise errors.DataError(
+                f"the snapshot {detail.id} has been deleted. Choose another from list-backups"
+            )
+        if detail.url and not peer_transfer.is_served(detail.url):
+            start_share(node, proposal)
+        return
+    with progress.phase(f"Waiting for the snapshot of {detail.unit}"):
+        if not waiting.wait_until(lambda: peer_transfer.is_served(detail.url), _SHARE_WAIT, 0.5):
+            raise errors.UnreachableError(
+                f"{detail.unit} did not serve the snapshot {detail.id}. Check that list-backups "
+                f"on that unit shows it. {peer_transfer.OPEN_PORTS}, and try again"
+            )
 
 
 def build_proposal(
@@ -508,10 +546,11 @@ def prepare(
         in_place.restore(path, node.root.begin_prepare(stamp) / "etcd", run_restore)
 
 
-def _check_free_space(node: Node, need: int) -> None:
+def _check_free_space(node: Node, need: int, source: str = "") -> None:
     """Check the free space. Files left by an interrupted download count as free: they are reused.
 
-    Local snapshots are deleted if that makes enough room.
+    Local snapshots are deleted if that makes enough room, but only those that are older than the
+    snapshot with the ID `source`.
 
     Raises:
         errors.TargetError: there is too little.
@@ -519,7 +558,9 @@ def _check_free_space(node: Node, need: int) -> None:
     free = node.root.free_bytes()
     if node.download_dir.is_dir():
         free += files.used_bytes(node.download_dir)
-    if free + LocalStore(node.root.path).make_room(need - free) < need:
+    store = LocalStore(node.root.path)
+    keep = next((n for n, each in enumerate(store.read(), 1) if each.id == source), 0)
+    if free + store.make_room(need - free, keep=keep) < need:
         raise errors.TargetError(
             f"the restore needs {(need >> 20) + 1} MiB on the data disk, but only {free >> 20} "
             "MiB are free. The cluster is unchanged. Free some space and restore again"
@@ -551,7 +592,10 @@ def _open_snapshot(
         return
     bump = revision_bump.highest_known(proposal) - detail.revision
     try:
-        _check_free_space(node, detail.size * 2 + MARGIN)
+        local = detail if isinstance(detail, UnitSnapshot) else None
+        if local:
+            _await_snapshot(node, proposal, local)
+        _check_free_space(node, detail.size * 2 + MARGIN, local.id if local else "")
         path = _fetch(node, detail, directory, backups)
         snapshot.check_version(
             path, empty=upgrade.no_unit_has_data(node), awaited=upgrade.describe_awaited(node)
@@ -585,6 +629,8 @@ def _fetch(
     node: Node, detail: SourceDetail, directory: pathlib.Path, backups: Backups | None
 ) -> pathlib.Path:
     """Fetch the snapshot that `detail` describes into `directory`, and return its path."""
+    if isinstance(detail, UnitSnapshot) and detail.unit == node.unit:
+        return fetch.fetch(dataclasses.replace(detail, url=""), directory).path
     if isinstance(detail, LocalFile) and (kept := _verified_path(node, detail.sha256)).exists():
         # The caller changes the file. Rename it, so that a retry does not take it as verified.
         return kept.replace(directory / "in-use.db")

@@ -9,7 +9,7 @@ import pytest
 from test_backup_end_to_end import FOLDER, stored, take
 
 from backup import create, verify
-from backup.admin import operations
+from backup.admin import output
 from backup.catalog.repository import Catalog
 from backup.restore import fetch
 from etcd.offline import snapshot
@@ -47,7 +47,7 @@ def test_compact_backup_is_small_and_complete(etcd, worn, s3, tmp_path):
     manifest = take(etcd, s3, tmp_path, compact=True)
     assert manifest.size < plain.size / 3 and manifest.stored_size < plain.stored_size
     assert manifest.database_size == plain.size == plain.database_size
-    shown = operations.records(Catalog(s3, FOLDER).read())
+    shown = output.records(Catalog(s3, FOLDER).read())
     assert {(each["db-size"], each["size"]) for each in shown} == {
         (plain.size, plain.size),
         (plain.size, manifest.size),

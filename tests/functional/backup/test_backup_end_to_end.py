@@ -20,7 +20,7 @@ import pytest
 
 import errors
 from backup import create, verify, worker
-from backup.admin import operations
+from backup.admin import operations, output
 from backup.catalog import compression, repository
 from backup.catalog import manifest as backup_manifest
 from backup.catalog.listing import Listing
@@ -567,7 +567,7 @@ def test_operator_creates_verifies_and_deletes_a_backup(etcd, local, tmp_path):
     first, second = asked.create(print), asked.create(print)
     manifest, found = asked.verify(first.id)
     assert manifest == first and found.matched
-    assert [each["id"] for each in operations.records(asked.recovery_points().listing)] == [
+    assert [each["id"] for each in output.records(asked.recovery_points().listing)] == [
         second.id,
         first.id,
     ]

@@ -7,7 +7,7 @@ import dataclasses
 import pytest
 
 from backup import schedule, secondary
-from backup.admin import operations
+from backup.admin import output
 from backup.catalog import listing, pins
 from backup.catalog.listing import Listing
 from backup.remote import error_map, selection
@@ -69,16 +69,16 @@ def test_merged_listing_has_each_backup_once():
     assert found.manifests == (one, two, three)
     assert [found.copy_state(m.id) for m in found.manifests] == ["no", "yes", "only"]
     locked = dataclasses.replace(found, locked=frozenset({three.id}))
-    assert [each["copy"] for each in operations.records(locked)] == ["no", "yes", "locked"]
-    assert "| COPY " in operations.table(found)
-    assert "| COPY " not in operations.table(listed(one))
+    assert [each["copy"] for each in output.records(locked)] == ["no", "yes", "locked"]
+    assert "| COPY " in output.table(found)
+    assert "| COPY " not in output.table(listed(one))
 
 
 def test_selecting_a_copy_needs_its_id_while_primary_is_down():
     one, two, _ = backups()
     found = secondary.read(UnreachableFolder(listed()), Folder(listed(one, two)))
     assert found.manifests == (one, two) and found.primary_error == "far cannot be reached"
-    told = {each["copy"] for each in operations.records(found)}
+    told = {each["copy"] for each in output.records(found)}
     assert told == {"yes"}, "backups on an unreachable remote must not be shown as lost"
     assert listing.select(found, two.id) == two
     for wanted in ("latest", "proven"):

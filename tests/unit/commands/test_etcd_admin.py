@@ -136,13 +136,13 @@ def test_missing_remote_gives_the_same_error_as_the_action(
     """The keeper may still use the previous remote, which must not be touched."""
     mine = Backups(fake_unit.create(tmp_path), chosen, "here")
     with pytest.raises(operations.BackupError) as refused:
-        mine.build_operations()
+        mine.build_operations().recovery_points()
     (tmp_path / "remote.json").write_text(Settings("", str(tmp_path)).to_json())
     config = dataclasses.replace(mine._keeper_config(), remote=str(tmp_path / "remote.json"))
     config = keeper_files.Config.from_json(config.to_json())
     monkeypatch.setattr(admin_host, "keeper_config", lambda: config)
     with pytest.raises(operations.BackupError) as from_admin:
-        admin_host.AdminHost(AdminConfig(())).backups()
+        admin_host.AdminHost(AdminConfig(())).backups().recovery_points()
     assert str(from_admin.value) == str(refused.value)
 
 

@@ -74,20 +74,20 @@ class Past:
         return self._is_own(point) and self._client.has_revision(point.revision)
 
     @contextlib.contextmanager
-    def rebuild(self, point: Point) -> Generator[Client]:
-        """Yield a client of a temporary etcd that holds the data as it was at a point in time."""
+    def rebuild(self, point: Point) -> Generator[tuple[Client, str]]:
+        """Yield a client of a temporary etcd with a point's data, and that data's source."""
         try:
             backups = self._open_backups()
+            if self._is_own(point):
+                self._await_archive(backups, lambda segment: segment.last >= point.revision)
+            target = restore_target.choose_at(backups, point.revision, point.replaced_at)
         except BackupError as error:
             raise BackupError(
                 f"Revision {point.revision} is not in the cluster's history, and no backup can be "
                 f"used: {error}"
             ) from error
-        if self._is_own(point):
-            self._await_archive(backups, lambda segment: segment.last >= point.revision)
-        target = restore_target.choose_at(backups, point.revision, point.replaced_at)
         with diff.serve_target(backups, target) as client:
-            yield client
+            yield client, "; ".join(filter(None, (target.plan.description, target.fallback)))
 
     def _is_own(self, point: Point) -> bool:
         return point.replaced_at is None and point.revision <= self._client.revision()
@@ -101,15 +101,17 @@ class Past:
             raise BackupError(
                 f"Found no deletion of the namespace {selection.namespace.decode()} in the "
                 "cluster's history, or in the last 24 hours of the archive. Check the name, or "
-                "give a time or a revision at which the objects existed. Nothing was changed"
+                "give a time or a revision at which the objects existed, such as the revision of "
+                "a backup or a local snapshot in list-backups. Nothing was changed"
             )
         return began
 
     def _find_in_archive(self, key: bytes) -> int:
         try:
             backups = self._open_backups()
+            backups.require_remote()
         except BackupError:
-            return 0  # there is no remote
+            return 0
         newest = self._client.revision()
         self._await_archive(backups, lambda segment: segment.last >= newest)
         with restore_target.open_history(backups) as history:

@@ -38,7 +38,7 @@ class Site:
 
     Attributes:
         connect: returns a client of the cluster.
-        open_backups: returns the cluster's backups, or raises `BackupError` if it has no remote.
+        open_backups: returns the cluster's backups, or raises `BackupError`.
         workdir: a directory on a disk with room for the keys to restore.
         quota: the database quota in bytes, or 0 if it is unknown.
     """
@@ -61,6 +61,7 @@ class Outcome:
         first_skipped: maps each reason to the names of the first keys skipped for that reason.
         findings: facts that may need the operator's attention.
         space_problem: why the keys do not fit in the database, or "".
+        backup: the backup that the keys come from, or "" for the cluster's own history.
     """
 
     revision: int
@@ -70,6 +71,7 @@ class Outcome:
     first_skipped: dict[Reason, list[bytes]]
     findings: Findings
     space_problem: str = ""
+    backup: str = ""
 
 
 def undelete(
@@ -108,7 +110,7 @@ def undelete(
         _check_not_terminating(client, selection)
         past = Past(client, site.open_backups)
         point = past.resolve(revision, time_text, selection)
-        findings = _fill_plan(plan, client, past, point, selection)
+        findings, backup = _fill_plan(plan, client, past, point, selection)
         problem = _space_problem(client, site.quota, findings.size + plan.count() * _ROW_OVERHEAD)
         if confirm and problem:
             raise BackupError(f"{problem}. Nothing was changed")
@@ -125,6 +127,7 @@ def undelete(
             {r: list(itertools.islice(plan.iter_keys(r), _MAX_NAMED_SKIPPED)) for r in skipped},
             findings,
             problem,
+            backup,
         )
 
 
@@ -141,14 +144,17 @@ def _check_not_terminating(client: Client, selection: Selection) -> None:
 
 def _fill_plan(
     plan: Plan, client: Client, past: Past, point: Point, selection: Selection
-) -> Findings:
-    """Read the earlier keys from the cluster if possible, and otherwise from the backups."""
+) -> tuple[Findings, str]:
+    """Read the earlier keys from the cluster if possible, and otherwise from a backup.
+
+    The second item of the result is `Outcome.backup`.
+    """
     if past.is_in_cluster(point):
         with contextlib.suppress(errors.CompactedError):  # Kubernetes compacts every five minutes
-            return Planner(plan, selection, client, client).run(point.revision)
+            return Planner(plan, selection, client, client).run(point.revision), ""
         plan.clear()
-    with past.rebuild(point) as source:
-        return Planner(plan, selection, source, client).run(point.revision)
+    with past.rebuild(point) as (source, backup):
+        return Planner(plan, selection, source, client).run(point.revision), backup
 
 
 def _space_problem(client: Client, quota: int, needed: int) -> str:
