@@ -64,7 +64,8 @@ restore:
       description: |
         An ID from list-backups, "latest" for the newest backup, or "proven" for the newest verified
         backup. The result left-out counts the later revisions. To include them, use time=latest.
-        Without a remote, "latest" is the leader's newest local snapshot.
+        The ID may be that of a local snapshot on any running unit. Without a remote, "latest" is
+        the leader's newest local snapshot, and is refused if it would empty the cluster.
     time:
       type: [string, number]
       minimum: 1
@@ -72,8 +73,8 @@ restore:
       description: |
         "latest" restores everything that can be recovered: the best backup, plus any archived
         changes. For an earlier point in time, give a date and time with a time zone
-        (2026-12-18T19:00:00Z), a Unix time, or an age such as 10m or "2 hours ago". That needs the
-        option archive=true, and list-backups shows the available times.
+        (2026-12-18T19:00:00Z), a Unix time, or an age such as 10m or "2 hours ago". Without the
+        option archive=true, it must be the time of a backup or a local snapshot in list-backups.
     revision:
       type: integer
       minimum: 1
@@ -629,7 +630,7 @@ list-backups:
     bytes), etcd version and cluster ID. Also shows whether each backup is verified, signed by this
     application, copied to backup-copy-remote, or pinned (protected from deletion). With the option
     archive=true, the action also shows which times can be restored. Without a remote, it lists this
-    unit's local snapshots. With one, any that remain are in the result local-snapshots.
+    unit's local snapshots. All other local snapshots are in the result local-snapshots.
   params:
     cluster-name:
       type: string
@@ -733,8 +734,8 @@ diff-backup:
       x-allow-empty: [revision, path]
       description: |
         The point in time. Give a date and time with a time zone (2026-12-18T19:00:00Z), a Unix
-        time, or an age such as 10m or "2 hours ago". It needs the option archive=true, and
-        list-backups shows the available times.
+        time, or an age such as 10m or "2 hours ago". Without the option archive=true, it must be
+        the time of a backup or a local snapshot in list-backups.
     revision:
       type: integer
       minimum: 1
@@ -786,8 +787,8 @@ undelete:
       x-allow-empty: [revision]
       description: |
         The point in time. Give a date and time with a time zone (2026-12-18T19:00:00Z), a Unix
-        time, or an age such as 10m or "2 hours ago". It needs the option archive=true, and
-        list-backups shows the available times.
+        time, or an age such as 10m or "2 hours ago". Without the option archive=true, it must be
+        the time of a backup or a local snapshot in list-backups.
     revision:
       type: integer
       minimum: 1
@@ -840,9 +841,9 @@ verify-backup:
 
 delete-backup:
   description: |
-    Delete a backup from the remote, and its copy from backup-copy-remote. The action refuses to
-    delete the newest verified backup, a pinned backup, or a backup that point-in-time restore
-    depends on.
+    Delete a backup from the remote and from backup-copy-remote, or delete a local snapshot of this
+    unit. On a remote, the action refuses to delete the newest verified backup, a pinned backup, or
+    a backup that point-in-time restore depends on.
   params:
     backup-id:
       type: string
@@ -853,7 +854,7 @@ delete-backup:
 pin-backup:
   description: |
     Protect a backup from deletion until you run unpin-backup. It does not count towards the limits
-    of backup-retention.
+    of backup-retention. A local snapshot cannot be pinned.
   params:
     backup-id:
       type: string

@@ -67,7 +67,8 @@ _UNSIGNED = (
 
 
 @registry.action("restore")
-def _restore(host: ActionHost, **_: Any) -> dict[str, str]:
+def restore_cluster(host: ActionHost, **_: Any) -> dict[str, str]:
+    """Replace all data with a backup, a point in time or a file."""
     host.require_leader()
     return run(host.charm, host.params)
 

@@ -1,4 +1,4 @@
-"""Every command that takes a backup, with a real local snapshot and in each state of the remote."""
+"""Every command that takes a backup, with a real local snapshot, in each state of the remote."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import json
 import math
 import pathlib
 import shutil
+import time
 import types
 
 import backup_parts as parts
@@ -87,6 +88,7 @@ def history(tmp_path_factory, authority):
         client.delete("/app/second")
         take_snapshot(member, folder / "emptied")
         client.compact(client.put("/later", "3"), physical=True)
+        time.sleep(1)  # Later backups must not have the same listed time.
         yield types.SimpleNamespace(member=member, client=client, folder=folder)
     member.stop()
 

@@ -59,6 +59,7 @@ def test_empty_cluster_can_skip_versions(tmp_path, monkeypatch, token):
     store = memory_store.Store()
     memory_store.add(store, 1, 10, etcd_version="3.7.3", storage_version="3.7.0")
     monkeypatch.setattr(Backups, "remote", lambda _: store)
+    monkeypatch.setattr(Backups, "refusal", "")
     monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 5, 34))
     node = fake_unit.create(tmp_path, fake_unit.Peers(published=Unit("etcd/0", token=token)))
     with pytest.raises(operations.BackupError, match="attach etcd 3") as refused:
