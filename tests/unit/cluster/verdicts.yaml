@@ -1,0 +1,133 @@
+# See test_verdicts.py.
+no-cluster:
+  alone:
+    refused: [alarm-disarm, cancel-take-over, compact, create-backup, defrag, export-credentials,
+      finish-take-over, member-remove, move-leader, promote, reinstate, rotate-ca]
+    preview: [downgrade, upgrade]
+  bootstrap:
+    aborts it: [recover, restore]
+  restore:
+    refused: [delete-backup, recover, restore, take-over]
+    preview: [undelete]
+  upgrade:
+    aborts it: [recover, restore]
+  outdated:
+    refused: [downgrade, open, pre-upgrade-check, restore, take-over, upgrade]
+own-cluster:
+  alone:
+    refused: [cancel-take-over, promote, reinstate, take-over]
+  bootstrap:
+    preview: [downgrade, upgrade]
+    refused: [export-credentials, rotate-ca]
+    aborts it: [recover, restore]
+  takeover-cleanup:
+    aborts it: [recover, restore]
+  restore:
+    refused: [defrag, delete-backup, recover, restore, rotate-ca]
+    preview: [downgrade, undelete, upgrade]
+  stalled-restore:
+    if full: [defrag]
+    refused: [delete-backup, rotate-ca]
+    preview: [downgrade, undelete, upgrade]
+    aborts it: [recover, restore]
+  upgrade:
+    if full: [defrag]
+    preview: [downgrade, upgrade]
+    aborts it: [recover, restore]
+    refused: [rotate-ca]
+  ca-rotation:
+    if full: [defrag]
+    preview: [downgrade, upgrade]
+  removal:
+    if full: [defrag]
+    preview: [downgrade, upgrade]
+  join:
+    if full: [defrag]
+    preview: [downgrade, upgrade]
+  restart:
+    if full: [defrag]
+    preview: [downgrade, upgrade]
+  paused:
+    preview: [downgrade, upgrade]
+    refused: [rotate-ca]
+  outdated:
+    refused: [alarm-disarm, compact, create-backup, defrag, downgrade, export-credentials,
+      finish-take-over, member-remove, move-leader, open, pre-upgrade-check, restore,
+      rotate-ca, upgrade]
+before-takeover:
+  alone:
+    refused: [alarm-disarm, cancel-take-over, compact, create-backup, defrag, downgrade,
+      export-credentials, finish-take-over, member-remove, move-leader, pre-upgrade-check,
+      promote, recover, reinstate, restore, rotate-ca, upgrade]
+  restore:
+    refused: [delete-backup, take-over]
+    preview: [undelete]
+  outdated:
+    refused: [open, take-over]
+    runs: [recover]
+takeover:
+  alone:
+    refused: [defrag, downgrade, export-credentials, pre-upgrade-check, promote,
+      recover, reinstate, restore, rotate-ca, take-over, upgrade]
+  restore:
+    refused: [delete-backup]
+    preview: [undelete]
+  outdated:
+    refused: [alarm-disarm, cancel-take-over, compact, create-backup, finish-take-over,
+      member-remove, move-leader, open]
+    runs: [recover]
+standby:
+  alone:
+    refused: [alarm-disarm, cancel-take-over, compact, create-backup, defrag, export-credentials,
+      finish-take-over, member-remove, move-leader, recover, reinstate, restore,
+      rotate-ca, take-over]
+    preview: [downgrade, upgrade]
+  restore:
+    refused: [delete-backup, promote]
+    preview: [undelete]
+  outdated:
+    refused: [downgrade, open, pre-upgrade-check, promote, upgrade]
+    runs: [recover]
+promotion:
+  alone:
+    refused: [cancel-take-over, create-backup, delete-backup, export-credentials,
+      finish-take-over, open, recover, reinstate, restore, rotate-ca, take-over]
+    if full: [defrag]
+    preview: [downgrade, undelete, upgrade]
+  restore:
+    refused: [defrag, promote]
+  stalled-restore:
+    aborts it: [promote]
+  outdated:
+    refused: [alarm-disarm, compact, defrag, downgrade, member-remove, move-leader,
+      pre-upgrade-check, promote, upgrade]
+    runs: [recover]
+replaced:
+  alone:
+    refused: [alarm-disarm, cancel-take-over, compact, create-backup, defrag, finish-take-over,
+      member-remove, move-leader, open, promote, recover, rotate-ca, take-over]
+    preview: [downgrade, restore, upgrade]
+  bootstrap:
+    refused: [export-credentials]
+  restore:
+    refused: [delete-backup, restore]
+    preview: [undelete]
+  stalled-restore:
+    refused: [delete-backup]
+    preview: [undelete]
+  outdated:
+    refused: [downgrade, export-credentials, pre-upgrade-check, reinstate, restore,
+      upgrade]
+    runs: [recover]
+maintenance:
+  bootstrap: restore
+  takeover-cleanup: none
+  restore: restore
+  stalled-restore: restore
+  upgrade: upgrade
+  ca-rotation: rotation
+  ca-overlap: rotation
+  ca-migration: none
+  removal: membership
+  join: membership
+  restart: restart
