@@ -23,6 +23,8 @@ def flush_steadily(directory: pathlib.Path) -> Generator[None]:
     Linux otherwise collects gigabytes of writes and sends them to the disk at once, and etcd's
     syncs wait behind them. The whole file system is flushed, because other programs write the
     files. Errors are ignored: those programs report them.
+
+    This does not slow the writer, so a writer that can outrun the disk must limit its own rate.
     """
     done, syncfs = threading.Event(), ctypes.CDLL(None).syncfs
 

@@ -38,7 +38,7 @@ _WRITES = 3
 _KEY = b"\0etcd-charm/rehearsal"
 _RAFT_SNAPSHOT_NAME = re.compile(r"[0-9a-f]{16}-[0-9a-f]{16}\.snap")  # term and index
 _ZEROS = bytes(64 << 10)
-_SYNC_STEP = 4 << 20  # bytes to copy between two syncs
+_COPY_RATE = 128 << 20  # bytes per second
 _LARGEST_SNAPSHOT = 64 << 20  # bytes; a raft snapshot holds the membership but no keys
 
 
@@ -230,8 +230,8 @@ def _truncate_wal(logs: list[pathlib.Path], applied: int) -> None:
 def _copy_sparse(source: pathlib.Path, target: pathlib.Path) -> None:
     """Copy a file sparsely, skipping the zeros that etcd preallocates in its WAL files.
 
-    Writing 64 MiB of zeros for each file would slow the running member's disk. So would
-    copying faster than the disk can write, so the copy waits for the disk after each step.
+    Writing 64 MiB of zeros for each file would slow the running member's disk. The copy is
+    paced, so that the caller's `writeback.flush_steadily` can keep up with it.
     """
     with (
         files.open_file(source) as descriptor,
@@ -243,8 +243,7 @@ def _copy_sparse(source: pathlib.Path, target: pathlib.Path) -> None:
                 made.seek(len(block), os.SEEK_CUR)
             else:
                 made.write(block)
-                if not made.tell() % _SYNC_STEP:
-                    os.fdatasync(made)
+                time.sleep(len(block) / _COPY_RATE)
         made.truncate()
 
 
