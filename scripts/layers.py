@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping
 ROOT = pathlib.Path(__file__).resolve().parents[1]
 
 # Maps each package ("" is src/ itself) to its layers, from highest to lowest and separated by `>`.
-# A module may import from its own layer and from any lower layer.
+# A module may import from its own layer and from any lower layer. `*` is every other module.
 LAYERS = {
     "": "charm, launch > commands > hook > keeper > relations > backup > etcd > tls > cluster"
     " > machine > progress > background > values > errors",
@@ -21,9 +21,7 @@ LAYERS = {
     " > backups, members, recovery > framework",
     "hook": "run > maintenance > reconcile, unit_status"
     " > standby > access > backups > certificates, lifecycle > context",
-    "keeper": "service > exporter > metrics > archiver, backups, auth_watch, disk_watch, fencing,"
-    " hash_check, local_snapshots, mode_file, monitor, maintenance,"
-    " reporting, size_recorder, standby, systemd_unit, watchdog",
+    "keeper": "service > exporter > metrics > *",
     "backup": "admin, standby > continuity, create > source > worker > verify > restore, secondary"
     " > local, pitr, keeper_files, archiver_status > catalog > remote, schedule",
     "etcd": "admin, release, usage > faults, offline > server > changelog, datadir"
@@ -109,7 +107,7 @@ def _upward_imports(graph: Mapping[str, set[str]], package: str, order: str) -> 
         for part in layer.split(",")
     }
     level_of = {
-        name: levels.get(name.removeprefix(prefix).partition(".")[0])
+        name: levels.get(name.removeprefix(prefix).partition(".")[0], levels.get("*"))
         for name in sorted(graph)
         if name.startswith(prefix)
     }

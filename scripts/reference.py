@@ -92,16 +92,21 @@ def bullets(items: Iterable[str]) -> str:
 
 
 def grouped(
-    groups: dict[str, str], declared: dict[str, Any], describe: Callable[[Any], Iterable[str]]
+    groups: dict[str, str],
+    declared: dict[str, Any],
+    describe: Callable[[Any], Iterable[str]],
+    source: str,
 ) -> Iterator[str]:
     """Yield a section for each group, with a subsection for each of its actions or options.
+
+    `source` is the file that defines the groups.
 
     Raises:
         ValueError: a declared name is not in exactly one group, or a group has an unknown name.
     """
     listed = " ".join(groups.values()).split()
     if wrong := {n for n in (*declared, *listed) if listed.count(n) != 1 or n not in declared}:
-        raise ValueError(f"Correct the groups of {sorted(wrong)} in scripts/reference_groups.py")
+        raise ValueError(f"Correct the groups of {sorted(wrong)} in {source}")
     for heading, names in groups.items():
         yield f"## {heading}"
         for name in names.split():
@@ -111,7 +116,7 @@ def grouped(
 
 def actions() -> Iterator[str]:
     """Yield the actions by task, and then the optional parameters that three or more share."""
-    import reference_groups
+    from cluster.model.actions import SECTIONS
 
     declared = load("actions.yaml")
     uses = collections.Counter(
@@ -130,51 +135,95 @@ def actions() -> Iterator[str]:
                 for name, text in describe_parameters(action)
             )
 
-    yield from grouped(reference_groups.ACTIONS, declared, describe)
+    groups = {heading: " ".join(names) for heading, names in SECTIONS.items()}
+    yield from grouped(groups, declared, describe, "src/cluster/model/actions.py")
     yield "## Common parameters"
     yield bullets(common)
 
 
 def modes() -> Iterator[str]:
-    """Yield the tables of the actions that some modes refuse. Equal rows are combined."""
-    from cluster.model.mode import Stage
-    from cluster.modes.table import ACTIONS
+    """Yield the tables of what runs in each mode."""
+    from cluster.modes.table import TASKS
 
-    names = [stage.value for stage in Stage]
-    suffixes = {"y": "", "p": " (preview)"}
-    in_pause = {"y": "yes", "-": "no", "p": "preview"}
-    groups: dict[tuple[str, str], list[str]] = {}
-    for action, row in ACTIONS.items():
-        if not row.always:
-            cells = zip(names, row.cells[:-1], strict=True)
-            allowed = ", ".join(name + suffixes[cell] for name, cell in cells if cell != "-")
-            groups.setdefault((allowed, in_pause[row.cells[-1]]), []).append(f"`{action}`")
-    rows = [(", ".join(group), *key) for key, group in groups.items()]
     yield "## Actions by role"
-    yield table(("Action", "Runs in", "While paused"), [*rows, ("All others", "any role", "yes")])
+    yield role_table()
     yield "## Actions during an operation"
-    yield "An action that a row does not name runs alongside that operation."
+    yield "An action that a row does not name runs alongside that operation, if its role allows."
     yield conflict_table()
+    yield "## Exceptions"
+    yield "The tables above include these exceptions to the usual rules."
+    yield exception_table()
+    yield "## Keeper tasks"
+    rows = (
+        (f"`{name}`", task.job, name_stages([each.value for each in task.stages]))
+        for name, task in TASKS.items()
+    )
+    yield table(("Task", "Job", "Runs in"), rows)
+
+
+def name_stages(names: Sequence[str]) -> str:
+    """Return a list of stages as text."""
+    from cluster.model.mode import Stage
+
+    return "any role" if names == [each.value for each in Stage] else ", ".join(names)
+
+
+def role_table() -> str:
+    """Return a table of what each action changes and where it runs. Equal rows are combined."""
+    from cluster.model.actions import ACTIONS
+    from cluster.model.declaration import Flag, Verdict
+    from cluster.model.mode import Stage
+
+    suffixes = {Verdict.RUNS: "", Verdict.PREVIEW: " (preview)"}
+    answers = {Verdict.RUNS: "yes", Verdict.PREVIEW: "preview", Verdict.REFUSED: "no"}
+    groups: dict[tuple[str, ...], list[str]] = {}
+    for name, action in sorted(ACTIONS.items()):
+        if action.changes or not action.always_runs:
+            stages = [s.value + suffixes[v] for s in Stage if (v := action.judge(s)) in suffixes]
+            changes = ", ".join(each.value for each in action.changes) or "nothing"
+            flags = (answers[action.judge(each)] for each in (Flag.PAUSED, Flag.OUTDATED))
+            groups.setdefault((changes, name_stages(stages), *flags), []).append(f"`{name}`")
+    groups["nothing", "any role", "yes", "yes"] = ["All others"]
+    columns = ("Action", "Changes", "Runs in", "While paused", "With outdated records")
+    return table(columns, ((", ".join(names), *cells) for cells, names in groups.items()))
 
 
 def conflict_table() -> str:
-    """Return a table of the actions that each operation refuses, or that end it."""
-    from cluster.analysis.conflicts import ACTIONS, SUBJECTS, Verdict
+    """Return a table of the actions that each operation refuses, or that abort it."""
+    from cluster.analysis.conflicts import SUBJECTS
+    from cluster.model.actions import ACTIONS
+    from cluster.model.declaration import Verdict
+    from cluster.model.mode import Operation, Stage
 
     columns = {
         Verdict.REFUSED: "Refused",
         Verdict.PREVIEW: "Only the preview runs",
         Verdict.IF_FULL: "Runs only under NOSPACE",
-        Verdict.ENDS: "Aborts the operation",
+        Verdict.ABORTS: "Aborts the operation",
     }
+    stages = {Operation.TAKEOVER: Stage.TAKEOVER, Operation.PROMOTION: Stage.PROMOTION}
     rows: list[tuple[str, ...]] = []
     for operation, subject in SUBJECTS.items():
-        cells = (
-            ", ".join(f"`{name}`" for name, row in ACTIONS.items() if row[operation] is verdict)
-            for verdict in columns
-        )
-        rows.append((subject, operation.public_name and f"`{operation.public_name}`", *cells))
+        cells: dict[Verdict, list[str]] = {verdict: [] for verdict in columns}
+        for name, action in sorted(ACTIONS.items()):
+            verdicts = (action.judge(operation), action.judge(stages.get(operation, operation)))
+            if strictest := next((each for each in columns if each in verdicts), None):
+                cells[strictest].append(f"`{name}`")
+        public = operation.public_name and f"`{operation.public_name}`"
+        rows.append((subject, public, *map(", ".join, cells.values())))
     return table(("During", "In `operations`", *columns.values()), rows)
+
+
+def exception_table() -> str:
+    """Return a table of the exceptions in the actions' declarations."""
+    from cluster.model.actions import ACTIONS
+
+    rows = (
+        (f"`{name}`", ", ".join(each.value for each in exception.during), exception.reason)
+        for name, action in sorted(ACTIONS.items())
+        for exception in action.exceptions
+    )
+    return table(("Action", "Circumstance", "Why it may run"), rows)
 
 
 def options() -> Iterator[str]:
@@ -185,7 +234,12 @@ def options() -> Iterator[str]:
         yield f"Default: {default(option)} ({option['type']})."
         yield paragraph(option["description"])
 
-    yield from grouped(reference_groups.OPTIONS, load("config.yaml")["options"], describe)
+    yield from grouped(
+        reference_groups.OPTIONS,
+        load("config.yaml")["options"],
+        describe,
+        "scripts/reference_groups.py",
+    )
 
 
 def statuses() -> Iterator[str]:

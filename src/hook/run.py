@@ -12,8 +12,7 @@ import contextlib
 import dataclasses
 import logging
 import os
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import TYPE_CHECKING, Protocol
 
 import ops
 
@@ -21,7 +20,6 @@ import errors
 from backup import keeper_files
 from backup.standby.status import Status as StandbyStatus
 from cluster import pause
-from cluster.modes import table
 from cluster.plan import Plan, State
 from cluster.status import messages
 from etcd.datadir.root import DataRoot
@@ -57,7 +55,6 @@ if TYPE_CHECKING:
     from relations import certificates, cos, db, etcd_client, haproxy
 
 log = logging.getLogger(__name__)
-_Phase = TypeVar("_Phase", bound=Callable[..., object])
 
 
 class Charm(Protocol):
@@ -90,7 +87,7 @@ def run(charm: Charm, node: Node, recover: str | None = None) -> UnitStatus:
     `recover` is the unit whose disk the operator has chosen to recover from.
     """
     fast_path.invalidate()
-    if node.runs("drain_for_removal") and LoadBalancer(node, charm.haproxy).drain_for_removal():
+    if LoadBalancer(node, charm.haproxy).drain_for_removal():
         return UnitStatus("leaving", "maintenance", "Leaving the load balancer")
     certs = update_certificates(charm, node)
     node, storage_problem = configure_etcd(node, certs)
@@ -105,13 +102,6 @@ def run(charm: Charm, node: Node, recover: str | None = None) -> UnitStatus:
         plan = describe_standby(plan)
     status = report_status(node, plan, certs.status, clients, problem)
     return describe_pause(node, plan, status) if node.runs("describe_pause") else status
-
-
-def _in_every_mode(phase: _Phase) -> _Phase:
-    """Mark a phase that `run` cannot skip, and check that its row in the table agrees."""
-    if not table.PHASES[phase.__name__].always:
-        raise ValueError(f"{phase.__name__} cannot be skipped: later phases need its result")
-    return phase
 
 
 def observe(charm: Charm, node: Node) -> tuple[PreparedNode, View, Certificates]:
@@ -140,7 +130,6 @@ class Certificates:
     pins_version: int
 
 
-@_in_every_mode
 def update_certificates(charm: Charm, node: Node) -> Certificates:
     """Write this unit's certificates, trusted CAs and CRL to disk. etcd is not restarted."""
     pins = access_record.read_record(node.peers).trust
@@ -152,7 +141,6 @@ def update_certificates(charm: Charm, node: Node) -> Certificates:
     return Certificates(keyring, status, unchanged, pins.version)
 
 
-@_in_every_mode
 def configure_etcd(node: Node, certs: Certificates) -> tuple[PreparedNode, Problem | None]:
     """Test and write the configuration for etcd's next start. etcd is not restarted.
 
@@ -174,7 +162,6 @@ def configure_etcd(node: Node, certs: Certificates) -> tuple[PreparedNode, Probl
     return node, None
 
 
-@_in_every_mode
 def run_planner(
     charm: Charm, node: PreparedNode, keyring: Keyring, recover: str | None
 ) -> tuple[ObservedNode, Plan]:
@@ -222,7 +209,6 @@ class Clients:
     relations: tuple[int, ...] = ()
 
 
-@_in_every_mode
 def serve_clients(charm: Charm, node: ObservedNode, certs: Certificates, plan: Plan) -> Clients:
     """Update the load balancer, the client relations, the revocations and etcd's users."""
     balancer, leader = LoadBalancer(node, charm.haproxy), node.peers.is_leader()
@@ -253,7 +239,6 @@ def serve_clients(charm: Charm, node: ObservedNode, certs: Certificates, plan: P
     return Clients(access.problem, notice, busy, deadline, liveness.live_ids(charm.model))
 
 
-@_in_every_mode
 def configure_tools(charm: Charm, node: ObservedNode) -> Problem | None:
     """Configure the keeper, `etcd-admin` and `cos-agent`. Return any problem to report."""
     problem = None
@@ -281,7 +266,6 @@ def configure_tools(charm: Charm, node: ObservedNode) -> Problem | None:
     return problem
 
 
-@_in_every_mode
 def report_status(
     node: ObservedNode,
     plan: Plan,

@@ -22,6 +22,7 @@ import re
 from cluster import plan as planner
 from cluster.analysis import data_gate, queries, revision_bump
 from cluster.model import steps
+from cluster.model.actions import ACTIONS
 from cluster.model.generation import Generation, LocalFile, Source
 from cluster.model.role_record import Order
 from cluster.model.view import Policy
@@ -359,7 +360,7 @@ class History:
         elif world.replaced_at is not None and kind < 0.25:
             app.act("reinstate")
         elif (kind := r.random()) < 0.25:
-            app.act(r.choice(EFFECTIVE if r.random() < 0.8 else list(table.ACTIONS)))
+            app.act(r.choice(EFFECTIVE if r.random() < 0.8 else sorted(ACTIONS)))
         elif kind < 0.5:
             app.toggle(r.choice(("paused", *OPTIONS)))
         else:

@@ -9,16 +9,18 @@ from unittest import mock
 from cluster import pause, plan
 from cluster.analysis import data_gate
 from cluster.model import mode, steps
+from cluster.model.actions import ACTIONS
+from cluster.model.declaration import Override, Verdict
 from cluster.model.role_record import RoleRecord
-from cluster.modes import promotion, table
+from cluster.modes import promotion
+from cluster.modes.table import NEW, OWN, PROMOTION, REPLACED, RUNS, TAKEOVER, WAITS, Modes
 from cluster.rules import leave
 from cluster.takeover import rules as takeover
 
 
 @contextlib.contextmanager
-def with_row(rule, row, instead=None):
+def with_row(rule, modes, instead=None):
     """Give a planner rule other modes, or another function."""
-    modes = table.Modes(" ".join(row))
     rules = [(instead or r, u, modes) if r is rule else (r, u, m) for r, u, m in plan.RULES]
     plan._select.cache_clear()
     with mock.patch.object(plan, "RULES", rules):
@@ -29,7 +31,8 @@ def with_row(rule, row, instead=None):
 
 
 def _action(name):
-    return mock.patch.dict(table.ACTIONS, {name: table.Modes("y y - - - - y y")})
+    exceptions = [Override(Verdict.RUNS, [REPLACED], "a bug"), *ACTIONS[name].exceptions]
+    return mock.patch.object(ACTIONS[name], "exceptions", exceptions)
 
 
 def _fence_early(view):
@@ -63,15 +66,21 @@ BUGS = {
     ),
     "replaced primary restores": lambda: _action("restore"),
     "replaced primary recovers": lambda: _action("recover"),
-    "replaced primary waits to leave": lambda: with_row(leave.leave, "yy---yyy"),
+    "replaced primary waits to leave": lambda: with_row(
+        leave.leave, Modes(NEW, OWN, PROMOTION, REPLACED, paused=RUNS)
+    ),
     "forgets its earlier folder": lambda: mock.patch.object(
         RoleRecord, "export", _keep_last("folders", lambda name: (name,))
     ),
     "follows another primary": lambda: mock.patch.object(
         RoleRecord, "follow", _keep_last("primary")
     ),
-    "fences before it has started": lambda: with_row(promotion.confirm, "-----y-y", _fence_early),
+    "fences before it has started": lambda: with_row(
+        promotion.confirm, Modes(PROMOTION, paused=RUNS), _fence_early
+    ),
     "option ends the standby": lambda: mock.patch.object(mode, "_find_stage", _forget_role),
-    "pause does not hold a takeover": lambda: with_row(takeover.join_old_cluster, "---y---y"),
-    "pause hides an address": lambda: with_row(pause.register_new_address, "--------"),
+    "pause does not hold a takeover": lambda: with_row(
+        takeover.join_old_cluster, Modes(TAKEOVER, paused=RUNS)
+    ),
+    "pause hides an address": lambda: with_row(pause.register_new_address, Modes(paused=WAITS)),
 }

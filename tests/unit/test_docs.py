@@ -38,7 +38,7 @@ def test_reference_page_is_current(name: str):
 @pytest.mark.parametrize("names", ["a", "a b b", "a b c"])
 def test_reference_needs_each_name_in_exactly_one_group(names: str):
     with pytest.raises(ValueError, match="reference_groups"):
-        list(reference.grouped({"Task": names}, {"a": "", "b": ""}, list))
+        list(reference.grouped({"Task": names}, {"a": "", "b": ""}, list, "reference_groups.py"))
 
 
 def test_ports_page_has_the_transfer_ports():

@@ -2,23 +2,24 @@
 
 from __future__ import annotations
 
+from cluster.analysis import conflicts
 from cluster.maintenance.model import Hold
 from cluster.model.mode import RESTORES, Mode, Operation, Stage
 
-_HOLDS = {
-    Hold.RESTORE: (Operation.BOOTSTRAP, *RESTORES),
+_NAMES = {
+    Hold.RESTORE: (Operation.PROMOTION, *RESTORES),
     Hold.RESTART: (Operation.RESTART,),
     Hold.UPGRADE: (Operation.UPGRADE,),
-    Hold.ROTATION: (Operation.CA_ROTATION, Operation.CA_OVERLAP),
+    Hold.ROTATION: (Operation.CA_ROTATION,),
     Hold.MEMBERSHIP: (Operation.JOIN, Operation.REMOVAL),
 }
+"""The keeper's name for each obstacle, from the most restrictive. It checks the role itself."""
 
 
 def current_hold(mode: Mode) -> Hold:
-    """Return the cluster operation, such as a restore, that maintenance must wait for, if any.
-
-    If several operations are in progress, return the one that restricts maintenance most.
-    """
-    if mode.stage is Stage.NO_CLUSTER:  # Any data is from attached disks, and awaits a recovery.
+    """Return what maintenance must wait for: the first start, or an obstacle to `defrag`."""
+    # Without a cluster, any data is from attached disks, and awaits a recovery.
+    if mode.stage is Stage.NO_CLUSTER or mode.has(Operation.BOOTSTRAP):
         return Hold.RESTORE
-    return next((hold for hold, causes in _HOLDS.items() if mode.has(*causes)), Hold.NONE)
+    obstacles = set(conflicts.list_obstacles("defrag", mode))
+    return next((hold for hold, each in _NAMES.items() if obstacles.intersection(each)), Hold.NONE)

@@ -33,7 +33,7 @@ class Role(enum.Enum):
 
 
 class Stage(enum.Enum):
-    """A role, with two of the roles split at their action. Each is a column of the mode tables."""
+    """A role, with two of the roles split at their action."""
 
     NO_CLUSTER = "no-cluster"
     OWN_CLUSTER = "own-cluster"
@@ -45,7 +45,7 @@ class Stage(enum.Enum):
 
 
 class Operation(enum.Enum):
-    """A change that takes several hooks. Each is a column of `cluster.analysis.conflicts`.
+    """A change that takes several hooks. `declaration` says which needs it leaves unmet.
 
     Only `derive` decides whether an operation is in progress. A procedure is split into two
     operations if its parts conflict with different actions. The values are stored.

@@ -16,6 +16,7 @@ import dataclasses
 
 from cluster.analysis import conflicts, queries, wording
 from cluster.model import upgrade_record, versions
+from cluster.model.declaration import Flag
 from cluster.model.mode import RESTORES, Operation
 from cluster.model.view import Member, Unit, View
 from cluster.upgrade import removal_marks
@@ -177,11 +178,12 @@ def conflicting_change(view: View, *, newcomers: bool = True) -> str:
     `newcomers` counts units that have not joined yet. Pass False during a downgrade, because those
     units wait for the downgrade to finish.
     """
-    if view.mode.paused:
+    obstacles = conflicts.list_obstacles("upgrade", view.mode)
+    if Flag.PAUSED in obstacles:
         return f"the charm is paused. Run {wording.resume_command(view.application)}"
     # An upgrade takes the restart lock itself, so only restarts for another reason count.
     ignored = (Operation.UPGRADE, Operation.RESTART, *(() if newcomers else (Operation.JOIN,)))
-    found = [each for each in conflicts.list_blockers("upgrade", view.mode) if each not in ignored]
+    found = [each for each in obstacles if isinstance(each, Operation) and each not in ignored]
     if any(queries.needs_config_restart(view, unit) for unit in queries.alive_units(view)):
         found.append(Operation.RESTART)
     return f"{conflicts.SUBJECTS[found[0]]} is in progress. Wait for it to finish" if found else ""

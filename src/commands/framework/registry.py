@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import errors
 from cluster.analysis import conflicts
+from cluster.model import actions
+from cluster.model.declaration import Verdict
 from cluster.modes import table
 from commands.framework import parameters
 
@@ -64,16 +66,16 @@ class ModeError(errors.Error):
 
 
 def check_mode(name: str, host: Host, params: Mapping[str, Any]) -> str:
-    """Check the command's rows of modes and of conflicts. Return any warning, or "".
+    """Check the command's declaration against the mode. Return any warning, or "".
 
     Raises:
         ModeError: the command is refused.
     """
-    if table.ACTIONS[name].always and conflicts.is_unaffected(name):
+    if actions.ACTIONS[name].always_runs:
         return ""  # Such a command must also work when the mode cannot be read.
     mode, application = host.mode, host.application
     preview = bool(params.get("dry_run")) or not params.get("confirm", True)
-    full = bool(conflicts.select(name, mode, conflicts.Verdict.IF_FULL)) and _is_full(host)
+    full = bool(conflicts.select(name, mode, Verdict.IF_FULL)) and _is_full(host)
     if refusal := table.describe_refusal(name, mode, application, preview=preview, full=full):
         raise ModeError(refusal)
     if (warning := table.describe_warning(name, mode, application)) and not host.in_action:
@@ -91,10 +93,8 @@ def _is_full(host: Host) -> bool:
 
 def action(name: str) -> Callable[[_Action], _Action]:
     """Register an action. Its function takes an `ActionHost`, and may return plain results."""
-    if name not in table.ACTIONS:
-        raise KeyError(f"declare the modes of {name} in cluster.modes.table")
-    if name not in conflicts.ACTIONS:
-        raise KeyError(f"declare the conflicts of {name} in cluster.analysis.conflicts")
+    if name not in actions.ACTIONS:
+        raise KeyError(f"declare {name} in src/cluster/model/actions.py")
 
     def register(function: _Action) -> _Action:
         ACTIONS[name] = function

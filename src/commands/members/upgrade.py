@@ -70,7 +70,7 @@ def pre_upgrade_check(view: View, local: Sequence[preflight.Check] = ()) -> Comm
             map(upgrade_record.version_of, (record.previous, *preflight.route(view)))
         ),
     }
-    blocked = conflicts.list_blockers(record.action, view.mode)
+    blocked = conflicts.list_obstacles(record.action, view.mode)
     if not blocked and not any(gate.problem for gate in found):
         results["run"] = f"juju run {view.application}/leader {record.action} confirm=true"
     return CommandResult(

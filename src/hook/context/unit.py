@@ -159,8 +159,8 @@ class Node:
         return now - self.local_state.read_timers().get(timer, now)
 
     def runs(self, phase: str) -> bool:
-        """Return whether the mode allows this row of `table.PHASES`."""
-        return table.PHASES[phase].always or table.PHASES[phase].allow(self.mode)
+        """Return whether the mode allows this entry of `table.PHASES`."""
+        return table.PHASES[phase].allow(self.mode)
 
     def data_token(self) -> str | None:
         """Return the token that identifies the generation of this unit's data.

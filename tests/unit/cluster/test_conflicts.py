@@ -1,4 +1,4 @@
-"""Each operation has one definition, and the table decides every action during it."""
+"""Each operation has one definition, and the declarations decide every action during it."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from cluster.maintenance import holds
 from cluster.maintenance.model import Hold
 from cluster.model import rotation_record, steps
 from cluster.model.generation import Source
-from cluster.model.mode import Mode, Operation, Stage
+from cluster.model.mode import Mode, Operation
 from cluster.model.role_record import Order, RoleRecord
 from cluster.model.rotation_record import Rotation
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import Disk, Fenced, Releases, RestartLock
-from cluster.modes import promotion, table
+from cluster.modes import promotion
 from cluster.rules import restore
 from unit.cluster.test_plan import unit, view
 
@@ -63,31 +63,17 @@ def test_health_reports_only_the_released_names():
     assert summary == "takeover, promotion, restore, upgrade, ca-rotation"
 
 
-def test_table_has_every_action_and_operation():
-    assert conflicts.ACTIONS.keys() == table.ACTIONS.keys()
+def test_every_operation_has_a_name_for_messages():
     assert list(conflicts.SUBJECTS) == list(Operation)
 
 
-@pytest.mark.parametrize("row", ["y y", "y " * (len(Operation) + 1), "? " * len(Operation)])
-def test_row_must_decide_every_operation(row):
-    with pytest.raises(ValueError, match=r"zip|Verdict"):
-        conflicts.parse_row(row)
-
-
-@pytest.mark.parametrize("name", ["takeover", "promotion"])
-def test_operation_refuses_all_that_its_stage_does(name):
-    """Otherwise the manual's two tables would contradict each other."""
-    mode = Mode(Stage(name), (Operation(name),))
-    for action, row in table.ACTIONS.items():
-        assert row.allow(mode) or conflicts.list_blockers(action, mode), action
-
-
-def test_defrag_waits_like_automatic_maintenance():
-    """The two exceptions restart no member."""
-    modes = [Mode(operations=(each,)) for each in Operation]
-    held = [mode for mode in modes if holds.current_hold(mode) is not Hold.NONE]
-    runs = [mode.operations[0] for mode in held if not conflicts.list_blockers("defrag", mode)]
-    assert runs == [Operation.BOOTSTRAP, Operation.CA_OVERLAP]
+@pytest.mark.parametrize("outdated", [False, True])
+def test_maintenance_waits_like_defrag(outdated):
+    """It also waits for the first start, and its task does not run during a takeover."""
+    for each in set(Operation) - {Operation.BOOTSTRAP, Operation.TAKEOVER}:
+        mode = Mode(operations=(each,), outdated=outdated)
+        held = holds.current_hold(mode) is not Hold.NONE
+        assert held is (each in conflicts.list_obstacles("defrag", mode)), each
 
 
 @pytest.mark.parametrize(

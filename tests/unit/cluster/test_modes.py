@@ -66,22 +66,14 @@ def test_stored_role_record_is_read():
     assert schema.ROLE.read_json(text) == RoleRecord("p", begun, ("f",), "r", ("d",))
 
 
-@pytest.mark.parametrize("row", ["y y y", "y " * 9, "y y y y y y ? y"])
-def test_row_must_decide_every_mode(row):
-    with pytest.raises(ValueError, match=r"zip|invalid"):
-        table.Modes(row)
-
-
 def test_every_withheld_rule_has_words_for_the_status():
-    assert {rule for rule, _, row in plan.RULES if row.cells[-1] == "-"} == pause.WOULD.keys()
+    assert {rule for rule, _, row in plan.RULES if row.paused is table.WAITS} == pause.WOULD.keys()
 
 
 def test_every_phase_is_declared_and_every_row_is_used():
     sources = "".join(path.read_text() for path in SOURCE.glob("hook/**/*.py"))
-    used = re.findall(r'(?:\.runs\("|@_in_every_mode\ndef )(\w+)', sources)
+    used = re.findall(r'\.runs\("(\w+)', sources)
     assert set(used) == table.PHASES.keys()
-    public = re.findall(r"^def ([a-z]\w+)", (SOURCE / "hook/run.py").read_text(), re.MULTILINE)
-    assert set(public) - table.PHASES.keys() == {"run", "observe"}
 
 
 def test_every_keeper_task_is_declared():

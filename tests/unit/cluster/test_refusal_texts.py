@@ -15,6 +15,7 @@ import charm_context
 import pytest
 from ops import testing
 
+from cluster.model.actions import ACTIONS
 from cluster.model.mode import Mode, Operation, Stage
 from cluster.modes import table
 
@@ -223,9 +224,10 @@ TEXTS = """
     shows that it has finished
 
 [outdated]
-- alarm-disarm cancel-take-over compact create-backup defrag downgrade export-credentials
-  finish-take-over member-remove move-leader open pre-upgrade-check promote reinstate restore
-  rotate-ca take-over upgrade:
+- alarm-disarm cancel-take-over compact create-backup defrag delete-backup downgrade
+  export-credentials finish-rotation finish-take-over member-remove move-leader open
+  pre-upgrade-check promote reinstate restore resume-upgrade rotate-ca take-over undelete
+  unpin-backup upgrade:
     Juju's records are older than etcd's data. `juju run db/leader recover` previews how to bring
     them up to date
 
@@ -243,7 +245,7 @@ TEXTS = """
 def list_refusals(situation):
     mode, simpler = SITUATIONS[situation]
     actions = collections.defaultdict(list)
-    for action in table.ACTIONS:
+    for action in sorted(ACTIONS):
         text = table.describe_refusal(action, mode, "db")
         if text and not (simpler and text == table.describe_refusal(action, simpler, "db")):
             assert text.startswith(PREFIX)
@@ -270,7 +272,7 @@ def test_refusals_have_these_texts(situation):
 @pytest.mark.parametrize("stage", Stage)
 def test_refusal_advises_only_a_preview_that_runs(stage):
     for operations in ((), *((each,) for each in Operation)):
-        for action in table.ACTIONS:
+        for action in sorted(ACTIONS):
             text = table.describe_refusal(action, Mode(stage, operations), "db")
             assert "finish-take-over" not in text
             for advised in re.findall(r"`juju run db/leader ([^`]+)`", text):

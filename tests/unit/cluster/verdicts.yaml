@@ -12,7 +12,9 @@ no-cluster:
   upgrade:
     aborts it: [recover, restore]
   outdated:
-    refused: [downgrade, open, pre-upgrade-check, restore, take-over, upgrade]
+    refused: [delete-backup, downgrade, finish-rotation, open, pre-upgrade-check,
+      restore, resume-upgrade, take-over, unpin-backup, upgrade]
+    preview: [undelete]
 own-cluster:
   alone:
     refused: [cancel-take-over, promote, reinstate, take-over]
@@ -51,9 +53,11 @@ own-cluster:
     preview: [downgrade, upgrade]
     refused: [rotate-ca]
   outdated:
-    refused: [alarm-disarm, compact, create-backup, defrag, downgrade, export-credentials,
-      finish-take-over, member-remove, move-leader, open, pre-upgrade-check, restore,
-      rotate-ca, upgrade]
+    refused: [alarm-disarm, compact, create-backup, defrag, delete-backup, downgrade,
+      export-credentials, finish-rotation, finish-take-over, member-remove, move-leader,
+      open, pre-upgrade-check, restore, resume-upgrade, rotate-ca, unpin-backup,
+      upgrade]
+    preview: [undelete]
 before-takeover:
   alone:
     refused: [alarm-disarm, cancel-take-over, compact, create-backup, defrag, downgrade,
@@ -63,8 +67,9 @@ before-takeover:
     refused: [delete-backup, take-over]
     preview: [undelete]
   outdated:
-    refused: [open, take-over]
+    refused: [delete-backup, finish-rotation, open, resume-upgrade, take-over, unpin-backup]
     runs: [recover]
+    preview: [undelete]
 takeover:
   alone:
     refused: [defrag, downgrade, export-credentials, pre-upgrade-check, promote,
@@ -73,9 +78,11 @@ takeover:
     refused: [delete-backup]
     preview: [undelete]
   outdated:
-    refused: [alarm-disarm, cancel-take-over, compact, create-backup, finish-take-over,
-      member-remove, move-leader, open]
+    refused: [alarm-disarm, cancel-take-over, compact, create-backup, delete-backup,
+      finish-rotation, finish-take-over, member-remove, move-leader, open, resume-upgrade,
+      unpin-backup]
     runs: [recover]
+    preview: [undelete]
 standby:
   alone:
     refused: [alarm-disarm, cancel-take-over, compact, create-backup, defrag, export-credentials,
@@ -86,8 +93,10 @@ standby:
     refused: [delete-backup, promote]
     preview: [undelete]
   outdated:
-    refused: [downgrade, open, pre-upgrade-check, promote, upgrade]
+    refused: [delete-backup, downgrade, finish-rotation, open, pre-upgrade-check,
+      promote, resume-upgrade, unpin-backup, upgrade]
     runs: [recover]
+    preview: [undelete]
 promotion:
   alone:
     refused: [cancel-take-over, create-backup, delete-backup, export-credentials,
@@ -99,8 +108,8 @@ promotion:
   stalled-restore:
     aborts it: [promote]
   outdated:
-    refused: [alarm-disarm, compact, defrag, downgrade, member-remove, move-leader,
-      pre-upgrade-check, promote, upgrade]
+    refused: [alarm-disarm, compact, defrag, downgrade, finish-rotation, member-remove,
+      move-leader, pre-upgrade-check, promote, resume-upgrade, unpin-backup, upgrade]
     runs: [recover]
 replaced:
   alone:
@@ -116,9 +125,10 @@ replaced:
     refused: [delete-backup]
     preview: [undelete]
   outdated:
-    refused: [downgrade, export-credentials, pre-upgrade-check, reinstate, restore,
-      upgrade]
+    refused: [delete-backup, downgrade, export-credentials, finish-rotation, pre-upgrade-check,
+      reinstate, restore, resume-upgrade, unpin-backup, upgrade]
     runs: [recover]
+    preview: [undelete]
 maintenance:
   bootstrap: restore
   takeover-cleanup: none
@@ -126,7 +136,7 @@ maintenance:
   stalled-restore: restore
   upgrade: upgrade
   ca-rotation: rotation
-  ca-overlap: rotation
+  ca-overlap: none
   ca-migration: none
   removal: membership
   join: membership

@@ -10,12 +10,12 @@ import pytest
 from ops import testing
 
 from backup import keeper_files
+from cluster.model.actions import ACTIONS
 from cluster.model.generation import Generation, Source
 from cluster.model.mode import Mode, Operation, Stage
 from cluster.model.role_record import RoleRecord
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import Alarm
-from cluster.modes import table
 from commands import etcd_admin
 from commands.framework import registry
 from hook.context.local_state import LocalState
@@ -36,13 +36,28 @@ def is_refused(action, mode, client=None, **params):
     return False
 
 
-def test_table_has_exactly_the_commands():
+def test_undeclared_action_cannot_be_registered():
+    with pytest.raises(KeyError, match="declare lease-list"):
+        registry.action("lease-list")
+
+
+@pytest.mark.parametrize("action", ["delete-backup", "undelete", "finish-rotation"])
+def test_outdated_records_refuse_a_change(action):
+    assert is_refused(action, Mode(outdated=True))
+    assert not is_refused(action, Mode())
+
+
+def test_recover_ignores_what_outdated_records_say():
+    assert not is_refused("recover", Mode(Stage.PROMOTION, (Operation.RESTORE,), outdated=True))
+
+
+def test_exactly_the_commands_are_declared():
     commands = {command.action or path for path, command in registry.COMMANDS.items()}
-    assert table.ACTIONS.keys() == commands | set(charm_context.ACTIONS)
+    assert ACTIONS.keys() == commands | set(charm_context.ACTIONS)
 
 
 def test_takeover_refuses_only_unsafe_actions():
-    refused = {name for name in table.ACTIONS if is_refused(name, Mode(Stage.TAKEOVER))}
+    refused = {name for name in ACTIONS if is_refused(name, Mode(Stage.TAKEOVER))}
     assert refused == {
         *("restore", "recover", "rotate-ca", "defrag", "upgrade", "downgrade"),
         *("pre-upgrade-check", "take-over", "export-credentials", "promote", "reinstate"),
