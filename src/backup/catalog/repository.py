@@ -31,7 +31,7 @@ from backup.remote.error_map import RemoteError
 from machine import files
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Sequence
+    from collections.abc import Callable, Collection, Iterable, Sequence
 
 _ID = "????????T??????Z-g*-r*-??????"  # a backup ID as an rclone filter pattern
 _OWNER_FILES = (catalog_owner.FILE, catalog_owner.HEARTBEAT_FILE)
@@ -115,9 +115,15 @@ class Catalog:
         return listing.build_listing(entries, texts, time.time(), self._keys)
 
     def publish(
-        self, manifest: Manifest, file: pathlib.Path, progress: rclone.Progress | None = None
+        self,
+        manifest: Manifest,
+        file: pathlib.Path,
+        progress: rclone.Progress | None = None,
+        complete: Callable[[Manifest], Manifest] = lambda manifest: manifest,
     ) -> Manifest:
         """Upload a snapshot and then its manifest. Return the manifest with its duration set.
+
+        `complete` is called after the snapshot's upload, and returns the manifest to store.
 
         Raises:
             RemoteError: the upload failed. No incomplete backup is listed.
@@ -125,6 +131,7 @@ class Catalog:
         sent = [manifest.file]
         try:
             self._snapshots.put(file, manifest.file, progress=progress)
+            manifest = complete(manifest)
             took = manifest.duration or time.time() - manifest.taken_at
             # A duration outside this range means that the clock was changed during the backup.
             known = 0 <= took <= backup_manifest.MAX_DURATION
