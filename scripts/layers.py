@@ -19,11 +19,12 @@ LAYERS = {
     " > machine > progress > background > values > errors",
     "commands": "actions, etcd_admin > classic, diagnostics, roles, security"
     " > backups, members, recovery > framework",
-    "hook": "run > maintenance > reconcile, unit_status"
+    "hook": "run, failures, process > maintenance > reconcile, unit_status"
     " > standby > access > backups > certificates, lifecycle > context",
     "keeper": "service > exporter > metrics > *",
-    "backup": "admin, standby > continuity, create > source > worker > verify > restore, secondary"
-    " > local, pitr, keeper_files, archiver_status > catalog > remote, schedule",
+    "backup": "admin, standby > continuity, create > comparison, source > worker > verify"
+    " > restore, secondary"
+    " > local, pitr, keeper_files, keeper_status, archiver_status > catalog > remote, schedule",
     "etcd": "admin, release, usage > faults, offline > server > changelog, datadir"
     " > client, storage > proto, protowire",
     "cluster": "loop > plan, access > pause, status > modes, takeover > rules > upgrade > ca"
