@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import json
 import math
 import pathlib
@@ -20,7 +21,6 @@ from backup import create, keeper_files, worker
 from backup.catalog import manifest
 from backup.local.store import LocalStore
 from backup.remote import selection
-from backup.remote import settings as remote_settings
 from backup.remote.selection import Choice, State
 from backup.restore import firewall
 from cluster.model import generation
@@ -96,7 +96,8 @@ def history(tmp_path_factory, authority):
 class Leader:
     """The parts of the charm that the actions use."""
 
-    def __init__(self, history, folder) -> None:
+    def __init__(self, history, folder, s3_settings) -> None:
+        self.s3_settings = s3_settings
         self.history, self.folder, self.remote = history, folder, selection.OFF
         me = Unit("etcd/0", peer_url="https://127.0.0.1:2380", token="one")
         self.peers = Peers(
@@ -133,10 +134,8 @@ class Leader:
         if name in State.__members__ and name != "READY":
             self.remote = Choice(State[name], message="" if name == "OFF" else "no usable remote")
             return
-        (self.folder / "remote").mkdir()
-        settings = remote_settings.from_config(str(self.folder / "remote"), "")
-        if name == "FAILING":
-            settings = dataclasses.replace(settings, path="undefined:")
+        wrong = {"secret_key": "wrong"} if name == "FAILING" else {}
+        settings = self.s3_settings(**wrong)
         self.remote = Choice(State.READY, settings)
         if name == "WITH_LATER_BACKUP":
             self.run("create-backup")
@@ -147,12 +146,13 @@ class Leader:
 
 
 @pytest.fixture
-def leader(history, tmp_path, monkeypatch) -> Leader:
+def leader(history, tmp_path, s3_server, bucket, monkeypatch) -> Leader:
     monkeypatch.setattr(fast_path, "FILE", tmp_path / "idle.json")
     monkeypatch.setattr(keeper_files, "FOLDERS", tmp_path / "folders")
     monkeypatch.setattr(create, "snapshot_lock", lambda *_: contextlib.nullcontext())
     monkeypatch.setattr(actions.progress_status, "reporting", lambda *_: contextlib.nullcontext())
-    return Leader(history, tmp_path)
+    settings = functools.partial(parts.s3_settings, bucket, s3_server.port, s3_server.ca)
+    return Leader(history, tmp_path, settings)
 
 
 def name_by(selector: str, snapshot) -> dict:

@@ -226,7 +226,8 @@ def test_stored_archive_index_and_journal_are_read_back(path):
 @samples("mode.json")
 def test_stored_mode_file_is_read_back(path):
     stored = load(path)
-    stored["mode"]["operations"] = sorted(set(stored["mode"]["operations"]))
+    operations = {*stored["mode"]["operations"], *stored.pop("operations", ())}
+    stored["mode"]["operations"] = sorted(operations)
     assert_kept(stored, msgspec.to_builtins(mode_file.read(path.with_name("keeper.json"))))
 
 
@@ -399,7 +400,7 @@ def test_stored_generation_records_are_read_back(path):
 # Keys of `state` and `extras` that hold plain text, by the module that declares each key.
 PLAIN_KEYS = {
     access_record: "client-trust",
-    backups_manager: "authentication standby-export standby-sequence",
+    backups_manager: "authentication backup-folder standby-export standby-sequence",
     client_endpoints: "client-urls",
     config_rollout: "options refused-options refused-options-by",
     deployment: "default-common-name inherited-client-trust",
@@ -553,7 +554,7 @@ def test_stored_cluster_keeps_its_source_of_etcd(commit):
     app = load(SAMPLES / commit / "databag-cluster-app.json")
     state = testing.State(relations=[testing.PeerRelation("cluster", local_app_data=app)])
     source, _ = run_hook(state, lambda c: Peers(c).default_source())
-    assert source == (BUNDLED if commit in ("d2d8de25", "6c38938e") else PACKAGE)
+    assert source == (BUNDLED if commit in ("d2d8de25", "6c38938e", "6d034506") else PACKAGE)
 
 
 @samples("source")
@@ -562,7 +563,7 @@ def test_stored_installation_source_still_matches(path):
     assert path.read_text() == BUNDLED
 
 
-@pytest.mark.parametrize("commit", ["d4dee071", "d2d8de25", "6c38938e"])
+@pytest.mark.parametrize("commit", ["d4dee071", "d2d8de25", "6c38938e", "6d034506"])
 def test_stored_agreed_and_rejected_options_are_read_back(commit, monkeypatch):
     monkeypatch.setattr(goal_state, "goal_state", lambda: {"etcd/0": "active"})
     app = load(SAMPLES / commit / "databag-cluster-app.json")

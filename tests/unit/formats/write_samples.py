@@ -23,6 +23,7 @@ import unittest.mock
 from typing import Any
 
 import added_in_6c38938e
+import added_in_6d034506
 import added_in_d2d8de25
 import ops
 import yaml
@@ -74,10 +75,13 @@ RENAMED = {
     },
 }
 RENAMED["6c38938e"] = RENAMED["d2d8de25"]
+RENAMED["6d034506"] = RENAMED["d2d8de25"] | {
+    "hook.certificates.ca_migration": "relations.peer.external_cas"
+}
 
 
 def renamed(name: str) -> str:
-    """Return the released commit's name for a class or a field of d4dee071."""
+    """Return the released commit's name for a module, a class or a field of d4dee071."""
     return RENAMED.get(COMMIT, {}).get(name, name)
 
 
@@ -389,7 +393,7 @@ def publish_d4dee071(
     ):
         given = {"serial": serial, "unit": "etcd/0", "signer": "0a1b2c3d", "access": access}
         publish(issued.to_text([filled(issued.IssuedCertificate, **given)]))
-    migration = load("hook.certificates.ca_migration")
+    migration = load(renamed("hook.certificates.ca_migration"))
     peers.set_external_cas(migration._RECORD.to_json(filled(migration._Record)))
     for key in (db_clients._STATE, db_clients._PREVIOUS):
         peers.set_state(key, db_clients._RECORD.to_json(filled(db_clients._Record)))
@@ -509,12 +513,20 @@ def write_6c38938e(work: pathlib.Path) -> None:
     added_in_6c38938e.save_files()
 
 
+def write_6d034506(work: pathlib.Path) -> None:
+    write_d4dee071(work, added_in_d2d8de25.OPTIONS, added_in_6d034506.publish)
+    added_in_d2d8de25.save_files(work)
+    added_in_6c38938e.save_files()
+    added_in_6d034506.save_files(work)
+
+
 WRITERS = {
     "1175b61": write_1175b61,
     "efea249": write_efea249,
     "d4dee071": write_d4dee071,
     "d2d8de25": write_d2d8de25,
     "6c38938e": write_6c38938e,
+    "6d034506": write_6d034506,
 }
 
 if __name__ == "__main__":
