@@ -44,6 +44,7 @@ from keeper.archiver.poller import Poller
 from keeper.archiver.recorder import RecordingUploader
 from keeper.archiver.spool import Spool
 from machine import processes, untrusted
+from machine.waiting import Backoff
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -146,7 +147,7 @@ class Archiver:
         background.Task("archive-upload").start(self._spool.run, _exit_after_error)
         background.Task("archive-poller").start(self._poller.run, _exit_after_error)
         background.Task("archive-hash").repeat(self._hasher.step, 0.0, hasher.RETRY)
-        wait = _RETRY[0]
+        backoff = Backoff(*_RETRY)
         for endpoint in itertools.cycle(self._endpoints):
             began = time.monotonic()
             try:
@@ -155,9 +156,9 @@ class Archiver:
                 log.warning("Archiving was interrupted, and will be retried: %s", error)
                 self._behind = self._behind or isinstance(error, OversizedError)
                 self._update_status(error=str(error))
-            worked = time.monotonic() - began > _IDLE_INTERVAL
-            wait = _RETRY[0] if worked else min(2 * wait, _RETRY[1])
-            if self._stopping.wait(wait):
+            if time.monotonic() - began > _IDLE_INTERVAL:
+                backoff.reset()
+            if self._stopping.wait(backoff.next_delay()):
                 return
 
     def drain(self) -> None:

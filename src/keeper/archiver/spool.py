@@ -13,6 +13,7 @@ from backup.catalog import compression
 from backup.pitr import archive
 from backup.remote import rclone
 from backup.remote.error_map import RemoteError
+from machine.waiting import Backoff
 
 if TYPE_CHECKING:
     import pathlib
@@ -102,7 +103,7 @@ class Spool:
 
     def run(self) -> None:
         """Upload segments as they arrive, forever. Retry failed uploads with backoff."""
-        wait = _RETRY[0]
+        backoff = Backoff(*_RETRY)
         while True:
             self._added.clear()
             try:
@@ -110,10 +111,10 @@ class Spool:
             except (RemoteError, OSError) as error:
                 self.error = str(error)
                 log.warning("Cannot upload an archive segment, and will retry: %s", error)
-                time.sleep(wait)
-                wait = min(2 * wait, _RETRY[1])
+                time.sleep(backoff.next_delay())
             else:
-                self.error, wait = "", _RETRY[0]
+                self.error = ""
+                backoff.reset()
                 self._added.wait()
 
     def upload_waiting(self) -> None:

@@ -24,6 +24,7 @@ from backup.standby.status import Status
 from backup.standby.tracker import SegmentTracker
 from keeper import mode_file
 from keeper.backups import verifier
+from machine.waiting import Backoff
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -52,7 +53,7 @@ class StandbyTasks:
         self._survey: Survey | None = None
         self._tracker = SegmentTracker()
         self._listed_at = self._retry_at = -math.inf
-        self._retry_delay = _RETRY[0]
+        self._backoff = Backoff(*_RETRY)
         self._damaged: set[str] = set()
         self._shortfall = ""
         self._reported: object = None
@@ -160,12 +161,11 @@ class StandbyTasks:
             self._back_off()
             self._update(proof_error=str(error))
         else:
-            self._retry_delay = _RETRY[0]
+            self._backoff.reset()
             self._update(proof_error="", proven_at=time.time())
 
     def _back_off(self) -> None:
-        self._retry_at = time.monotonic() + self._retry_delay
-        self._retry_delay = min(2 * self._retry_delay, _RETRY[1])
+        self._retry_at = time.monotonic() + self._backoff.next_delay()
 
     def _update(self, **changes: Any) -> None:
         """Write the status, and trigger a hook if the unit's Juju status must change."""
