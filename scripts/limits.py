@@ -20,7 +20,7 @@ from cluster.rules import restore, stalls
 from cluster.takeover import preconditions
 from cluster.upgrade import rollout
 from etcd.admin import old_cluster
-from etcd.changelog import events
+from etcd.changelog import events, leases
 from etcd.release import dry_run
 from etcd.server import config, config_check
 from hook.lifecycle import upgrade
@@ -162,6 +162,11 @@ def backups() -> Rows:
             f"{size(events.MAX_REVISION_SIZE)} of changes, or roughly a million keys in one "
             "delete. A larger revision is missing from the archive, so the charm takes a backup "
             "instead. You can still undelete the keys of such a large delete.",
+        ),
+        (
+            "Lease without a recorded TTL",
+            f"After a restore it expires in {duration(leases.UNKNOWN_TTL)}, or in "
+            f"{duration(leases.ENDED_TTL)} if it had already ended when its key was archived.",
         ),
         (
             "Archiver lag",

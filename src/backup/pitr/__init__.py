@@ -16,5 +16,8 @@ A recovery has three steps:
    against a hash that a live member reported, if the archive has one. The result is then
    restored like any other snapshot.
 
+Before step 3, the leader counts the keys whose TTL is unknown (`lease_check`), and records which
+segments every unit must read (`segment_set`).
+
 After a restore, `tail` archives the replaced cluster's last writes, so they stay recoverable too.
 """

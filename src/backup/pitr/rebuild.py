@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import bisect
-import functools
 import itertools
 import shutil
 from typing import TYPE_CHECKING
@@ -12,16 +11,17 @@ import errors
 import progress
 from backup.catalog.manifest import Manifest
 from backup.catalog.signing import Keys
-from backup.pitr import archive, auth_history, recovery_points
+from backup.pitr import archive, recovery_points, segment_set
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from etcd.changelog import auth, kv_hash, replay, segment
+from etcd.changelog.leases import ArchivedLeases, LeasedKeys
 from etcd.client import responses
 from machine.files import SPACE_MARGIN
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Mapping
+    from collections.abc import Sequence
 
 
 def rebuild(
@@ -34,7 +34,8 @@ def rebuild(
     *,
     enable_auth: bool = False,
     listed: tuple[archive.Segment, ...] = (),
-) -> None:
+    checksum: str = "",
+) -> str:
     """Truncate a backup to a revision, or roll it forward to that revision, in place.
 
     Args:
@@ -46,37 +47,54 @@ def rebuild(
         keys: the signing keys that were used to select the segments.
         enable_auth: enable authentication in the result, even if the backup has it disabled.
         listed: the segments to replay, if the caller knows them. That saves a listing.
+        checksum: the `segment_set.checksum` of the segments to read, or "" if the plan has none.
+
+    Returns:
+        A warning about the keys whose TTL was guessed, or "".
 
     Raises:
         RemoteError: the rebuild failed. The file at `path` is then unusable.
     """
-    downloads = path.with_name("segments")
+    downloads, warning = path.with_name("segments"), ""
+
+    def find_leases(missing: LeasedKeys) -> ArchivedLeases:
+        trusted = archive.trusted_segments(source.list_segments(base.cluster_id), keys)
+        return read_leases(source, trusted, missing, downloads, checksum)[0]
+
     try:
         if revision < base.revision:
-            known = functools.partial(_archived_ttls, source, keys, base.cluster_id, downloads)
             with progress.phase("Removing later revisions"):
-                replay.truncate(path, revision, leases=known)
+                warning = replay.truncate(path, revision, leases=find_leases)
         elif revision > base.revision:
             every = listed or source.list_segments(base.cluster_id)
-            found = _planned_segments(every, keys, base.revision, revision, digest)
-            total, written = sum(each.size for each in found), functools.partial(_size, downloads)
-            _check_space(path.parent, total)  # etcd shares this disk
-            downloads.mkdir(mode=0o700, exist_ok=True)
-            with progress.phase("Downloading the archive", total, measure=written):
-                files = source.download(found, downloads)
-            roll_forward(path, base, revision, files)
+            found = _planned_segments(every, keys, base.revision, revision, digest, checksum)
+            warning = roll_forward(path, base, revision, download(source, found, downloads))
         if enable_auth:
             _enable_auth(path)
     except errors.ArchiveError as error:
         raise RemoteError(error_map.Kind.CORRUPT, str(error)) from error
     finally:
         shutil.rmtree(downloads, ignore_errors=True)
+    return warning
+
+
+def download(
+    source: archive.Archive, segments: Sequence[archive.Segment], folder: pathlib.Path
+) -> list[pathlib.Path]:
+    """Call `Archive.download` if the disk has room, and report the progress."""
+    total = sum(each.size for each in segments)
+    _check_space(folder.parent, total)  # etcd shares this disk
+    folder.mkdir(mode=0o700, exist_ok=True)
+    with progress.phase("Downloading the archive", total, measure=lambda: _size(folder)):
+        return source.download(segments, folder)
 
 
 def roll_forward(
     path: pathlib.Path, base: Manifest, revision: int, segments: list[pathlib.Path]
-) -> None:
+) -> str:
     """Replay checked segment files onto the backup at `path`, up to a revision.
+
+    Return the same warning as `rebuild`.
 
     Raises:
         errors.ArchiveError: a segment is malformed, or the result has the wrong hash.
@@ -85,10 +103,15 @@ def roll_forward(
     headers = [segment.read_header_at(each) for each in segments]
     _check_space(path.parent, sum(header.size for header in headers))
     with progress.phase("Replaying the archived changes"):
-        replay.roll_forward(
-            path, segments, revision, base.cluster_id, leases=lambda _: _ttls(headers)
+        warning = replay.roll_forward(
+            path,
+            segments,
+            revision,
+            base.cluster_id,
+            leases=lambda _: ArchivedLeases.from_headers(headers),
         )
     _check_hash(path, base, revision, [hashed for each in headers for hashed in each.hashes])
+    return warning
 
 
 def _size(folder: pathlib.Path) -> int:
@@ -105,17 +128,24 @@ def _enable_auth(path: pathlib.Path) -> None:
 
 
 def _planned_segments(
-    every: tuple[archive.Segment, ...], keys: Keys | None, after: int, until: int, digest: str
+    every: tuple[archive.Segment, ...],
+    keys: Keys | None,
+    after: int,
+    until: int,
+    digest: str,
+    checksum: str = "",
 ) -> tuple[archive.Segment, ...]:
     """Return the same consecutive segments that were chosen when the restore was planned.
 
-    `digest` is the fingerprint of those segments. They were chosen either from the trusted
-    segments only, from all segments, or without those of a reverted cluster's second history. This
-    tries each, and returns the chain that matches `digest`.
+    `digest` is the fingerprint of those segments, and `checksum` finds them among later uploads.
+    A plan by an earlier charm revision has no checksum, so the choice is then repeated: from the
+    trusted segments only, from all, and without those of a reverted cluster's second history.
     """
+    in_range = [each for each in every if max(each.first, after + 1) <= min(each.last, until)]
+    planned = segment_set.find(in_range, checksum) or ()
     trusted = archive.trusted_segments(every, keys)
     unforked = (archive.without_fork(trusted, each.cluster_id) for each in trusted[:1])
-    for candidates in itertools.chain((trusted, every), unforked):
+    for candidates in itertools.chain((planned, trusted, every), unforked):
         found = recovery_points.segment_chain(candidates, after, until)
         if archive.chain_digest(found) == digest:
             return found
@@ -125,34 +155,48 @@ def _planned_segments(
     )
 
 
-def _archived_ttls(
+def read_leases(
     source: archive.Archive,
-    keys: Keys | None,
-    cluster_id: int,
-    downloads: pathlib.Path,
-    puts: Mapping[int, int],
-) -> dict[int, int]:
-    """Return the archived TTLs of leases that no longer existed when the backup was taken.
+    listed: Sequence[archive.Segment],
+    missing: LeasedKeys,
+    folder: pathlib.Path,
+    checksum: str = "",
+) -> tuple[ArchivedLeases, tuple[archive.Segment, ...]]:
+    """Return the archive's record of the leases of some keys, and the segments that were read.
 
-    A lease's TTL is normally in the header of the segment that wrote a key with that lease. If
-    many leases appeared at once, the TTL may be in the following segment, so that segment is read
-    too.
+    A TTL is normally in the segment that wrote the key. If it was read late, it may be in the
+    following segment. Damaged segments are skipped, unless `checksum` names the segments to read.
+
+    Raises:
+        RemoteError: a segment cannot be downloaded.
+        errors.ArchiveError: a segment is malformed, or one that `checksum` names is gone.
     """
-    revisions = sorted(puts.values())
-    every = archive.trusted_segments(source.list_segments(cluster_id), keys)
-    wanted: dict[archive.Segment, None] = {}
-    for at, each in enumerate(every):
-        if bisect.bisect_left(revisions, each.first) < bisect.bisect_right(revisions, each.last):
-            wanted |= dict.fromkeys(every[at : at + 2])
-    if not wanted:
-        return {}
-    _check_space(downloads.parent, sum(each.size for each in wanted))
-    downloads.mkdir(mode=0o700, exist_ok=True)
-    return _ttls(auth_history.read_headers(source, [*wanted], downloads))
+    puts = {put.revision for put in missing.values()}
+    holding = set(_holding(listed, puts))
+    ends = {(each.last + 1, each.ended) for each in holding}
+    holding.update(_holding(listed, {first for first, _ in ends}))
+    # Earlier charm revisions also put late TTLs into the next segment if that was empty.
+    wanted = [each for each in listed if each in holding or (each.first, each.began) in ends]
+    if checksum:
+        if (used := segment_set.find(wanted, checksum)) is None:
+            raise errors.ArchiveError("the archive has changed since the restore was planned")
+        download(source, used, folder)
+    else:
+        _check_space(folder.parent, sum(each.size for each in wanted))
+        folder.mkdir(mode=0o700, exist_ok=True)
+        used = source.download_intact(wanted, folder)
+    headers = (segment.read_header_at(folder / each.file) for each in used)
+    return ArchivedLeases.from_headers(headers), used
 
 
-def _ttls(headers: list[segment.Header]) -> dict[int, int]:
-    return {int(lease, 16): ttl for each in headers for lease, ttl in each.leases.items()}
+def _holding(segments: Sequence[archive.Segment], revisions: set[int]) -> list[archive.Segment]:
+    """Return the segments that hold any of these revisions."""
+    ordered = sorted(revisions)
+    return [
+        each
+        for each in segments
+        if bisect.bisect_left(ordered, each.first) < bisect.bisect_right(ordered, each.last)
+    ]
 
 
 def _check_space(folder: pathlib.Path, size: int) -> None:

@@ -26,7 +26,7 @@ from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from etcd import proto
-from etcd.changelog import auth, events, replay, segment
+from etcd.changelog import auth, events, leases, replay, segment
 from etcd.changelog.events import Packer
 from etcd.datadir.stamp import Stamp
 from etcd.storage import bbolt, wal, wal_tail
@@ -44,6 +44,7 @@ SEGMENTS = "segments"
 # How many of the member's newest revisions to save if the last archived revision is unknown.
 _BLIND = 20_000
 _SEGMENT_SIZE = 16 << 20  # bytes of a segment, uncompressed
+_SEGMENT_LEASES = 1000  # The header must have room for the leases of one more large response.
 _TOTAL_SIZE = 1 << 30  # uncompressed bytes of all segments; limited because a hook does this work
 _TOMBSTONE = b"t"
 
@@ -57,11 +58,13 @@ class _End:
         at: the time up to which the cluster's history is known, in seconds since the epoch.
         rows: the key-value records that the archive holds for that revision. Empty if the revision
             is only in a backup.
+        unrecorded: the leases whose TTL is missing from the archive's last segment.
     """
 
     revision: int
     at: float
     rows: tuple[bytes, ...] = ()
+    unrecorded: frozenset[int] = frozenset()
 
 
 def archive_missing_revisions(
@@ -156,7 +159,8 @@ def _find_end(
             records = segment.read(folder / last.file)
             rows = (c.row for r in records for c in r.changes if c.revision == last.last)
             until = max(s.ended for s in found.segments if s.last == last.last)
-            return _End(last.last, until, tuple(rows))
+            unrecorded = frozenset(leases.find_unrecorded(folder / last.file))
+            return _End(last.last, until, tuple(rows), unrecorded)
     return _End(base.revision, listing.time_of(base))
 
 
@@ -194,12 +198,10 @@ def _write(
     member stopped, so a restore to an earlier time never includes a later write.
     """
     (folder / f"{header.cluster_id:x}").mkdir(mode=0o700, parents=True)
-    ttls = {
-        int.from_bytes(lease, "big"): proto.parse(proto.Lease, record).TTL
-        for lease, record in file.items(file.bucket(b"lease"))
-    }
+    ttls, unrecorded = leases.read_ttls(file), sorted(end.unrecorded)
     state, newest, at = auth.read_state(file), bbolt.revision(file), int(stopped * 1e9)
     reading = segment.AuthReading(at, newest, *state, newest, at)
+    header = dataclasses.replace(header, auth_revision=state.revision, auth=(reading,))
     responses = _responses(file, header, end.revision)
     last, began, total = end.revision, min(end.at, stopped), 0
     while last < newest:
@@ -213,12 +215,11 @@ def _write(
             return
         writer = segment.Writer(folder / "next", header.cluster_id, last)
         try:
-            leases = _fill(writer, responses, at)
-            known = {f"{lease:x}": ttls[lease] for lease in leases if lease in ttls}
+            used = [*unrecorded, *_fill(writer, responses, at)]
+            known = {lease: ttls.get(lease, 0) for lease in used[: segment.MAX_LEASES]}
+            unrecorded = used[segment.MAX_LEASES :]
             done, sha256 = writer.finish(
-                dataclasses.replace(
-                    header, leases=known, auth_revision=state.revision, auth=(reading,)
-                )
+                leases.add_to_header(header, known, more=bool(unrecorded))
             )
         finally:
             writer.discard()
@@ -234,14 +235,14 @@ def _fill(writer: segment.Writer, responses: Iterator[bytes], at: int) -> list[i
 
     Return the IDs of the leases that the added keys are attached to.
     """
-    leases: set[int] = set()
+    used: set[int] = set()
     for response in responses:
-        leases.update(change.lease for change in writer.add(at, response))
-        if writer.size >= _SEGMENT_SIZE:
+        used.update(change.lease for change in writer.add(at, response))
+        if writer.size >= _SEGMENT_SIZE or len(used) >= _SEGMENT_LEASES:
             break
     if not writer.size:
         raise errors.GapError(f"the database does not contain revision {writer.last + 1}")
-    return sorted(leases)[: segment.MAX_LEASES]
+    return sorted(used - {0})
 
 
 def _responses(file: bbolt.File, header: segment.Header, after: int) -> Iterator[bytes]:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 import errors
 from backup.catalog import compression
 from backup.catalog.manifest import Manifest
-from backup.pitr import auth_history, rebuild, recovery_points
+from backup.pitr import auth_history, lease_check, rebuild, recovery_points
 from backup.pitr.archive import Segment
 from etcd.changelog import segment as segment_file
 from machine import files
@@ -45,11 +45,13 @@ class Point:
         base: the backup.
         chain: the segments to replay onto it.
         latest: the segments that end at `revision`, which includes those without changes.
+        lease_warning: in the result of `Mirror.build`, describes the keys with a guessed TTL.
     """
 
     base: Manifest
     chain: tuple[Segment, ...] = ()
     latest: tuple[Segment, ...] = ()
+    lease_warning: str = ""
 
     @property
     def revision(self) -> int:
@@ -116,6 +118,18 @@ class Mirror:
         changed = 0 < point.base.auth_revision < max(revisions, default=0)
         return auth_history.last_enabled([point.base], headers), changed
 
+    def check_leases(self, point: Point) -> str:
+        """Return a warning about the keys whose TTL would be guessed at a point, or ""."""
+        plan = recovery_points.RebuildPlan(point.revision, point.base, point.chain)
+        paths = [self.path / each.name for each in point.chain]
+        try:
+            with self._lock(fcntl.LOCK_SH):
+                return lease_check.check_replay(
+                    plan, paths, lambda: self.path / f"{point.base.id}.db"
+                )
+        except lease_check.ERRORS as error:
+            return lease_check.describe_failure(error)
+
     def build(self, target: pathlib.Path) -> Point:
         """Write a snapshot of the newest state to `target`, and return that state.
 
@@ -142,9 +156,8 @@ class Mirror:
                 raise errors.DataError(
                     f"this unit's copy of {damaged[0].stem} was damaged, and is downloaded again"
                 )
-            if paths:
-                rebuild.roll_forward(target, base, point.revision, paths)
-        return point
+            warning = rebuild.roll_forward(target, base, point.revision, paths) if paths else ""
+        return dataclasses.replace(point, lease_warning=warning)
 
     @contextlib.contextmanager
     def _lock(self, kind: int) -> Generator[None]:

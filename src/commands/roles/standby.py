@@ -120,6 +120,7 @@ def _promote(host: ActionHost, confirm: bool, force: bool, rehearsal: bool) -> d
         if export.partial:
             preview.obstacles.append("the records of clients are missing, and need a new export")
         if not confirm:
+            preview.warnings.append(follower.mirror.check_leases(preview.point))
             return _preview_results(node.application, preview, rehearsal=rehearsal)
         if preview.obstacles and not force:
             raise RefusedError(
@@ -245,7 +246,8 @@ def _describe(preview: _Preview) -> dict[str, Any]:
         "lost": f"any write that the primary accepted after {at}",
         "obstacles": "\n".join(preview.obstacles) or "none",
     }
-    return results | ({"warning": "\n".join(preview.warnings)} if preview.warnings else {})
+    warning = "\n".join(filter(None, (*preview.warnings, point.lease_warning)))
+    return results | ({"warning": warning} if warning else {})
 
 
 def _preview_results(application: str, preview: _Preview, *, rehearsal: bool) -> dict[str, Any]:

@@ -33,20 +33,18 @@ from typing import TYPE_CHECKING
 
 import errors
 from etcd import proto
-from etcd.changelog import events, segment
+from etcd.changelog import segment
+from etcd.changelog.leases import ArchivedLeases, LeasedKeys, read_ttls
 from etcd.storage import bbolt, bbolt_writer
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Callable, Generator, Mapping, Sequence
+    from collections.abc import Callable, Generator, Sequence
 
-    Leases = Callable[[Mapping[int, int]], Mapping[int, int]]
-    Leased = dict[bytes, tuple[int, bytes]]
+    Leases = Callable[[LeasedKeys], ArchivedLeases]
 
 ROW_KEY = struct.Struct(">QcQ")
 """A row's key: the revision, `_`, and the index of the change within that revision."""
-UNKNOWN_TTL = 60
-"""The TTL in seconds for a key's lease if the real TTL is unknown, so that the key expires."""
 _META = {
     b"consistent_index", b"term", b"confState", b"scheduledCompactRev", b"finishedCompactRev",
     b"storageVersion",
@@ -54,14 +52,18 @@ _META = {
 _STORAGE = re.compile(rb"3\.[67]\.\d+")  # the storage versions that this module supports
 
 
-def truncate(path: pathlib.Path, revision: int, *, leases: Leases = lambda _: {}) -> None:
+def truncate(
+    path: pathlib.Path, revision: int, *, leases: Leases = lambda _: ArchivedLeases()
+) -> str:
     """Remove all changes after a revision from a snapshot, in place.
 
     Args:
         path: a private copy of a verified snapshot. Discard it if this function fails.
         revision: the last revision to keep.
-        leases: looks up leases that live keys refer to and the snapshot lacks. It receives their
-            IDs, each with a revision that used it, and returns the known TTLs in seconds by ID.
+        leases: looks up the TTLs for the live keys whose lease the snapshot lacks.
+
+    Returns:
+        A warning about the keys whose TTL was guessed, or "".
 
     Raises:
         errors.ArchiveError: the snapshot lacks the revision, or is damaged or unsupported.
@@ -76,8 +78,8 @@ def truncate(path: pathlib.Path, revision: int, *, leases: Leases = lambda _: {}
                 )
             change.open_right_edge(b"key", before=ROW_KEY.pack(revision + 1, b"_", 0))
         with bbolt.File(path) as file:
-            leased = _find_leased_keys(file)
-        _finalize(path, leased, leases)
+            leased = LeasedKeys.read(file)
+        return _finalize(path, leased, leases)
 
 
 def roll_forward(
@@ -86,8 +88,8 @@ def roll_forward(
     revision: int,
     cluster_id: int,
     *,
-    leases: Leases = lambda _: {},
-) -> None:
+    leases: Leases = lambda _: ArchivedLeases(),
+) -> str:
     """Append archived changes to a snapshot, in place, up to a later revision.
 
     Memory use depends on the largest revision, not on the size of the file.
@@ -98,6 +100,9 @@ def roll_forward(
         revision: the last revision to apply.
         cluster_id: the cluster that the snapshot was taken from.
         leases: see `truncate`.
+
+    Returns:
+        The same warning as `truncate`.
 
     Raises:
         errors.GapError: a revision is missing from the segments.
@@ -111,15 +116,15 @@ def roll_forward(
                 raise errors.ArchiveError(
                     f"the snapshot is already at revision {newest}, after revision {revision}"
                 )
-            leased, rows = _find_leased_keys(change.file), change.open_right_edge(b"key")
+            leased, rows = LeasedKeys.read(change.file), change.open_right_edge(b"key")
             last, number = 0, 0
             for archived in segment.iter_changes(segments, cluster_id, newest, revision):
                 number = number + 1 if archived.revision == last else 0
                 last = archived.revision
                 key = ROW_KEY.pack(last, b"_", number)
                 rows.append(key + b"t" if archived.deleted else key, archived.row)
-                _track_lease(leased, key, archived.row)
-        _finalize(path, leased, leases)
+                leased.apply(last, archived.row)
+        return _finalize(path, leased, leases)
 
 
 def _check(file: bbolt.File, revision: int) -> int:
@@ -146,29 +151,22 @@ def _check(file: bbolt.File, revision: int) -> int:
     return bbolt.revision(file)
 
 
-def _finalize(path: pathlib.Path, leased: Leased, leases: Leases) -> None:
+def _finalize(path: pathlib.Path, leased: LeasedKeys, leases: Leases) -> str:
     """Add missing leases, clear the alarms, check the file's structure and append its hash.
 
-    The leases are added because a key would never expire if its lease had no record.
+    Return the warning about guessed TTLs.
     """
     with bbolt_writer.edit(path) as change:
-        granted = {
-            int.from_bytes(key, "big"): proto.parse(proto.Lease, value).TTL
-            for key, value in change.file.rows(b"lease").items()
-        }
-        missing = {
-            lease: int.from_bytes(put[:8], "big")
-            for lease, put in leased.values()
-            if lease not in granted
-        }
-        if missing:
-            known = leases(missing)
-            granted |= {lease: known.get(lease, UNKNOWN_TTL) for lease in missing}
+        granted = read_ttls(change.file)
+        missing = leased.without(granted)
+        archived = leases(missing) if missing else ArchivedLeases()
+        granted |= {put.lease: archived.choose_ttl(put.lease) for put in missing.values()}
         records = (_lease_row(lease, ttl) for lease, ttl in sorted(granted.items()))
         change.replace(b"lease", records)
         change.replace(b"alarm", ())
     bbolt_writer.check_branches(path)
     bbolt_writer.append_hash(path)
+    return archived.describe_guesses(missing)
 
 
 def _lease_row(lease: int, ttl: int) -> tuple[bytes, bytes]:
@@ -176,26 +174,6 @@ def _lease_row(lease: int, ttl: int) -> tuple[bytes, bytes]:
     key = lease.to_bytes(8, "big")
     signed = int.from_bytes(key, "big", signed=True)
     return key, proto.Lease(ID=signed, TTL=ttl).SerializeToString()
-
-
-def _find_leased_keys(file: bbolt.File) -> Leased:
-    """Return a map from each live key that has a lease to its lease ID and its row's key."""
-    leased: Leased = {}
-    for key, row in file.items(file.bucket(b"key")):
-        _track_lease(leased, key, row)
-    return leased
-
-
-def _track_lease(leased: Leased, key: bytes, row: bytes) -> None:
-    """Update the map of leased keys, `leased`, with one database row.
-
-    If the row has a lease, its etcd key is added to the map. Otherwise that key is removed.
-    """
-    lease = events.lease_of(row)
-    if lease:
-        leased[events.key_of(row)] = lease, key
-    elif leased:
-        leased.pop(events.key_of(row), None)
 
 
 @contextlib.contextmanager

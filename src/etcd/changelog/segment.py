@@ -99,8 +99,10 @@ class Header:
         generation: the number of the cluster generation. A restore starts a new generation.
         token: that generation's token. Revisions of different generations must not be mixed.
         previous: the SHA-256 of the previous segment, or "" if this one follows a full snapshot.
-        leases: granted TTLs in seconds by hexadecimal lease ID, for the leases discovered since
-            the previous segment.
+        leases: granted TTLs in seconds by hexadecimal lease ID, for the keys in this segment, and
+            for earlier keys whose TTL was read late.
+        ended_leases: the IDs of the leases that had ended before their TTL could be read.
+        has_all_ttls: `leases` is known to cover every key in this segment.
         revision_readings: timed reads of the revision, in order.
         hashes: HashKV responses for revisions in or before this segment.
         auth_revision: the auth revision at the end of the segment, 0 if unknown.
@@ -121,6 +123,8 @@ class Header:
     token: str
     previous: str = ""
     leases: dict[str, int] = dataclasses.field(default_factory=dict[str, int])
+    ended_leases: tuple[str, ...] = ()
+    has_all_ttls: bool = False
     revision_readings: tuple[RevisionReading, ...] = ()
     hashes: tuple[responses.HashKV, ...] = ()
     auth_revision: int = 0
@@ -142,6 +146,7 @@ _HEADER = codec.Codec(
         "etcd_version": codec.Form(max_length=64),
         "token": codec.Form(max_length=64),
         "leases": codec.Form(maximum=9_000_000_000, max_items=MAX_LEASES),  # etcd's longest TTL
+        "ended_leases": codec.Form(re.compile(r"[0-9a-f]{1,16}"), max_items=MAX_LEASES),
         "revision_readings": codec.Form(max_items=10_000),
         "auth": codec.Form(max_items=10_000),
         "compact_revision": codec.Form(minimum=-1),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 import logging
 import math
 import threading
@@ -23,9 +22,6 @@ _MAX_LAG = 30.0
 POLL_INTERVAL = 1.0  # seconds between linearizable reads
 # Seconds between reads of the auth revision from the metrics page, which etcd 3.4 requires.
 _SCRAPE_INTERVAL = 5.0
-# The maximum number of lease TTLs that one call of `fetch_lease_ttls` fetches.
-_LEASE_BATCH = 200
-_MAX_LEASES = 100_000  # the most lease TTLs that are cached, or stored in a segment's header
 _MAX_SAMPLES = 1000  # polled revisions in a segment's header, at most
 _MAX_READINGS = 1000  # auth readings in a segment's header, at most
 
@@ -34,12 +30,11 @@ class HeaderData(NamedTuple):
     """Polled facts for one segment. `etcd.changelog.segment.Header` describes the fields."""
 
     revision_readings: tuple[RevisionReading, ...]
-    leases: dict[str, int]
     hashes: tuple[responses.HashKV, ...]
 
 
 class Poller:
-    """Polls the current revision, the TTLs of leases and the auth state.
+    """Polls the current revision and the auth state.
 
     Except for `run`, a method raises `errors.EtcdError` if etcd does not respond to its request.
 
@@ -55,9 +50,6 @@ class Poller:
         self._client = client
         self._lock = threading.Lock()
         self._samples: list[RevisionReading] = []
-        self._unfetched: dict[int, None] = {}
-        self._ttls: dict[int, int] = {}  # lease ID to TTL in seconds, 0 if unknown
-        self._leases: dict[str, int] = {}
         self._hashes: list[responses.HashKV] = []
         self._scraped_at = -math.inf
         self._readings: list[AuthReading] = []
@@ -88,7 +80,6 @@ class Poller:
         self.head = head
         if time.monotonic() - self._scraped_at >= _SCRAPE_INTERVAL:
             self.read_auth(self._client, head)
-        self.fetch_lease_ttls(self._client)
 
     def add_hash(self, hashed: responses.HashKV) -> None:
         """Arrange for a hash to be recorded in a segment's header."""
@@ -131,32 +122,6 @@ class Poller:
             self._readings = earlier[-1:] + [r for r in readings if r.revision_after > last]
         return readings
 
-    def track_lease(self, lease: int) -> None:
-        """Arrange for a lease's TTL to be recorded in the segment's header. 0 means no lease."""
-        if not lease:
-            return
-        with self._lock:
-            if seconds := self._ttls.get(lease):
-                self._leases[f"{lease:x}"] = seconds
-            if lease in self._ttls:
-                return
-            if len(self._ttls) >= _MAX_LEASES:
-                self._ttls.clear()
-                self._unfetched.clear()  # leases appear faster than their TTLs can be fetched
-            self._ttls[lease] = 0
-            self._unfetched[lease] = None
-
-    def fetch_lease_ttls(self, client: Client) -> None:
-        """Fetch the TTLs of a batch of newly tracked leases."""
-        with self._lock:
-            wanted = list(itertools.islice(self._unfetched, _LEASE_BATCH))
-        for lease in wanted:
-            seconds = client.granted_ttl(lease)
-            with self._lock:
-                self._unfetched.pop(lease, None)
-                if seconds > 0:
-                    self._leases[f"{lease:x}"] = self._ttls[lease] = seconds
-
     def is_lagging(self, received: int, since: int) -> bool:
         """Return whether the watch still lacks a revision that was polled over 30 seconds ago.
 
@@ -176,8 +141,4 @@ class Poller:
             self._samples = [m for m in self._samples if m.revision > received]
             hashes = tuple(h for h in self._hashes if h.revision <= received)
             self._hashes = [h for h in self._hashes if h.revision > received]
-            found = iter(self._leases.items())  # readers reject a header with too many leases
-            leases, self._leases = dict(itertools.islice(found, _MAX_LEASES)), dict(found)
-        return HeaderData(
-            revision_readings[:: len(revision_readings) // _MAX_SAMPLES + 1], leases, hashes
-        )
+        return HeaderData(revision_readings[:: len(revision_readings) // _MAX_SAMPLES + 1], hashes)

@@ -36,10 +36,11 @@ from backup.pitr import archive, journal
 from backup.remote.daemon import Uploader
 from backup.remote.error_map import RemoteError
 from cluster.maintenance import blocking
-from etcd.changelog import auth, segment, watch_stream
+from etcd.changelog import auth, leases, segment, watch_stream
 from etcd.changelog.events import OversizedError
 from etcd.changelog.segment import Writer
 from keeper.archiver import backlog, hasher, poller
+from keeper.archiver.lease_tracker import LeaseTracker, TTLFetcher
 from keeper.archiver.poller import Poller
 from keeper.archiver.recorder import RecordingUploader
 from keeper.archiver.spool import Spool
@@ -64,6 +65,7 @@ _SEGMENT_SIZE = 16 << 20  # uncompressed bytes at which a segment is finished
 # After this many seconds without changes, an empty segment is written to record that fact.
 _IDLE_INTERVAL = 60.0
 _BACKLOG_INTERVAL = 60.0  # seconds of changes in each segment while uploads are behind
+_LEASE_DELAY = 20.0  # seconds that a segment stays open longer while many of its TTLs are unread
 # If a read from the watch takes longer than this many seconds, it had to wait for new data.
 _BLOCKED_READ = 0.001
 _BATCH_DELAY = 0.1  # seconds to let changes accumulate, which saves the CPU cost of wake-ups
@@ -106,6 +108,7 @@ class Archiver:
         self._publish = publish
         self._client = cluster.client()
         self._poller = Poller(cluster.client())
+        self._leases = LeaseTracker(TTLFetcher(cluster.client().transport).fetch)
         self._endpoints = cluster.endpoints
         self._here = self._client.status(config.local)
         self._hasher = hasher.Hasher(cluster, self._here.cluster_id, self._poller.add_hash)
@@ -145,6 +148,7 @@ class Archiver:
     def run(self) -> None:
         """Archive until `drain` is called."""
         background.Task("archive-upload").start(self._spool.run, _exit_after_error)
+        background.Task("archive-leases").start(self._leases.run, _exit_after_error)
         background.Task("archive-poller").start(self._poller.run, _exit_after_error)
         background.Task("archive-hash").repeat(self._hasher.step, 0.0, hasher.RETRY)
         backoff = Backoff(*_RETRY)
@@ -252,6 +256,8 @@ class Archiver:
             folder.mkdir(mode=0o700, exist_ok=True)
             try:
                 whole = self._remote.is_intact(found[0], folder / "segment")
+                if whole:
+                    self._track_unrecorded(folder / "segment")
             finally:
                 shutil.rmtree(folder, ignore_errors=True)
             if not whole:
@@ -261,8 +267,16 @@ class Archiver:
                     found[0].name,
                 )
                 self._remote.delete([found.pop(0)])
+        for each in [s for s in waiting if s.cluster_id == own][-1:]:
+            self._track_unrecorded(self._spool.folder / each.name)
         found = [*found[:1], *waiting]
         return max(((s.last, s.ended) for s in found if s.cluster_id == own), default=(0, 0.0))
+
+    def _track_unrecorded(self, path: pathlib.Path) -> None:
+        """Fetch the TTLs that the previous archiver could not read for its last segment."""
+        # The file may have been uploaded meanwhile. Archiving continues without those TTLs.
+        with contextlib.suppress(errors.ArchiveError, FileNotFoundError):
+            self._leases.track(leases.find_unrecorded(path))
 
     def _watch(self, after: int, endpoint: str) -> None:
         """Archive one member's watch stream until the spool is full or `drain` is called.
@@ -320,12 +334,15 @@ class Archiver:
             self._finish_segment(writer)
         return True
 
+    def _is_full(self, writer: Writer) -> bool:
+        return writer.size >= _SEGMENT_SIZE or (writer.size > 0 and self._leases.is_full)
+
     def _is_full_behind(self, writer: Writer) -> bool:
         """Return whether a segment has reached its size limit while the watch is catching up.
 
         The caller must then finish the segment without waiting for the watch to catch up.
         """
-        if writer.size < _SEGMENT_SIZE:
+        if not self._is_full(writer):
             return False
         self._check_not_compacted()
         # The watch has made progress, so restart the time limit for catching up.
@@ -357,45 +374,46 @@ class Archiver:
             self._arrivals.setdefault(0, time.time())
         if len(found) >= _HUGE_REVISION and found[-_HUGE_REVISION].revision == writer.last:
             self._huge_at = time.time_ns()
-        for change in found:
-            self._poller.track_lease(change.lease)
+        self._leases.track(change.lease for change in found)
         return bool(found)
 
     def _segment_due(self, writer: Writer) -> bool:
         """Return whether to finish the segment. A slow remote gets fewer, larger segments."""
         age, interval = time.monotonic() - self._began, self._config.archive_interval
-        if writer.size >= _SEGMENT_SIZE:
+        if self._is_full(writer):
             return True
         if writer.last == self._last and not self._header_due:
             return age >= max(_IDLE_INTERVAL, interval)
+        if self._leases.is_behind:
+            interval += _LEASE_DELAY
         return age >= (interval if self._spool.idle else max(_BACKLOG_INTERVAL, interval))
 
     def _finish_segment(self, writer: Writer) -> None:
         """Write the segment's header, sign its name, and add it to the spool."""
         with contextlib.suppress(errors.EtcdError):
-            # Put each lease's TTL in the same segment as its key.
-            self._poller.fetch_lease_ttls(self._client)
             # Read the auth state now. Otherwise a restore could bring back these writes without
             # the authentication that protected them.
             self._poller.read_auth(self._client, writer.last)
         self._check_auth()
         self._header_due = False
         polled = self._poller.take_header_data(writer.last)
-        header, sha256 = writer.finish(
-            segment.Header(
-                cluster_id=self._here.cluster_id,
-                member_id=self._here.member_id,
-                etcd_version=self._here.version,
-                generation=self._stamp.generation,
-                token=self._stamp.token,
-                previous=self._previous,
-                leases=polled.leases,
-                revision_readings=polled.revision_readings,
-                hashes=polled.hashes,
-                auth_revision=self._poller.auth.revision if self._poller.auth else 0,
-                auth=self._poller.take_auth(writer.last),
-            )
+        header = segment.Header(
+            cluster_id=self._here.cluster_id,
+            member_id=self._here.member_id,
+            etcd_version=self._here.version,
+            generation=self._stamp.generation,
+            token=self._stamp.token,
+            previous=self._previous,
+            revision_readings=polled.revision_readings,
+            hashes=polled.hashes,
+            auth_revision=self._poller.auth.revision if self._poller.auth else 0,
+            auth=self._poller.take_auth(writer.last),
         )
+        if writer.size:  # A replay skips empty segments, so it would not find TTLs there.
+            if self._stopping.is_set() or not self._leases.is_behind:
+                self._leases.wait()
+            header = self._leases.move_to(header)
+        header, sha256 = writer.finish(header)
         seen = header.ended / 1e9 - _BATCH_DELAY  # later changes may still be unread
         if polled.revision_readings:
             seen = max(seen, polled.revision_readings[-1].began / 1e9)

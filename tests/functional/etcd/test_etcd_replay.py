@@ -12,6 +12,7 @@ import recorded_history
 import errors
 from etcd import proto
 from etcd.changelog import kv_hash, replay
+from etcd.changelog.leases import ArchivedLeases
 from etcd.offline import snapshot
 
 pytestmark = pytest.mark.slow
@@ -48,7 +49,7 @@ def made(history, state, forward: bool):
     base = next(base for base in bases if base.auth == state.auth)
     path = base.path.with_name("made")
     shutil.copyfile(base.path, path)
-    options = {"leases": lambda _: history.leases}
+    options = {"leases": lambda _: ArchivedLeases(history.leases)}
     if forward:
         replay.roll_forward(path, history.segments, state.revision, history.cluster_id, **options)
     else:

@@ -35,6 +35,7 @@ class Etcd:
 
     newest = 15
     cluster_id = 7
+    transport = None
 
     def client(self) -> Etcd:
         return self
@@ -58,9 +59,6 @@ class Etcd:
 
     def auth_enabled(self) -> bool:
         return False
-
-    def granted(self, lease: int) -> int:
-        return lease
 
 
 def watch(_endpoint: str, _tls: object, start: int) -> Stream:

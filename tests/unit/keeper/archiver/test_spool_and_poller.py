@@ -13,8 +13,6 @@ from backup import archiver_status
 from backup.pitr import archive
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
-from etcd.changelog import segment as changelog_segment
-from etcd.changelog.segment import Writer
 from etcd.client import responses
 from keeper.archiver import poller, spool
 from keeper.archiver.poller import Poller
@@ -48,7 +46,6 @@ class Etcd:
     """A fake etcd with leases and a revision that grows with each poll."""
 
     def __init__(self) -> None:
-        self.leases = {7: 60}
         self.reads = 0
 
     def revision(self) -> int:
@@ -61,9 +58,6 @@ class Etcd:
 
     def auth_enabled(self) -> bool:
         return False
-
-    def granted_ttl(self, lease: int) -> int:
-        return self.leases.get(lease, 0)
 
 
 def segment(first: int, last: int) -> archive.Segment:
@@ -130,37 +124,6 @@ def test_spool_size_ignores_vanished_file(tmp_path, store):
     assert spooled.is_full() is False
 
 
-def test_header_has_ttls_of_live_leases():
-    polling = Poller(etcd := Etcd())  # type: ignore[arg-type]
-    for lease in (0, 7, 8, 7):
-        polling.track_lease(lease)
-    polling.fetch_lease_ttls(etcd)  # type: ignore[arg-type]
-    assert polling.take_header_data(0).leases == {"7": 60}
-    polling.track_lease(7)
-    polling.fetch_lease_ttls(etcd)  # type: ignore[arg-type]
-    assert polling.take_header_data(0).leases == {"7": 60}, (
-        "each segment with a key of that lease has its TTL"
-    )
-    assert polling.take_header_data(0).leases == {}
-
-
-def test_excess_leases_go_to_next_segment_header(
-    tmp_path,
-):
-    polling, found = Poller(Etcd()), dict[str, int]()  # type: ignore[arg-type]
-    polling._leases = {f"{lease:x}": 60 for lease in range(120_000)}
-    for name in ("first", "second"):
-        writer = Writer(tmp_path / name, 7, 1)
-        writer.finish(
-            changelog_segment.Header(
-                7, 1, "3.5.16", 1, "t", leases=polling.take_header_data(1).leases
-            )
-        )
-        with (tmp_path / name).open("rb") as file:
-            found |= changelog_segment.read_header(file).leases
-    assert len(found) == 120_000
-
-
 def test_auth_metrics_are_polled_rarely(
     monkeypatch,
 ):
@@ -180,7 +143,7 @@ def test_segment_header_stays_small_after_outage():
     for _ in range(10_000):
         polling.poll()
     polling.add_hash(responses.HashKV(99, -1, 1))
-    revision_readings, _, (hashed,) = polling.take_header_data(9_000)
+    revision_readings, (hashed,) = polling.take_header_data(9_000)
     assert hashed.revision == 1
     assert 300 < len(revision_readings) <= 1000
     assert revision_readings[0].revision < 100 and 8900 < revision_readings[-1].revision <= 9000
