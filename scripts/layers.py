@@ -23,8 +23,8 @@ LAYERS = {
     " > standby > access > backups > certificates, lifecycle > context",
     "keeper": "service > exporter > metrics > *",
     "backup": "admin, standby > continuity, create > comparison, source > worker > verify"
-    " > restore, secondary"
-    " > local, pitr, keeper_files, keeper_status, archiver_status > catalog > remote, schedule",
+    " > restore, secondary > local, pitr, keeper_files, keeper_status, archiver_status"
+    " > catalog > remote, schedule",
     "etcd": "admin, release, usage > faults, offline > server > changelog, datadir"
     " > client, storage > proto, protowire",
     "cluster": "loop > plan, access > pause, status > modes, takeover > rules > upgrade > ca"

@@ -1,51 +1,45 @@
 #!/usr/bin/env python3
-"""The etcd charm: connects Juju events to the code in `hook` and `commands`."""
+"""The etcd charm: a cluster with TLS that looks after its own members, certificates and backups.
+
+Nearly every event runs the same reconcile, `hook.run.run`. It compares Juju's units with etcd's
+members, and closes the difference. The constructor lists the relations, events and actions.
+"""
 
 from __future__ import annotations
 
 import contextlib
-import gc
 import os
-import pathlib
+from typing import TYPE_CHECKING
+
+from hook import process
 
 if __name__ == "__main__":
-    if os.environ.get("JUJU_DISPATCH_PATH", "").endswith(("-joined", "leader-settings-changed")):
-        raise SystemExit  # The charm does not observe these events, so skip its slow imports.
-    from machine import interpreter
-
-    if _problem := interpreter.select():
-        raise SystemExit(interpreter.report_to_juju(_problem))
-    os.umask(0o022)  # etcd's user must be able to enter the folders that a hook creates.
-    os.nice(5)  # A hook can wait for the CPU; etcd's heartbeats cannot.
-    gc.disable()  # The imports create many objects, and hardly any garbage.
+    process.prepare()  # This must come before the other imports.
 
 import ops
 
-import errors
-from cluster.model.view import Service
 from etcd.datadir import root as data_root
 from etcd.datadir.root import DataRoot
 from etcd.server import host, service
-from hook import run, unit_status
+from hook import failures, run, unit_status
 from hook.backups.manager import Backups
 from hook.certificates import operator_clients
 from hook.context import config_rollout, deployment
-from hook.context import unit as unit_context
 from hook.context.hook_state import HookState
 from hook.context.local_state import LocalState
-from hook.context.settings import SettingsError
 from hook.context.unit import Node
 from hook.lifecycle import admin_command, install, machine_owner
 from hook.lifecycle.machine_owner import ForeignEtcdError
 from hook.reconcile import fast_path
-from hook.reconcile.driver import RemovalBlockedError
 from hook.unit_status import UnitStatus
-from machine import disks, files, juju_exec, untrusted
+from machine import untrusted
 from relations import certificates, cos, db, etcd_client, haproxy, s3
-from relations.peer import goal_state
 from relations.peer.relation import Peers
 from relations.peer.schema import PeerError
 from tls import store
+
+if TYPE_CHECKING:
+    from commands.framework.registry import ActionFunction
 
 
 class EtcdCharm(ops.CharmBase):
@@ -54,20 +48,37 @@ class EtcdCharm(ops.CharmBase):
     def __init__(self, framework: ops.Framework):
         super().__init__(framework)
         untrusted.sanitize_logs()
-        self.peers = Peers(self)
-        self.certificates = certificates.Certificates(self)
-        self.db = db.Db(self)
-        self.etcd_clients = etcd_client.EtcdClients(self)
-        self.s3 = s3.S3(self)
-        self.cos = cos.Cos(self)
-        self.haproxy = haproxy.Haproxy(self)
         self._status: UnitStatus | None = None
+
+        # Units publish their addresses on the peer relation. The first units start together, by
+        # static bootstrap (cluster/rules/bootstrap.py). Later units join (cluster/rules/join.py).
+        self.peers = Peers(self)
+        self._observe_relation("cluster")
+
+        # EasyRSA or another CA issues the server certificates. Without one, the charm does.
+        self.certificates = certificates.Certificates(self)
+        self._observe_relation(certificates.ENDPOINT)
+
+        # Clients, and a load balancer for them.
+        self.db = db.Db(self)
+        self._observe_relation("db")
+        self.etcd_clients = etcd_client.EtcdClients(self)
+        self._observe_relation(etcd_client.ENDPOINT)
+        self.haproxy = haproxy.Haproxy(self)
+        self._observe_relation(haproxy.ENDPOINT)
+
+        # A bucket for backups, and monitoring.
+        self.s3 = s3.S3(self)
+        self._observe_relation(s3.ENDPOINT)
+        self.cos = cos.Cos(self)
+        self._observe_relation(cos.ENDPOINT)
+
         for event in (
             self.on.install,
             self.on.start,
             self.on.upgrade_charm,
             self.on.config_changed,
-            self.on.update_status,
+            self.on.update_status,  # checks etcd's health first (hook/reconcile/fast_path.py)
             self.on.leader_elected,
             self.on.secret_changed,
             self.on.stop,
@@ -76,35 +87,68 @@ class EtcdCharm(ops.CharmBase):
             self.on["data"].storage_detaching,
         ):
             framework.observe(event, self._on_event)
-        for endpoint in (
-            "cluster",
-            "certificates",
-            "db",
-            etcd_client.ENDPOINT,
-            cos.ENDPOINT,
-            haproxy.ENDPOINT,
-            s3.ENDPOINT,
-        ):
-            if endpoint not in self.meta.relations:
-                # The charm can be packed without this endpoint, to allow a refresh on Juju 4.0.
-                continue
-            on = self.on[endpoint]
-            created = self._on_haproxy_created if endpoint == haproxy.ENDPOINT else self._on_event
-            framework.observe(on.relation_created, created)
-            for event in (on.relation_changed, on.relation_departed, on.relation_broken):
-                framework.observe(event, self._on_event)
         framework.observe(self.on.secret_remove, self._on_secret_remove)
         framework.observe(self.on.collect_unit_status, self._on_collect_unit_status)
         framework.observe(framework.on.pre_commit, self._on_pre_commit)
-        if "JUJU_ACTION_NAME" in os.environ or admin_command.REQUEST_VARIABLE in os.environ:
-            # Imported only here, because it loads many modules that hooks do not need.
-            from commands import actions
 
-            self.actions = actions.Actions(self, self)
+        # cluster/model/actions.py declares these actions and all the others.
+        handlers = {
+            "health": self._on_health,
+            "snapshot": self._on_snapshot,
+            "restore": self._on_restore,
+            "generate-client-certificates": self._on_generate_client_certificates,
+        }
+        if "JUJU_ACTION_NAME" in os.environ:
+            for name in self.meta.actions:
+                framework.observe(self.on[name].action, handlers.get(name, self._run_action))
+        if admin_command.REQUEST_VARIABLE in os.environ:
+            framework.observe(self.on.update_status, self._on_admin_request)
+
+    def _observe_relation(self, endpoint: str) -> None:
+        if endpoint not in self.meta.relations:
+            return  # The charm can be packed without an endpoint, to allow a refresh on Juju 4.0.
+        on = self.on[endpoint]
+        created = self._on_haproxy_created if endpoint == haproxy.ENDPOINT else self._on_event
+        self.framework.observe(on.relation_created, created)
+        for event in (on.relation_changed, on.relation_departed, on.relation_broken):
+            self.framework.observe(event, self._on_event)
+
+    # Actions. They import their code late, because it loads many modules that hooks do not need.
+
+    def _on_health(self, event: ops.ActionEvent) -> None:
+        from commands.members.cluster_commands import health
+
+        self._run_action(event, health)
+
+    def _on_snapshot(self, event: ops.ActionEvent) -> None:
+        from commands.members.cluster_commands import snapshot
+
+        self._run_action(event, snapshot)
+
+    def _on_restore(self, event: ops.ActionEvent) -> None:
+        from commands.recovery.restore import restore_cluster
+
+        self._run_action(event, restore_cluster)
+
+    def _on_generate_client_certificates(self, event: ops.ActionEvent) -> None:
+        from commands.security.certificate_actions import generate_client_certificates
+
+        self._run_action(event, generate_client_certificates)
+
+    def _run_action(self, event: ops.ActionEvent, function: ActionFunction | None = None) -> None:
+        from commands import actions
+
+        actions.run_action(self, event, function)
+
+    def _on_admin_request(self, _: ops.UpdateStatusEvent) -> None:
+        from commands import actions
+
+        actions.run_admin_request(self)
 
     # Events
 
     def _on_event(self, event: ops.EventBase) -> None:
+        """Claim the machine, install what is missing, and reconcile."""
         self.haproxy.ensure_address()
         if self._ignores(event):
             return
@@ -126,16 +170,13 @@ class EtcdCharm(ops.CharmBase):
                     self.peers.ensure_authorities()  # Other units need the CAs in their next hook.
             install.ensure(self, self.peers, event, fresh)
             if isinstance(event, ops.StorageDetachingEvent) and not self.peers.dying:
-                self._detach(event.storage.full_id)
+                failures.stop_for_detached_storage(self.unit.name, event.storage.full_id)
             elif self.peers.related:
                 self._reconcile(event)
         except tuple(unit_status.ERROR_REASONS) as error:
             self._status = unit_status.from_error(error)
-            self._schedule_retry(event, error)
-        if problem := install.install_error():
-            fast_path.invalidate()  # The next update-status must retry the installation.
-            if self._status is None or self._status.status == "active" or not service.installed():
-                self._status = UnitStatus("packages", "blocked", problem)
+            failures.schedule_retry(self, self.peers, event, error)
+        self._status = failures.report_install_error(self._status)
 
     def _ignores(self, event: ops.EventBase) -> bool:
         """Return whether the event has nothing for the charm to act on."""
@@ -162,62 +203,10 @@ class EtcdCharm(ops.CharmBase):
             self._status = UnitStatus("healthy", "active", message)
         return bool(message)
 
-    def _detach(self, storage: str) -> None:
-        """Stop etcd if Juju is detaching its storage from a unit that is not being removed.
-
-        The next hook finds no data, and joins as a new member on the machine's own disk.
-
-        Raises:
-            errors.DataError: etcd was stopped. Its data remains on the storage.
-        """
-        if files.is_folder(service.DATA_ROOT / "current"):
-            return  # The data has not moved to the storage yet.
-        service.stop()
-        raise errors.DataError(
-            f"Stopped etcd because Juju is detaching its storage, {storage}. If the other "
-            "members have quorum, this unit will rejoin as a new member. If they do not, "
-            f"reattach the data with `juju attach-storage {self.unit.name} {storage}`"
-        )
-
-    def _schedule_retry(self, event: ops.EventBase, error: Exception) -> None:
-        """Schedule a retry after a transient error, because Juju sends no event when it clears.
-
-        If this unit is being removed, also fail the hook so that Juju runs it again: the member
-        has not left the cluster yet. The hook does not fail if the whole application is being
-        removed, or if etcd is not running, because quorum then does not depend on this member. The
-        old members of a takeover depend on it even when the whole application is being removed.
-
-        Raises:
-            RemovalBlockedError: the other members could lose quorum if this unit went now.
-        """
-        if isinstance(error, (SettingsError, ForeignEtcdError)):
-            return
-        with contextlib.suppress(errors.EtcdError):
-            juju_exec.schedule_hook(
-                unit_context.MAX_RECONCILE_DELAY, self.unit.name, self.charm_dir
-            )
-        if isinstance(event, ops.UpdateStatusEvent):
-            return
-        try:
-            record = self.peers.generation()
-            others_stay = self.peers.planned() > 0 or bool(record and record.has_old_members)
-            leaves = self.peers.dying and others_stay
-            needed = leaves and service.state() is Service.RUNNING
-        except (PeerError, errors.EtcdError):
-            needed = goal_state.is_being_removed(self.unit.name)
-        if needed:
-            self.unit.status = ops.BlockedStatus(unit_status.from_error(error).printable)
-            raise RemovalBlockedError(str(error)) from error
-
     def _reconcile(self, event: ops.EventBase) -> None:
-        try:
+        with failures.explaining_disk_errors():
             node = self.build_node(event)
             self.reconcile(node)
-        except OSError as error:
-            if error.errno not in disks.ERRNOS:
-                raise
-            message = f"Cannot continue: {disks.explain(error)}. The charm will retry"
-            raise errors.DataError(message) from error
         # Open both the configured port and the port in use: etcd keeps listening on the old one
         # until its rolling restart. Do this on every reconcile, because Juju sends no event for
         # that restart, or when an error that stopped an earlier hook has cleared.
@@ -295,12 +284,5 @@ class EtcdCharm(ops.CharmBase):
 
 
 if __name__ == "__main__":
-    # Keep the ops state database in memory. The charm stores nothing in it, and on a full disk it
-    # would fail every hook.
-    name = f"{os.environ['JUJU_UNIT_NAME'].replace('/', '-')}.db"
-    files.keep_in_memory(pathlib.Path(".unit-state.db"), name)
-    gc.freeze()  # Keep the garbage collector from scanning the imported modules, also at exit.
-    gc.enable()
-    ops.main(EtcdCharm)
-    if os.environ.get("JUJU_DISPATCH_PATH") == "hooks/remove":
-        files.remove_from_memory(name)
+    with process.running_ops():
+        ops.main(EtcdCharm)

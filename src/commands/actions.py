@@ -36,50 +36,47 @@ MODULES = (
 """The modules that register actions when they are imported."""
 
 
-class Actions(ops.Object):
-    """Observes every action in `actions.yaml`."""
-
-    def __init__(self, etcd: ops.CharmBase, charm: CharmInterface):
-        super().__init__(etcd, "actions")
-        self._charm = charm
-        for name in etcd.meta.actions:
-            self.framework.observe(etcd.on[name].action, self._on_action)
-        if admin_command.REQUEST_VARIABLE in os.environ:
-            self.framework.observe(etcd.on.update_status, self._on_admin_request)
-
-    def _on_action(self, event: ops.ActionEvent) -> None:
-        name = event.handle.kind.removesuffix("_action").replace("_", "-")
-        try:
-            results = _run(ActionHost(self._charm, name, event.params, event.log))
-            event.set_results(action_base.format_results(results))
-        except action_base.EXPECTED_ERRORS as error:
-            event.fail(untrusted.printable(disks.explain(error)))
-
-    def _on_admin_request(self, _: ops.UpdateStatusEvent) -> None:
-        """Handle a restore or recover request from `etcd-admin`, and print the reply as JSON."""
-        params = json.loads(os.environ[admin_command.REQUEST_VARIABLE])
-        name = "recover" if params.pop("action", "") == "recover" else "restore"
-        try:
-            reply = {"results": _run(ActionHost(self._charm, name, params, log.info))}
-        except action_base.EXPECTED_ERRORS as error:
-            reply = {"refused": disks.explain(error)}
-        else:
-            # If the file cannot be written now, the next hook writes it or reports the error.
-            with contextlib.suppress(OSError):
-                node = self._charm.build_node()
-                # Update the file that `etcd-admin restore --wait` polls.
-                admin_command.ensure(node.charm_dir, AdminConfig.from_node(node))
-        sys.stdout.write(json.dumps(reply) + "\n")
+def run_action(
+    charm: CharmInterface, event: ops.ActionEvent, function: registry.ActionFunction | None
+) -> None:
+    """Run an action, and report its results or its error. None means its registered function."""
+    name = event.handle.kind.removesuffix("_action").replace("_", "-")
+    try:
+        results = _run(
+            ActionHost(charm, name, event.params, event.log), function or registry.ACTIONS[name]
+        )
+        event.set_results(action_base.format_results(results))
+    except action_base.EXPECTED_ERRORS as error:
+        event.fail(untrusted.printable(disks.explain(error)))
 
 
-def _run(host: ActionHost) -> dict[str, Any]:
+def run_admin_request(charm: CharmInterface) -> None:
+    """Handle a restore or recover request from `etcd-admin`, and print the reply as JSON."""
+    params = json.loads(os.environ[admin_command.REQUEST_VARIABLE])
+    name = "recover" if params.pop("action", "") == "recover" else "restore"
+    try:
+        reply = {
+            "results": _run(ActionHost(charm, name, params, log.info), registry.ACTIONS[name])
+        }
+    except action_base.EXPECTED_ERRORS as error:
+        reply = {"refused": disks.explain(error)}
+    else:
+        # If the file cannot be written now, the next hook writes it or reports the error.
+        with contextlib.suppress(OSError):
+            node = charm.build_node()
+            # Update the file that `etcd-admin restore --wait` polls.
+            admin_command.ensure(node.charm_dir, AdminConfig.from_node(node))
+    sys.stdout.write(json.dumps(reply) + "\n")
+
+
+def _run(host: ActionHost, function: registry.ActionFunction) -> dict[str, Any]:
     """Check an action's parameters, call its function, and return the action's results."""
     params = host.params
     keywords = parameters.as_keywords(parameters.schemas(host.action), params)
     keywords = classic.convert_keywords(host.action, keywords)
     warning = registry.check_mode(host.action, host, keywords)
     with progress_status.reporting(host.charm.unit, host.log):
-        result = registry.ACTIONS[host.action](host, **keywords)
+        result = function(host, **keywords)
     if isinstance(result, CommandResult):
         result = classic.add_results(host, result).as_results(params.get("format"))
     if warning:

@@ -59,6 +59,16 @@ def _files() -> tuple[_File, _File, _File]:
     return _File(meta), _File(config), _File(actions)
 
 
+def fake_action(monkeypatch: Any, function: Any) -> None:
+    """Make every action call `function`, after the usual checks."""
+    from commands import actions
+
+    def _run_action(etcd: charm.EtcdCharm, event: Any, _: Any = None) -> None:
+        actions.run_action(etcd, event, function)
+
+    monkeypatch.setattr(charm.EtcdCharm, "_run_action", _run_action)
+
+
 def context(**names: Any) -> testing.Context[charm.EtcdCharm]:
     """Return a context for the charm. `names` are passed on to `testing.Context`."""
     meta, config, actions = _files()

@@ -24,7 +24,8 @@ if TYPE_CHECKING:
     from commands.framework.parameters import Schema
     from commands.framework.result import CommandResult
 
-    _Action = TypeVar("_Action", bound=Callable[..., CommandResult | dict[str, Any]])
+    ActionFunction = Callable[..., CommandResult | dict[str, Any]]
+    _Action = TypeVar("_Action", bound=ActionFunction)
     _Command = TypeVar("_Command", bound=Callable[..., CommandResult])
 
 
@@ -55,7 +56,7 @@ class AdminCommand:
         }
 
 
-ACTIONS: dict[str, Callable[..., CommandResult | dict[str, Any]]] = {}
+ACTIONS: dict[str, ActionFunction] = {}
 """The function of each action."""
 COMMANDS: dict[str, AdminCommand] = {}
 """The commands of `etcd-admin` by their words, such as `backup list`."""

@@ -47,7 +47,7 @@ _CLASSIC_COMMON_NAME = "client"  # the name that the classic etcd charm's tarbal
 
 
 @registry.action("generate-client-certificates")
-def _generate_client_certificates(
+def generate_client_certificates(
     host: ActionHost,
     validity_days: int,
     key_type: str,
@@ -57,6 +57,7 @@ def _generate_client_certificates(
     prefix: str = "",
     common_name: str = "",
 ) -> dict[str, Any]:
+    """Issue a client certificate, and pack it with its key and the server CA."""
     node = host.node
     _check_name_is_string(node.unit, host.given)
     if metrics:

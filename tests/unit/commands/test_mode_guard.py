@@ -98,7 +98,7 @@ def run_action(monkeypatch):
     charm_context.fake_three_units(monkeypatch)
 
     def run(action, params, **records):
-        monkeypatch.setitem(registry.ACTIONS, action, lambda *_, **__: {"ran": "yes"})
+        charm_context.fake_action(monkeypatch, lambda *_, **__: {"ran": "yes"})
         for name, record in {"generation": SERVING, **records}.items():
             monkeypatch.setattr(Peers, name, lambda _, record=record: record)
         context = charm_context.context()

@@ -64,7 +64,7 @@ def read(action: str, given: dict[str, Any]) -> dict[str, Any]:
 @pytest.mark.parametrize(("action", "name"), TEXTS)
 def test_action_rejects_empty_value_unless_harmless(monkeypatch, action, name):
     calls = []
-    monkeypatch.setitem(registry.ACTIONS, action, lambda _, **given: calls.append(given) or {})
+    charm_context.fake_action(monkeypatch, lambda _, **given: calls.append(given) or {})
     monkeypatch.setattr(registry, "check_mode", lambda *_: None)
     context = charm_context.context()
 

@@ -1,0 +1,44 @@
+"""Sets up the process of a hook or an action.
+
+`prepare` runs before the charm's packages are imported, so this module must import none of them.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import os
+from collections.abc import Generator
+
+_UNOBSERVED = ("-joined", "leader-settings-changed")
+
+
+def prepare() -> None:
+    """Tune the process for the charm's imports. Exit if the charm need not or cannot run."""
+    if os.environ.get("JUJU_DISPATCH_PATH", "").endswith(_UNOBSERVED):
+        raise SystemExit
+    from machine import interpreter  # Imported late, to keep the exit above quick.
+
+    if problem := interpreter.select():
+        raise SystemExit(interpreter.report_to_juju(problem))
+    os.umask(0o022)  # etcd's user must be able to enter the folders that a hook creates.
+    os.nice(5)  # A hook can wait for the CPU; etcd's heartbeats cannot.
+    gc.disable()  # The imports create many objects, and hardly any garbage.
+
+
+@contextlib.contextmanager
+def running_ops() -> Generator[None]:
+    """Set up the process for `ops.main`, once the imports are done."""
+    import pathlib
+
+    from machine import files
+
+    # Keep the ops state database in memory. The charm stores nothing in it, and on a full disk it
+    # would fail every hook.
+    name = f"{os.environ['JUJU_UNIT_NAME'].replace('/', '-')}.db"
+    files.keep_in_memory(pathlib.Path(".unit-state.db"), name)
+    gc.freeze()  # Keep the garbage collector from scanning the imported modules, also at exit.
+    gc.enable()
+    yield
+    if os.environ.get("JUJU_DISPATCH_PATH") == "hooks/remove":
+        files.remove_from_memory(name)
