@@ -170,6 +170,7 @@ ConditionPathExists={charm_dir}/src/keeper/service.py
 {order}
 [Service]
 {first}ExecStart={shlex.join(processes.charm_python(charm_dir, "keeper.service"))}
+SyslogIdentifier=etcd-keeper
 # However the keeper exits, stop etcd if the Juju unit was removed: no hook will do it.
 ExecStopPost=-/bin/sh -c 'if {orphaned}; then {stop}; {clean}; fi'
 Restart=always

@@ -89,7 +89,7 @@ def ensure_trigger_units(unit: str, charm_dir: pathlib.Path) -> bool:
     program, *words = processes.with_clean_environment(_command(unit, dispatch_script(charm_dir)))
     # systemd expands `%` and `$` in a command line.
     quoted = [shlex.quote(word).replace("%", "%%").replace("$", "$$") for word in words]
-    run = f"Type=oneshot\nExecStart={program} {' '.join(quoted)}\n"
+    run = f"Type=oneshot\nSyslogIdentifier=%N\nExecStart={program} {' '.join(quoted)}\n"
     # Juju's agent runs the hook itself. `juju-exec` needs to write only to these directories.
     juju = ["/var/lib/juju", "/var/log/juju"]
     head = "# Written by the charm; changes made here are lost.\n"

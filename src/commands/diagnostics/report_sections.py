@@ -71,6 +71,7 @@ def for_unit(unit: str, since: float) -> Sections:
         ),
         "config/etcd.conf.yaml": etcd_config.CONFIG.read_text,
         "config/etcd.service": service.UNIT_FILE.read_text,
+        "config/start.sh": service.START_SCRIPT.read_text,
         "config/keeper.json": functools.partial(_record, keeper_files.CONFIG),
         "config/admin.json": functools.partial(_record, admin_command.CONFIG_FILE),
         "config/maintenance.json": functools.partial(

@@ -41,7 +41,15 @@ _REQUIRED_BYTES = 256 << 20  # bytes; etcd preallocates two WAL files
 _MAX_ELECTION_MS = 1000  # keeps the test short: a lone member waits this long to become leader
 _SENDER = struct.Struct("3i")  # unix(7): process, user, group
 _SYSTEMD = pathlib.Path("/run/systemd/system")
-_SKIPPED_DIRECTIVES = ("Exec", "Restart", "RuntimeDirectory", "Timeout", "Type", "ReadWritePaths")
+_SKIPPED_DIRECTIVES = (
+    "Exec",
+    "Restart",
+    "RuntimeDirectory",
+    "Syslog",
+    "Timeout",
+    "Type",
+    "ReadWritePaths",
+)
 
 
 def find_problem(config: etcd_config.Config, folder: pathlib.Path) -> str:

@@ -9,7 +9,7 @@ unprivileged containers.
 The hold blocks the charm's own requests too, so it is kept short
 (`cluster.rules.restore.end_hold`).
 
-If the data has the `closed` marker, the systemd unit chooses at every start how to block clients.
+If the data has the `closed` marker, the start script chooses at every start how to block clients.
 If the file `REQUEST` exists, etcd starts on hold. Otherwise it starts with a configuration that
 trusts only the units' certificates. `REQUEST` is kept in memory, so after a reboot the second
 method is used.
@@ -64,14 +64,3 @@ def release() -> None:
     # Ignore the errors that mean that etcd has exited, or that clients were already let in.
     with contextlib.suppress(FileNotFoundError, FileExistsError):
         CRL_LINK.symlink_to(etcd_config.CRL)
-
-
-def write_config_command() -> str:
-    """Return shell code for the systemd unit that writes the client-blocking `CONFIG`.
-
-    The code derives it from the configuration file whose path is in the shell variable `c`.
-    """
-    return (
-        f'( sed "/^ClientTLSInfo:/d" $$c && echo "ClientTLSInfo: {{CRLFile: {CRL_LINK}}}" ) '
-        f"> {CONFIG}"
-    )

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 UNIT = "etcd.service"
 USER = "etcd"
 UNIT_FILE = pathlib.Path("/etc/systemd/system/etcd.service")
+START_SCRIPT = pathlib.Path("/etc/etcd/start.sh")
 STARTED = pathlib.Path("/run/etcd/started")
 UNCHECKED_CONFIG = STARTED.with_name("unchecked.conf.yaml")
 """Exists if the database was too large for etcd's check at this start. The keeper checks it."""
@@ -79,7 +80,9 @@ def open_to_clients(root: DataRoot, wait: float = 0.0) -> bool:
 
 
 def ensure_unit(data_root: pathlib.Path) -> bool:
-    """Write, load and enable the systemd unit; return whether the unit file changed.
+    """Install and enable the systemd unit and its start script; return whether either changed.
+
+    A running etcd is not affected.
 
     Args:
         data_root: the only directory that etcd may write to.
@@ -88,54 +91,36 @@ def ensure_unit(data_root: pathlib.Path) -> bool:
         data_root=data_root,
         home=UNIT_DIR,
         fenced=stamp.FENCE_FILE,
-        closed=data_root / "current" / inspection.CLOSED_MARKER,
         config=etcd_config.CONFIG,
-        closed_config=etcd_config.CLOSED_CONFIG,
-        hold=hold,
-        defrag=offline_defrag,
-        defrag_command=_defrag_command(DataRoot(data_root)),
-        skip_check=_skip_check_command(DataRoot(data_root)),
+        script=START_SCRIPT,
         user=USER,
-        command=" ".join(f'"{word}"' if "$" in word else word for word in _command()),
-        fingerprint=_fingerprint_command(),
         stop_seconds=STOP_SECONDS,
     )
-    changed = systemd.ensure_files({UNIT_FILE: text})
+    files.ensure_dir(START_SCRIPT.parent)
+    # The script is written first, so that the unit never names a missing file.
+    changed = systemd.ensure_files({START_SCRIPT: render_start_script(), UNIT_FILE: text})
     # The distribution's package enables the unit only on a first install; a tarball never does.
     if not os.path.lexists(UNIT_FILE.parent / "multi-user.target.wants" / UNIT):
         _systemctl("enable", UNIT, check=False)
     return changed
 
 
-def _command() -> list[str]:
-    """Return the command that runs etcd in a clean environment, with systemd's notify socket."""
-    variables = {**environment(), "NOTIFY_SOCKET": "$$NOTIFY_SOCKET"}
-    return processes.with_clean_environment([str(binary("etcd", must_exist=False))], **variables)
-
-
-def _defrag_command(root: DataRoot) -> str:
-    """Return shell code that defragments the stopped member. etcd 3.4 has no `etcdutl`."""
-    folder = binary("etcd", must_exist=False).parent
-    command = ["$$p", "defrag", "--data-dir", str(root.etcd_dir)]
-    clean = " ".join(processes.with_clean_environment(command, ETCDCTL_API="3"))
-    return f"p={folder}/etcdutl; [ -x $$p ] || p={folder}/etcdctl; {clean}"
-
-
-def _skip_check_command(root: DataRoot) -> str:
-    """Return shell code that turns the initial corruption check off if it would stall the peers.
-
-    The size is tested at each start, because the database grows between hooks. The shell variable
-    `c` holds the path of the configuration file, before and afterwards.
-    """
-    size = f"`stat -c %%s {root.etcd_dir}/member/snap/db 2>/dev/null || echo 0`"
-    turn_off = (
-        "s/CorruptCheck=true/CorruptCheck=false/; s/corrupt-check: true/corrupt-check: false/"
-    )
-    return (
-        f"u={UNCHECKED_CONFIG}; rm -f $$u; "
-        f"if [ {size} -gt {blocking.SMALL_DATABASE} ] && "
-        'grep -qE "(CorruptCheck=|corrupt-check: )true" $$c; '
-        f'then sed "{turn_off}" $$c > $$u && c=$$u; fi'
+def render_start_script() -> str:
+    """Return the shell script that chooses etcd's configuration and starts it."""
+    peer_ca, client_ca = _trusted_ca_files()
+    _env, _flag, *variables = processes.with_clean_environment([], **environment())
+    return etcd_config.template("start.sh.j2").render(
+        programs=binary("etcd", must_exist=False).parent,
+        environment="' '".join(variables),  # The template has the outer quotes.
+        etcd=etcd_config,
+        hold=hold,
+        defrag=offline_defrag,
+        closed=inspection.CLOSED_MARKER,
+        peer_ca=peer_ca,
+        client_ca=client_ca,
+        started=STARTED,
+        unchecked=UNCHECKED_CONFIG,
+        small_database=blocking.SMALL_DATABASE,
     )
 
 
@@ -311,24 +296,11 @@ def _trusted_ca_files() -> tuple[pathlib.Path, ...]:
     return tuple(etcd_config.tls_files(name).ca for name in ("peer", etcd_config.GATEWAY))
 
 
-def _fingerprint_command() -> str:
-    """Return shell code for the systemd unit that computes the same digest as `_fingerprint`.
-
-    The shell variable `c` must hold the path of the configuration file.
-    """
-    trust = " ".join(str(path) for path in _trusted_ca_files())
-    program = binary("etcd", must_exist=False)
-    return (
-        f'( sed -E "/{etcd_config.BOOTSTRAP_OPTION_PATTERN}/d; '
-        f's/{etcd_config.CORRUPT_CHECK_PATTERN}//" $$c; cat {trust}; '
-        f'stat -L -c "%%s %%Y" {program} ) 2>/dev/null | sha256sum'
-    )
-
-
 def _fingerprint(*, earlier_defaults: bool = False) -> str:
     """Return a digest of the configuration, the trusted CAs, and the binary's size and mtime.
 
     The `initial-*` options and the start-up hash check are excluded: they affect one start only.
+    The start script records the same digest in `STARTED`.
     """
     digest = hashlib.sha256()
     closed = blocks_clients() and not hold.was_used()

@@ -50,6 +50,7 @@ def paths_to_remove() -> tuple[pathlib.Path, ...]:
         store.ROOT,
         etcd_config.CONFIG,
         etcd_config.CLOSED_CONFIG,
+        service.START_SCRIPT,
         keeper_files.CONFIG,
         keeper_files.REMOTE,
         keeper_files.CHOSEN,
@@ -168,6 +169,7 @@ RequiresMountsFor={home}
 
 [Service]
 Type=oneshot
+SyslogIdentifier=%N
 ExecCondition={shlex.join(condition)}
 {steps}
 {sandboxed}

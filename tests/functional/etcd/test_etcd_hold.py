@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import json
+import shutil
 import ssl
 import subprocess
 import time
@@ -14,9 +15,10 @@ from test_etcd_closed import LOOPBACK, Restored, handshake
 
 from etcd.admin import peer_port
 from etcd.client import https
+from etcd.datadir import inspection
 from etcd.server import config as etcd_config
 from etcd.server import hold, service
-from support import waiting
+from support import start_script, waiting
 from tls import revocation, store
 from tls.generation_uri import GenerationId
 
@@ -36,14 +38,17 @@ class Held(Restored):
             self._publish(disk, "peer", pair)
 
     def start_on_hold(self, node) -> None:
-        usual = self.cluster.folder / f"{node.name}.yaml"
-        usual.write_text(
+        held = self.cluster.folder / f"{node.name}.yaml"
+        etcd_config.CONFIG.write_text(
             etcd_config.render(dataclasses.replace(node.config, revoked=etcd_config.CRL))
         )
-        command = hold.write_config_command().replace("$$", "$")
-        subprocess.run(["sh", "-ec", f"c={usual}; {command}; cp {hold.CONFIG} $c"], check=True)
+        current = self.cluster.folder / "current"
+        current.mkdir(exist_ok=True)
+        (current / inspection.CLOSED_MARKER).touch()
+        hold.request()
+        shutil.copy(start_script.prepare_start(current.parent), held)
         with (self.cluster.folder / f"{node.name}.log").open("wb") as log:
-            argv = [service.binary("etcd"), "--config-file", usual]
+            argv = [service.binary("etcd"), "--config-file", held]
             self.processes.append(subprocess.Popen(argv, stderr=log, env={}))
 
     def has_started(self, node, generation: GenerationId = GENERATION) -> bool:
@@ -65,8 +70,9 @@ class Held(Restored):
 @pytest.fixture
 def held(cluster, tmp_path, monkeypatch):
     monkeypatch.setattr(etcd_config, "CRL", tmp_path / "revoked.crl")
-    monkeypatch.setattr(hold, "CONFIG", tmp_path / "held.conf.yaml")
-    monkeypatch.setattr(hold, "CRL_LINK", tmp_path / "clients.crl")
+    monkeypatch.setattr(etcd_config, "CONFIG", tmp_path / "etcd.conf.yaml")
+    monkeypatch.setattr(etcd_config, "TLS", tmp_path / "tls")
+    start_script.redirect(monkeypatch, tmp_path)
     cluster.bootstrap(1)
     cluster.client().put("key", "before")
     made = Held(cluster)

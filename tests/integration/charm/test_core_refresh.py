@@ -30,3 +30,9 @@ def test_refresh_keeps_the_data(juju, etcd_charm: pathlib.Path):
         assert f"compacted revision {revision}" in compacted.results["output"]
     juju.config("etcd", {"channel": "3.1/stable"})
     assert "3.1/stable" in cluster.run("health").results["channel-advice"]
+
+    unit = cluster.leader()
+    cluster.shell(unit, "systemctl restart etcd etcd-keeper")  # This uses the new unit files.
+    assert cluster.get("written") == "after the refresh"
+    assert "ready to serve" in cluster.shell(unit, "journalctl --identifier=etcd")
+    assert "=etcd-keeper" in cluster.shell(unit, "systemctl show etcd-keeper -p SyslogIdentifier")

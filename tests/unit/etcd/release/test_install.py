@@ -64,6 +64,7 @@ def machine(tmp_path, monkeypatch):
     monkeypatch.setattr(service, "INSTALLED", lib / "etcd")
     monkeypatch.setattr(service, "DATA_ROOT", tmp_path / "data")
     monkeypatch.setattr(service, "UNIT_FILE", tmp_path / "etcd.service")
+    monkeypatch.setattr(service, "START_SCRIPT", tmp_path / "etc" / "start.sh")
     monkeypatch.setattr(users, "ensure_user", lambda *_: False)
     monkeypatch.setattr(service, "ensure_unit", lambda *_: False)
     return tmp_path

@@ -19,11 +19,12 @@ from cluster.model.view import Service
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.server import config as etcd_config
-from etcd.server import config_check, exit_reason, hold, service
+from etcd.server import config_check, exit_reason, hold, offline_defrag, service
 from etcd.server.config import InitialClusterState
 from etcd.server.exit_reason import Failure, FailureKind
 from keeper import systemd_unit
 from machine import processes, systemd
+from support import start_script
 
 CONFIG = etcd_config.Config(
     name="etcd-0",
@@ -95,11 +96,10 @@ def machine(tmp_path, monkeypatch):
     monkeypatch.setattr(etcd_config, "CLOSED_CONFIG", tmp_path / "etc" / "etcd-closed.conf.yaml")
     monkeypatch.setattr(etcd_config, "TLS", tmp_path / "tls")
     monkeypatch.setattr(service, "UNIT_FILE", tmp_path / "etcd.service")
-    monkeypatch.setattr(service, "STARTED", tmp_path / "started")
+    monkeypatch.setattr(service, "START_SCRIPT", tmp_path / "etc" / "start.sh")
     monkeypatch.setattr(service, "INSTALLED", tmp_path / "lib")
     monkeypatch.setattr(etcd_config, "CRL", tmp_path / "revoked.crl")
-    for name in ("REQUEST", "CONFIG", "CRL_LINK"):
-        monkeypatch.setattr(hold, name, tmp_path / getattr(hold, name).name)
+    start_script.redirect(monkeypatch, tmp_path)
     return tmp_path
 
 
@@ -123,6 +123,8 @@ def test_unit_file_has_hardening_and_start_conditions(machine):
         f"ExecCondition=+/bin/sh -c '[ ! -e /srv/etcd/current/fenced ] && [ -d {service.UNIT_DIR} "
         "]'",
         "ReadWritePaths=/srv/etcd",
+        f"ExecStart=/bin/sh {service.START_SCRIPT} serve /srv/etcd",
+        "SyslogIdentifier=etcd",
         "User=etcd",
         "Type=notify",
         "ProtectSystem=strict",
@@ -131,7 +133,6 @@ def test_unit_file_has_hardening_and_start_conditions(machine):
         "LimitNOFILE=65536",
     ):
         assert line in text.splitlines()
-    assert f" {service.INSTALLED}/etcd --config-file $$c'" in text
     assert (machine / "systemctl.calls").read_text().splitlines().count("daemon-reload") == 1
 
 
@@ -276,20 +277,30 @@ def test_stop_of_last_member_kills_etcd_if_it_is_slow_to_exit(machine, monkeypat
     assert calls[1:] == [begin, *killed, finish, "reset-failed etcd.service"]
 
 
-def exec_start() -> str:
-    """Return the shell code of ExecStart, adapted to run here."""
-    text = service.UNIT_FILE.read_text()
-    line = next(x for x in text.splitlines() if x.startswith("ExecStart="))
-    shell = line.partition("/bin/sh -c '")[2].rstrip("'")
-    shell = shell.replace("/run/etcd", str(service.STARTED.parent))
-    return shell.replace("%%", "%").replace("$$", "$")
+def find_command(step: str) -> list[str]:
+    """Return the unit's command for a step of the start script."""
+    (line,) = (x for x in service.UNIT_FILE.read_text().splitlines() if f".sh {step} " in x)
+    return shlex.split(line.partition("=")[2].lstrip("-"))
 
 
 def started(machine) -> str:
-    """Run ExecStart; return the path of the configuration that etcd is given."""
-    shell = exec_start().replace("exec ", "echo ")
-    made = subprocess.run(["/bin/sh", "-c", shell], check=True, capture_output=True, text=True)
-    return made.stdout.split()[-1]
+    """Run the start script; return the path of the configuration that etcd is given."""
+    return start_script.prepare_start(service.configured_data_root())
+
+
+@pytest.mark.parametrize(("tool", "code"), [("etcdutl", 0), ("etcdctl", 0), ("etcdutl", 1)])
+def test_start_defragments_only_on_request(machine, tool, code):
+    root = DataRoot(machine / "root")
+    (service.INSTALLED / tool).write_text(f'#!/bin/sh\necho "$@"\nexit {code}\n')
+    (service.INSTALLED / tool).chmod(0o755)
+    service.ensure_unit(root.path)
+    offline_defrag.SUCCEEDED.touch()
+    assert subprocess.check_output(find_command("defragment")) == b""
+    assert not offline_defrag.SUCCEEDED.exists()
+    offline_defrag.RUNNING.touch()
+    done = subprocess.run(find_command("defragment"), capture_output=True, text=True, check=False)
+    assert done.stdout == f"defrag --data-dir {root.etcd_dir}\n"
+    assert offline_defrag.SUCCEEDED.exists() == (code == 0)
 
 
 def test_etcd_gets_a_clean_environment(machine):
@@ -301,7 +312,7 @@ def test_etcd_gets_a_clean_environment(machine):
     for name in ("LC_ALL", "GODEBUG", "GOMEMLIMIT", "SSL_CERT_FILE", "ETCDCTL_API"):
         poison[name] = "poison"
     made = subprocess.run(
-        ["/bin/sh", "-c", exec_start()], env=poison, check=True, capture_output=True, text=True
+        find_command("serve"), env=poison, check=True, capture_output=True, text=True
     )
     of_the_shell = ("PWD=", "_=", "SHLVL=", "OLDPWD=", "ETCD_UNSUPPORTED_ARCH=")
     passed = sorted(x for x in made.stdout.splitlines() if not x.startswith(of_the_shell))
@@ -755,16 +766,12 @@ def test_await_exit_follows_systemd_service_state(machine, substate, exited):
     ("mib", "configured", "used"),
     [(17, "true", "true"), (33, "true", "false"), (33, "false", "false")],
 )
-def test_large_database_is_left_to_the_keeper(
-    tmp_path, monkeypatch, setting, mib, configured, used
-):
-    monkeypatch.setattr(service, "UNCHECKED_CONFIG", tmp_path / "unchecked")
-    root = service.DataRoot(tmp_path)
+def test_large_database_is_left_to_the_keeper(machine, setting, mib, configured, used):
+    root = DataRoot(machine)
+    service.ensure_unit(root.path)
     (root.etcd_dir / "member/snap").mkdir(parents=True)
     with (root.etcd_dir / "member/snap/db").open("wb") as database:
         database.truncate(mib << 20)
-    (tmp_path / "config").write_text(setting + configured)
-    code = service._skip_check_command(root).replace("$$", "$").replace("%%", "%")
-    command = ["/bin/sh", "-c", f"c={tmp_path}/config; {code}; cat $c"]
-    assert subprocess.check_output(command, text=True, timeout=20) == setting + used
+    etcd_config.CONFIG.write_text(setting + configured)
+    assert pathlib.Path(started(machine)).read_text() == setting + used
     assert service.UNCHECKED_CONFIG.exists() == (configured != used)

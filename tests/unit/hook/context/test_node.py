@@ -133,6 +133,7 @@ def test_default_admin_certificate_is_used_without_generation(tmp_path):
 @pytest.mark.parametrize("closed", [True, False])
 def test_etcd_admin_certificate_depends_on_data_on_disk(tmp_path, monkeypatch, closed):
     monkeypatch.setattr(service, "UNIT_FILE", tmp_path / "etcd.service")
+    monkeypatch.setattr(service, "START_SCRIPT", tmp_path / "etc" / "start.sh")
     made = unit(tmp_path, None)
     put(made, "two", closed=closed)
     (tmp_path / "etcd.service").write_text(f"[Service]\nReadWritePaths={made.root.path}\n")

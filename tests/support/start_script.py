@@ -1,0 +1,28 @@
+"""Runs the start script of `etcd.service` in a temporary folder."""
+
+from __future__ import annotations
+
+import pathlib
+import subprocess
+
+from etcd.server import config as etcd_config
+from etcd.server import hold, offline_defrag, service
+
+
+def redirect(monkeypatch, folder: pathlib.Path) -> None:
+    """Move the files that the script uses in /run to a folder."""
+    for module, names in (
+        (service, ("STARTED", "UNCHECKED_CONFIG")),
+        (etcd_config, ("LISTENING",)),
+        (hold, ("REQUEST", "CONFIG", "CRL_LINK")),
+        (offline_defrag, ("RUNNING", "SUCCEEDED")),
+    ):
+        for name in names:
+            monkeypatch.setattr(module, name, folder / getattr(module, name).name)
+
+
+def prepare_start(data_root: pathlib.Path) -> str:
+    """Run the script up to the start of etcd. Return the configuration file that etcd gets."""
+    script = service.render_start_script().replace("exec ", "echo ")
+    command = ["/bin/sh", "-c", script, "start.sh", "serve", data_root]
+    return subprocess.check_output(command, text=True, timeout=60).split()[-1]
