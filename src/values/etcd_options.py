@@ -71,8 +71,9 @@ def _etcd_duration(text: str, seconds: float) -> str:
     return durations.format_seconds(seconds, days=False)
 
 
-def _normalize_extra(text: str, _: Raw) -> str:
-    names = [option.name for option in OPTIONS.values()]
+def _normalize_extra(text: str, raw: Raw) -> str:
+    # A cluster may have a setting here that predates its option, so refuse only the use of both.
+    names = [*fingerprinted(raw), "lease-checkpoints", "extra-settings"]
     return extra_settings.to_text(extra_settings.parse(text, names))
 
 

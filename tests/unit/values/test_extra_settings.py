@@ -6,7 +6,8 @@ import pytest
 
 from hook.context import settings
 from hook.context.settings import Settings, SettingsError
-from values import extra_settings, settings_text
+from values import etcd_options, extra_settings, options, settings_text
+from values.invalid import InvalidValueError
 
 EXPECTED = (("compaction-batch-limit", "500"), ("enable-pprof", "true"), ("max-wals", "10"))
 
@@ -145,3 +146,10 @@ def test_shell_and_yaml_syntax_is_never_taken_as_a_value():
     found = settings_text.split('ETCD_CORS="" export ETCD_MAX_WALS=3')
     assert found.pairs == [("ETCD_CORS", ""), ("ETCD_MAX_WALS", "3")]
     assert settings_text.split("- name: max-wals # why\n  value: 3").pairs == [("max-wals", "3")]
+
+
+def test_setting_stays_allowed_until_its_new_option_is_set(monkeypatch):
+    monkeypatch.setitem(etcd_options.OPTIONS, "new", options.Option("new", 5, int))
+    assert etcd_options._normalize_extra("new=10", {"new": 5}) == "new=10"
+    with pytest.raises(InvalidValueError, match="set the option new"):
+        etcd_options._normalize_extra("new=10", {"new": 6})
