@@ -1,9 +1,22 @@
 """A full reconcile, as a fixed sequence of phases.
 
-ARCHITECTURE.md says what each phase leaves behind if the hook is killed. A phase returns what it
-found, and later phases get that as arguments. A phase that learns something about this unit
-returns a subclass of `Node` that holds it. `Node.state` holds only the three facts that a hook can
-change: the unit's own record, the options in effect, and where the data is.
+A phase returns what it found, and later phases get that as arguments. A phase that learns
+something about this unit returns a subclass of `Node` that holds it, so the type checker enforces
+the order. `Node.state` holds only the three facts that a hook can change: the unit's own record,
+the options in effect, and where the data is.
+
+A hook can be killed at any point, and every phase can be repeated. Files and etcd change at once,
+but Juju stores databags and secrets only when a hook succeeds. `run` first deletes the record that
+lets `update-status` end early, so the hook after a killed one runs in full. Until then:
+
+- etcd presents any new certificates, but trusts the old CAs. If it crashes, it starts with a
+  configuration file that has passed its test.
+- The planner's finished steps stay in effect. A record that a step wrote to the peer relation is
+  lost, and no step has acted on it.
+- Clients keep their previous endpoints and certificates. Users that were created in etcd stay.
+- The keeper continues with the last settings that were written.
+
+A request for a load balancer's drain is not repeated. If it is lost, the unit leaves without one.
 """
 
 from __future__ import annotations
