@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import fcntl
+import math
 import os
 import pathlib
 import shutil
@@ -22,6 +23,7 @@ from backup.catalog import compression
 from backup.catalog import manifest as backup_manifest
 from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
+from backup.comparison import BackupComparison
 from cluster.model.view import Member
 from etcd.client import responses
 from etcd.client.api import Client
@@ -128,8 +130,11 @@ def create_backup(
     lock: pathlib.Path = LOCK,
     lock_timeout: float = 600.0,
     compact: bool = False,
+    comparison_wait: float = math.inf,
 ) -> Manifest:
     """Take a snapshot of one member, compress it if that saves space, and upload it.
+
+    The snapshot is compared with other members meanwhile. It is stored even if that fails.
 
     Args:
         client: a client of the cluster.
@@ -143,21 +148,27 @@ def create_backup(
         lock: the file for `member_lock`.
         lock_timeout: seconds to wait for a defragmentation to finish.
         compact: omit the database's free pages.
+        comparison_wait: the most seconds to wait for the comparison after the upload. With 0,
+            nothing is compared.
 
     Raises:
         errors.EtcdError: the snapshot failed.
         RemoteError: the upload failed. No incomplete backup is listed.
     """
     progress = _Progress(say, "read from etcd").update
-    staged = stage_snapshot(client, cluster, workdir, origin, pace, progress, lock, lock_timeout)
-    with staged as (manifest, path):
+    comparison = BackupComparison(pace, comparison_wait, say)
+    staged = stage_snapshot(
+        client, cluster, workdir, origin, pace, progress, lock, lock_timeout, comparison.start
+    )
+    with contextlib.closing(comparison), staged as (manifest, path):
         if compact:
             manifest = dataclasses.replace(manifest, full_size=manifest.size)
             manifest, path = _without_free_pages(manifest, path, say)
+        comparison.provide(path)
         if method := compression.choose(path):
             manifest, path = compress_snapshot(manifest, path, method)
         uploaded = _Progress(say, f"uploaded to {catalog.remote.location}").update
-        return catalog.publish(manifest, path, uploaded)
+        return catalog.publish(manifest, path, uploaded, comparison.finish)
 
 
 @contextlib.contextmanager
@@ -170,11 +181,13 @@ def stage_snapshot(
     progress: Callable[[int], None],
     lock: pathlib.Path,
     lock_timeout: float,
+    begun: Callable[[worker.Cluster, pathlib.Path], None] = lambda _cluster, _folder: None,
 ) -> Generator[tuple[Manifest, pathlib.Path]]:
     """Yield the manifest and the file of a new snapshot, in a temporary directory.
 
-    `progress` is called with the bytes read so far, and may raise to cancel the snapshot. For the
-    other arguments, see `create_backup`.
+    `progress` is called with the bytes read so far, and may raise to cancel the snapshot. `begun`
+    is called with the cluster and the directory whenever a member has begun to send. For the other
+    arguments, see `create_backup`.
     """
     taken_at = time.time()
     with work_directory(workdir) as folder, contextlib.ExitStack() as stack:
@@ -186,11 +199,13 @@ def stage_snapshot(
         stamp = source.read_stamp(client, local, origin.data_root, status.cluster_id)
         if problem := files.space_problem(workdir, 2 * status.db_size):
             raise errors.TargetError(f"no backup was taken: {problem}. Free some space")
-        with snapshot_lock(lock_timeout, lock):
+
+        def take() -> responses.Download:
             path = folder / "snapshot.db"
-            snapshot, facts = _snapshot(
-                client, lambda: worker.snapshot(cluster, path, progress, pace)
-            )
+            return worker.snapshot(cluster, path, progress, pace, lambda: begun(cluster, folder))
+
+        with snapshot_lock(lock_timeout, lock):
+            snapshot, facts = _snapshot(client, take)
         if client.status(cluster.local if pace else None).cluster_id != status.cluster_id:
             raise errors.UnreachableError(
                 "no backup was taken: a restore or a recovery replaced the cluster meanwhile"

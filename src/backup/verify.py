@@ -68,7 +68,7 @@ class Verification:
         hash: HashKV at that revision.
         compacted: the compact revision that the hash was computed with.
         matched: whether the hash equals the cluster's. None if they could not be compared: the
-            cluster has compacted that revision, is a different cluster, or did not respond.
+            manifest has no hash, and the cluster can no longer provide it or did not respond.
         seconds: how long the verification took.
         memory: the peak bytes that the temporary etcd allocated.
     """
@@ -113,11 +113,11 @@ def verify_backup(
 ) -> Verification:
     """Download a backup and verify it. See `verify_snapshot` for the arguments and errors.
 
-    Copies of the members are hashed meanwhile. That saves time, and the cluster is less likely to
-    have compacted the backup's revision.
+    `cluster` is called only if the members were not compared while the backup was taken. It runs
+    during the download, when the cluster is less likely to have compacted the backup's revision.
     """
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
-        live = pool.submit(cluster, manifest.revision)
+        live = pool.submit(lambda: _recorded_hash(manifest) or cluster(manifest.revision))
         fetched = download()
         return verify_snapshot(
             fetched.path,
@@ -141,9 +141,10 @@ def verify_snapshot(
     """Restore a snapshot into a temporary etcd on loopback, and check its contents.
 
     The snapshot must be uncompressed. `directory` is created and removed, and its disk needs room
-    for two copies of the snapshot. `cluster` returns the cluster's hash at a revision; None skips
-    the comparison. By default, `limits` are derived from the snapshot's size. The snapshot's
-    trailing hash is checked, unless `trailer_checked` says that the caller has done that.
+    for two copies of the snapshot. `cluster` returns the cluster's hash at a revision. Without it,
+    the hash in the manifest is used, if there is one. By default, `limits` are derived from the
+    snapshot's size. The snapshot's trailing hash is checked, unless `trailer_checked` says that
+    the caller has done that.
 
     Raises:
         VerificationError: the snapshot cannot be restored, or holds the wrong data.
@@ -170,7 +171,8 @@ def verify_snapshot(
             served = served_revision(client, revision)
             found = client.hash_kv(client.endpoints[0], served, timeout=left)
             keys = client.count(served)
-            matched = _compare(path, revision, found, cluster(revision) if cluster else None)
+            expected = cluster(revision) if cluster else _recorded_hash(manifest)
+            matched = _compare(path, revision, found, expected)
         # Poll the memory use once more, because a short verification may have been polled only
         # once, at its start.
         memory = monitor.check(force=True)
@@ -178,6 +180,13 @@ def verify_snapshot(
     return Verification(
         revision, keys, found.hash, found.compact_revision, matched, seconds, memory
     )
+
+
+def _recorded_hash(manifest: Manifest | None) -> responses.HashKV | None:
+    """Return the hash that the cluster had at the manifest's revision, if it was recorded."""
+    if manifest and manifest.cluster_hash and manifest.cluster_hash.revision == manifest.revision:
+        return manifest.cluster_hash
+    return None
 
 
 def _compare(

@@ -1,4 +1,4 @@
-"""Run snapshots and verifications in a child process, which frees its memory when it exits.
+"""Run snapshots, comparisons and verifications in a child process, which frees memory on exit.
 
 The keeper runs all the time on every unit, so it must stay small. A child can also be killed
 at any time.
@@ -13,6 +13,7 @@ import contextlib
 import dataclasses
 import functools
 import json
+import math
 import os
 import pathlib
 import sys
@@ -32,8 +33,9 @@ from cluster.model.view import Member
 from etcd.changelog import kv_hash
 from etcd.client import responses, snapshot_stream
 from etcd.client.api import Client
-from etcd.faults import consistency, copy_hashes
-from machine import processes
+from etcd.faults import check_reports, consistency, copy_hashes
+from etcd.faults.consistency import Verdict
+from machine import codec, processes
 from tls import pem_files
 
 if TYPE_CHECKING:
@@ -53,6 +55,7 @@ _NICE = 9  # added to the keeper's niceness for background verifications
 # The result key which marks an error after which the backup may still be good. It must not
 # change: during a refresh, a keeper of the earlier charm revision can start the new worker.
 _INCONCLUSIVE = "hindered"
+_VERDICT = codec.Codec(Verdict, check_reports.FORMS)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -76,8 +79,8 @@ class Cluster:
         Return None if they belong to another cluster, have compacted since, or do not respond.
         """
         with contextlib.suppress(errors.EtcdError), self.client() as client:
-            if (members := client.observe()).cluster_id == cluster_id:
-                return consistency.majority_hash(client, members, self.local, revision)
+            if client.status(self.local).cluster_id == cluster_id:
+                return consistency.check_member(client, self.local, revision).hash
         return None
 
 
@@ -92,21 +95,49 @@ def snapshot(
     path: pathlib.Path,
     progress: Callable[[int], None] | None = None,
     pace: float = 0.0,
+    begun: Callable[[], None] = lambda: None,
 ) -> responses.Download:
     """Run `Client.snapshot` in a child process.
 
     `progress` is called with the number of bytes received. With `pace`, read from `cluster.local`
     at that many bytes per second, to limit the effect on etcd's writes. With 0, read at full speed
-    from the first member that responds.
+    from the first of `cluster.endpoints`. `begun` is called when the first bytes have arrived.
 
     Raises:
         errors.EtcdError: the snapshot failed.
     """
+    announce_once = functools.cache(begun)
+
+    def report(done: int) -> None:
+        announce_once()
+        if progress:
+            progress(done)
+
     request = {"work": "snapshot", "path": str(path), "pace": pace}
-    result = _child(request, cluster, _SNAPSHOT_TIMEOUT, progress)
+    result = _child(request, cluster, _SNAPSHOT_TIMEOUT, report)
     if "error" in result:
         raise errors.EtcdError(result["error"])
     return responses.Download(path, result["size"], result["sha256"], result["seconds"])
+
+
+def check_member(
+    cluster: Cluster,
+    seconds: float,
+    staged: pathlib.Path | None = None,
+    pace: float = 0.0,
+    started: Started | None = None,
+) -> Verdict:
+    """Compare `cluster.local` with a majority in a child process, for at most `seconds`.
+
+    `staged` is where a snapshot of that member will appear, which has already begun at `pace`. The
+    other members are read at least as fast. Any failure is reported in the result.
+    """
+    request = {"work": "check", "path": str(staged or ""), "pace": pace, "seconds": seconds}
+    try:
+        result = _child(request, cluster, seconds, started=started)
+    except (OSError, ValueError) as error:
+        return Verdict(problem=str(error))
+    return Verdict(problem=result["error"]) if "error" in result else _VERDICT.read(result)
 
 
 def hash_member(cluster: Cluster, cluster_id: int) -> responses.HashKV:
@@ -128,8 +159,8 @@ def verify_backup(
 ) -> Verification:
     """Download and verify a backup in a child process.
 
-    The backup's hash is compared with the hash of a majority of the members. The caller
-    removes `fetched`, the directory to download to. `directory` is as for `verify_snapshot`.
+    The caller removes `fetched`, the directory to download to. `directory` is as for
+    `verify_snapshot`.
 
     Raises:
         VerificationError: the backup is bad.
@@ -209,6 +240,7 @@ def _child(
     assert process.stdin and process.stdout  # noqa: S101
     killer, limit = background.Task("worker-timeout"), seconds + _GRACE
     result: dict[str, Any] = {}
+    began = time.monotonic()
     try:
         killer.repeat(lambda: processes.kill_session(process), limit, retry=_GRACE)
         if started:
@@ -225,6 +257,7 @@ def _child(
         process.stdout.close()
     if not result or "done" in result:
         how = f"was killed by signal {-process.returncode}" if process.returncode < 0 else "failed"
+        how = f"took more than {limit:.0f} s" if time.monotonic() - began >= limit else how
         return {
             "error": f"the backup worker process {how}. The operation will be tried again",
             _INCONCLUSIVE: True,
@@ -245,6 +278,13 @@ def _work(request: dict[str, Any], send: Callable[[dict[str, Any]], None]) -> di
             download = client.snapshot(path, source, _SNAPSHOT_TIMEOUT, progress, durable=False)
         return {**dataclasses.asdict(download), "path": str(path)}
     os.nice(_NICE)
+    if request["work"] == "check":
+        processes.die_with_parent()
+        rate = max(request["pace"] or math.inf, copy_hashes.READ_RATE)
+        staged = copy_hashes.Staged(path, request["seconds"], rate) if request["path"] else None
+        with cluster.client() as client:
+            verdict = consistency.check_member(client, cluster.local, staged=staged)
+        return _VERDICT.to_object(verdict)
     if request["work"] == "hash":
         processes.lower_priority()  # The archiver, unlike the keeper, has normal priority.
         processes.die_with_parent()  # The archiver exits without waiting for a hash.
@@ -267,7 +307,7 @@ def _hash_local(cluster: Cluster, cluster_id: int) -> responses.HashKV:
         here = client.status(cluster.local)
         own = Member(here.member_id, "this unit", (), (cluster.local,), size=here.db_size)
         if here.cluster_id == cluster_id and (
-            found := copy_hashes.hash_copies(client, [own], client.revision()).get(own.id)
+            found := copy_hashes.hash_copies(client, [own], client.revision())[0].get(own.id)
         ):
             return found
     raise errors.EtcdError("this unit's member sent no usable snapshot")

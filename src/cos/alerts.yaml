@@ -285,6 +285,18 @@ groups:
           description: >-
             Clients of this member may read wrong data. The charm replaces the member if a
             majority agrees on the data. Otherwise run `juju status` to see what to do.
+      - alert: EtcdDataCheckOverdue
+        # The cause is a label that can change, so the wait is in the expression instead of `for`.
+        expr: >-
+          etcd_charm_data_check_problem{%%juju_topology%%} and ignoring (cause)
+          etcd_charm_data_check_overdue_seconds{%%juju_topology%%} offset 15m > 0
+        labels: {severity: warning}
+        annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcddatacheckoverdue
+          summary: The check of the data on {{ $labels.juju_unit }} is overdue
+          description: >-
+            Damage to this member's data would go unnoticed: {{ $labels.cause }}.
+            Run `juju run {{ $labels.juju_unit }} health`.
       - alert: EtcdLearnerStays
         expr: >-
           max by (juju_model, juju_model_uuid, juju_application)

@@ -18,6 +18,7 @@ from cluster.maintenance.model import Report
 from cluster.model import versions
 from cluster.model.view import Fault
 from etcd.client.api import Client
+from etcd.faults import check_reports
 from etcd.server import service
 from keeper.monitor import Reachability
 from tls import deadline
@@ -81,6 +82,7 @@ def render(
     paused: bool = False,
     standby: StandbyStatus | None = None,
     deadlines: Iterable[deadline.Deadline] = (),
+    check: check_reports.Report | None = None,
 ) -> str:
     """Return the metrics page: the keeper's metrics, followed by etcd's.
 
@@ -100,6 +102,7 @@ def render(
         paused: the option `paused` is set.
         standby: the status of a standby unit, or None on any other unit.
         deadlines: the expiries that the last hook listed.
+        check: the report on the periodic comparison of this unit's member.
     """
     families = [
         _gauge("etcd_charm_member_up", "Whether this unit's etcd responds.", seen is not None),
@@ -134,6 +137,8 @@ def render(
         days = {(each.subject, each.remedy): (each.at - now) / _DAY for each in reversed(near)}
         samples = (({"subject": s, "remedy": r}, left) for (s, r), left in days.items())
         families.append(_family("etcd_charm_deadline_days", text, samples))
+    if seen is not None:
+        families += _data_check(check or check_reports.Report(), now)
     if sight is not None:
         families += _reachability(sight)
     if standby is not None:
@@ -176,6 +181,14 @@ def _cluster(seen: EtcdMetrics) -> Iterator[str]:
         text = "Number of members on which an alarm is active."
         yield _labelled("etcd_charm_alarms", text, "alarm", seen.alarms)
     yield seen.text
+
+
+def _data_check(report: check_reports.Report, now: float) -> Iterator[str]:
+    text = "Time by which the comparison of this member's data with the others' is overdue, or 0."
+    yield _gauge("etcd_charm_data_check_overdue_seconds", text, report.overdue(now))
+    text = "Why that comparison is overdue. Absent if it is not."
+    causes = {report.cause[:_MAX_ERROR_LENGTH]: 1} if report.overdue(now) else {}
+    yield _labelled("etcd_charm_data_check_problem", text, "cause", causes)
 
 
 def _reachability(sight: Reachability) -> Iterator[str]:

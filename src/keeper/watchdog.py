@@ -15,17 +15,21 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
-from backup import keeper_files
+from backup import keeper_files, schedule, worker
 from cluster.model.view import Fault
 from etcd.client.api import Client
 from etcd.client.comparison import Comparison
-from etcd.faults import copy_hashes, fault_reports, stall
+from etcd.faults import check_reports, consistency, copy_hashes, fault_reports, stall
+from etcd.faults.check_reports import AgreedHash
 from etcd.server import offline_defrag, service
-from machine import processes
+from keeper.backups import shared_checks
+from machine.waiting import Backoff
 
 if TYPE_CHECKING:
     import pathlib
     from collections.abc import Callable
+
+    from etcd.client.responses import EndpointStatus
 
 
 log = logging.getLogger("etcd-keeper")
@@ -43,6 +47,7 @@ HASH_INTERVALS = (600.0, 86400.0)  # least and most seconds between two comparis
 HASH_BUDGET = 50_000
 """The bytes of database that add one second to that interval. This bounds the average traffic."""
 _HASH_RETRY = 60.0  # seconds until a comparison that did not confirm the data is first repeated
+_GRACE = 600.0  # least seconds from when a comparison is due until it is overdue
 
 
 class _Notifier:
@@ -134,6 +139,10 @@ def choose_hash_interval(size: int) -> float:
     return min(max(HASH_INTERVALS[0], size / HASH_BUDGET), HASH_INTERVALS[1])
 
 
+def _interval_of(comparison: Comparison) -> float:
+    return choose_hash_interval(max(member.size for member in comparison.voters))
+
+
 def _read_mtime(path: pathlib.Path) -> float:
     """Return the Unix time of a file's last change, or 0 if there is no such file."""
     with contextlib.suppress(OSError):
@@ -142,7 +151,10 @@ def _read_mtime(path: pathlib.Path) -> float:
 
 
 class DataWatchdog:
-    """Compares this unit's member with the others: revisions often, and hashes rarely."""
+    """Compares this unit's member with the others: revisions often, and hashes rarely.
+
+    A backup that has compared the member postpones the periodic comparison of hashes.
+    """
 
     def __init__(
         self,
@@ -160,15 +172,19 @@ class DataWatchdog:
             self._record_confirmation(time.time())
         self._unchecked_at = 0.0  # the Unix time of the last start that was left to the keeper
         self._not_before = 0.0  # monotonic seconds
-        self._retry = _HASH_RETRY
+        self._backoff = Backoff(_HASH_RETRY, HASH_INTERVALS[1])
         self._suspicious = False
+        self._deadline, self._problem = (last := check_reports.read()).deadline, last.problem
+        self._agreed = last.agreed
+        self._announced = True  # An earlier keeper process may have announced an overdue check.
 
     def check(self) -> float:
         """Check once, and return the seconds until the next check."""
         if config := _read_config(self._config):
-            # If etcd does not respond, keep the previous fault report.
-            with contextlib.suppress(errors.EtcdError):
+            try:
                 self._compare(config)
+            except errors.EtcdError as error:  # Keep the previous fault report.
+                check_reports.write(check_reports.Report(self._deadline, str(error), self._agreed))
         self._notifier.update(fault_reports.read(fault_reports.DATA).fault)
         return _REVISION_INTERVAL
 
@@ -180,62 +196,85 @@ class DataWatchdog:
             comparison = online.observe(here).comparison
         if comparison is None or here.member_id not in comparison.revisions:
             return
+        fault = None
         if here.member_id in comparison.diverged:
             fault = Fault.DIVERGED
         elif len(comparison.voters) == 1:
             fault = Fault.NONE
-        else:
-            # A snapshot would delay the recovery from NOSPACE.
-            due = not any("NOSPACE" in e for e in here.errors) and self._hash_due(comparison)
-            fault = self._compare_hashes(comparison) if due else None
+        elif any("NOSPACE" in error for error in here.errors):  # No attempt, so no back-off.
+            self._problem = consistency.NO_SPACE
+        elif self._hash_due(comparison, here.member_id):
+            fault = self._compare_hashes(config, comparison, here.cluster_id)
         if fault is not None:
             fault_reports.write(fault_reports.DATA, fault_reports.Report(fault, here.member_id))
+        self._report(config, comparison, here)
 
-    def _hash_due(self, comparison: Comparison) -> bool:
+    def _due_at(self, comparison: Comparison, member_id: int) -> float:
+        """Return the Unix time from which the member's hash must be compared again.
+
+        That is one interval after this keeper or a backup last confirmed the member. It is at once
+        if a backup has found a difference, or etcd's own check at a start was left to the keeper.
+        """
+        now, shared, name = time.time(), shared_checks.read(self._status), f"{member_id:x}"
+        if not offline_defrag.SUCCEEDED.exists():  # That restart was planned.
+            self._unchecked_at = _read_mtime(service.UNCHECKED_CONFIG) or self._unchecked_at
+        doubts = (self._unchecked_at, shared.differing.get(name, 0.0))
+        if self._confirmed_at > now + schedule.MAX_CLOCK_SKEW:  # The clock was set back.
+            self._record_confirmation(now - _interval_of(comparison))
+        by_backup = shared.confirmed.get(name, 0.0)
+        last = max(self._confirmed_at, by_backup if by_backup <= now else 0.0)
+        periodic = last + _interval_of(comparison)
+        return min([periodic, *(at for at in doubts if self._confirmed_at < at <= now)])
+
+    def _hash_due(self, comparison: Comparison, member_id: int) -> bool:
         """Return whether to compare the members' data hashes now.
 
-        They are compared at regular intervals, and also at the first sign of different data: a
-        backup fails verification, or the members' revisions differ and no majority agrees. They
-        are also compared after a start at which etcd's own check was left to the keeper.
+        They are compared from `_due_at` on, and also at the first sign of different data: a backup
+        fails verification, or the members' revisions differ and no majority agrees.
         """
         suspicious = comparison.disputed or bool(
             keeper_files.Status.read(self._status).verification_error
         )
         new_sign, self._suspicious = suspicious and not self._suspicious, suspicious
         reported = fault_reports.read(fault_reports.DATA).fault is not Fault.NONE
-        now = time.time()
-        if not offline_defrag.SUCCEEDED.exists():  # That restart was planned.
-            self._unchecked_at = _read_mtime(service.UNCHECKED_CONFIG) or self._unchecked_at
-        unchecked = self._confirmed_at < self._unchecked_at <= now
-        interval = choose_hash_interval(max(m.size for m in comparison.voters))
-        due = reported or unchecked or abs(now - self._confirmed_at) >= interval
+        due = self._due_at(comparison, member_id) <= time.time() or reported
         return new_sign or (due and time.monotonic() >= self._not_before)
 
-    def _compare_hashes(self, comparison: Comparison) -> Fault | None:
-        """Compare the hashes and schedule the next comparison. Return the verdict, if any."""
-        began = time.time()
-        fault = self._run_hash_check(4 * copy_hashes.estimate_timeout(comparison.voters))
-        if fault is Fault.NONE:
+    def _compare_hashes(
+        self, config: keeper_files.Config, comparison: Comparison, cluster_id: int
+    ) -> Fault | None:
+        """Compare the hashes and schedule the next comparison. Return the fault, if known."""
+        began, timeout = time.time(), 4 * copy_hashes.estimate_timeout(comparison.voters)
+        verdict = worker.check_member(worker.cluster_from_config(config), timeout)
+        self._problem = verdict.problem
+        if verdict.fault is Fault.NONE:
             self._record_confirmation(began)
-            self._not_before, self._retry = 0.0, _HASH_RETRY
+            self._agreed = verdict.hash and AgreedHash(cluster_id, verdict.hash, time.time())
+            self._not_before = 0.0
+            self._backoff.reset()
         else:
-            interval = choose_hash_interval(max(m.size for m in comparison.voters))
-            self._not_before = time.monotonic() + self._retry
-            self._retry = min(2 * self._retry, interval / 10)
-        return fault
+            delay = min(self._backoff.next_delay(), _interval_of(comparison) / 10)
+            self._not_before = time.monotonic() + delay
+        if verdict.fault is None:
+            log.warning("Cannot compare the members' data hashes: %s", verdict.problem)
+        return verdict.fault
 
-    def _run_hash_check(self, timeout: float) -> Fault | None:
-        command = processes.python("keeper.hash_check", str(self._config))
-        try:
-            done = processes.run_tool(command, timeout)
-        except errors.ToolError as error:
-            log.warning("Cannot compare the members' data hashes: %s", error)
-            return None
-        verdict = done.stdout.partition(" ")[0]
-        if (fault := next((each for each in Fault if each.value == verdict), None)) is None:
-            cause = done.stderr.strip() or "too few members could be copied"
-            log.warning("Cannot compare the members' data hashes: %s", cause)
-        return fault
+    def _report(
+        self, config: keeper_files.Config, comparison: Comparison, here: EndpointStatus
+    ) -> None:
+        """Publish when the check is overdue. A member with a known fault has had its check."""
+        self._deadline = 0.0
+        if len(comparison.voters) > 1 and not fault_reports.DATA.exists():
+            grace = max(_GRACE, _interval_of(comparison) / 10)
+            self._deadline = self._due_at(comparison, here.member_id) + grace
+        report = check_reports.Report(self._deadline, self._problem, self._agreed)
+        check_reports.write(report)
+        overdue = bool(report.overdue(time.time()))
+        if (overdue or self._announced) and not config.takeover:
+            self._announced = True  # A request that fails may still take effect.
+            with contextlib.suppress(errors.EtcdError), Client([config.local], config.tls) as own:
+                check_reports.announce(own, here.member_id, overdue=overdue)
+                self._announced = overdue
 
     def _record_confirmation(self, at: float) -> None:
         self._confirmed_at = at

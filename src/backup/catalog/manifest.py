@@ -13,6 +13,7 @@ from backup import schedule
 from backup.catalog.signing import Keys
 from cluster.analysis import revision_bump
 from cluster.model import versions
+from etcd.client.comparison import HashKV
 from machine import codec, untrusted
 
 FORMAT = 1
@@ -68,6 +69,11 @@ class Manifest:
         compared: whether the verification found the same data as in the cluster. False means that
             the backup was only restored. None means that it is not verified, or that the release
             which verified it did not record this.
+        cluster_hash: the hash that the members had at `revision`, which a verification must find.
+            None if they were not compared while the backup was taken.
+        confirmed_members: the hexadecimal IDs of a majority of members that had that hash. If no
+            majority agreed, this is empty, and the hash is from a member that differed.
+        differing_members: the hexadecimal IDs of the members whose data was in doubt.
     """
 
     id: str
@@ -99,6 +105,9 @@ class Manifest:
     compacted: int = 0
     auth_revision: int = 0
     compared: bool | None = None
+    cluster_hash: HashKV | None = None
+    confirmed_members: tuple[str, ...] = ()
+    differing_members: tuple[str, ...] = ()
 
     @property
     def database_size(self) -> int:
@@ -155,6 +164,7 @@ _MANIFEST = codec.Codec(
         "archive_verified_at": codec.Form(maximum=MAX_TIMESTAMP),
         "duration": codec.Form(maximum=MAX_DURATION),
         "hash_compacted": codec.Form(minimum=-1),  # etcd reports -1 before the first compaction
+        "compact_revision": codec.Form(minimum=-1),  # in `cluster_hash`
     },
     otherwise=codec.Form(max_length=256),
     names={

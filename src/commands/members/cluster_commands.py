@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import os
 import pathlib
 import shlex
@@ -21,7 +22,7 @@ from commands.backups import local_snapshots
 from commands.framework import registry
 from commands.framework.host import Host
 from commands.framework.result import CommandResult
-from commands.members import machine_advice
+from commands.members import data_check, machine_advice
 from etcd.admin import compact_defrag, drain, formatting, membership
 from etcd.admin import health as admin_health
 from etcd.datadir.root import DataRoot
@@ -62,6 +63,8 @@ def health(host: Host) -> CommandResult:
     extra |= {"backups": text, "repairs": repairs.to_text(repair_log.read())}
     with host.client() as client:
         found = admin_health.check_health(client, host.config.quota, days, extra, free)
+        if overdue := data_check.describe_overdue(client, found, host.config.member, now):
+            found = dataclasses.replace(found, extra={**extra, "data-check": overdue})
     found = machine_advice.add_to(found, host.config.member)
     keys = {**found.to_results(), "reason": found.reason(keeper_files.read_reason())}
     results = {**keys, "summary": found.to_text()}

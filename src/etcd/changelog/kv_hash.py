@@ -12,38 +12,58 @@ put some again.
 
 from __future__ import annotations
 
+import array
+import contextlib
+import functools
+import itertools
 import struct
+import tempfile
 from typing import TYPE_CHECKING
 
 from etcd.changelog import events
-from etcd.storage import bbolt, outline, wal
+from etcd.storage import bbolt, wal
 
 if TYPE_CHECKING:
     import pathlib
     from collections.abc import Iterator
 
-_SUMMARY = struct.Struct("<qII")  # the key's ID, the value's size and its CRC mask
+_ROW = struct.Struct("<8s?qII")
+"""A summarized row: its revision, whether it is a deletion, its key's ID, its size and a CRC mask.
+
+A CRC is linear. So extending any CRC with the row gives the same result as extending it with as
+many zeros, and then applying a mask that depends only on the row.
+"""
+_SUMMARIZED = bbolt.PAGE.pack(2**64 - 1, bbolt.LEAF, 0, 0)  # starts a page of summarized rows
+_GROUPS = 64  # The keys are divided into groups, and only one group is in memory at a time.
+_GROUP_BUFFER = 128 << 10  # bytes of a group that need no temporary file
+_BATCH = 1 << 16  # rows
 
 
-def summarize(value: bytes) -> bytes:
-    """Return all that hashing needs to know about a row's value. It is valid in this process only.
+def summarize_page(page: bytes) -> bytes:
+    """Return all that hashing needs of a leaf page. The result is valid in this process only.
 
-    A CRC is linear. So extending any CRC with the value gives the same result as extending it with
-    as many zeros, and then applying a mask that depends only on the value.
+    A page that does not start with a revision belongs to another bucket, and is returned whole.
+
+    Raises:
+        bbolt.FormatError: the page is damaged.
     """
-    mask = wal.crc32c(0, value) ^ wal.crc32c(0, bytes(len(value)))
-    return _SUMMARY.pack(_identify_key(value), len(value), mask)
+    _, key, _ = next(bbolt.iter_leaf(page), (0, b"", b""))
+    is_revision = len(key) in (17, 18) and key[8:9] == b"_"
+    return _SUMMARIZED + _summarize_rows(page) if is_revision else page
 
 
-def compute_hash(tree: bbolt.Tree, revision: int, compact_revision: int) -> int:
-    """Return the hash of a database. The arguments and errors are as for `matches_hash`."""
-    return next(_possible_hashes(tree, revision, compact_revision))
+def compute_hash(
+    tree: bbolt.Tree, revision: int, compact_revision: int, folder: pathlib.Path
+) -> int:
+    """Return the hash of a database. Temporary files go to `folder`. See `matches_hash`."""
+    return next(_possible_hashes(tree, revision, compact_revision, folder))
 
 
 def matches_hash(path: pathlib.Path, revision: int, compact_revision: int, expected: int) -> bool:
     """Return whether a member with this database could have reported the given hash.
 
-    This takes about a second per GiB. After a compaction, it needs memory for one number per key.
+    After a compaction, each row needs about 3 bytes of memory. With over half a million rows, each
+    also needs 16 bytes in temporary files next to `path`.
 
     Args:
         path: a database that is not being written. It must have all rows that the member had, so
@@ -54,67 +74,93 @@ def matches_hash(path: pathlib.Path, revision: int, compact_revision: int, expec
 
     Raises:
         bbolt.FormatError: the file is damaged.
+        OSError: the disk is full.
     """
     with bbolt.File(path) as file:
-        return expected in _possible_hashes(file, revision, compact_revision)
+        return expected in _possible_hashes(file, revision, compact_revision, path.parent)
 
 
-def _possible_hashes(tree: bbolt.Tree, revision: int, compact_revision: int) -> Iterator[int]:
+def _possible_hashes(
+    tree: bbolt.Tree, revision: int, compact_revision: int, folder: pathlib.Path
+) -> Iterator[int]:
     """Yield the usual hash, and then that of the special case."""
     end, uncompacted = _revision_prefix(revision + 1), _revision_prefix(compact_revision + 1)
     if compact_revision <= 0:
-        yield _hash(tree, end, uncompacted, {})
+        yield _hash(tree, end, b"", bytearray())
         return
-    if left := _latest_rows(tree, end):
-        yield _hash(tree, end, uncompacted, left)
-    yield _hash(tree, end, uncompacted, _latest_rows(tree, uncompacted))
+    if any(latest := _mark_latest_rows(tree, end, folder)):
+        yield _hash(tree, end, uncompacted, latest)
+    yield _hash(tree, end, uncompacted, _mark_latest_rows(tree, uncompacted, folder))
 
 
-def _hash(tree: bbolt.Tree, end: bytes, uncompacted: bytes, newest: dict[int, int]) -> int:
+def _hash(tree: bbolt.Tree, end: bytes, uncompacted: bytes, latest: bytearray) -> int:
     """Return the CRC-32C of the database rows that a compaction would keep, up to `end`.
 
     Args:
         tree: the database.
-        end: the row key at which hashing stops. That row is not included.
-        uncompacted: the first row key after the compaction revision. All later rows are hashed.
-        newest: the result of `_latest_rows`. A row before `uncompacted` is hashed only if this map
-            lists it as the latest row of its etcd key.
+        end: the revision at which hashing stops. It is not included.
+        uncompacted: the first revision after the compaction. All rows from there on are hashed.
+        latest: the result of `_mark_latest_rows`. An earlier row is hashed only if it is marked.
     """
-    result = wal.crc32c(0, b"key")
-    for key, key_id, value, mask in _read_rows(tree, end):
-        if key >= uncompacted or newest.get(key_id) == hash(key):
-            result = wal.crc32c(result, key + value) ^ mask
+    result, marks = wal.crc32c(0, b"key"), itertools.chain(latest, itertools.repeat(0))
+    for (revision, _, _, size, mask), marked in zip(_read_rows(tree, end), marks, strict=False):
+        if marked or revision >= uncompacted:
+            result = wal.crc32c(result, bytes(size)) ^ mask
     return result
 
 
-def _latest_rows(tree: bbolt.Tree, end: bytes) -> dict[int, int]:
-    """Return a map from each live key to its latest row before `end`.
+def _mark_latest_rows(tree: bbolt.Tree, end: bytes, folder: pathlib.Path) -> bytearray:
+    """Return a byte for each row before `end`: 1 if it is the latest row of a live key, else 0."""
+    rows, count = _read_rows(tree, end), 0
+    with contextlib.ExitStack() as stack:
+        groups = [
+            stack.enter_context(tempfile.SpooledTemporaryFile(_GROUP_BUFFER, dir=str(folder)))
+            for _ in range(_GROUPS)
+        ]
+        while True:
+            # A group has two numbers for each row: the key's ID, and the row's position or -1.
+            batches = [array.array("q") for _ in groups]
+            for _, deleted, key_id, _, _ in itertools.islice(rows, _BATCH):
+                batches[key_id % _GROUPS].extend((key_id, -1 if deleted else count))
+                count += 1
+            if not any(batches):
+                break
+            for group, batch in zip(groups, batches, strict=True):
+                group.write(batch)
+        marks = bytearray(count)
+        for group in groups:
+            group.seek(0)
+            latest: dict[int, int] = {}
+            while numbers := array.array("q", group.read(_GROUP_BUFFER)):
+                latest.update(zip(numbers[::2], numbers[1::2], strict=True))
+            for position in latest.values():
+                if position >= 0:
+                    marks[position] = 1
+    return marks
 
-    To save memory, the map holds the Python `hash()` of each key and row key, not the bytes.
-    """
-    found: dict[int, int] = {}
-    for key, key_id, _, _ in _read_rows(tree, end):
-        if key.endswith(b"t") and len(key) == 18:  # a tombstone
-            found.pop(key_id, None)
-        else:
-            found[key_id] = hash(key)
-    return found
 
-
-def _read_rows(tree: bbolt.Tree, end: bytes) -> Iterator[tuple[bytes, int, bytes, int]]:
-    """Yield each row before `end`: its row key, its etcd key's ID, its value and a CRC mask.
-
-    The value of a summarized row is all zeros. The mask of any other row is 0.
-    """
+def _read_rows(tree: bbolt.Tree, end: bytes) -> Iterator[tuple[bytes, bool, int, int, int]]:
+    """Yield the fields of `_ROW` for each row before the revision `end`."""
     for page in tree.leaves(tree.bucket(b"key")):
-        for flags, key, value in bbolt.read_leaf(page):
-            if key >= end:
+        done = page.startswith(_SUMMARIZED) and not isinstance(tree, bbolt.File)
+        for row in _ROW.iter_unpack(page[len(_SUMMARIZED) :] if done else _summarize_rows(page)):
+            if row[0] >= end:
                 return
-            if flags == outline.SUMMARIZED and len(value) == _SUMMARY.size:
-                key_id, size, mask = _SUMMARY.unpack(value)
-                yield key, key_id, bytes(size), mask
-            else:
-                yield key, _identify_key(value), value, 0
+            yield row
+
+
+def _summarize_rows(page: bytes) -> bytes:
+    found: list[bytes] = []
+    for _, key, value in bbolt.iter_leaf(page):
+        size = len(row := key + value)
+        mask = wal.crc32c(0, row) ^ _hash_zeros(size)
+        found.append(_ROW.pack(key, key[17:] == b"t", _identify_key(value), size, mask))
+    return b"".join(found)
+
+
+@functools.lru_cache(1 << 14)
+def _hash_zeros(size: int) -> int:
+    return wal.crc32c(0, bytes(size))
 
 
 def _identify_key(value: bytes) -> int:

@@ -40,12 +40,14 @@ class Comparison:
         revisions: the last revision returned by each member that served a read, by member ID.
         conflicts: pairs of member IDs whose data is known to differ.
         hashes: the hashes that were obtained, by member ID.
+        problems: why other hashes could not be obtained.
     """
 
     voters: tuple[Member, ...]
     revisions: Mapping[int, int]
     conflicts: frozenset[Pair] = frozenset()
     hashes: Mapping[int, HashKV] = dataclasses.field(default_factory=dict[int, HashKV])
+    problems: tuple[str, ...] = ()
 
     @property
     def quorum(self) -> int:

@@ -9,57 +9,134 @@ from __future__ import annotations
 
 import dataclasses
 import itertools
+import random
 from typing import TYPE_CHECKING
 
 import errors
+from cluster.model.view import Fault
 from etcd.client.comparison import Comparison, HashKV, Pair
 from etcd.faults import copy_hashes
+from etcd.faults.copy_hashes import Staged
 
 if TYPE_CHECKING:
     from cluster.model.view import Member
-    from etcd.client import responses
     from etcd.client.api import Client
+
+NO_SPACE = "members are not compared during a NOSPACE alarm"
 
 
 class DivergedError(errors.EtcdError):
     """Members hold different data, and no member can be trusted as a source."""
 
 
+@dataclasses.dataclass(frozen=True)
+class Verdict:
+    """The result of comparing one member with a majority.
+
+    Attributes:
+        fault: `Fault.NONE` if a majority has the member's hash. None if there is no conclusion.
+        hash: the hash that a backup must have, or None if that is not known. It is the majority's,
+            so that a diverged member cannot vouch for its own backup. If members differ and no
+            majority agrees, it differs from the member's, so that its backup fails verification.
+        confirmed: the IDs of the members of that majority.
+        differing: the IDs of the other members whose data differs from that of some member.
+        problem: why there is no conclusion, or "".
+    """
+
+    fault: Fault | None = None
+    hash: HashKV | None = None
+    confirmed: tuple[int, ...] = ()
+    differing: tuple[int, ...] = ()
+    problem: str = ""
+
+
+def check_member(
+    client: Client, url: str, revision: int = 0, staged: Staged | None = None
+) -> Verdict:
+    """Compare the member at `url` with a majority. Failed requests are reported in the result.
+
+    For the other arguments, see `compare_hashes`.
+    """
+    try:
+        here = client.status(url)
+        if any("NOSPACE" in error for error in here.errors):  # Snapshots would delay the recovery.
+            return Verdict(problem=NO_SPACE)
+        if revision and not client.has_revision(revision):
+            return Verdict(problem=f"the cluster has compacted revision {revision}")
+        # This includes a linearizable read on each member, so each has applied all of `staged`.
+        membership = client.observe(here)
+        base, subject = membership.comparison, here.member_id
+        if base is None or len(base.revisions) < base.quorum:
+            return Verdict(problem="too few members respond")
+        if staged and (subject not in base.revisions or subject in base.diverged):
+            return Verdict(problem=f"{url} is not a healthy voter")
+        result = compare_hashes(client, base, membership.leader, subject, revision, staged)
+    except errors.EtcdError as error:
+        return Verdict(problem=str(error))
+    return judge(result, subject)
+
+
+def judge(result: Comparison, subject: int) -> Verdict:
+    """Return what a comparison says about the member with the ID `subject`."""
+    hashes = result.hashes
+    confirmed = tuple(sorted(filter(result.hash_confirmed, hashes)))
+    differing = tuple(sorted({id_ for pair in result.conflicts for id_ in pair} - {*confirmed}))
+    opponents = [id_ for id_ in hashes if Pair((id_, subject)) in result.conflicts]
+    expected = next((hashes[id_] for id_ in confirmed or opponents), None)
+    if subject in result.diverged:
+        return Verdict(Fault.DIVERGED, expected, confirmed, differing)
+    if subject in confirmed:
+        return Verdict(Fault.NONE, expected, confirmed, differing)
+    if result.disputed:
+        return Verdict(Fault.DISPUTED, expected, confirmed, differing)
+    problem = next(iter(result.problems), "too few members could be hashed")
+    return Verdict(None, expected, confirmed, differing, problem)
+
+
 def compare_hashes(
-    client: Client, base: Comparison, leader: int, subject: int | None = None, revision: int = 0
+    client: Client,
+    base: Comparison,
+    leader: int,
+    subject: int | None = None,
+    revision: int = 0,
+    staged: Staged | None = None,
 ) -> Comparison:
     """Compare the members' hashes, and return a copy of `base` with the results added.
 
     Args:
         client: a client of the cluster.
         base: the comparison of revisions.
-        leader: the raft leader's member ID. Followers are preferred.
+        leader: the raft leader's member ID. Followers are preferred, and are chosen at random.
         subject: the ID of the member to check. At first, only a majority that includes it is
             hashed. All members are hashed if that majority does not agree, or if this is None.
         revision: the revision to hash, or 0 for the newest that all members have.
+        staged: a snapshot of `subject`, which is hashed at its own revision. It must have begun
+            before `base` was read.
     """
     members = [m for m in base.voters if m.id in base.revisions and m.id not in base.diverged]
     members = [m for m in members if base.revisions[m.id] >= revision]
+    random.shuffle(members)
     members.sort(key=lambda m: (m.id != subject, m.id == leader))
     if subject is not None and len(members) > base.quorum:
-        result = _hash_members(client, base, members[: base.quorum], revision)
-        if result.hash_confirmed(subject):
+        result = _hash_members(client, base, members[: base.quorum], revision, staged)
+        fixed = staged.read_revision() if staged else revision
+        if result.hash_confirmed(subject) or (fixed and not client.has_revision(fixed)):
             return result
-        again = _hash_members(client, base, members, revision)
-        # A compaction may have passed `revision` meanwhile. Keep any difference that was found.
+        again = _hash_members(client, base, members, revision, staged)
+        # If fewer members could be hashed this time, keep any difference that was found.
         return again if len(again.hashes) >= len(result.hashes) else result
-    return _hash_members(client, base, members, revision)
+    return _hash_members(client, base, members, revision, staged)
 
 
 def _hash_members(
-    client: Client, base: Comparison, members: list[Member], revision: int
+    client: Client, base: Comparison, members: list[Member], revision: int, staged: Staged | None
 ) -> Comparison:
-    if not revision:
+    if not (revision or staged):
         urls = {m.id: m.client_urls[0] for m in members}
         current = client.read_revisions(urls, client.timeout)
         members = [m for m in members if m.id in current]
         revision = min(current.values(), default=0)
-    found = copy_hashes.hash_copies(client, members, revision)
+    found, problems = copy_hashes.hash_copies(client, members, revision, staged)
     conflicts = {
         Pair((one, other))
         for one, other in itertools.combinations(found, 2)
@@ -67,27 +144,6 @@ def _hash_members(
         if found[one] != found[other] or (found[one] is None and any(found.values()))
     }
     hashes = {member_id: hashed for member_id, hashed in found.items() if hashed}
-    return dataclasses.replace(base, hashes=hashes, conflicts=base.conflicts | conflicts)
-
-
-def majority_hash(
-    client: Client, membership: responses.Membership, local: str, revision: int
-) -> HashKV | None:
-    """Return the hash that a backup at `revision` must have, or None if that is not known.
-
-    A majority must agree, so that a diverged member cannot vouch for its own backup. If the hashes
-    differ and there is no majority, return a hash that differs from the local member's, so that a
-    backup of the local member fails verification.
-
-    `membership` comes from `Client.observe`. `local` is the endpoint of this unit's member.
-
-    Raises:
-        errors.EtcdError: this unit's member does not respond.
-    """
-    here = client.status(local).member_id
-    if membership.comparison is None:
-        return None
-    result = compare_hashes(client, membership.comparison, membership.leader, here, revision)
-    confirmed = [h for member_id, h in result.hashes.items() if result.hash_confirmed(member_id)]
-    others = [h for h in result.hashes.values() if h != result.hashes.get(here, h)]
-    return next(iter(confirmed or others), None)
+    return dataclasses.replace(
+        base, hashes=hashes, conflicts=base.conflicts | conflicts, problems=tuple(problems)
+    )

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import concurrent.futures
 import contextlib
-import logging
+import dataclasses
+import functools
 from typing import TYPE_CHECKING
 
 import errors
@@ -16,20 +17,42 @@ from cluster.analysis import queries
 from etcd.changelog import kv_hash
 from etcd.client import snapshot_stream
 from etcd.client.comparison import HashKV
-from etcd.storage import bbolt
+from etcd.storage import bbolt, outline
 from etcd.storage.outline import Outline
+from machine import waiting
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    import pathlib
+    from collections.abc import Callable, Generator, Sequence
 
     from cluster.model.view import Member
     from etcd.client.api import Client
 
-log = logging.getLogger(__name__)
-
 READ_RATE = 32 << 20
 """Bytes per second from each member. A member cannot reuse its free pages during a snapshot."""
 _TIMEOUT = 60.0  # seconds, in addition to the time to read the databases
+_CHUNK = 64 << 10  # bytes
+
+
+@dataclasses.dataclass(frozen=True)
+class Staged:
+    """A snapshot that a backup has begun to read. Its member need not send another copy.
+
+    Attributes:
+        path: where the file appears when it is complete.
+        timeout: the seconds to wait for that.
+        rate: the bytes per second at which the other members are read meanwhile.
+    """
+
+    path: pathlib.Path
+    timeout: float
+    rate: float = READ_RATE
+
+    def read_revision(self) -> int:
+        """Wait for the file, and return its revision."""
+        waiting.wait_until(self.path.exists, self.timeout)
+        with bbolt.File(self.path) as file:
+            return bbolt.revision(file)
 
 
 def estimate_timeout(members: Sequence[Member]) -> float:
@@ -38,46 +61,69 @@ def estimate_timeout(members: Sequence[Member]) -> float:
 
 
 def hash_copies(
-    client: Client, members: Sequence[Member], revision: int
-) -> dict[int, HashKV | None]:
-    """Return the members' hashes at a revision that they have all applied, by member ID.
+    client: Client, members: Sequence[Member], revision: int, staged: Staged | None = None
+) -> tuple[dict[int, HashKV | None], list[str]]:
+    """Return the members' hashes by member ID, and a message for each member that is left out.
+
+    All members must have applied `revision`. `staged` is a copy of the first member, and its
+    revision is used instead.
 
     The hashes are comparable: they leave out the history that any of the members has compacted,
     and do not depend on etcd's version. The copies start together, so that a compaction cannot
-    pass `revision` while one member waits for another.
+    pass the revision while one member waits for another.
 
     The hash is None if the pages of the member's database are damaged. A member is left out if it
-    could not be copied, or has compacted `revision`.
+    could not be copied, or has compacted the revision.
     """
-    timeout = estimate_timeout(members)
+    timeout, rate = estimate_timeout(members), staged.rate if staged else READ_RATE
     result: dict[int, HashKV | None] = {}
-    usable: dict[int, Outline] = {}
+    usable: dict[Member, Outline] = {}
+    problems: list[str] = []
+
+    @contextlib.contextmanager
+    def recording_errors(member: Member) -> Generator[None]:
+        try:
+            yield
+        except bbolt.FormatError:
+            result[member.id] = None
+        except (errors.EtcdError, OSError) as error:
+            cause = error.strerror if isinstance(error, OSError) else error
+            problems.append(f"cannot hash {member.name}: {cause}")
+
     with contextlib.ExitStack() as stack, concurrent.futures.ThreadPoolExecutor() as pool:
-        copies = [pool.submit(_copy, client, m.client_urls[0], timeout) for m in members]
-        for member, copy in zip(members, copies, strict=True):
-            try:
-                outline = stack.enter_context(copy.result())
-                if bbolt.compacted_revision(outline) <= revision:
-                    usable[member.id] = outline
-            except bbolt.FormatError:  # noqa: PERF203
-                result[member.id] = None
-            except (errors.EtcdError, OSError) as error:
-                log.warning("Cannot hash the data of %s: %s", member.name, error)
+        copies: dict[Member, Callable[[], Outline]] = {
+            m: pool.submit(_copy, client, m.client_urls[0], timeout, rate).result
+            for m in (members[1:] if staged else members)
+        }
+        if staged:  # The file comes last, because reading it would slow the members' snapshots.
+            copies[members[0]] = functools.partial(_read_file, staged.path)
+            revision = staged.read_revision()
+        for member, copy in copies.items():
+            with recording_errors(member):
+                tree = stack.enter_context(copy())
+                if bbolt.compacted_revision(tree) <= revision:
+                    usable[member] = tree
+                else:
+                    problems.append(f"{member.name} has compacted revision {revision}")
         oldest = max(map(bbolt.compacted_revision, usable.values()), default=1)
         compacted = oldest if oldest > 1 else -1  # as etcd reports a store that was not compacted
-        for member_id, outline in usable.items():
-            result[member_id] = None
-            with contextlib.suppress(bbolt.FormatError):
-                hashed = kv_hash.compute_hash(outline, revision, compacted)
-                result[member_id] = HashKV(hashed, compacted, revision)
-    return result
+        for member, tree in usable.items():
+            with recording_errors(member):
+                hashed = kv_hash.compute_hash(tree, revision, compacted, outline.FOLDER)
+                result[member.id] = HashKV(hashed, compacted, revision)
+    return result, problems
 
 
-def _copy(client: Client, endpoint: str, timeout: float) -> Outline:
+def _copy(client: Client, endpoint: str, timeout: float, rate: float) -> Outline:
     with (
         client.transport.channel(endpoint) as channel,
         contextlib.closing(
-            snapshot_stream.read(channel, timeout, snapshot_stream.limit_rate(READ_RATE))
+            snapshot_stream.read(channel, timeout, snapshot_stream.limit_rate(rate))
         ) as stream,
     ):
-        return Outline(stream, kv_hash.summarize)
+        return Outline(stream, kv_hash.summarize_page)
+
+
+def _read_file(path: pathlib.Path) -> Outline:
+    with path.open("rb") as file:
+        return Outline(iter(lambda: file.read(_CHUNK), b""), kv_hash.summarize_page)

@@ -294,7 +294,12 @@ def read_branch(page: bytes) -> list[tuple[bytes, int]]:
 
 
 def read_leaf(page: bytes) -> list[Element]:
-    """Return the elements of a leaf page.
+    """Return the elements of a leaf page. The errors are as for `iter_leaf`."""
+    return list(map(Element._make, iter_leaf(page)))
+
+
+def iter_leaf(page: bytes) -> Iterator[tuple[int, bytes, bytes]]:
+    """Yield the flags, the key and the value of each element of a leaf page.
 
     Raises:
         FormatError: the page is not a leaf, or its elements do not fit within it.
@@ -303,7 +308,6 @@ def read_leaf(page: bytes) -> list[Element]:
     end = PAGE.size + count * LEAF_ELEMENT.size
     if kind != LEAF or end > len(page):
         raise FormatError("a page is not a leaf, or is too short for its elements")
-    found: list[Element] = []
     at, left = PAGE.size, len(page) - end
     for flags, position, key, value in LEAF_ELEMENT.iter_unpack(page[PAGE.size : end]):
         start = at + position
@@ -311,9 +315,8 @@ def read_leaf(page: bytes) -> list[Element]:
         left -= key + value
         if left < 0 or middle + value > len(page):
             raise FormatError("the elements of a page are longer than the page")
-        found.append(Element(flags, page[start:middle], page[middle : middle + value]))
+        yield flags, page[start:middle], page[middle : middle + value]
         at += LEAF_ELEMENT.size
-    return found
 
 
 def pack_leaf(rows: Sequence[tuple[int, bytes, bytes]]) -> tuple[bytes, bytes]:

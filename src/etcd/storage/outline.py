@@ -1,8 +1,8 @@
 """Read a database from a stream, and keep only what is needed to hash its keys.
 
-The *outline* of a database has the same tree and rows, but each long value is replaced with a
-16-byte summary. So a snapshot can be hashed without storing it. Storing it would compete with etcd
-for the disk, and hashing it would then need a random read for each page.
+The *outline* of a database has the same tree, but each leaf page is replaced with a short summary.
+So a snapshot can be hashed without storing it. Storing it would compete with etcd for the disk,
+and hashing it would then need a random read for each page.
 
 Pages arrive in file order, and a free page looks like any other. So everything that looks like a
 page is recorded. Walking the tree afterwards reaches only the pages that are in use.
@@ -18,16 +18,13 @@ import tempfile
 from typing import TYPE_CHECKING
 
 from etcd.storage import bbolt
-from etcd.storage.bbolt import Element, FormatError
+from etcd.storage.bbolt import FormatError
 from machine import files
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
-SUMMARIZED = 2
-"""The flag of a row whose value was replaced with a summary."""
 FOLDER = pathlib.Path("/var/tmp")  # noqa: S108 - for unnamed files; /tmp may be in memory
-_SHORT_VALUE = 17  # bytes; values up to this size are kept, which includes etcd's revision markers
 _HEAD_SIZE = 128 << 10  # bytes that include both meta pages
 _SPACE_CHECK_INTERVAL = 4096  # pages
 
@@ -38,7 +35,7 @@ class Outline(bbolt.Tree):
     def __init__(
         self, stream: Iterable[bytes | memoryview], summarize: Callable[[bytes], bytes]
     ) -> None:
-        """Read a whole database or snapshot. `summarize` returns the summary of a value.
+        """Read a whole database or snapshot. `summarize` returns the summary of a leaf page.
 
         Raises:
             FormatError: the stream is not a complete bbolt file.
@@ -52,8 +49,9 @@ class Outline(bbolt.Tree):
         with contextlib.ExitStack() as stack:
             self._file = stack.enter_context(tempfile.TemporaryFile(dir=FOLDER))
             for number, page in enumerate(_split_pages(buffer, chunks, self.meta)):
+                # Leave as much space again for the temporary files of the hash.
                 if not number % _SPACE_CHECK_INTERVAL and (
-                    problem := files.space_problem(FOLDER, 0)
+                    problem := files.space_problem(FOLDER, self._offsets[-1])
                 ):
                     raise OSError(errno.ENOSPC, problem)
                 written = self._file.write(_shorten(page, summarize))
@@ -71,7 +69,7 @@ class Outline(bbolt.Tree):
         self._file.close()
 
     def page(self, number: int) -> bytes:
-        """Return a branch page, or a leaf page with summarized values."""
+        """Return a branch page, or the summary of a leaf page."""
         if not 0 < number < self.meta.pages:
             raise FormatError(f"database page {number} is outside the file")
         start, end = self._offsets[number : number + 2]
@@ -116,12 +114,6 @@ def _shorten(page: bytes, summarize: Callable[[bytes], bytes]) -> bytes:
     if not page or not bbolt.is_leaf(page):
         return page
     try:
-        rows = [
-            row
-            if row.flags & bbolt.BUCKET or len(row.value) <= _SHORT_VALUE
-            else Element(SUMMARIZED, row.key, summarize(row.value))
-            for row in bbolt.read_leaf(page)
-        ]
+        return summarize(page)
     except FormatError:
         return b""
-    return b"".join((bbolt.PAGE.pack(0, bbolt.LEAF, len(rows), 0), *bbolt.pack_leaf(rows)))

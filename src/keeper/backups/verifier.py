@@ -25,6 +25,7 @@ from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
 from backup.verify import InconclusiveError, VerificationError
 from machine import files, writeback
+from machine.waiting import Backoff
 
 if TYPE_CHECKING:
     import pathlib
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("etcd-keeper")
 
 _BACKOFF = (60.0, 21600.0)  # seconds before retrying if verification cannot run: first, maximum
+_FREQUENT = 3600.0  # seconds; backups at this interval or a longer one are all compared
 _STOP_TIMEOUT = 5.0  # seconds that a cancelled verification has to remove its files
 _COPIES = 4  # database copies on disk at once: two for a verification and two for a backup
 _NO_ROOM = "not enough disk space on this unit to verify one backup while taking the next"
@@ -56,13 +58,25 @@ class Verifier:
         self.failed_id = ""
         self.backups_in_use: frozenset[str] = frozenset()
         self._attempted_id = ""
-        self._wait = _BACKOFF[0]
+        self._awaited_until = 0.0  # monotonic seconds; see `plan_comparison`
+        self._backoff = Backoff(*_BACKOFF)
         self._task = background.Task("verification")
         self._child: subprocess.Popen[bytes] | None = None
         self._cancelled = False
         # Whether the disk lacks the space to take a backup while this verification runs.
         self._disk_tight = False
         self._error: Exception | None = None
+
+    def plan_comparison(self, config: keeper_files.Config) -> bool:
+        """Return whether to compare the backup that is about to be taken with the members.
+
+        If backups come faster than they are verified, comparing them all would only load the
+        cluster. The next verification then waits for a compared backup, unless none follows.
+        """
+        busy = self._task.running or self.not_before > time.time() + config.interval
+        skip = busy and config.interval < _FREQUENT
+        self._awaited_until = time.monotonic() + 2 * config.interval if skip else 0.0
+        return not skip
 
     def is_due(
         self, config: keeper_files.Config, ours: Sequence[Manifest], *, verified: bool
@@ -76,6 +90,7 @@ class Verifier:
             self.backups_in_use
             or ours[0].verified_at is not None
             or ours[0].id == self._attempted_id
+            or time.monotonic() < self._awaited_until
         ):
             return False
         # Count all backups since the last verified one, whichever unit or operator took them.
@@ -105,7 +120,7 @@ class Verifier:
             return {}
         if self._error:
             return self._handle_failure(self._error)
-        self._wait = _BACKOFF[0]
+        self._backoff.reset()
         return {"verification_error": "", "inconclusive_error": ""}
 
     def close(self) -> None:
@@ -174,8 +189,7 @@ class Verifier:
 
         Each attempt downloads the whole backup, and the cause of the failure may be permanent.
         """
-        self._attempted_id, self.not_before = "", time.time() + self._wait
-        self._wait = min(2 * self._wait, _BACKOFF[1])
+        self._attempted_id, self.not_before = "", time.time() + self._backoff.next_delay()
 
 
 def remove_work_files(config: keeper_files.Config) -> None:
@@ -209,6 +223,8 @@ def verify_backup(
     verified = found.record(manifest, time.time())
     catalog.update_manifest(verified)
     log.info("Verified backup %s in %.1f s", manifest.id, time.monotonic() - began)
+    if not verified.compared:
+        log.warning("Backup %s was only restored, and not compared with the members", manifest.id)
     return verified
 
 

@@ -586,4 +586,4 @@ def test_operator_creates_verifies_and_deletes_a_backup(etcd, local, tmp_path):
 def test_verify_works_without_a_cluster(etcd, local, tmp_path):
     made = take(etcd, local, tmp_path)
     _, found = by_hand(etcd, local, tmp_path).verify(made.id)
-    assert found.matched is None and found.revision == made.revision
+    assert found.matched and found.revision == made.revision

@@ -14,6 +14,7 @@ from backup import archiver_status, keeper_files
 from backup.standby.status import Status as StandbyStatus
 from cluster.maintenance.model import Report, State
 from cluster.model.view import Fault
+from etcd.faults import check_reports
 from keeper import metrics
 from keeper.monitor import Reachability
 from relations import cos
@@ -48,6 +49,7 @@ class Scenario:
         task_problem: why a background task of each keeper keeps failing.
         paused: the charm is paused.
         deadline: the days until an expiry that needs the operator.
+        overdue: the seconds by which the check of each member's data is overdue.
     """
 
     units: int = 3
@@ -63,6 +65,7 @@ class Scenario:
     task_problem: str = ""
     paused: bool = False
     deadline: float = 40
+    overdue: float = -600
 
     def pages(self, minute: int) -> dict[int, str]:
         """Return each unit's metrics page in this minute."""
@@ -105,6 +108,7 @@ class Scenario:
             tasks={"fencing": self.task_problem},
             paused=self.paused,
             deadlines=[Deadline(NOW + self.deadline * 86400, "a CA", 'Run `juju "x"`')],
+            check=check_reports.Report(NOW - self.overdue, "/var/tmp is full"),
         )
 
     @property
@@ -201,6 +205,13 @@ def test_rules_pass_promtool_check(tmp_path):
 )  # fmt: skip
 def test_scenario_fires_only_the_expected_alerts(tmp_path, scenario, expected):
     assert firing(tmp_path, scenario, expected, MINUTES - 1) == ""
+
+
+@pytest.mark.parametrize(
+    ("minute", "expected"), [(10, set[str]()), (20, {"EtcdDataCheckOverdue"})]
+)
+def test_overdue_data_check_fires_after_a_wait(tmp_path, minute, expected):
+    assert firing(tmp_path, Scenario(overdue=1), expected, BEFORE + minute) == ""
 
 
 @pytest.mark.parametrize(("minute", "expected"), [(240, set[str]()), (255, {"EtcdPaused"})])

@@ -14,7 +14,7 @@ from cluster.model import view
 from cluster.model.view import Alarm, Fault
 from etcd.admin import hash_check
 from etcd.admin import health as admin_health
-from etcd.faults import consistency, fault_reports
+from etcd.faults import check_reports, consistency, fault_reports
 from keeper import watchdog
 from support import keeper_config, memory_store
 
@@ -25,6 +25,7 @@ pytestmark = pytest.mark.slow
 def _reports(tmp_path, monkeypatch):
     monkeypatch.setattr(fault_reports, "STALL", tmp_path / "stall.json")
     monkeypatch.setattr(fault_reports, "DATA", tmp_path / "divergence.json")
+    monkeypatch.setattr(check_reports, "FILE", tmp_path / "data-check.json")
 
 
 def keeper_file(cluster, node):
@@ -89,7 +90,7 @@ def test_damaged_value_is_found_by_hash(cluster, monkeypatch):
 
     health = admin_health.check_health(online)
     assert [e.endpoint for e in health.endpoints if not e.healthy] == [odd.client_url]
-    expected = consistency.majority_hash(online, online.observe(), odd.client_url, revision)
+    expected = consistency.check_member(online, odd.client_url, revision).hash
     assert expected == online.hash_kv(good.client_url, revision)
     assert expected != online.hash_kv(odd.client_url, revision)
     monkeypatch.setattr(watchdog, "choose_hash_interval", lambda *_: 0.0)

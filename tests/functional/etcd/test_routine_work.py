@@ -15,7 +15,6 @@ from etcd.admin import blocking_calls, health
 from etcd.client import metrics
 from etcd.faults import consistency, copy_hashes
 from etcd.storage import bbolt
-from keeper import hash_check
 from keeper.archiver import backlog
 from keeper.archiver.hasher import Hasher
 from support import keeper_config
@@ -49,8 +48,8 @@ def test_routine_work_finds_damage_without_a_scan(cluster):
     assert health.check_health(client).consistency == "same-hash"
     damage.corrupt_value(cluster, odd)
 
-    assert hash_check.check(config_of(cluster, good))[0] is Fault.NONE
-    assert hash_check.check(config_of(cluster, odd))[0] is Fault.DIVERGED
+    assert consistency.check_member(client, good.client_url).fault is Fault.NONE
+    assert consistency.check_member(client, odd.client_url).fault is Fault.DIVERGED
     with pytest.raises(verify.VerificationError):
         verify_snapshot(cluster, odd, client.snapshot(odd.folder / "db", odd.client_url).path)
     archived = []
@@ -73,9 +72,9 @@ def test_hash_of_a_copy_equals_that_of_etcd(cluster):
             client.delete(f"key-{chance.randrange(160)}")
         for at in (revision - 1, revision):
             expected = client.hash_kv(member.client_urls[0], at)
-            assert copy_hashes.hash_copies(client, [member], at) == {member.id: expected}
+            assert copy_hashes.hash_copies(client, [member], at) == ({member.id: expected}, [])
         client.compact(revision - count // 2, physical=True)
-    assert copy_hashes.hash_copies(client, [member], 2) == {}
+    assert copy_hashes.hash_copies(client, [member], 2)[0] == {}
 
 
 @pytest.mark.slow

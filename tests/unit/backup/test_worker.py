@@ -47,7 +47,7 @@ def test_stream_does_not_burst_after_a_stall(clock):
     assert clock[1:] == [pytest.approx(20.0), pytest.approx(20.1)]
 
 
-def test_verification_compares_with_hash_of_member_majority(tmp_path, monkeypatch):
+def test_backup_without_a_recorded_hash_is_compared_with_the_members(tmp_path, monkeypatch):
     compared = []
 
     def compare(*given, **_):
@@ -55,8 +55,10 @@ def test_verification_compares_with_hash_of_member_majority(tmp_path, monkeypatc
         return Verification(10, 1, 1, -1, matched=None, seconds=1.0, memory=0)
 
     members = types.SimpleNamespace(cluster_id=7)
-    online = contextlib.nullcontext(types.SimpleNamespace(observe=lambda: members))
-    monkeypatch.setattr(worker.consistency, "majority_hash", lambda _, *asked: asked)
+    online = contextlib.nullcontext(types.SimpleNamespace(status=lambda _: members))
+    monkeypatch.setattr(
+        worker.consistency, "check_member", lambda _, *asked: worker.Verdict(hash=asked)
+    )
     monkeypatch.setattr(worker.Cluster, "client", lambda _: online)
     monkeypatch.setattr(worker.os, "nice", lambda _: None)
     monkeypatch.setattr(verify, "verify_snapshot", compare)
@@ -65,7 +67,7 @@ def test_verification_compares_with_hash_of_member_majority(tmp_path, monkeypatc
     request = {"work": "prove", "path": str(tmp_path), "tls": ("", "", ""), "local": "here"}
     request |= {"endpoints": (), "directory": "", "manifest": manifest.to_json()}
     worker._work({**request, "limits": dataclasses.asdict(Limits())}, lambda _: None)
-    assert compared == [(members, "here", 10)]
+    assert compared == [("here", 10)]
     assert worker.copy_hashes.estimate_timeout([manifest]) > 400
 
 

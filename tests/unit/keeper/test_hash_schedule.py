@@ -2,16 +2,23 @@
 
 from __future__ import annotations
 
+import dataclasses
 import os
 import time
 
 import pytest
 
+from backup import keeper_files, worker
 from cluster.model.view import Fault, Member
-from etcd.client.comparison import Comparison
-from etcd.faults import fault_reports
+from etcd.client.comparison import Comparison, HashKV
+from etcd.faults import check_reports, fault_reports
+from etcd.faults.consistency import Verdict
 from etcd.server import offline_defrag, service
 from keeper import watchdog
+from keeper.archiver import hasher
+from keeper.backups import shared_checks
+from keeper.backups.verifier import Verifier
+from support import keeper_config, memory_store
 
 SIZE = 2 << 30
 MEMBERS = Comparison(tuple(Member(n, f"etcd-{n}", (), (), size=SIZE) for n in range(3)), {})
@@ -25,13 +32,19 @@ def now(monkeypatch, tmp_path) -> list[float]:
     monkeypatch.setattr(fault_reports, "DATA", tmp_path / "divergence")
     monkeypatch.setattr(service, "UNCHECKED_CONFIG", tmp_path / "unchecked")
     monkeypatch.setattr(offline_defrag, "SUCCEEDED", tmp_path / "defragmented")
+    monkeypatch.setattr(check_reports, "FILE", tmp_path / "report")
+    monkeypatch.setattr(keeper_files, "STATUS", tmp_path / "status")
     return clock
 
 
-def start_keeper(tmp_path, *verdicts) -> watchdog.DataWatchdog:
-    dog, results = watchdog.DataWatchdog(lambda: None, status=tmp_path / "status"), iter(verdicts)
-    dog._run_hash_check = lambda _: next(results)
-    return dog
+def start_keeper(tmp_path) -> watchdog.DataWatchdog:
+    return watchdog.DataWatchdog(lambda: None, status=tmp_path / "status")
+
+
+def share_backup(at: float, revision: int = 5, **changes) -> None:
+    found = {"cluster_hash": HashKV(9, -1, revision), "confirmed_members": ("0", "1"), **changes}
+    manifest = memory_store.add(memory_store.Store(), 0, revision, cluster_id=7)
+    shared_checks.write(keeper_files.STATUS, [(dataclasses.replace(manifest, **found), at)])
 
 
 @pytest.mark.parametrize(("size", "hours"), [(1 << 20, 1 / 6), (1 << 30, 6), (64 << 30, 24)])
@@ -41,18 +54,80 @@ def test_interval_grows_with_size_up_to_a_day(size, hours):
 
 def test_keeper_restart_does_not_postpone_comparison(tmp_path, now):
     for due in (False, False, True):
-        assert start_keeper(tmp_path)._hash_due(MEMBERS) is due
+        assert start_keeper(tmp_path)._hash_due(MEMBERS, 0) is due
         now[0] += 0.6 * watchdog.choose_hash_interval(SIZE)
 
 
-def test_unchecked_start_is_compared_until_confirmed(tmp_path, now):
-    dog = start_keeper(tmp_path, None, Fault.NONE)
+def test_unchecked_start_is_compared_until_confirmed(tmp_path, now, monkeypatch):
+    dog, faults = start_keeper(tmp_path), iter((None, Fault.NONE))
+    monkeypatch.setattr(worker, "check_member", lambda *_: Verdict(next(faults)))
     now[0] += 5
     service.UNCHECKED_CONFIG.touch()
     os.utime(service.UNCHECKED_CONFIG, (now[0], now[0]))
+    share_backup(now[0])  # Another unit's clock cannot show that its backup followed the start.
     for _ in range(2):
-        assert dog._hash_due(MEMBERS)
-        dog._compare_hashes(MEMBERS)
-        assert not dog._hash_due(MEMBERS)
+        assert dog._hash_due(MEMBERS, 0)
+        dog._compare_hashes(keeper_config.build(), MEMBERS, 7)
+        assert not dog._hash_due(MEMBERS, 0)
         now[0] += 61
-    assert not dog._hash_due(MEMBERS)
+    assert not dog._hash_due(MEMBERS, 0)
+
+
+def test_backup_postpones_only_its_members_by_one_interval(tmp_path, now):
+    dog, interval = start_keeper(tmp_path), watchdog.choose_hash_interval(SIZE)
+    share_backup(now[0] + 100)
+    now[0] += interval + 99
+    assert [dog._hash_due(MEMBERS, n) for n in range(3)] == [False, False, True]
+    now[0] += 2
+    assert dog._hash_due(MEMBERS, 0)
+
+
+def test_wrong_clock_postpones_nothing(tmp_path, now):
+    dog = start_keeper(tmp_path)
+    share_backup(now[0])
+    now[0] -= 1e6
+    dog._hash_due(MEMBERS, 0)
+    now[0] += 1
+    assert dog._hash_due(MEMBERS, 0)
+
+
+def test_member_that_differed_in_a_backup_is_checked_at_once(tmp_path, now):
+    dog = start_keeper(tmp_path)
+    now[0] += 5
+    share_backup(now[0], differing_members=("2",))
+    assert [dog._hash_due(MEMBERS, n) for n in range(3)] == [False, False, True]
+
+
+@pytest.mark.parametrize(
+    ("hours", "changes", "shared", "reads"),
+    [
+        (1, {}, 6, 0),
+        (24, {}, 1, 5),
+        (1, {"cluster_id": 8}, 0, 6),
+        (1, {"confirmed_members": ()}, 0, 6),
+    ],
+)
+def test_archiver_reads_only_without_a_recent_hash(now, hours, changes, shared, reads):
+    recorded, own = [], []
+    task = hasher.Hasher(None, 7, recorded.append)
+    task._hash_member = lambda: own.append(now[0]) or hasher.INTERVAL
+    for minute in range(360):
+        if not minute % (60 * hours):
+            share_backup(now[0], minute + 2, **changes)
+        now[0] += task.step()
+    assert (len(recorded), len(own)) == (shared, reads)
+
+
+@pytest.mark.parametrize("another_backup", [True, False])
+def test_frequent_backup_is_compared_only_if_it_can_be_verified(now, another_backup):
+    config, verifier = keeper_config.build(interval=30.0), Verifier()
+    ours = [memory_store.add(memory_store.Store(), 0, 5, verified_at=None)]
+    verifier.not_before = now[0] + 31
+    assert not verifier.plan_comparison(config)
+    now[0] += 32
+    assert not verifier.is_due(config, ours, verified=False)
+    if another_backup:
+        assert verifier.plan_comparison(config)
+    else:
+        now[0] += 30
+    assert verifier.is_due(config, ours, verified=False)

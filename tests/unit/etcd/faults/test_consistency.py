@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import types
-
 import pytest
 
 from cluster.model.view import Member
@@ -29,14 +27,13 @@ class Members:
                 found[number] = self.head + self.offsets[number]
         return found
 
-    def hash_copies(self, members, revision):
+    def hash_copies(self, members, revision, staged):
         """A hash of None stands for damaged pages, and "" for a member that cannot be copied."""
         self.hashed += [member.id for member in members]
         found = {m.id: self.hashes[m.id] for m in members if self.hashes[m.id] != ""}
-        return {n: value and responses.HashKV(value, 1, revision) for n, value in found.items()}
-
-    def status(self, endpoint):
-        return types.SimpleNamespace(member_id=int(endpoint))
+        return {
+            n: value and responses.HashKV(value, 1, revision) for n, value in found.items()
+        }, []
 
     def compare(self):
         endpoints = {member.id: member.client_urls[0] for member in self.voters}
@@ -99,8 +96,7 @@ def test_member_cannot_vouch_for_itself(hashes, diverged, disputed, expected):
     members = Members((0, 0, 0), hashes)
     result = consistency.compare_hashes(members, members.compare(), leader=2, subject=0)
     assert (result.diverged, result.disputed) == (diverged, disputed)
-    membership = types.SimpleNamespace(comparison=members.compare(), leader=2)
-    found = consistency.majority_hash(members, membership, "0", 1000)
+    found = consistency.judge(result, 0).hash
     assert (found and found.hash) == expected
 
 
@@ -109,3 +105,11 @@ def test_leader_is_not_hashed_if_followers_agree():
     result = consistency.compare_hashes(members, members.compare(), leader=0, subject=2)
     assert result.hash_confirmed(2)
     assert members.hashed == [2, 1]
+
+
+def test_five_members_need_three_copies_and_every_follower_is_used():
+    members = Members((0,) * 5, (7,) * 5)
+    for _ in range(50):
+        result = consistency.compare_hashes(members, members.compare(), leader=0, subject=2)
+        assert len(consistency.judge(result, 2).confirmed) == 3
+    assert (len(members.hashed), set(members.hashed)) == (150, {1, 2, 3, 4})
