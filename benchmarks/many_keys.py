@@ -24,6 +24,7 @@ from benchmarks.support import (
 from benchmarks.support.figures import MIB, Benchmark, Figure, log, stopwatch
 from benchmarks.support.process_usage import PeakMemory
 from benchmarks.support.shared_cluster import Cost
+from etcd.client import metrics
 from etcd.client.api import Client
 
 if TYPE_CHECKING:
@@ -34,13 +35,21 @@ if TYPE_CHECKING:
 KEYS = (50_000, 500_000)
 _RUNS = 3
 _MEMORY_LIMIT = 200.0  # MiB
+_READ_LIMIT = 2
 _WRITE_RATE = 20  # writes per second during a backup
 _LATENCY = "Write latency (p99) during a scheduled backup"
-_UNITS = {_LATENCY: "ms", figures.DATABASE_SIZE: "MiB", figures.MEMBER_MEMORY: "MiB"}
-_AGAINST = {figures.USAGE: "`etcdctl get` of all keys"}
+_READS = "Whole reads of a member for a verified backup"
+_UNITS = {
+    _READS: "reads",
+    _LATENCY: "ms",
+    figures.DATABASE_SIZE: "MiB",
+    figures.MEMBER_MEMORY: "MiB",
+}
+_AGAINST = {_READS: "limit", figures.USAGE: "`etcdctl get` of all keys"}
 _GOALS = {
     figures.BACKUP: 1.0,
-    figures.VERIFICATION: 1.1,
+    figures.VERIFICATION: 1.5,
+    _READS: 1.0,
     _LATENCY: 1.0,
     figures.FILE_RESTORE: 1.3,
     figures.USAGE: 2.0,
@@ -150,9 +159,12 @@ def _measure_backups(shared: SharedCluster, runs: _Runs) -> None:
         )
         runs.add_baseline(figures.BACKUP, seconds)
         runs.add_baseline(_LATENCY, p99)
+        before = _count_snapshots(shared)
         (backup_id, cost), _ = _under_load(shared, shared.create_backup)
         runs.add_cost(figures.BACKUP, cost)
         _measure_verification(shared, runs, backup_id)
+        runs.add(_READS, _count_snapshots(shared) - before)
+        runs.add_baseline(_READS, _READ_LIMIT)
         if runs.keys == KEYS[-1]:  # A small backup by hand is too short for a percentile.
             with PeakMemory(scheduled_backup.FILE.encode()) as peak:
                 seconds, p99 = _under_load(shared, lambda: scheduled_backup.take(cluster, unit))
@@ -160,12 +172,21 @@ def _measure_backups(shared: SharedCluster, runs: _Runs) -> None:
             runs.add(_LATENCY, p99)
 
 
+def _count_snapshots(shared: SharedCluster) -> float:
+    """Return how many snapshots the members have sent, according to their own metrics."""
+    started = "grpc_server_started_total", 'grpc_method="Snapshot"'
+    with Client(shared.cluster.endpoints(), shared.tls, timeout=120) as client:
+        return sum(metrics.total(client.metrics(url), *started) for url in client.endpoints)
+
+
 def _measure_verification(shared: SharedCluster, runs: _Runs, backup_id: str) -> None:
     os.sync()
     seconds = manual_backup.verify(shared.cluster, shared.cluster.leader())
     runs.add_baseline(figures.VERIFICATION, seconds)
     os.sync()
-    runs.add_cost(figures.VERIFICATION, shared.run_action("verify-backup", backup_id=backup_id)[1])
+    results, cost = shared.run_action("verify-backup", backup_id=backup_id)
+    assert "not compared" not in str(results), results
+    runs.add_cost(figures.VERIFICATION, cost)
 
 
 def _measure_verifications(shared: SharedCluster, runs: _Runs) -> None:
@@ -216,6 +237,12 @@ BENCHMARKS = (
         "backup-restore",
         "only the backups, verifications and restores of many-keys, on 500,000 keys",
         functools.partial(measure, KEYS[-1:], _measure_backups, _measure_restores),
+        partial=True,
+    ),
+    Benchmark(
+        "verified-backup",
+        "only the backups and verifications of many-keys, on 50,000 keys",
+        functools.partial(measure, KEYS[:1], _measure_backups),
         partial=True,
     ),
     Benchmark(

@@ -59,6 +59,10 @@ recovery figures each come from a single run, on values of 512 KiB, so expect th
 A backup by hand is `etcdctl snapshot save`, `zstd -1` and `rclone copy`. A client makes 20 writes
 per second during each backup of 500,000 keys. A verification by hand downloads that backup,
 restores it with `etcdutl`, starts etcd and hashes its keys.
+
+The keeper's memory is the private resident memory of the keeper and all its children, including
+rclone, sampled ten times a second. It leaves out the page cache, and the `etcdutl` and temporary
+etcd of a verification. In `keeper-memory`, the archive is off and values have 16 bytes.
 """
 _CLIENT_NOTES = """\
 The members hold the 500,000 keys described under [Sizing](#sizing), with backups and the archive
@@ -103,12 +107,9 @@ client would meet. Here three keepers compete with three busy members for two co
 explains only part of the measured difference, and the rounds with stopped keepers alone vary by
 15% either way.
 
-**`create-backup`** spends half of its time waiting for etcd to send the snapshot, and a third on
-compression, as a backup by hand does. A scheduled backup is slower on purpose.
-
-**A verification takes longer than by hand** because it also compares the backup with a majority
-of the live members, which send rate-limited snapshots for that. Hashing the members directly
-would be faster, but would block their clients.
+**`create-backup` takes longer than by hand** because it also reads a second member and hashes both
+copies. That runs during the compression and the upload, but here it competes for the same two
+cores. In return, the verification reads no member. A scheduled backup is slower on purpose.
 
 **A small restore takes longer than by hand** because the units agree on each step through Juju.
 Six hooks must run one after the other: the action, the preparation, one for each other unit's
