@@ -91,7 +91,14 @@ def serve_target(backups: operations.Operations, target: RestoreTarget) -> Gener
             revision=revision, segments=archive.chain_digest(target.plan.segments)
         )
     with create.work_directory(backups.workdir) as folder:
-        fetched = fetch.fetch(source, folder / "fetched", remote, other=other, keys=backups.keys)
+        fetched = fetch.fetch(
+            source,
+            folder / "fetched",
+            remote,
+            other=other,
+            keys=backups.keys,
+            listed=target.plan.segments,
+        )
         with verify.serve_snapshot(fetched.path, folder / "past") as client:
             yield client
 

@@ -12,11 +12,12 @@ from backup import create
 from backup.admin import operations
 from backup.catalog import manifest
 from backup.catalog.signing import Keys
-from backup.pitr import auth_history
+from backup.pitr import auth_history, lease_check
 from backup.pitr import history as pitr_history
 from backup.pitr.history import Change, HistoryReader, RecoveryPoint
 from backup.pitr.recovery_points import RebuildPlan, RecoveryPointError, RecoveryPoints
 from backup.remote.error_map import RemoteError
+from backup.restore import fetch
 
 if TYPE_CHECKING:
     from collections.abc import Generator
@@ -139,6 +140,35 @@ def _choose_remote(
         plan = found.plan_rebuild(point.revision, timeline, auth)
     later = newest_revision(backups, found, timeline) - plan.revision
     return RestoreTarget(plan, found, later, at, point.uncertainty, auth)
+
+
+def check_leases(
+    backups: operations.Operations, target: RestoreTarget, cluster_name: str = ""
+) -> lease_check.LeaseCheck:
+    """Count the keys that would be restored with a guessed TTL. This may download the backup."""
+    plan, listing = target.plan, target.found.listing
+    if plan.revision == plan.base.revision:
+        return lease_check.LeaseCheck()
+    remote = archive = None
+    if location := listing.local.get(plan.base.id):
+        if not backups.local.find_own(plan.base.id):
+            return lease_check.LeaseCheck(
+                lease_check.describe_failure(f"the snapshot is on {location.unit}")
+            )
+        source = fetch.local_source_of(location, plan.base, plan.base.revision)
+    else:
+        source = fetch.source_of(
+            operations.resolve_folder(backups.folder, cluster_name), plan.base
+        )
+        remote, _ = backups.remotes_for(listing, plan.base.id)
+        archive = backups.archive(cluster_name, bool(listing.primary_error))
+    with create.work_directory(backups.workdir) as folder:
+        return lease_check.check_plan(
+            plan,
+            archive,
+            folder / "segments",
+            lambda: fetch.fetch(source, folder / "base", remote).path,
+        )
 
 
 def point_at(backups: operations.Operations, at: float) -> RecoveryPoint:

@@ -61,7 +61,7 @@ class Fetched:
     """A snapshot on the local disk whose content has been checked.
 
     `size` is in bytes. `manifest` is None unless the snapshot comes from a remote. For
-    `trailer_checked`, see `compression.Digest`.
+    `trailer_checked`, see `compression.Digest`. `warning` is the result of `rebuild.rebuild`.
     """
 
     path: pathlib.Path
@@ -69,6 +69,7 @@ class Fetched:
     sha256: str
     manifest: Manifest | None = None
     trailer_checked: bool = False
+    warning: str = ""
 
 
 def source_of(folder: str, manifest: Manifest) -> RemoteBackup:
@@ -248,7 +249,7 @@ def _fetch_point_in_time(
     try:
         chosen = (source.revision, source.segments)
         enable = "authentication" in source.extra_state
-        rebuild.rebuild(
+        warning = rebuild.rebuild(
             fetched.path,
             fetched.manifest,
             *chosen,
@@ -256,13 +257,14 @@ def _fetch_point_in_time(
             keys,
             enable_auth=enable,
             listed=listed,
+            checksum=source.segment_set,
         )
     except RemoteError as error:
         if error.kind is not error_map.Kind.CORRUPT:
             raise
         raise ReplayError(error.kind, f"cannot replay the archived changes: {error}") from error
     found = compression.digest(fetched.path)
-    return Fetched(fetched.path, found.size, found.sha256, fetched.manifest)
+    return Fetched(fetched.path, found.size, found.sha256, fetched.manifest, warning=warning)
 
 
 def _download_checked(

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from backup.catalog.listing import Listing
 from backup.catalog.signing import Keys
-from backup.pitr import archive, auth_history, recovery_points
+from backup.pitr import archive, auth_history, recovery_points, segment_set
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from cluster.analysis import recovery_source
@@ -40,6 +40,7 @@ def with_changes(
     return detail.to_point_in_time(
         revision=last,
         segments=archive.chain_digest(segments),
+        segment_set=segment_set.checksum(segments),
         first_revision=max(detail.first_revision, last),
     )
 

@@ -98,10 +98,10 @@ def _stored_source(charm: CharmInterface, node: Node, params: Mapping[str, Any])
         detail, note, warnings = backups.select_latest(cluster_name)
         source = Source(detail, (note, backups.ownership_note(detail)), warnings=tuple(warnings))
     else:
-        detail, note = backups.select_point_in_time(
+        detail, note, warnings = backups.select_point_in_time(
             params.get("revision", 0), params.get("time", ""), cluster_name
         )
-        source = Source(detail, (note, backups.ownership_note(detail)))
+        source = Source(detail, (note, backups.ownership_note(detail)), warnings=tuple(warnings))
     restore.check_quota(node, source.detail.size)
     if isinstance(source.detail, UnitSnapshot):
         chosen = listing.is_alias(str(params.get("backup-id") or params.get("time")))

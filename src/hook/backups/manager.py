@@ -311,7 +311,8 @@ class Backups:
         """Return the record of everything that can be recovered, a description, and warnings."""
         backups, peers = self.build_operations(), self._node.peers
         found = latest.choose(backups, cluster_name)
-        detail, warnings = self._point_detail(found, cluster_name), list(latest.doubts(found))
+        detail, warnings = self._point_detail(found, cluster_name)
+        warnings += latest.doubts(found)
         if not cluster_name:
             if not recovery_source.taken_since([found.plan.base], peers.restored()):
                 warnings.append("WARNING: this data is from before the last restore")
@@ -323,10 +324,10 @@ class Backups:
 
     def select_point_in_time(
         self, revision: int, named: str, cluster_name: str = ""
-    ) -> tuple[PointInTime | UnitSnapshot, str]:
+    ) -> tuple[PointInTime | UnitSnapshot, str, list[str]]:
         """Choose a point in time to restore.
 
-        Return the record that names the data to restore, and a description for the operator.
+        Return the record that names the data to restore, a description, and warnings.
 
         Args:
             revision: the revision to restore, as in `backup.admin.restore_target`.
@@ -334,7 +335,8 @@ class Backups:
             cluster_name: another cluster's folder, or "" for this application's.
         """
         found = restore_target.choose(self.build_operations(), revision, named, cluster_name)
-        return self._point_detail(found, cluster_name), found.description
+        detail, warnings = self._point_detail(found, cluster_name)
+        return detail, found.description, warnings
 
     def _check_readable(self, manifest: Manifest) -> None:
         _check_version(
@@ -346,20 +348,23 @@ class Backups:
 
     def _point_detail(
         self, found: restore_target.RestoreTarget, cluster_name: str
-    ) -> PointInTime | UnitSnapshot:
+    ) -> tuple[PointInTime | UnitSnapshot, list[str]]:
         manifest, listing = found.plan.base, found.found.listing
         self._check_readable(manifest)
+        leases = restore_target.check_leases(self.build_operations(), found, cluster_name)
+        warnings = [leases.warning] if leases.warning else []
         if location := listing.local.get(manifest.id):
-            return fetch.local_source_of(location, manifest, found.plan.revision)
+            return fetch.local_source_of(location, manifest, found.plan.revision), warnings
         detail = self._detail(listing, manifest, cluster_name).to_point_in_time(
             revision=found.plan.revision,
             segments=archive.chain_digest(found.plan.segments),
+            segment_set=leases.segment_set,
             authentic="yes" if found.authentic(self.keys) else "no",
         )
         if found.auth.enabled:
             extra_state = auth_history.with_authentication(detail.extra_state)
             detail = dataclasses.replace(detail, extra_state=extra_state)
-        return detail
+        return detail, warnings
 
     def highest_revision(self) -> int:
         """Return the highest revision in the local snapshots and the readable backups."""

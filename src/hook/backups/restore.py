@@ -13,6 +13,7 @@ import dataclasses
 import datetime
 import functools
 import itertools
+import logging
 import math
 import os
 import pathlib
@@ -62,6 +63,8 @@ if TYPE_CHECKING:
     from hook.backups.manager import Backups
     from hook.context.unit import Node
 
+
+log = logging.getLogger(__name__)
 
 MARGIN = 64 * 1024**2  # bytes that must stay free
 _LOGIN_USER = "ubuntu"  # the user of `juju scp` and `juju ssh`
@@ -653,7 +656,10 @@ def _fetch(
         remote, other = backups.remotes_for(detail)
     source, tls = _source(node, detail), node.peer_tls_paths()
     keys = node.peers.ensure_backup_keys(keeper_files.read_keys())
-    return fetch.fetch(source, directory, remote, tls, other, keys).path
+    fetched = fetch.fetch(source, directory, remote, tls, other, keys)
+    if fetched.warning:  # An automatic recovery has no action result to show it in.
+        log.warning("%s", fetched.warning)
+    return fetched.path
 
 
 def _has_current_data(node: Node) -> bool:

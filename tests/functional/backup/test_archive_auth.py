@@ -66,7 +66,7 @@ def test_restore_to_revision_keeps_auth_enabled(site):
     revision = site.online.put("/secret", "x")
     site.wait_archived(revision)
 
-    explicit, _ = site.backups.select_point_in_time(revision, "")
+    explicit, *_ = site.backups.select_point_in_time(revision, "")
     automatic, _ = site.backups.find_recovery_source()
     latest, _, _ = site.backups.select_latest()
 
@@ -129,7 +129,7 @@ def test_restore_includes_user_deleted_after_the_recovery_point(site):
     site.wait_archived(later)
     site.back_up()
 
-    detail, _ = site.backups.select_point_in_time(revision, "")
+    detail, *_ = site.backups.select_point_in_time(revision, "")
 
     assert stored_auth(site.snapshot_of(detail)) == (False, [b"alice"])
 

@@ -348,7 +348,7 @@ def test_compaction_waits_for_the_archive(tmp_path, authority, local, monkeypatc
         poll_until([keeper], lambda: not site.online.alarms())
         assert not site.online.has_revision(base.revision)
         assert site.wait_for(lambda status: status.stored >= last).gap == ""
-        _, description = site.backups.select_point_in_time(base.revision + 3, "")
+        _, description, _ = site.backups.select_point_in_time(base.revision + 3, "")
         assert str(base.revision + 3) in description
 
 

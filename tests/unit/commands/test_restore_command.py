@@ -66,7 +66,7 @@ def charm(tmp_path, monkeypatch):
     made.later = LeftOut(known=2, restorable=0)
     made.build_backups = lambda _: types.SimpleNamespace(
         select_backup=lambda *_: (None, made.detail),
-        select_point_in_time=lambda *_: (made.detail, "revision 7"),
+        select_point_in_time=lambda *_: (made.detail, "revision 7", []),
         select_latest=lambda *_: (made.detail, "revision 7", []),
         count_left_out=lambda *_: made.later,
         highest_revision=lambda: 9,
