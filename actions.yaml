@@ -354,7 +354,7 @@ usage:
         What to rank the prefixes by: size, keys, history, writes or leases. The size of a prefix
         includes its history.
     sample:
-      type: [string, integer]
+      type: [string, integer, boolean]
       default: 5s
       description: |
         How long to measure the write rate, up to 10m. A number means seconds. With 0, the write
