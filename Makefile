@@ -6,6 +6,8 @@ unexport PYTHONDONTWRITEBYTECODE
 PYTHON := .venv/bin/python
 AS_ROOT := scripts/as-root
 AS_OWNER := scripts/as-owner
+# Tests run as root only if that lets them start machines.
+AS_TESTER = $(if $(shell scripts/check-machines),$(AS_OWNER),$(AS_ROOT))
 PYTEST :=
 CHECK :=
 BENCH :=
@@ -17,23 +19,21 @@ ALLOW_OUTDATED :=
 VERSION :=
 
 .DEFAULT_GOAL := help
-.PHONY: help demo demo-down test test-all lint static format unit coverage histories functional clouds releases core core-package core-26-04 dist-check integration juju-four faults proof bench docs pack dist lock etcd-version clean setup machines
+.PHONY: help demo demo-down test test-all lint static format unit coverage histories functional clouds releases core core-package core-26-04 dist-check integration juju-four faults proof bench docs pack dist lock etcd-version clean setup setup-tests check-machines machines
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-demo: ## Deploy three units of etcd on this machine and show how to use them
+demo: check-machines ## Deploy three units of etcd on this machine and show how to use them
 	@$(AS_ROOT) tests/demo/demo up
 
 demo-down: ## Remove the demo
-	@$(AS_ROOT) tests/demo/demo down
+	@$(if $(wildcard build/demo),$(AS_ROOT)) tests/demo/demo down
 
-test: ## Run the checks that every change must pass (about 13 minutes)
-	@$(AS_ROOT) scripts/setup machines
-	@$(AS_ROOT) scripts/test
+test: setup-tests ## Run the checks that every change must pass (about 13 minutes)
+	@$(AS_TESTER) scripts/test
 
-test-all: ## Run every test suite, or continue a run that was stopped (hours)
-	@$(AS_ROOT) scripts/setup machines
+test-all: machines ## Run every test suite, or continue a run that was stopped (hours)
 	@$(AS_ROOT) $(PYTHON) scripts/all_suites.py
 
 lint: setup ## Run the linters and the type checker, and build the manual
@@ -55,8 +55,8 @@ coverage: setup ## Run the unit tests and print the branch coverage of src/
 histories: setup ## Run 100,000 random histories against the planner (CHECK="--show 7" prints one)
 	@PYTHONPATH=src:tests $(PYTHON) -m model.check $(CHECK)
 
-functional: machines ## Run all tests against real etcd and rclone, without Juju
-	@$(AS_ROOT) $(PYTHON) scripts/suite.py run functional $(PYTEST)
+functional: setup-tests ## Run all tests against real etcd and rclone, without Juju
+	@$(AS_TESTER) $(PYTHON) scripts/suite.py run functional $(PYTEST)
 
 clouds: machines ## Back up to local emulators of AWS, Azure and Google Cloud (needs npm)
 	@$(AS_ROOT) $(PYTHON) scripts/cloud_emulators.py
@@ -118,10 +118,16 @@ pack: machines ## Build the charm for minijuju's machines
 
 clean: demo-down ## Remove the demo and everything that was built in this folder
 	@[ ! -d build/home ] || $(AS_ROOT) env "MINIJUJU_HOME=$(CURDIR)/build/home" .venv/bin/minijuju down
-	@$(AS_ROOT) rm -rf build dist .venv .tox .pytest_cache .ruff_cache .hypothesis *.charm
+	@$(AS_OWNER) rm -rf build dist .venv .tox .pytest_cache .ruff_cache .hypothesis *.charm
 
 setup:
 	@$(AS_OWNER) scripts/setup python
 
-machines:
+setup-tests: $(if $(filter 1,$(COMPLETE)),check-machines)
+	@$(AS_TESTER) scripts/setup tests
+
+check-machines:
+	@scripts/check-machines --require
+
+machines: check-machines
 	@$(AS_ROOT) scripts/setup machines

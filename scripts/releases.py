@@ -7,9 +7,9 @@
     releases.py pin VERSION      pin another release
 
 The modules and the Go toolchain are checked against pinned checksums. A release is built once per
-machine, in the cache that also holds minijuju's machine images. `copy` and `pin` use the user's
-cache directory instead. `copy` runs in charmcraft's build environment, which has only Python's
-standard library.
+machine, in the cache that also holds minijuju's machine images. `copy`, `pin` and users other than
+root use the user's cache directory instead. `copy` runs in charmcraft's build environment, which
+has only Python's standard library.
 
 etcd 3.4 has no published Go module. `3.4` links to the distribution's binaries instead, if the
 distribution still ships that version.
@@ -40,7 +40,7 @@ PINS = ROOT / "requirements" / "etcd"
 BUNDLED = ("3.5", "3.6")
 """The minor versions in the charm. New clusters run the last; upgrades pass through the others."""
 COPY_CACHE = ".cache/etcd-charm"
-"""The cache of the commands `copy` and `pin`, relative to the home directory."""
+"""The user's cache of builds, relative to the home directory."""
 MODULES = {
     "etcd": "go.etcd.io/etcd/server/v3",
     "etcdctl": "go.etcd.io/etcd/etcdctl/v3",
@@ -123,10 +123,13 @@ def user_cache() -> pathlib.Path:
 
 
 def host_cache() -> pathlib.Path:
-    """Return this machine's cache of builds, which all checkouts share."""
+    """Return this machine's cache of builds, which all checkouts share.
+
+    Only root can write there, so any other user gets `user_cache`.
+    """
     from minijuju.machines import image_recipe
 
-    return image_recipe.cache() / "etcd"
+    return user_cache() if os.geteuid() else image_recipe.cache() / "etcd"
 
 
 def ensure(minor: str, architecture: str, cache: pathlib.Path) -> pathlib.Path:

@@ -1,13 +1,14 @@
 """Run one test suite, or print the counts of suites that have run.
 
 `suite.py run NAME [PYTEST ARGUMENT...]` runs a suite with pytest.
-`suite.py counts NAME...` prints a line for each suite and a total. It fails if any test failed
-or any of the suites did not run.
+`suite.py counts NAME...` prints why tests were skipped, a line for each suite, and a total. It
+fails if any test failed or any of the suites did not run.
 """
 
 from __future__ import annotations
 
 import argparse
+import collections
 import contextlib
 import dataclasses
 import json
@@ -237,8 +238,13 @@ def proxy_exceptions(env: Mapping[str, str]) -> dict[str, str]:
     """
     if not any(name.lower() in ("http_proxy", "https_proxy", "all_proxy") for name in env):
         return {}
-    direct = "127.0.0.1,localhost,::1,198.18.0.0/15"
-    return {name: f"{env.get(name, '')},{direct}".lstrip(",") for name in ("NO_PROXY", "no_proxy")}
+    # Programs differ in which spelling they prefer, so both get all the user's exceptions.
+    names = ("NO_PROXY", "no_proxy")
+    hosts = [host.strip() for name in names for host in env.get(name, "").split(",")]
+    hosts += ["127.0.0.1", "localhost", "::1", "198.18.0.0/15"]
+    # Some programs accept `*` only as the whole value.
+    direct = "*" if "*" in hosts else ",".join(dict.fromkeys(filter(None, hosts)))
+    return dict.fromkeys(names, direct)
 
 
 def _print_coverage(env: dict[str, str]) -> None:
@@ -283,8 +289,19 @@ def counts(name: str) -> tuple[int, int, int]:
     return total - failed - skipped, failed, skipped
 
 
+def _print_skips(name: str) -> None:
+    """Print how many tests of a suite were skipped for each reason, if the suite has a report."""
+    with contextlib.suppress(FileNotFoundError, ElementTree.ParseError):
+        skips = ElementTree.parse(REPORTS / f"{name}.xml").iter("skipped")
+        reasons = collections.Counter(skip.get("message") for skip in skips)
+        for reason, count in reasons.most_common():
+            print(f"Left out: {count} of the {name} tests: {reason}")
+
+
 def print_counts(names: list[str]) -> int:
     """Print the counts of some suites and their total. Return 1 if any failed or did not run."""
+    for name in names:
+        _print_skips(name)
     total = [0, 0, 0]
     complete = True
     for name in names:

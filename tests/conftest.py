@@ -15,6 +15,7 @@ import pytest
 
 from backup import keeper_files
 from machine import processes
+from support import needs
 
 # Let the charm's code find the tests' etcd and rclone, which are not in the system's folders.
 processes.PATH = os.environ["PATH"]
@@ -27,6 +28,15 @@ hypothesis.settings.register_profile(
     suppress_health_check=[hypothesis.HealthCheck.too_slow],
 )
 hypothesis.settings.load_profile("shared")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "needs(*what): see tests/support/needs.py")
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    for mark in item.iter_markers("needs"):
+        needs.require(*mark.args)
 
 
 @pytest.fixture(autouse=True)

@@ -22,7 +22,7 @@ jobs:
         with:
           fetch-depth: 0 # the refresh tests pack the released commits
           persist-credentials: false
-      - run: sudo make ${{ matrix.target }} EXHAUSTIVE=1
+      - run: sudo make ${{ matrix.target }} EXHAUSTIVE=1 COMPLETE=1
       - name: Keep the reports
         if: failure()
         uses: actions/upload-artifact@v4

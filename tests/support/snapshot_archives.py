@@ -12,6 +12,8 @@ import tarfile
 import zipfile
 from typing import TYPE_CHECKING
 
+from support import needs
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
@@ -21,6 +23,7 @@ SNAPSHOT = gzip.decompress(_SEED.read_bytes())
 
 
 def zstd(content: bytes) -> bytes:
+    needs.require("zstd")
     command = ["zstd", "-q", "-c"]
     return subprocess.run(command, input=content, capture_output=True, check=True).stdout
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import importlib.util
-import os
 import pathlib
 import subprocess
 import sys
@@ -33,11 +32,36 @@ def test_named_files_replace_the_default_paths(arguments: list[str], collected: 
     assert suite().select_paths("functional", arguments) == collected
 
 
-def test_test_machines_bypass_the_proxy():
-    here = "127.0.0.1,localhost,::1,198.18.0.0/15"
-    assert suite().proxy_exceptions({"PATH": "/bin"}) == {}
-    env = {"https_proxy": "http://proxy:3128", "no_proxy": "example"}
-    assert suite().proxy_exceptions(env) == {"NO_PROXY": here, "no_proxy": f"example,{here}"}
+HERE = "127.0.0.1,localhost,::1,198.18.0.0/15"
+
+
+@pytest.mark.parametrize(
+    ("own", "direct"),
+    [
+        ({}, HERE),
+        ({"no_proxy": "a"}, f"a,{HERE}"),
+        ({"NO_PROXY": "a"}, f"a,{HERE}"),
+        ({"NO_PROXY": "a, b", "no_proxy": "b,c"}, f"a,b,c,{HERE}"),
+        ({"no_proxy": "*"}, "*"),
+    ],
+)
+def test_proxy_exceptions_add_the_machines_to_the_users_own(own: dict[str, str], direct: str):
+    assert suite().proxy_exceptions(own) == {}
+    env = {"https_proxy": "http://proxy:3128", **own}
+    assert suite().proxy_exceptions(env) == {"NO_PROXY": direct, "no_proxy": direct}
+
+
+def test_counts_say_what_was_left_out(tmp_path, capsys):
+    made = suite()
+    made.REPORTS = tmp_path
+    cases = '<testcase><skipped message="needs root"/></testcase>' * 2
+    (tmp_path / "unit.xml").write_text(f'<testsuite tests="5" skipped="2">{cases}</testsuite>')
+    assert made.print_counts(["unit"]) == 0
+    assert capsys.readouterr().out.splitlines() == [
+        "Left out: 2 of the unit tests: needs root",
+        "unit: 3 passed, 0 failed, 2 skipped",
+        "3 passed, 0 failed, 2 skipped",
+    ]
 
 
 RAISE_PRIORITY = """
@@ -49,9 +73,10 @@ print(suite.AUTOGROUP.read_text().split()[-1])
 """
 
 
+@pytest.mark.needs("CAP_SYS_NICE")
 def test_priority_is_raised_only_during_the_run():
-    if os.geteuid() or not suite().AUTOGROUP.exists():
-        pytest.skip("needs root, and a kernel with autogroup scheduling")
+    if not suite().AUTOGROUP.exists():
+        pytest.skip("needs a kernel with autogroup scheduling")
     output = subprocess.check_output(
         [sys.executable, "-c", RAISE_PRIORITY],
         cwd=ROOT / "scripts",

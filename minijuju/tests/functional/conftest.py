@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import concurrent.futures
-import os
 import pathlib
 from collections.abc import Iterator
 
@@ -17,8 +16,10 @@ from minijuju.machines.container import machine, network
 @pytest.fixture(scope="session")
 def root_image() -> pathlib.Path:
     """The cached machine image."""
-    if os.geteuid():
-        pytest.skip("real machines need root")
+    try:
+        system.require()
+    except system.Unsupported as error:
+        pytest.skip(str(error))
     return image.ensure(progress=print)
 
 
@@ -29,7 +30,6 @@ def home(tmp_path_factory: pytest.TempPathFactory) -> pathlib.Path:
 
 @pytest.fixture(scope="session")
 def net(root_image: pathlib.Path, home: pathlib.Path) -> Iterator[network.Network]:
-    system.require()
     created = network.Network(home / "network")
     created.up()
     yield created

@@ -105,7 +105,9 @@ def probe(tmp_path_factory: pytest.TempPathFactory) -> str:
 
 
 @pytest.fixture(scope="module")
-def home(tmp_path_factory: pytest.TempPathFactory, probe: str) -> Iterator[Home]:
+def home(
+    tmp_path_factory: pytest.TempPathFactory, probe: str, root_image: pathlib.Path
+) -> Iterator[Home]:
     made = Home(tmp_path_factory.mktemp("home"))
     client.call("add_model", {"name": "m"}, directory=made.directory)
     made("deploy", charm=probe)

@@ -32,8 +32,17 @@ def debian(monkeypatch: pytest.MonkeyPatch) -> None:
     """Pretend to run as root on a supported host."""
     monkeypatch.setattr(system, "os_release", lambda: {"ID": "debian", "VERSION_ID": "12"})
     monkeypatch.setattr(os, "geteuid", lambda: 0)
+    monkeypatch.setattr(system, "check_host", lambda: None)
 
 
+def test_unprivileged_container_is_refused(tmp_path, monkeypatch) -> None:
+    system.write(tmp_path, "unshare", "#!/bin/sh\nexit 1\n", 0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    with pytest.raises(system.Unsupported, match="container"):
+        system.check_host()
+
+
+@pytest.mark.usefixtures("debian")
 def test_error_names_unsupported_distribution(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 import subprocess
 import time
@@ -18,6 +17,7 @@ from etcd.server import service
 from etcd.server.temporary import Member
 from functional import minors, signing
 from machine import processes
+from support import marks, needs
 
 if TYPE_CHECKING:
     import pathlib
@@ -35,15 +35,19 @@ def worker(monkeypatch: pytest.MonkeyPatch) -> None:
 def _use_rclone(build: str, monkeypatch: pytest.MonkeyPatch) -> str:
     """Put one build of rclone first on the PATH: `debian`, or `latest` from the environment."""
     if build == "debian":
-        if not parts.DEBIAN_RCLONE.exists():
-            pytest.skip("the distribution's rclone is missing: run scripts/setup")
+        needs.require("rclone from apt")
         monkeypatch.setattr(processes, "PATH", f"{parts.DEBIAN_RCLONE.parent}:{processes.PATH}")
     return build
 
 
-@pytest.fixture(params=["debian", pytest.param("latest", marks=pytest.mark.slow)])
+@pytest.fixture(
+    params=marks.quick_first(["debian", "latest"], 1 if needs.is_met("rclone from apt") else 2)
+)
 def rclone_build(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str:
-    """Run a test with the rclone that units have, and in the slow suite with the latest too."""
+    """Run a test with the rclone that units have, and in the slow suite with the latest too.
+
+    On a host without the former, `make test` uses the latest.
+    """
     return _use_rclone(request.param, monkeypatch)
 
 
@@ -149,13 +153,11 @@ def local(tmp_path: pathlib.Path) -> rclone.Remote:
 @pytest.fixture
 def full_disk(tmp_path: pathlib.Path) -> Iterator[pathlib.Path]:
     """A disk of 1 MiB."""
-    if os.geteuid():
-        pytest.skip("mounting needs root")
+    needs.require("permission to mount")
     small = tmp_path / "small"
     small.mkdir()
     command = ["mount", "-t", "tmpfs", "-o", "size=1m", "none", str(small)]
-    if subprocess.run(command, capture_output=True, timeout=10, check=False).returncode:
-        pytest.skip("cannot mount here")
+    subprocess.run(command, check=True, timeout=10)
     yield small
     subprocess.run(["umount", str(small)], check=True, timeout=10)
 

@@ -9,6 +9,8 @@ import pytest
 
 from etcd.server import config as etcd_config
 
+pytestmark = pytest.mark.needs("openssl")
+
 GOOD = ("ECDHE-RSA-AES128-GCM-SHA256", "ECDHE-RSA-AES256-GCM-SHA384",
         "ECDHE-ECDSA-AES128-GCM-SHA256", "ECDHE-ECDSA-AES256-GCM-SHA384")  # fmt: skip
 

@@ -29,9 +29,7 @@ TOOLS = (
 NAME = "etcd-0-1a2b3c4d"
 SANS = ["198.18.0.10", "2001:db8::10", "etcd-0"]
 
-pytestmark = pytest.mark.skipif(
-    not pathlib.Path("/usr/share/easy-rsa/easyrsa").exists(), reason="easy-rsa is not installed"
-)
+pytestmark = pytest.mark.needs("easy-rsa", "openssl")
 
 
 class Easyrsa:

@@ -24,6 +24,7 @@ for my $rc (@ARGV) { print "$rc\\n" if grep { $rc =~ /$_/ } keys %{$nrconf{overr
 """
 
 
+@pytest.mark.needs("perl")
 def test_needrestart_rule_excludes_only_our_services():
     ours = [
         service.UNIT,

@@ -128,21 +128,28 @@ def os_release() -> dict[str, str]:
         return {}
 
 
+def check_host() -> None:
+    """Raise `Unsupported` unless the kernel lets root start machines."""
+    if reason := run("sh", pathlib.Path(__file__).with_name("check_host.sh"), accept=(0, 1)):
+        raise Unsupported(reason.strip())
+
+
 def require(*, install: bool = True) -> None:
     """Check that this host can run machines. With `install`, install any missing tools.
 
     Raises:
         Unsupported: the host cannot run machines.
     """
+    if os.geteuid():
+        raise Unsupported(
+            "minijuju starts real machines and needs root: run it as root or with sudo."
+        )
     release = os_release()
     family = {release.get("ID", ""), *release.get("ID_LIKE", "").split()}
     if not family & {"debian", "ubuntu"} or os.uname().sysname != "Linux":
         name = release.get("PRETTY_NAME", os.uname().sysname)
         raise Unsupported(f"minijuju needs Debian 12, Debian 13 or Ubuntu, but this is {name}.")
-    if os.geteuid():
-        raise Unsupported(
-            "minijuju starts real machines and needs root: run it as root or with sudo."
-        )
+    check_host()
     missing = sorted({TOOLS[tool] for tool in TOOLS if not _which(tool)})
     if missing and install:
         with contextlib.suppress(CommandError):
@@ -150,13 +157,6 @@ def require(*, install: bool = True) -> None:
         missing = sorted({TOOLS[tool] for tool in TOOLS if not _which(tool)})
     if missing:
         raise Unsupported(f"Required tools are missing. Run: apt-get install {' '.join(missing)}")
-    for filesystem in ("overlay", "ext4", "cgroup2"):
-        if not _has_filesystem(filesystem):
-            raise Unsupported(f"This kernel has no {filesystem} file system, which machines need.")
-    if not os.access("/dev/loop-control", os.W_OK):
-        raise Unsupported(
-            "Machines need loop devices, but /dev/loop-control is missing or not writable."
-        )
     _raise_limit("fs/inotify/max_user_instances", INOTIFY_INSTANCES)
 
 
@@ -173,15 +173,6 @@ def _install(packages: Sequence[str]) -> None:
     except CommandError:
         run("apt-get", "update", "-q", timeout=300, env=env)
         run(*command, timeout=600, env=env)
-
-
-def _has_filesystem(name: str) -> bool:
-    known = pathlib.Path("/proc/filesystems").read_text().split()
-    if name not in known:
-        with contextlib.suppress(CommandError):
-            run("modprobe", name)
-        known = pathlib.Path("/proc/filesystems").read_text().split()
-    return name in known
 
 
 def _raise_limit(name: str, value: int) -> None:
