@@ -283,12 +283,15 @@ class Operations:
             own.update_manifest(found.record(own.manifest, time.time()))
             return manifest, found
         remote, _ = self.remotes_for(listing, manifest.id)
-        found = self._restore_and_compare(fetch.source_of(self.folder, manifest), remote, manifest)
+        signed = manifest.id in listing.authentic
+        # An unsigned manifest cannot vouch for its backup, so ask the members for their hash.
+        trusted = manifest if signed else dataclasses.replace(manifest, cluster_hash=None)
+        found = self._restore_and_compare(fetch.source_of(self.folder, manifest), remote, trusted)
         if not self.claimant.denial_reason(listing, self.folder, 0):
-            catalog, sign = self._catalog(remote), manifest.id in listing.authentic
+            catalog = self._catalog(remote)
             # The keeper may have updated the manifest meanwhile.
             present = next((m for m in catalog.read().signed if m.id == manifest.id), manifest)
-            catalog.update_manifest(found.record(present, time.time()), sign=sign)
+            catalog.update_manifest(found.record(present, time.time()), sign=signed)
         return manifest, found
 
     def _restore_and_compare(
