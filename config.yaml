@@ -195,9 +195,9 @@ options:
     type: string
     default: 6h
     description: |
-      How often each unit saves a snapshot on its own data disk while there is no remote for
-      backups: a duration such as 1h or daily, or off. A unit keeps five, or fewer if its disk is
-      filling up. They do not survive the loss of the machines.
+      When each unit saves a snapshot on its own data disk while there is no remote for backups: a
+      duration, a cron expression or off, as for backup-interval. A unit keeps five, or fewer if
+      its disk is filling up. They do not survive the loss of the machines.
   s3-encryption:
     type: string
     default: ""

@@ -1,5 +1,6 @@
 """The backup schedule and the retention policy, as pure functions of times and settings.
 
+Backups to a remote and local snapshots follow the same rules. "Backup" here means either kind.
 All times are Unix times, and all durations are in seconds.
 """
 
@@ -8,9 +9,11 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import hashlib
+import math
 import re
 from typing import TYPE_CHECKING
 
+from machine.waiting import Backoff
 from values import cron as values_cron
 from values import durations
 from values.invalid import InvalidValueError, quote
@@ -22,6 +25,8 @@ MIN_INTERVAL = 10.0  # shortest interval; a backup could hardly finish in less
 MAX_CLOCK_SKEW = 60.0  # clock difference between machines that is tolerated
 # When the newest backup reaches this age, another is taken even if no key has changed.
 MAX_UNCHANGED_AGE = 86400.0
+# How long after a cluster's first key a backup is due, so that it holds more than that one key.
+FIRST_DATA_DELAY = 300.0
 _JITTER = 0.1  # share of the interval by which a backup may start early; it never starts late
 # The rate limits, in bytes per second, for reading a snapshot from etcd and for transferring it to
 # or from the remote. Both have little effect on etcd's writes. The read limit is higher, because
@@ -47,6 +52,27 @@ class ScheduleError(InvalidValueError):
 
 
 @dataclasses.dataclass(frozen=True)
+class Progress:
+    """The events that decide when the next backup is due. A time of 0 means never.
+
+    Attributes:
+        taken_at: when the current cluster's newest backup was taken.
+        unchanged_at: when a backup was last skipped because nothing had changed.
+        first_data_at: when the cluster's first keys were noticed, if no backup has them yet.
+        requested: the archive needs a backup now.
+        failed_at: when the last attempt failed, unless one has succeeded since.
+        failures: the number of consecutive failed attempts.
+    """
+
+    taken_at: float = 0.0
+    unchanged_at: float = 0.0
+    first_data_at: float = 0.0
+    requested: bool = False
+    failed_at: float = 0.0
+    failures: int = 0
+
+
+@dataclasses.dataclass(frozen=True)
 class Schedule:
     """When backups are taken.
 
@@ -61,7 +87,7 @@ class Schedule:
 
     @classmethod
     def parse(cls, text: str) -> Schedule:
-        """Parse `backup-interval`: a duration, a number of seconds, a cron expression or `off`.
+        """Parse a duration, a number of seconds, a cron expression or `off`.
 
         Raises:
             InvalidValueError: it is none of these, or the interval is too short.
@@ -76,6 +102,22 @@ class Schedule:
         if 0 < seconds < MIN_INTERVAL:
             raise InvalidValueError(f"Use at least {MIN_INTERVAL:.0f}s, or off")
         return cls(seconds)
+
+    def due_at(self, progress: Progress, seed: str, now: float) -> float:
+        """Return when to attempt the next backup, or infinity if backups are off.
+
+        Times in the future are ignored, so a clock that was set back stops nothing. `seed`
+        identifies the cluster.
+        """
+        times = (progress.taken_at, progress.unchanged_at) if progress.taken_at else ()
+        due = next_backup_time(latest_past_time(times, now), self.interval, seed, self.cron)
+        if due is None:
+            return math.inf
+        if 0 < progress.failed_at <= now + MAX_CLOCK_SKEW:
+            return next_retry_time(progress.failed_at, progress.failures, self.interval)
+        if progress.requested or progress.first_data_at > now + MAX_CLOCK_SKEW:
+            return min(due, now)
+        return min(due, (progress.first_data_at or math.inf) + FIRST_DATA_DELAY)
 
     @property
     def shortest_gap(self) -> float:
@@ -135,8 +177,7 @@ def next_retry_time(failed: float, failures: int, every: float) -> float:
 
     The last of `failures` consecutive attempts (at least 1) ended at the time `failed`.
     """
-    first, most = _RETRY
-    return failed + min(first * 2.0 ** (min(failures, 16) - 1), most, max(every, _RETRY_LEAST))
+    return failed + min(Backoff(*_RETRY).delay_after(failures), max(every, _RETRY_LEAST))
 
 
 def latest_past_time(times: Iterable[float], now: float) -> float | None:
@@ -277,6 +318,10 @@ class Retention:
         keep |= {point.id for point in newest_first[:1]}
         keep |= {point.id for point in [p for p in newest_first if p.verified][:1]}
         return frozenset(point.id for point in newest_first if point.id not in keep)
+
+
+LOCAL_RETENTION = Retention(last=5)
+"""The local snapshots that a unit keeps."""
 
 
 def _parse_count(name: str, text: str) -> int:

@@ -1,7 +1,7 @@
 """Takes this unit's local snapshots, and deletes them when they expire or the disk fills.
 
-A failure shows in `health` and in the log. It does not change the unit's status, because the
-operator did not ask for these snapshots.
+A failure shows in `health`. If it lasts, the unit's status gets a note. It never blocks the unit,
+because the operator did not ask for these snapshots.
 """
 
 from __future__ import annotations
@@ -13,12 +13,11 @@ import math
 import pathlib
 import shutil
 import time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import errors
 from backup import create, keeper_files, schedule, worker
 from backup.local import policy
-from backup.local import store as local_store
 from backup.local.store import LocalSnapshot, LocalStore
 from backup.remote.error_map import RemoteError
 from cluster.maintenance.model import Hold
@@ -27,10 +26,14 @@ from etcd.client import metrics
 from etcd.client.api import Client
 from etcd.datadir.root import DataRoot
 from etcd.offline import snapshot
+from keeper.backups import changes, scheduler
 from keeper.maintenance import store as maintenance_store
-from machine import files, processes
+from machine import files, processes, writeback
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from backup.catalog.manifest import Manifest
     from backup.keeper_files import Config
     from etcd.client.responses import EndpointStatus
 
@@ -39,6 +42,7 @@ log = logging.getLogger("etcd-keeper")
 INTERVAL = 3.0  # seconds between polls; shorter than the time in which a member may start
 _STATUS_INTERVAL = 60.0  # seconds between requests to etcd while no snapshot is due
 _MAX_WAIT = 3600.0  # seconds that a snapshot waits for other work, which may be stuck
+_LASTING = 4  # consecutive failures that a restart of etcd does not explain
 _OPERATIONS = (Hold.RESTORE, Hold.RESTART, Hold.UPGRADE)
 
 
@@ -53,53 +57,77 @@ class Paths:
     config: pathlib.Path = keeper_files.CONFIG
     instructions: pathlib.Path = keeper_files.MAINTENANCE_INSTRUCTIONS
     status: pathlib.Path = keeper_files.STATUS
-    error: pathlib.Path = keeper_files.LOCAL_SNAPSHOT_ERROR
+    changed: pathlib.Path = keeper_files.SNAPSHOTS_CHANGED
     lock: pathlib.Path = create.LOCK
 
 
 class LocalSnapshots:
-    """The keeper's task for local snapshots."""
+    """The keeper's task for local snapshots.
 
-    def __init__(self, paths: Paths) -> None:
+    Attributes:
+        status_fields: its part of `keeper_files.Status`, which the backup scheduler writes. It is
+            empty until there is a result, so that a restart of the keeper clears no error.
+    """
+
+    def __init__(self, paths: Paths, trigger_hook: Callable[[], object] = lambda: None) -> None:
         self._paths = paths
+        self._trigger_hook = trigger_hook
         self._database_size = 0  # bytes, or 0 if this unit's member is not serving
-        self._failures = 0
-        self._unchanged_at = 0.0  # the Unix time when a snapshot was last skipped as unchanged
-        # The other times are on the monotonic clock.
-        self._retry_at = self._measured_at = -math.inf
+        self._progress = schedule.Progress()
+        self._first_data = changes.FirstData()
+        self._announced: set[str] = set()
+        # These times are on the monotonic clock.
+        self._sampled_at = self._measured_at = -math.inf
         self._due_since = self._short_since = math.inf
+        self.status_fields: dict[str, Any] = {}
 
     def poll(self) -> None:
-        """Free space if necessary, and take a snapshot if one is due."""
+        """Free space if necessary, take a snapshot if one is due, and announce any change."""
         try:
             config = keeper_files.Config.read(self._paths.config)
         except ValueError:  # The charm has not configured the keeper yet.
             return
-        store = LocalStore(config.data_root)
+        store, status = LocalStore(config.data_root), keeper_files.Status.read(self._paths.status)
         try:
             self._free_space(config, store)
-            # While the remote disagrees with the cluster, it gets no backups.
-            if config.remote and not keeper_files.Status.read(self._paths.status).mismatch:
-                self._delete_superseded(store)
-            elif config.local_snapshot_interval and time.monotonic() >= self._retry_at:
+            if config.takes_local_snapshots(status):
                 self._take_if_due(config, store)
+            else:
+                self._succeed()
+                if config.remote and status.verified_id:
+                    _delete_superseded(store)
         except _CancelledError:
             log.info("Cancelled a local snapshot, because an operation on the cluster has begun")
         except (errors.EtcdError, RemoteError, OSError) as error:
-            self._failures += 1
-            self._retry_at = schedule.next_retry_time(
-                time.monotonic(), self._failures, config.local_snapshot_interval
-            )
-            if files.read_or_empty(self._paths.error) != str(error):
-                log.warning("Local snapshots are failing: %s", error)
-                keeper_files.write(self._paths.error, str(error))
+            self._fail(error, status)
+        self._announce(store)
+
+    def _succeed(self, unchanged_at: float = 0.0) -> None:
+        self._progress, self._due_since = schedule.Progress(unchanged_at=unchanged_at), math.inf
+        self.status_fields = {"local_error": "", "local_stuck": False}
+
+    def _fail(self, error: Exception, before: keeper_files.Status) -> None:
+        if str(error) != before.local_error:
+            log.warning("Local snapshots are failing: %s", error)
+        failures = self._progress.failures + 1
+        self._progress = schedule.Progress(failed_at=time.time(), failures=failures)
+        stuck = before.local_stuck or failures >= _LASTING or isinstance(error, errors.TargetError)
+        self.status_fields = {"local_error": str(error), "local_stuck": stuck}
+
+    def _announce(self, store: LocalStore) -> None:
+        """Trigger a hook if the snapshots that the charm publishes may have changed."""
+        found = {each.id for each in store.read() if each.manifest.revision > 1}
+        if found != self._announced:
+            keeper_files.write(self._paths.changed, "")
+            self._trigger_hook()
+        self._announced = found
 
     def _read_hold(self) -> Hold:
         found = maintenance_store.read_instructions(self._paths.instructions)
         return found.hold if found else Hold.NONE
 
     def _free_space(self, config: Config, store: LocalStore) -> None:
-        """Delete the oldest snapshots until the disk has enough free space."""
+        """Delete the oldest snapshots if the disk is short of space, and that helps."""
         if not (snapshots := store.read()):
             return
         now, disk = time.monotonic(), shutil.disk_usage(config.data_root)
@@ -109,20 +137,15 @@ class LocalSnapshots:
         # An operation may use the reserve for as long as it takes.
         short = disk.free < needed and self._read_hold() not in _OPERATIONS
         self._short_since = min(self._short_since, now) if short else math.inf
-        if now - self._short_since < policy.SHORTAGE_WAIT:
-            needed = policy.min_free(disk.total)
-        for each in local_store.select_oldest(snapshots, needed - disk.free):
+        goals = [policy.min_free(disk.total)]
+        if now - self._short_since >= policy.SHORTAGE_WAIT:
+            goals.append(needed)
+        sizes = [each.manifest.stored_size for each in snapshots]
+        for each in reversed(snapshots[policy.count_to_keep(sizes, disk.free, goals) :]):
             if each is snapshots[0] and not _measure_database(config):
                 break  # This may be the last good copy of the data.
             log.warning("Deleting the snapshot %s, because the data disk is filling up", each.id)
             each.delete()
-
-    def _delete_superseded(self, store: LocalStore) -> None:
-        for each in store.read():
-            old = time.time() - each.manifest.taken_at > policy.MAX_AGE_WITH_REMOTE
-            if old and keeper_files.Status.read(self._paths.status).verified_id:
-                log.info("Deleting the snapshot %s, because the remote has backups", each.id)
-                each.delete()
 
     def _take_if_due(self, config: Config, store: LocalStore) -> None:
         root, now = DataRoot(config.data_root), time.time()
@@ -131,32 +154,51 @@ class LocalSnapshots:
             return
         # A snapshot from before a restore does not protect the current data.
         last = next((s.manifest for s in snapshots[:1] if s.manifest.token == stamp.token), None)
-        if last and not all(
-            policy.is_due(at, config.local_snapshot_interval, now)
-            for at in (last.taken_at, self._unchanged_at)
-        ):
+        if now < self._due_at(config, last, stamp.token, now):
+            if not self._progress.failures:
+                self._succeed(self._progress.unchanged_at)
             return
         self._due_since = min(self._due_since, time.monotonic())
         with Client([config.local], config.tls) as client:
             try:
-                status, revision = client.status(config.local), client.revision()
+                status = client.status(config.local)
                 if self._must_wait(client, status):
                     return
-            except errors.EtcdError:  # The unit's status reports a member that is not serving.
+            except errors.EtcdError as error:
+                # The unit's status reports a member that is not serving. But it may be only the
+                # keeper that cannot connect.
+                overdue = time.monotonic() - self._due_since > _MAX_WAIT
+                if overdue and not (
+                    isinstance(error, errors.NoQuorumError) or scheduler.is_member_down()
+                ):
+                    raise
                 return
-            if last and schedule.can_skip_backup(
-                (last.cluster_id, last.revision), (status.cluster_id, revision), last.taken_at, now
-            ):
-                self._unchanged_at = now
-            else:
-                taken = self._take(config, client, store, status.db_size)
-                log.info("Took the snapshot %s", taken.id)
-                # The first snapshot after a restore replaces none, because the operator may be
-                # trying one snapshot after another.
-                if last:
-                    store.delete_older_than([taken, *snapshots][: policy.COUNT][-1])
-        self._failures, self._due_since = 0, math.inf
-        self._paths.error.unlink(missing_ok=True)
+            if last and changes.is_up_to_date(client, config.local, last, last.taken_at, now):
+                self._succeed(now)
+                return
+            log.info("Took the snapshot %s", self._take(config, client, store, status.db_size).id)
+        self._succeed()
+        # The first snapshot after a restore replaces none, because the operator may be trying one
+        # snapshot after another.
+        if last:
+            _delete_expired(store, now)
+
+    def _due_at(self, config: Config, last: Manifest | None, seed: str, now: float) -> float:
+        """Return the Unix time at which the snapshot after `last` is due."""
+        progress = self._progress
+        if last:
+            stale = time.monotonic() - self._sampled_at >= _STATUS_INTERVAL
+            if stale and self._first_data.is_awaited(last):
+                self._sampled_at = time.monotonic()
+                with (
+                    contextlib.suppress(errors.EtcdError),
+                    Client([config.local], config.tls) as client,
+                ):
+                    self._first_data.poll(client, last, now)
+            unsaved = self._first_data.unsaved_since(last)
+            progress = dataclasses.replace(progress, taken_at=last.taken_at, first_data_at=unsaved)
+        wanted = schedule.Schedule(config.local_snapshot_interval, config.local_snapshot_cron)
+        return wanted.due_at(progress, seed, now)
 
     def _must_wait(self, client: Client, status: EndpointStatus) -> bool:
         """Return whether another member, or an operation on the cluster, goes first."""
@@ -174,36 +216,54 @@ class LocalSnapshots:
         workdir = pathlib.Path(config.workdir)  # The scheduler may clear `own_workdir`.
         create.remove_stale_directories(workdir)
         disk, hold = shutil.disk_usage(config.data_root), self._read_hold()
-        needed = policy.reserve(disk.total, size) + size
+        needed, margin = policy.space_to_take(disk.total, size)
         if disk.free + store.make_room(needed - disk.free, keep=1) < needed:
             raise errors.TargetError(
-                f"a snapshot is taken only if {config.data_root} has {(needed >> 20) + 1} MiB "
-                "free, which leaves room for a restore. Free some space"
+                f"{config.data_root} needs {(needed >> 20) + 1} MiB free, which leaves room for a "
+                "restore. Free some space"
             )
 
         def give_way() -> None:
             if (current := self._read_hold()) is not hold and current in _OPERATIONS:
                 raise _CancelledError
-            if files.free_bytes(config.data_root) < policy.min_free(disk.total):
+            if files.free_bytes(config.data_root) < margin:
                 raise errors.TargetError(f"{config.data_root} is nearly full. Free some space")
 
         rate = schedule.rate_limits(size, config.local_snapshot_interval).read
-        with create.stage_snapshot(
-            client,
-            worker.cluster_from_config(config),
-            workdir,
-            create.Origin(config.unit, config.data_root, config.highest_revision),
-            pace=rate,
-            progress=lambda _: give_way(),
-            lock=self._paths.lock,
-            lock_timeout=0.0,
-        ) as (manifest, path):
+        with (
+            writeback.flush_steadily(workdir),
+            create.stage_snapshot(
+                client,
+                worker.cluster_from_config(config),
+                workdir,
+                create.Origin(config.unit, config.data_root, config.highest_revision),
+                pace=rate,
+                progress=lambda _: give_way(),
+                lock=self._paths.lock,
+                lock_timeout=0.0,
+            ) as (manifest, path),
+        ):
             _check_pages(path)
             give_way()
             # Always compress. A restore then works on its own unpacked copy, and is not disturbed
             # if this snapshot is deleted meanwhile.
             method = "zstd" if processes.which("zstd") else "gzip"
-            return store.add(*create.compress_snapshot(manifest, path, method), rate, give_way)
+            return store.add(*create.compress_snapshot(manifest, path, method))
+
+
+def _delete_expired(store: LocalStore, now: float) -> None:
+    snapshots = store.read()
+    points = (schedule.Point(each.id, each.manifest.taken_at) for each in snapshots)
+    expired = schedule.LOCAL_RETENTION.select_expired(points, now)
+    if kept := [each for each in snapshots if each.id not in expired]:
+        store.delete_older_than(kept[-1])
+
+
+def _delete_superseded(store: LocalStore) -> None:
+    for each in store.read():
+        if time.time() - each.manifest.taken_at > policy.MAX_AGE_WITH_REMOTE:
+            log.info("Deleting the snapshot %s, because the remote has backups", each.id)
+            each.delete()
 
 
 def _check_pages(path: pathlib.Path) -> None:

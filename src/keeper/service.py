@@ -75,7 +75,9 @@ def _in_its_modes(name: str, step: Callable[[], object]) -> Callable[[], object]
 
 
 def _start_tasks(
-    hooks: reporting.HookTrigger, on_removal: Callable[[], object]
+    hooks: reporting.HookTrigger,
+    snapshots: local_snapshots.LocalSnapshots,
+    on_removal: Callable[[], object],
 ) -> list[background.Task]:
     """Start every task except the scheduler. `on_removal` is called if the unit is removed."""
     trigger = hooks.request
@@ -88,7 +90,6 @@ def _start_tasks(
     tasks = [background.Task("standby-backups")]
     tasks[0].repeat(_in_its_modes("standby-backups", standby.follow_backups), 5.0, 60.0)
     # The time for a snapshot also grows with the database.
-    snapshots = local_snapshots.LocalSnapshots(local_snapshots.Paths())
     tasks.append(background.Task("local-snapshots"))
     tasks[-1].repeat(
         _in_its_modes("local-snapshots", snapshots.poll), local_snapshots.INTERVAL, 60.0
@@ -129,7 +130,8 @@ def main() -> int:
     signal.signal(signal.SIGINT, _exit)
     os.environ.setdefault("PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION", "python")
     hooks, started_with = reporting.HookTrigger(), _code_ctime()
-    scheduler = BackupScheduler(hooks.request)
+    snapshots = local_snapshots.LocalSnapshots(local_snapshots.Paths(), hooks.request)
+    scheduler = BackupScheduler(hooks.request, local_status=lambda: snapshots.status_fields)
 
     def step() -> float:
         # A ctime of 0 means that the charm was removed rather than refreshed. `keeper.fencing`
@@ -142,7 +144,7 @@ def main() -> int:
     # The scheduler runs in the main thread, so that a signal interrupts a backup and cleans up
     # after it. It has no timeout, because a backup can take hours.
     backups = background.Task("backups")
-    tasks = _start_tasks(hooks, on_removal=backups.stop)
+    tasks = _start_tasks(hooks, snapshots, on_removal=backups.stop)
     try:
         with grpc_channel.keep_library_started():
             backups.run(step, 0.0, _RETRY)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import pathlib
 import tempfile
 
@@ -22,4 +21,4 @@ def add(root: pathlib.Path, taken_at: float = 1.8e9, size: int = 100) -> LocalSn
     with tempfile.TemporaryDirectory(dir=root) as folder:
         stored = pathlib.Path(folder, "packed")
         stored.write_bytes(bytes(size))
-        return LocalStore(root).add(described, stored, math.inf, lambda: None)
+        return LocalStore(root).add(described, stored)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import copy
 import hashlib
 import time
-import types
 from typing import TYPE_CHECKING, Any
 
 from backup.catalog import manifest as backup_manifest
@@ -14,6 +13,7 @@ from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
 from backup.remote import error_map, lsjson
 from backup.remote.error_map import RemoteError
+from backup.remote.settings import Settings
 
 if TYPE_CHECKING:
     import pathlib
@@ -34,7 +34,7 @@ class Store:
     """
 
     location = "store"
-    settings = types.SimpleNamespace(path="/store", local_folders=("/store",), warnings=())
+    settings = Settings(config="", path="/store")
 
     def __init__(self) -> None:
         self.objects: dict[str, bytes] = {}

@@ -183,31 +183,6 @@ class Catalog:
         """Remove a backup's pin. Return False if it was not pinned."""
         return self._snapshots.delete(f"{backup_id}{pins.SUFFIX}")
 
-    def mark_verified(
-        self,
-        manifest: Manifest,
-        at: float,
-        keys: int = 0,
-        hashed: tuple[int, int] = (0, 0),
-        *,
-        sign: bool = True,
-    ) -> Manifest:
-        """Record in a backup's manifest that it was verified, and return the new manifest.
-
-        `at` is a Unix time, and `keys` the number of live keys found. `hashed` is the HashKV at
-        the backup's revision, and the compact revision of that hash. For `sign`, see
-        `write_manifest`.
-        """
-        verified = dataclasses.replace(
-            manifest,
-            verified_at=float(int(at)),
-            keys=keys or manifest.keys,
-            hash=hashed[0] or manifest.hash,
-            hash_compacted=hashed[1] if hashed[0] else manifest.hash_compacted,
-        )
-        self.update_manifest(verified, sign=sign)
-        return verified
-
     def update_manifest(self, manifest: Manifest, *, sign: bool = True) -> None:
         """Overwrite a manifest after a verification, unless the backup was deleted meanwhile.
 

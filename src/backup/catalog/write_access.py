@@ -89,13 +89,14 @@ class Claimant:
             return self.is_recorded_as(listing.owner)
         if listing.has_owner_file:  # owner.json exists, but cannot be read
             return False
-        # There is no owner.json, which earlier charm revisions did not write. Use the newest
-        # backup to decide whether the folder belongs to this application.
+        # There is no owner.json: the store has expired it, or the first release wrote this folder.
+        # Use the newest backup to decide. The folder's name counts only without a heartbeat, which
+        # may be from an application that has taken the folder over.
         newest = listing.newest
         default_folder = f"{self.model}-{self.model_uuid[:8]}/{self.application}"
         return (
             newest is None
-            or folder == default_folder
+            or (folder == default_folder and not listing.heartbeat.at)
             or newest.id in listing.authentic
             or newest.token == self.token
         )

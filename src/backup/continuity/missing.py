@@ -1,7 +1,10 @@
-"""Notices that a folder which held this application's backups is empty or gone.
+"""Notices that a folder has lost this application's backups, and whether it is the wrong place.
 
 An unmounted share looks like a new, empty folder, and accepts uploads. So each unit keeps a small
 file about every folder in which it has seen backups.
+
+A store may also expire old objects by itself. That takes the oldest backups and the owner file, or
+everything if the cluster was off for long enough. It must not stop new backups.
 """
 
 from __future__ import annotations
@@ -26,19 +29,25 @@ CAUSE = "missing"
 _ADDRESS = re.compile(
     r"^\s*(?:type|endpoint|region|url|host|port|account|auth|remote|upstreams)\s*=.*", re.MULTILINE
 )
+# The rclone backends whose folders cannot be unmounted.
+_OBJECT_STORES = ("s3", "swift", "azureblob", "google cloud storage", "gcs", "b2")
 
 
 @dataclasses.dataclass(frozen=True)
 class _Seen:
-    """What a folder held, in addition to its owner file.
+    """What a folder held.
 
     Attributes:
         oldest: the ID of its oldest backup, or "" if that is unknown.
         verified: it had a verified backup. The charm never deletes the newest such backup.
+        newest: the ID of its newest backup, or "" if that is unknown.
+        wrapper: the fingerprint of the remote's settings if it wraps another remote, or "".
     """
 
     oldest: str = ""
     verified: bool = False
+    newest: str = ""
+    wrapper: str = ""
 
 
 _SEEN = codec.Codec(_Seen)
@@ -55,6 +64,10 @@ class FolderMemory:
         store = [] if remote.path.startswith("/") else _ADDRESS.findall(remote.config)
         self.name = hashlib.sha256(repr((remote.path, folder, store)).encode()).hexdigest()[:16]
         self._file = directory / self.name
+        backend = remote.store_options.get("type", "")
+        self._is_object_store = backend in _OBJECT_STORES
+        # With another password, a `crypt` remote shows another folder of the same bucket.
+        self._wrapper = "" if remote.type == backend else remote.fingerprint
 
     @property
     def is_expected(self) -> bool:
@@ -68,22 +81,33 @@ class FolderMemory:
 
     def remember(self, listing: Listing) -> None:
         """Record the contents of a folder that this application owns."""
-        if listing.has_owner_file and listing.manifests:
-            seen = _Seen(listing.manifests[-1].id, listing.protected_backup is not None)
-            if seen != _SEEN.read_file(self._file):
-                self._write(seen)
+        if not listing.manifests or not (listing.has_owner_file or self.is_expected):
+            return
+        # A backup that was uploaded but not listed yet may have landed under the mount point.
+        newest = next((m.id for m in listing.manifests if m.id in listing.times), "")
+        verified = listing.protected_backup is not None
+        seen = _Seen(listing.manifests[-1].id, verified, newest, self._wrapper)
+        if seen != _SEEN.read_file(self._file):
+            self._write(seen)
 
     def is_lost(self, listing: Listing) -> bool:
-        """Return whether the folder has lost its contents in a way that pruning cannot explain.
-
-        It need not be empty. The disk under a mount point may hold much older backups, or a backup
-        whose upload began after the share was unmounted.
-        """
-        seen = _SEEN.read_file(self._file)
-        if not self.is_expected or seen.oldest in listing.stored_ids:
+        """Return whether new backups could go to the wrong place, such as a bare mount point."""
+        if self._is_object_store and _SEEN.read_file(self._file).wrapper == self._wrapper:
             return False
-        succeeded = any(_is_later(each, seen.oldest) for each in listing.stored_ids)
-        return not listing.has_owner_file or (seen.verified and not succeeded)
+        return self.lacks_backups(listing)
+
+    def lacks_backups(self, listing: Listing) -> bool:
+        """Return whether the folder has neither the backups that it had, nor their successors.
+
+        It need not be empty. The disk under a mount point may hold much older backups, or a single
+        backup whose upload began after the share was unmounted.
+        """
+        seen, stored = _SEEN.read_file(self._file), listing.stored_ids
+        if not self.is_expected or seen.oldest in stored or seen.newest in stored:
+            return False
+        if listing.has_owner_file:
+            return seen.verified and not any(_is_later(each, seen.oldest) for each in stored)
+        return sum(each > (seen.newest or seen.oldest) for each in stored) <= 1
 
     def _write(self, seen: _Seen) -> None:
         with contextlib.suppress(OSError):  # A full disk must not stop the backups.

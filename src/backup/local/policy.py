@@ -1,16 +1,18 @@
-"""When local snapshots are taken, and how much disk space they leave free. There is no I/O here.
+"""How local snapshots share the disk and take turns. `backup.schedule` says when one is due.
 
-Sizes are in bytes, and times in seconds.
+Sizes are in bytes, and times in seconds. There is no I/O here.
 """
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from backup import schedule
 from values import durations
-from values.invalid import InvalidValueError
 
-COUNT = 5
-"""The number of snapshots that a unit keeps."""
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
 MAX_AGE_WITH_REMOTE = 7 * durations.DAY
 """The age at which a snapshot is deleted once a remote has a verified backup."""
 SHORTAGE_WAIT = 600.0
@@ -19,22 +21,8 @@ _SLOT = 10.0
 # The lower limit covers a new WAL file and a configuration check. The upper limit is above the
 # threshold of the alert EtcdDiskNearlyFull.
 _MIN_FREE = (384 << 20, 1280 << 20)
+_NEGLIGIBLE = 64 << 20  # Less than one WAL file is of no use to etcd.
 _COPIES = 3  # copies of the database that a restore from a compressed file makes
-
-
-def parse_interval(text: str) -> float:
-    """Parse `local-snapshot-interval`. Return 0 for `off`."""
-    if durations.is_off(text):
-        return 0.0
-    seconds = durations.parse(text)
-    if 0 < seconds < schedule.MIN_INTERVAL:
-        raise InvalidValueError(f"Use at least {schedule.MIN_INTERVAL:.0f}s, or off")
-    return seconds
-
-
-def is_due(last: float, interval: float, now: float) -> bool:
-    """Return whether `interval` has passed since `last`, or the clock was set back before it."""
-    return not -schedule.MAX_CLOCK_SKEW <= now - last < interval
 
 
 def may_start(position: int, members: int, now: float) -> bool:
@@ -48,10 +36,36 @@ def may_start(position: int, members: int, now: float) -> bool:
 
 
 def min_free(disk_size: int) -> int:
-    """Return the free space below which snapshots are deleted at once."""
+    """Return the margin: the free space below which snapshots give way at once."""
     return min(max(disk_size // 4, _MIN_FREE[0]), _MIN_FREE[1])
 
 
 def reserve(disk_size: int, database_size: int) -> int:
     """Return the free space that is left for etcd, a defragmentation, an upgrade or a restore."""
     return min_free(disk_size) + _COPIES * database_size
+
+
+def space_to_take(disk_size: int, database_size: int) -> tuple[int, int]:
+    """Return the free space that a new snapshot needs to start, and to continue.
+
+    Snapshots that are too small to be deleted for space need only the smallest margin.
+    """
+    small = schedule.LOCAL_RETENTION.last * database_size < _NEGLIGIBLE
+    margin = _MIN_FREE[0] if small else min_free(disk_size)
+    return margin + (_COPIES + 1) * database_size, margin
+
+
+def count_to_keep(sizes: Sequence[int], free: int, goals: Sequence[int]) -> int:
+    """Return how many of the newest snapshots stay when the disk is short of space.
+
+    Snapshots go only if that reaches one of the `goals` for the free space, or if etcd is about to
+    run out. The newest ones always stay if together they are too small to matter. `sizes` are
+    newest first.
+    """
+    counts = range(len(sizes), -1, -1)
+    least = next((count for count in counts if sum(sizes[:count]) < _NEGLIGIBLE), 0)
+    for goal in sorted((*goals, _MIN_FREE[0]), reverse=True):
+        for count in counts:
+            if count >= least and free + sum(sizes[count:]) >= goal:
+                return count
+    return least

@@ -10,7 +10,6 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import os
-import time
 from typing import TYPE_CHECKING
 
 from backup.catalog.manifest import Manifest
@@ -19,11 +18,10 @@ from machine import files
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Callable, Sequence
+    from collections.abc import Sequence
 
 ID_PREFIX = "local-"
 _MANIFEST = "manifest.json"
-_CHUNK = 1 << 20  # bytes that are flushed to disk at a time
 
 
 @dataclasses.dataclass(frozen=True)
@@ -73,24 +71,13 @@ class LocalStore:
                     found.append(each)
         return found
 
-    def add(
-        self, manifest: Manifest, stored: pathlib.Path, rate: float, check: Callable[[], object]
-    ) -> LocalSnapshot:
-        """Add the file `stored`, which is in a work directory of the same data root.
-
-        The file is copied and flushed piece by piece, at `rate` bytes per second. One flush of the
-        whole file would hold up etcd's own flushes. `check` may raise to cancel the copy.
-        """
+    def add(self, manifest: Manifest, stored: pathlib.Path) -> LocalSnapshot:
+        """Move the file `stored` here, from a work directory of the same data root."""
         part = stored.with_name("local")
         part.mkdir(mode=0o700)
-        with stored.open("rb") as source, (part / manifest.file).open("xb") as target:
-            os.fchmod(target.fileno(), 0o600)
-            while block := source.read(_CHUNK):
-                check()
-                target.write(block)
-                target.flush()
-                os.fdatasync(target)
-                time.sleep(len(block) / rate)
+        with stored.rename(part / manifest.file).open("rb") as file:
+            os.fchmod(file.fileno(), 0o600)
+            os.fsync(file)
         files.write(part / _MANIFEST, manifest.to_json(), 0o600)
         files.ensure_dir(self.path, 0o700)
         folder = self.path / str(max(self._list_numbers(), default=0) + 1)
@@ -108,7 +95,7 @@ class LocalStore:
 
         The newest `keep` snapshots stay in any case.
         """
-        chosen = select_oldest(self.read()[keep:], missing)
+        chosen = _select_oldest(self.read()[keep:], missing)
         freed = sum(each.manifest.stored_size for each in chosen)
         if freed < missing:
             return 0
@@ -122,7 +109,7 @@ class LocalStore:
         return []
 
 
-def select_oldest(newest_first: Sequence[LocalSnapshot], size: int) -> list[LocalSnapshot]:
+def _select_oldest(newest_first: Sequence[LocalSnapshot], size: int) -> list[LocalSnapshot]:
     """Return the fewest of the oldest snapshots that take `size` bytes, or else all of them."""
     chosen: list[LocalSnapshot] = []
     for each in reversed(newest_first):

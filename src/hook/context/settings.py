@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING
 import errors
 from backup import schedule
 from backup.catalog import repository
-from backup.local import policy as local_policy
 from backup.remote import settings as remote_settings
 from cluster.maintenance.model import Options
 from cluster.model.view import Policy
@@ -120,7 +119,10 @@ class Settings(EtcdOptions):
     backup_bandwidth: int = options.integer("backup-bandwidth", 0, 1, 10_000_000, off=True)
     backup_compact: bool = options.plain("backup-compact", False)
     local_snapshot_interval: float = options.text(
-        "local-snapshot-interval", "6h", local_policy.parse_interval
+        "local-snapshot-interval", "6h", lambda text: schedule.Schedule.parse(text).interval
+    )
+    local_snapshot_cron: str = options.text(
+        "local-snapshot-interval", "6h", lambda text: schedule.Schedule.parse(text).cron
     )
     archive: bool = options.plain("archive", False)
     archive_interval: float = options.text(

@@ -20,6 +20,7 @@ from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
 from keeper.archiver import outbox
+from keeper.backups.handover import SuccessorWatch
 from keeper.backups.retention import UnreadableManifests
 from machine import processes
 
@@ -57,6 +58,7 @@ class ArchiverSupervisor:
         """
         self._status = status
         self._process: subprocess.Popen[bytes] | None = None
+        self._watch: SuccessorWatch | None = None
         self._config_json = ""
         self._task = background.Task("archiver")
         self._started_at = 0.0  # the monotonic time at which the current process started
@@ -79,6 +81,8 @@ class ArchiverSupervisor:
         The archive can continue from `base`, the cluster's newest backup. None stops the archiver:
         there is no backup yet, or another unit is elected.
         """
+        if self._watch and self._watch.fired:  # The archiver did not exit by a fault.
+            self.close()
         config_json = config.to_json() if base and config.archive_interval else ""
         ended = self._process is not None and self._process.poll() is not None
         if config_json == self._config_json and not ended:
@@ -93,6 +97,8 @@ class ArchiverSupervisor:
             self._wanted_since = time.time()
         if base and config_json:
             self._start(config_json, base)
+            if (process := self._process) is not None:
+                self._watch = SuccessorWatch(config, lambda: _end(process))
 
     def upload_leftovers(self, config: keeper_files.Config) -> None:
         """Upload, in the background, segments on this unit that no archiver is going to upload."""
@@ -169,12 +175,12 @@ class ArchiverSupervisor:
     def _stop_process(self) -> None:
         process, self._process, self._config_json = self._process, None, ""
         self.restorable_since = 0.0
+        if self._watch:
+            self._watch.close()
+            self._watch = None
         if process is None:
             return
-        assert process.stdin  # noqa: S101
-        with contextlib.suppress(OSError):
-            process.stdin.close()
-        processes.kill_session(process, _STOP_TIMEOUT)
+        _end(process)
         journal.discard(self._journal)
 
     def needs_backup(self, taken: float) -> bool:
@@ -234,6 +240,17 @@ class ArchiverSupervisor:
             )
         if removed := self._archived.delete(recorded, old):
             log.info("Deleted %d archive segments that were older than archive-retention", removed)
+
+
+def _end(process: subprocess.Popen[bytes]) -> None:
+    """Let an archiver upload its last segment, and then kill it and its children."""
+    assert process.stdin  # noqa: S101
+    if process.stdin.closed:  # Another thread has done so, and the process ID may be in use again.
+        process.wait()
+        return
+    with contextlib.suppress(OSError):
+        process.stdin.close()
+    processes.kill_session(process, _STOP_TIMEOUT)
 
 
 def _stored_backup_ids(folder: rclone.Remote) -> set[str]:

@@ -34,6 +34,34 @@ _LEADER_TERM = 3600.0
 _RECONNECT = 3600.0  # seconds between reconnections, which reload the certificates
 
 
+def _fallback_order(voters: Sequence[Member], leader: int) -> list[Member]:
+    return sorted(voters, key=lambda m: (m.id == leader, m.name))
+
+
+def is_other_elected(client: Client, config: keeper_files.Config) -> bool:
+    """Return whether another unit holds the key or, without an election, is first in order.
+
+    Raises:
+        errors.EtcdError: the cluster does not respond.
+    """
+    holder = ""
+    with contextlib.suppress(errors.CorruptError):
+        if not config.takeover and (found := client.get(KEY)) and found.lease:
+            holder = found.value.decode(errors="replace")
+    if holder == config.member:
+        return False
+    voters = [m for m in client.members(linearizable=False).members if not m.learner]
+    if any(m.name == holder for m in voters if holder):
+        return True
+    status = client.status()
+    if config.takeover:
+        voters = [m for m in voters if not queries.is_old_member(m, config.application, ())]
+    elif not status.errors:  # There is no alarm, so the key is merely vacant.
+        return False
+    first = _fallback_order(voters, status.leader)[:1]
+    return bool(status.leader) and any(m.name != config.member for m in first)
+
+
 class BackupElection:
     """This unit's part in the election, and its connections to etcd.
 
@@ -115,7 +143,7 @@ class BackupElection:
 
     def _take_rank(self, voters: Sequence[Member], here: responses.EndpointStatus) -> bool:
         """Set `rank` to this member's place among the voters. Return False if it is not one."""
-        order = [m.id for m in sorted(voters, key=lambda m: (m.id == here.leader, m.name))]
+        order = [m.id for m in _fallback_order(voters, here.leader)]
         self.rank = order.index(here.member_id) if here.member_id in order else 0
         return here.member_id in order
 

@@ -27,11 +27,16 @@ _CLOCK_STEP = 10.0  # seconds; the clock of a machine that resumes from a snapsh
 
 
 class FolderGuard:
-    """Decides whether the scheduler may use the backup folder."""
+    """Decides whether the scheduler may use the backup folder.
+
+    Attributes:
+        emptied_at: the Unix time at which a folder that stays in use had lost its backups, or 0.
+    """
 
     def __init__(self, directory: pathlib.Path) -> None:
         """Create the guard. `directory` holds the files of `FolderMemory`."""
         self._directory = directory
+        self.emptied_at = 0.0
         self._revision = 0
         self._clock_offset = time.time() - time.monotonic()
         # Each of these two is a folder's `FolderMemory.name` and a cluster ID.
@@ -100,6 +105,9 @@ class FolderGuard:
         memory = FolderMemory(self._directory, remote.settings, config.folder)
         if memory.is_lost(listing):
             return missing.CAUSE, missing.describe(remote.location, config.application)
+        if memory.lacks_backups(listing):
+            log.warning("The earlier backups are missing from %s", remote.location)
+            self.emptied_at = time.time()
         memory.remember(listing)
         if cluster_id in listing.reverted:
             return reverted.CAUSE, reverted.describe(config.application)

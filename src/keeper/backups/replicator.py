@@ -20,6 +20,7 @@ from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
 from backup.continuity import missing as missing_folder
+from backup.continuity import reverted
 from backup.continuity.missing import FolderMemory
 from backup.pitr import journal
 from backup.remote import error_map, rclone
@@ -139,6 +140,10 @@ class Replicator:
         self._check_mounted(job.config, remote, copies)
         if job.cluster in job.primary.reverted - copies.reverted and copies.authentic:
             catalog.mark_reverted(job.cluster)  # A standby may follow the copy.
+        if (
+            job.elected and job.cluster in copies.reverted
+        ):  # The primary's marker may have expired.
+            raise RemoteError(error_map.Kind.CONFIG, reverted.describe(job.config.application))
         if job.elected:
             copies = self._sync_owner_and_pins(job, catalog, copies)
         signed = bool(job.config.signing_keys())

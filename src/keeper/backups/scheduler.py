@@ -17,25 +17,31 @@ from typing import TYPE_CHECKING, Any
 import background
 import errors
 from backup import create, keeper_files, schedule, worker
-from backup.catalog import write_access
 from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
-from backup.catalog.owner import Heartbeat
 from backup.catalog.repository import Catalog
 from backup.continuity import missing, reverted
-from backup.pitr import auth_history, journal
+from backup.pitr import journal
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
 from cluster.model.view import Fault
-from etcd.changelog import auth
 from etcd.client.api import Client
 from etcd.faults import fault_reports
 from etcd.server import service
-from keeper.backups import retention, root_access, verifier
+from keeper.backups import (
+    changes,
+    folder_records,
+    handover,
+    retention,
+    root_access,
+    shared_checks,
+    verifier,
+)
 from keeper.backups.archiver_supervisor import ArchiverSupervisor
 from keeper.backups.election import BackupElection
 from keeper.backups.folder_guard import FolderGuard
 from keeper.backups.replicator import CopyJob, Replicator
+from keeper.backups.status_writer import StatusWriter
 from keeper.backups.verifier import Verifier
 from machine import writeback
 
@@ -50,15 +56,15 @@ _LIST = (60.0, 600.0)  # seconds between listings of the remote: minimum and max
 _SWEEP = 3600.0  # seconds between clean-ups of interrupted uploads
 _DEFRAG_WAIT = 600.0  # seconds that a backup waits for a defragmentation of this member
 _MAX_BACKOFF = 60.0  # longest wait after an error, in seconds
-# If only timestamps and the revision have changed, the status file is rewritten at most once in
-# this many seconds.
-_STATUS_INTERVAL = 15.0
+_KEYS_WAIT = 600.0  # seconds after which backups are taken even without signing keys
 # The reasons for which backups pause. None of them is a failure of the backups.
 _CLOSED = "backups are paused until the restored cluster is confirmed to be working"
 _DIVERGED = (
     "this unit's data differs from that of the other members, so another unit takes the backups"
 )
 _OUTAGE = "backups are paused until this unit's etcd responds and the cluster has quorum"
+_NO_KEYS = "backups are paused until the Juju leader has shared the keys that sign them"
+_PAUSES = (_CLOSED, _DIVERGED, _OUTAGE, _NO_KEYS)
 _ERRORS = (errors.EtcdError, RemoteError, OSError)
 
 
@@ -68,6 +74,7 @@ def back_up(
     remote: rclone.Remote,
     cache: pathlib.Path | None = None,
     lock: pathlib.Path = create.LOCK,
+    compare: bool = True,
 ) -> Manifest:
     """Take a scheduled backup, rate-limited to keep its effect on etcd's writes small.
 
@@ -88,6 +95,7 @@ def back_up(
             lock=lock,
             lock_timeout=_DEFRAG_WAIT,
             compact=config.compact,
+            comparison_wait=config.interval if compare else 0.0,
         )
 
 
@@ -109,14 +117,18 @@ class BackupScheduler:
         lock: pathlib.Path = create.LOCK,
         closed: Callable[[], bool] = service.blocks_clients,
         down: Callable[[], bool] = is_member_down,
+        local_status: Callable[[], dict[str, Any]] = dict,
     ) -> None:
         """Create the scheduler.
 
         `closed` returns whether this unit's etcd blocks clients, which includes the keeper. `down`
         returns whether it cannot be expected to respond. `keeper_files` describes the files.
+        `local_status` returns the status fields about local snapshots.
         """
         self._config_file = config
         self._status_file = status
+        self._writer = StatusWriter(status)
+        self._local_status = local_status
         self._cache = cache
         self._cache_full = False
         self._lock = lock
@@ -134,7 +146,10 @@ class BackupScheduler:
         self._listing = Listing(())
         self._listed = 0.0
         self._swept = 0.0
-        self._heartbeat_at = 0.0
+        self._records = folder_records.FolderRecords()
+        self._first_data = changes.FirstData()
+        self._held = False  # the result of the last election
+        self._started_at = time.time()
         self._cluster, self._version = 0, ""  # as reported by this unit's member
         self._verifier = Verifier(status.with_name(journal.FILE))
         # The smallest backlog of expired backups awaiting deletion, since that backlog was last
@@ -143,10 +158,6 @@ class BackupScheduler:
         self._failed_at = 0.0
         self._backup_pending = False  # a due backup has not succeeded yet
         self._polled_at = 0.0
-        self._problem = ""
-        self._written_at = 0.0
-        # The status as last written, without the fields that change on every poll.
-        self._written_status: keeper_files.Status | None = None
         self.status = keeper_files.Status.read(status)
 
     def step(self) -> float:
@@ -170,6 +181,8 @@ class BackupScheduler:
             if fault_reports.read(fault_reports.DATA).fault is Fault.DIVERGED:
                 self.close()
                 return self._pause(_DIVERGED)
+            if config.units > 1 and not config.keys and abs(now - self._started_at) < _KEYS_WAIT:
+                return self._pause(_NO_KEYS)
             if self.status.role == "off":  # the first listing of a remote can take minutes
                 self._update_status(now, role="candidate")
             return self._poll(config, now)
@@ -223,7 +236,6 @@ class BackupScheduler:
         """Reset the timers if the clock was set back. Otherwise they would expire far too late."""
         if now < self._polled_at - schedule.MAX_CLOCK_SKEW:
             self._listed = self._swept = self._failed_at = self._verifier.not_before = 0.0
-            self._written_at = 0.0
             self._election.reset_timers()
         self._polled_at = now
 
@@ -273,7 +285,15 @@ class BackupScheduler:
             self._election.resign()  # Another unit may still have the share mounted.
             held = full = False
         else:
+            joining = config.archive_interval and not self._held and len(voters) > 1
+            if joining and not self._election.elected_member():
+                # Only a unit that can reach the remote may displace another unit's archiver.
+                stale = now - self._listed > 2 * _POLL_INTERVAL
+                self._refresh_listing(config, client, now, held=False, force=stale)
             held, full = self._election.run_election(voters, here, now)
+            if joining and held:
+                time.sleep(handover.DELAY)
+        self._held = held
         if forged_value := self._election.take_forged_value():
             self._update_status(now, forged_value=forged_value, forged_at=now)
         if ended := self._verifier.take_result():
@@ -297,7 +317,7 @@ class BackupScheduler:
             interval=config.interval,
             revision=client.revision(),
             writes_blocked=full,
-            error="" if self.status.error in (_CLOSED, _DIVERGED, _OUTAGE) else self.status.error,
+            error="" if self.status.error in _PAUSES else self.status.error,
         )
         if not held:
             # The elected unit skips a backup if the data has not changed, but does not tell the
@@ -330,10 +350,13 @@ class BackupScheduler:
         force: bool = False,
     ) -> None:
         """List the remote if that is due, or if `force` is set."""
-        # List a folder often while it may not be written to, because that can end at any time.
-        wait = (
-            _LIST[0] if self.status.write_denial else min(max(config.interval, _LIST[0]), _LIST[1])
-        )
+        wait = min(max(config.interval, _LIST[0]), _LIST[1])
+        # List more often while the folder is expected to change: a denial can end at any time, and
+        # another unit is about to store or verify the first backup.
+        if self.status.write_denial:
+            wait = _LIST[0]
+        elif not held and not (self.status.newest and self.status.verified_id):
+            wait = _LIST[0] if self.status.newest else _LIST[0] / 4
         if self._listed and now - self._listed < wait and not force:
             return
         # Remove the work directories that killed actions left behind.
@@ -369,6 +392,8 @@ class BackupScheduler:
                 config, self._root(config), listing, self._cluster
             )
         self.status = dataclasses.replace(self.status, mismatch=mismatch, write_denial=denial)
+        ours = () if mismatch else self._own_backups()
+        shared_checks.write(self._status_file, ((m, self._taken_at(m, now)) for m in ours))
         newest = self._newest()
         same = newest is not None and newest.id == self.status.newest
         verified = listing.newest_verified if self._has_keys else listing.protected_backup
@@ -396,6 +421,8 @@ class BackupScheduler:
             unchanged_at=self.status.unchanged_at if same else 0.0,
             verified_id=verified.id if verified else "",
             verified_at=verified_at,
+            uncompared=verified is not None and verified.compared is False,
+            emptied_at=self._guard.emptied_at or self.status.emptied_at,
             # A newer verified backup, from any unit, makes an earlier failure irrelevant.
             verification_error="" if newer else self.status.verification_error,
             inconclusive_error="" if newer else self.status.inconclusive_error,
@@ -444,10 +471,19 @@ class BackupScheduler:
         mine = (m for m in self._listing.manifests if m.cluster_id == self._cluster)
         return None if self.status.mismatch else next(mine, None)
 
+    def _own_backups(self) -> list[Manifest]:
+        """Return the current cluster's backups that this application signed, newest first.
+
+        Without signing keys, assume that it signed all. A successful verification does not show
+        who made a backup: anyone with write access to the remote can upload a valid snapshot.
+        """
+        found = self._listing.signed if self._has_keys else self._listing.manifests
+        return [m for m in found if m.cluster_id == self._cluster]
+
     def _is_unchanged(self, now: float) -> bool:
         """Return whether the newest backup is this application's and still matches the data."""
         newest = self._newest()
-        if newest is None or not self._is_ours(newest):
+        if newest is None or newest not in self._own_backups()[:1]:
             return False
         if newest.id == self._verifier.failed_id and newest.verified_at is None:
             return False  # it failed verification, so it does not count as a backup
@@ -459,12 +495,13 @@ class BackupScheduler:
 
     def _run_schedule(self, config: keeper_files.Config, client: Client, now: float) -> float:
         """Take a backup if one is due, or else prune and verify. Return the seconds to wait."""
+        self._maintain_records(config, now)
         if self.status.write_denial:
-            if self.status.mismatch == reverted.CAUSE:  # This application still owns the folder.
-                self._send_heartbeat(config, now)
             self._succeed(now)  # No backup is attempted, so clear any earlier failure.
             return _POLL_INTERVAL
-        self._send_heartbeat(config, now)
+        if newest := self._newest():
+            with contextlib.suppress(errors.EtcdError):  # This must not prevent a backup.
+                self._first_data.poll(client, newest, now)
         if self._failed_at and not self._backup_pending:
             self._succeed(now)  # a transient error has cleared, so resume the normal schedule
         due = self._next_backup_at(config, now)
@@ -485,7 +522,7 @@ class BackupScheduler:
             if now < self._next_backup_at(config, now):
                 return 0.1
         newest = self._newest()
-        if newest and self._is_up_to_date(newest, client, now):
+        if newest and self._is_up_to_date(config, newest, client, now):
             log.info("Skipping the scheduled backup: nothing has changed since %s", newest.id)
             self._succeed(now, unchanged_at=now)
             # Expired backups remain if the retention policy has changed, or if the last pruning
@@ -500,56 +537,48 @@ class BackupScheduler:
             return 0.1
         self._update_status(now, **self._verifier.free_disk_for_backup())
         with self._election.keep_alive():
-            self._claim(config)
-            manifest = back_up(config, client, self._root(config), self._cache, self._lock)
+            catalog = self._catalog(config)
+            self._listing = folder_records.claim(config, catalog, self._listing, self._cluster)
+            root, compare = self._root(config), self._verifier.plan_comparison(config)
+            manifest = back_up(config, client, root, self._cache, self._lock, compare)
         log.info("Stored backup %s in %.1f s", manifest.id, manifest.duration)
         self._use_listing(self._listing.with_backup(manifest), self._listed)
         self._succeed(time.time())
         self._prune(config)
         return 0.1
 
-    def _is_up_to_date(self, newest: Manifest, client: Client, now: float) -> bool:
+    def _is_up_to_date(
+        self, config: keeper_files.Config, newest: Manifest, client: Client, now: float
+    ) -> bool:
         """Return whether another backup would add nothing to the newest one."""
-        return (
-            newest.has_same_minor(self._version)
-            and self._is_unchanged(now)
-            # Check the auth state separately, because enabling authentication creates no revision.
-            and not auth.differs(client, auth_history.state_of(newest))
-            and not self._archiver.needs_backup(self._taken_at(newest, now))
-        )
+        taken = self._taken_at(newest, now)
+        wanted = not self._is_unchanged(now) or self._archiver.needs_backup(taken)
+        return not wanted and changes.is_up_to_date(client, config.local, newest, taken, now)
 
     def _next_backup_at(self, config: keeper_files.Config, now: float) -> float:
         """Return the Unix time at which the next backup is due."""
-        newest = self._newest()
-        times = (self._taken_at(newest, now), self.status.unchanged_at) if newest else ()
-        last = schedule.latest_past_time(times, now)
-        due = schedule.next_backup_time(last, config.interval, f"{self._cluster:x}", config.cron)
-        due = due or 0.0
-        if newest and self._archiver.needs_backup(self._taken_at(newest, now)):
-            due = min(due, now)
-        if self._failed_at:
-            due = schedule.next_retry_time(self._failed_at, self.status.failures, config.interval)
+        newest = next(iter(self._own_backups()), None)
+        taken = self._taken_at(newest, now) if newest else 0.0
+        progress = schedule.Progress(
+            taken_at=taken,
+            unchanged_at=self.status.unchanged_at,
+            first_data_at=self._first_data.unsaved_since(newest) if newest else 0.0,
+            requested=self._archiver.needs_backup(taken),
+            failed_at=self._failed_at,
+            failures=self.status.failures,
+        )
+        wanted = schedule.Schedule(config.interval, config.cron)
+        due = wanted.due_at(progress, f"{self._cluster:x}", now)
         return due + self._election.rank * max(_LIST[0], config.interval / 2)
 
-    def _claim(self, config: keeper_files.Config) -> None:
-        """Record this application as the owner of the backup folder, unless it already is."""
-        owner = config.claimant.to_owner(self._cluster)
-        if config.application and self._listing.owner != owner:
-            self._catalog(config).write_owner(owner)
-            self._listing = dataclasses.replace(self._listing, owner=owner, has_owner_file=True)
-
-    def _send_heartbeat(self, config: keeper_files.Config, now: float) -> None:
-        """Signal to other applications that the folder's owner is running. See `write_access`."""
-        owner, period = self._listing.owner, min(config.interval, write_access.HEARTBEAT)
-        due = abs(now - self._heartbeat_at) >= period
-        if not (due and owner and config.claimant.is_recorded_as(owner)):
-            return
-        self._heartbeat_at = now
-        try:
-            with self._election.keep_alive():
-                self._catalog(config).write_heartbeat(Heartbeat(float(int(now)), period))
-        except RemoteError as error:  # for example, the store never overwrites an object
-            log.debug("Cannot write the heartbeat to the backup folder: %s", error)
+    def _maintain_records(self, config: keeper_files.Config, now: float) -> None:
+        if self.status.write_denial and self.status.mismatch != reverted.CAUSE:
+            return  # A reverted cluster still owns its folder.
+        catalog = self._catalog(config)
+        with self._election.keep_alive():
+            if self._listing.listed_at >= now:  # The folder was listed in this step.
+                self._listing = self._records.renew(config, catalog, self._listing, self._cluster)
+            self._records.send_heartbeat(config, catalog, self._listing)
 
     def _prune(self, config: keeper_files.Config) -> None:
         """Prune expired backups and segments. A failure loses nothing, so it is only logged."""
@@ -590,8 +619,7 @@ class BackupScheduler:
 
     def _verify_if_due(self, config: keeper_files.Config) -> None:
         """Start verifying this application's newest backup if that is due."""
-        mine = [m for m in self._listing.manifests if m.cluster_id == self._cluster]
-        ours = [m for m in mine if self._is_ours(m)]
+        ours = self._own_backups()
         if not ours or (self._election.rank and ours[0].taken_by != config.unit):
             return  # the unit that took the backup verifies it
         if not ours[0].has_same_minor(self._version):
@@ -601,20 +629,11 @@ class BackupScheduler:
         if self._verifier.is_due(config, ours, verified=bool(self.status.verified_id)):
             self._verifier.start(config, self._listing, ours[0])
 
-    def _is_ours(self, manifest: Manifest) -> bool:
-        """Return whether this application signed a backup. Without signing keys, assume it did.
-
-        A successful verification does not show who made a backup. Anyone with write access to the
-        remote can upload a snapshot that restores correctly, but holds data that the cluster never
-        had.
-        """
-        return manifest.id in self._listing.authentic or not self._has_keys
-
     # Status
 
-    def _succeed(self, now: float, **changes: Any) -> None:
+    def _succeed(self, now: float, **fields: Any) -> None:
         self._failed_at, self._backup_pending = 0.0, False
-        self._update_status(now, failures=0, error="", **changes)
+        self._update_status(now, failures=0, error="", **fields)
 
     def _pause(self, reason: str) -> float:
         """Report why no backup can be attempted, and return the seconds until the next step."""
@@ -632,24 +651,10 @@ class BackupScheduler:
             failures = max(self.status.failures, 1)
             self._update_status(now, role="blind", error=message, failures=failures)
 
-    def _update_status(self, now: float, **changes: Any) -> None:
+    def _update_status(self, now: float, **fields: Any) -> None:
         """Update the status, and trigger a hook if a problem has appeared or cleared."""
         unit = self._config.unit if self._config else self.status.unit
-        self.status = dataclasses.replace(self.status, at=now, unit=unit, **changes)
-        stable = dataclasses.replace(self.status, at=0.0, revision=0, next_at=0.0, paused_at=0.0)
-        trouble = self.status.problem_message(now, self._archiver.status_message(now))
-        problem_changed = bool(trouble) != bool(self._problem)
-        if (
-            problem_changed
-            or stable != self._written_status
-            or now - self._written_at > _STATUS_INTERVAL
-        ):
-            # Write the file before triggering the hook that reads it.
-            self._written_at, self._written_status = now, stable
-            try:
-                keeper_files.write(self._status_file, self.status.to_json())
-            except OSError as error:  # this disk may be full while backups use another
-                log.warning("Cannot write %s: %s", self._status_file, error.strerror)
-        if problem_changed and self._config:
+        fields |= self._local_status()
+        self.status = dataclasses.replace(self.status, at=now, unit=unit, **fields)
+        if self._writer.write(self.status, self._archiver.status_message(now)) and self._config:
             self._trigger_hook()
-        self._problem = trouble

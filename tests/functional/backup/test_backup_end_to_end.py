@@ -122,7 +122,7 @@ def test_backup_is_listed_fetched_and_verified(etcd, any_remote, tmp_path):
     assert found.revision == manifest.revision
     assert found.keys == keys >= 300
     assert not (tmp_path / "proof").exists()
-    backups.mark_verified(manifest, time.time(), found.keys)
+    backups.update_manifest(found.record(manifest, time.time()))
     assert backups.read().newest_verified.id == manifest.id
     assert backups.read().newest_verified.keys == keys
 

@@ -11,7 +11,7 @@ from unittest.mock import ANY
 
 import pytest
 
-from backup import keeper_files, schedule, worker
+from backup import keeper_files, keeper_status, schedule, worker
 from backup.catalog import owner
 from backup.catalog.listing import Listing
 from backup.catalog.repository import Catalog
@@ -340,7 +340,7 @@ def test_refused_deletes_are_reported(unit, etcd, monkeypatch, kind, message):
         raise RemoteError(kind, "no")
 
     monkeypatch.setattr(Catalog, "delete", refuse)
-    monkeypatch.setattr(keeper_files, "_OVERDUE", -1.0)
+    monkeypatch.setattr(keeper_status, "_OVERDUE", -1.0)
     unit.write(dataclasses.replace(unit.config, retention="last=1", interval=0.2, verify_every=0))
     for number in range(3):
         write(etcd, str(number))
@@ -350,6 +350,23 @@ def test_refused_deletes_are_reported(unit, etcd, monkeypatch, kind, message):
     assert status.error == "" and status.failures == 0
     assert status.problem_message(time.time()) == message
     assert "older than backup-retention" in status.summary(time.time())
+
+
+@pytest.mark.parametrize(("store", "expired"), [("s3", 1), ("s3", 2), ("local", 1)])
+def test_backups_continue_after_old_objects_expire(unit, etcd, tmp_path, request, store, expired):
+    remote = request.getfixturevalue(store)
+    (tmp_path / "remote.json").write_text(remote.settings.to_json())
+    unit.write(dataclasses.replace(unit.config, application="etcd", verify_every=0))
+    unit.until(lambda s: s.newest)
+    write(etcd)
+    before = unit.until(lambda s: s.count == 2 and s.unchanged_at)
+    catalog = Catalog(remote, "here")
+    for manifest in catalog.read().manifests[-expired:]:
+        catalog.delete(manifest)
+    assert remote.delete(f"here/snapshots/{owner.FILE}")
+    write(etcd)
+    status = unit.until(lambda s: s.newest != before.newest)
+    assert status.newest and not status.problem_message(time.time()) and catalog.read_owner()
 
 
 def test_backups_are_off_without_remote_or_interval(unit):

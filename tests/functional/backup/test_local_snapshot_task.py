@@ -6,6 +6,7 @@ import dataclasses
 import shutil
 import time
 
+import backup_parts
 import pytest
 
 import errors
@@ -20,12 +21,14 @@ from etcd.client.api import Client
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.offline import snapshot
+from keeper import local_snapshots
 from keeper.local_snapshots import LocalSnapshots, Paths
 from keeper.maintenance import store
 from support import keeper_config, local_store
 from support.ports import closed_port
 
 LONG_AGO = 1.6e9
+COUNT = 5
 DISK = 100 << 30
 
 
@@ -52,6 +55,10 @@ class Unit:
     def fill(self, count: int, taken_at: float = LONG_AGO) -> list[LocalSnapshot]:
         return [local_store.add(self.folder, taken_at) for _ in range(count)][::-1]
 
+    @property
+    def error(self) -> str:
+        return self.task.status_fields.get("local_error", "")
+
     def free(self) -> int:
         return self.room - sum(each.manifest.stored_size for each in self.store.read())
 
@@ -71,7 +78,7 @@ def unit(etcd, tmp_path, monkeypatch) -> Unit:
 def test_snapshot_is_rate_limited_and_restorable(unit, etcd, tmp_path, monkeypatch):
     rates, take = [], worker.snapshot
     monkeypatch.setattr(worker, "snapshot", lambda *args: rates.append(args[3]) or take(*args))
-    old = unit.fill(policy.COUNT)
+    old = unit.fill(COUNT)
     with etcd.client() as client:
 
         def count_hashes() -> float:
@@ -92,7 +99,7 @@ def test_snapshot_is_rate_limited_and_restorable(unit, etcd, tmp_path, monkeypat
 
 @pytest.mark.slow
 def test_first_snapshot_after_a_restore_replaces_none(unit):
-    old = unit.fill(policy.COUNT, time.time())
+    old = unit.fill(COUNT, time.time())
     assert unit.poll() == old
     DataRoot(unit.folder, None).create_current(Stamp("restored", 2, None))
     assert unit.poll()[1:] == old
@@ -104,15 +111,15 @@ def test_damaged_snapshot_replaces_none(unit, monkeypatch):
         raise errors.BadHashError("damaged")
 
     monkeypatch.setattr(snapshot, "check_pages", check_pages)
-    assert unit.fill(policy.COUNT) == unit.poll()
-    assert unit.paths.error.read_text() == "damaged"
+    assert unit.fill(COUNT) == unit.poll()
+    assert unit.error == "damaged" and not unit.task.status_fields["local_stuck"]
 
 
 @pytest.mark.slow
 def test_restart_cancels_a_snapshot(unit, monkeypatch):
     take = worker.snapshot
     monkeypatch.setattr(worker, "snapshot", lambda *args: unit.hold(Hold.RESTART) or take(*args))
-    assert not unit.poll() and not unit.paths.error.exists()
+    assert not unit.poll() and not unit.error
     assert not list((unit.folder / "work").iterdir())
 
 
@@ -140,27 +147,31 @@ def test_old_snapshots_go_once_the_remote_is_verified(unit):
 @pytest.mark.parametrize("hold", [Hold.RESTORE, Hold.RESTART, Hold.UPGRADE])
 def test_snapshot_waits_for_an_operation(unit, hold):
     unit.hold(hold)
-    assert not unit.poll() and not unit.paths.error.exists()
+    assert not unit.poll() and not unit.error
 
 
 def test_snapshot_waits_for_a_defragmentation(unit, etcd):
     with etcd.client() as client, lease_locks.acquire(client, lease_locks.DEFRAG):
-        assert not unit.poll() and not unit.paths.error.exists()
+        assert not unit.poll() and not unit.error
 
 
 def test_snapshot_waits_for_another_snapshot(unit, monkeypatch):
     page = 'grpc_server_started_total{grpc_method="Snapshot"} 1\n'
     monkeypatch.setattr(Client, "metrics", lambda *_: page)
-    assert not unit.poll() and not unit.paths.error.exists()
+    assert not unit.poll() and not unit.error
 
 
 def test_snapshot_does_not_use_the_reserve(unit):
-    unit.room = policy.min_free(DISK) + 1000
+    unit.room = policy.min_free(0) + 1000
     assert unit.fill(2) == unit.poll()
-    assert "MiB free" in unit.paths.error.read_text()
+    assert "MiB free" in unit.error and unit.task.status_fields["local_stuck"]
+    unit.configure(local_snapshot_interval=0.0)
+    assert unit.poll() and not unit.task.status_fields["local_stuck"]
 
 
 def test_snapshots_give_way_as_the_disk_fills(unit, monkeypatch):
+    monkeypatch.setattr(policy, "_NEGLIGIBLE", 1)
+    monkeypatch.setattr(policy, "reserve", lambda *_: policy.min_free(DISK) + 150)
     old = unit.fill(3, time.time())
     unit.room = policy.min_free(DISK) + 250
     assert unit.poll() == old[:2]
@@ -168,10 +179,55 @@ def test_snapshots_give_way_as_the_disk_fills(unit, monkeypatch):
     unit.hold(Hold.RESTORE)
     assert unit.poll() == old[:2], "a restore may use the reserve"
     unit.hold(Hold.NONE)
-    assert not unit.poll()
+    assert unit.poll() == old[:1]
 
 
-def test_last_snapshot_stays_while_the_member_is_down(unit):
+def test_last_snapshot_stays_while_the_member_is_down(unit, monkeypatch):
+    monkeypatch.setattr(policy, "_NEGLIGIBLE", 1)
     old, unit.room = unit.fill(3, time.time()), 300
     unit.configure(local=f"https://127.0.0.1:{closed_port()}")
     assert unit.poll() == old[:1]
+
+
+def test_small_snapshots_stay_on_a_tight_disk(unit):
+    unit.room = 1200 << 20
+    assert unit.fill(6, time.time()) == unit.poll()
+
+
+def test_change_of_the_snapshots_triggers_one_hook(unit):
+    hooks = []
+    unit.task = LocalSnapshots(unit.paths, lambda: hooks.append(unit.paths.changed.exists()))
+    unit.configure(local_snapshot_interval=0.0)
+    assert not unit.poll() and not hooks
+    (added,) = unit.fill(1)
+    assert unit.poll() == unit.poll() and hooks == [True]
+    added.delete()
+    assert not unit.poll() and hooks == [True, True]
+
+
+@pytest.mark.slow
+def test_first_data_gets_a_snapshot_within_ten_minutes(unit, authority, tmp_path, monkeypatch):
+    (tmp_path / "new").mkdir()
+    (member,) = backup_parts.cluster(tmp_path / "new", authority)
+    unit.configure(local=member.endpoint, endpoints=(member.endpoint,))
+    clock, ahead = time.time, 0.0
+    monkeypatch.setattr(time, "time", lambda: clock() + ahead)
+    monkeypatch.setattr(local_snapshots, "_STATUS_INTERVAL", 0.0)
+    try:
+        assert len(unit.poll()) == 1
+        for key, count in (("/etcd-charm/upgrade", 1), ("first", 2), ("second", 2)):
+            with member.client() as client:
+                client.put(key, "value")
+            unit.poll()
+            ahead += 400
+            assert len(unit.poll()) == count
+    finally:
+        member.stop()
+
+
+@pytest.mark.slow
+def test_cron_expression_replaces_the_interval(unit):
+    old = unit.fill(1, time.time() - 120)
+    assert unit.poll() == old
+    unit.configure(local_snapshot_cron="* * * * *")
+    assert unit.poll()[1:] == old

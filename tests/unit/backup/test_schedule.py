@@ -177,3 +177,9 @@ def test_future_times_are_ignored():
     )
     assert schedule.latest_past_time((NOW + HOUR, 0.0), NOW) is None
     assert schedule.next_backup_time(schedule.latest_past_time((NOW + HOUR,), NOW), 30, "x") == 0
+
+
+@pytest.mark.parametrize("event", ["taken_at", "first_data_at", "failed_at"])
+def test_event_in_the_future_does_not_stop_the_schedule(event):
+    progress = schedule.Progress(**{"taken_at": NOW - HOUR, "failures": 1, event: NOW + DAY})
+    assert schedule.Schedule(HOUR).due_at(progress, "x", NOW) <= NOW

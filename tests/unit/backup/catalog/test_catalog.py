@@ -373,8 +373,8 @@ def test_verifying_deleted_backup_leaves_no_manifest():
     kept, gone = (memory_store.add(store, days, 5, verified_at=None) for days in (0, 1))
     folder.delete(gone)
     with pytest.raises(RemoteError, match="was deleted"):
-        folder.mark_verified(gone, NOW)
-    folder.mark_verified(kept, NOW)
+        folder.update_manifest(dataclasses.replace(gone, verified_at=NOW))
+    folder.update_manifest(dataclasses.replace(kept, verified_at=NOW))
     found = folder.read()
     assert found.problems == () and found.newest_verified is None and found.protected_backup
 

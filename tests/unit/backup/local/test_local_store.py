@@ -12,8 +12,8 @@ from backup.local.store import LocalStore
 from cluster.maintenance import policy as maintenance
 from etcd.datadir.root import DataRoot
 from hook.backups import restore
+from hook.context.settings import Settings, SettingsError
 from support import local_store
-from values.invalid import InvalidValueError
 
 
 def test_order_survives_a_clock_that_goes_back(tmp_path):
@@ -60,8 +60,23 @@ def test_members_start_apart_and_within_two_minutes(members):
     assert all(abs(t - u) > 5 for t, n in starts for u, m in starts if n != m)
 
 
-def test_snapshot_from_the_future_does_not_stop_the_schedule():
-    assert [policy.is_due(5000, 100, now) for now in (1000, 5099, 5100)] == [True, False, True]
+@pytest.mark.parametrize(
+    ("size", "free", "kept"),
+    [
+        (0.06, 1200, 5),  # too small to matter,
+        (0.06, 1279.9, 5),  # even if they would reach the goal,
+        (0.06, 1, 5),  # or the disk is full
+        (100, 1280, 5),
+        (100, 1100, 3),
+        (100, 500, 5),  # The goal is out of reach.
+        (100, 200, 3),  # etcd is about to run out of space.
+        (70, 10, 0),
+        (30, 10, 2),
+    ],
+)
+def test_snapshots_are_deleted_only_if_that_helps(size, free, kept):
+    mib = 1 << 20
+    assert policy.count_to_keep([int(size * mib)] * 5, int(free * mib), [1280 * mib]) == kept
 
 
 @pytest.mark.parametrize("size", [0, 100 << 20, 8 << 30])
@@ -69,7 +84,14 @@ def test_reserve_covers_a_defragmentation_and_a_restore(size):
     assert policy.reserve(0, size) > max(maintenance.disk_needed(size), 2 * size + restore.MARGIN)
 
 
-@pytest.mark.parametrize("text", ["24", "1s", "often"])
+@pytest.mark.parametrize("text", ["90", "15M", "daily", "30 2 * * *", "off", "false"])
+def test_interval_means_the_same_as_for_backups(text):
+    found = Settings.parse({"local-snapshot-interval": text, "backup-interval": text})
+    assert found.local_snapshot_interval == found.backup_interval
+    assert found.local_snapshot_cron == found.backup_cron
+
+
+@pytest.mark.parametrize("text", ["1s", "often"])
 def test_unusable_interval_is_rejected(text):
-    with pytest.raises(InvalidValueError):
-        policy.parse_interval(text)
+    with pytest.raises(SettingsError):
+        Settings.parse({"local-snapshot-interval": text})

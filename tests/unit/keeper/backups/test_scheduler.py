@@ -17,9 +17,11 @@ import pytest
 
 import errors
 from backup import archiver_status, create, keeper_files, worker
+from backup.catalog.signing import Keys
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from backup.verify import InconclusiveError, Verification, VerificationError
+from keeper import reporting
 from keeper.backups import folder_guard, scheduler
 from keeper.backups.scheduler import BackupScheduler
 from machine import processes
@@ -40,6 +42,7 @@ class Etcd:
 
     def __init__(self) -> None:
         self.written = 100
+        self.created = {b"/key": 2}  # the revision at which each key was created
         self.version = "3.5.16"
         self.silent = False
         self.leader = 1
@@ -53,6 +56,9 @@ class Etcd:
 
     def members(self, **_: bool) -> types.SimpleNamespace:
         return types.SimpleNamespace(members=())
+
+    def get_prefix(self, *_: object) -> list[types.SimpleNamespace]:
+        return [types.SimpleNamespace(key=k, create_revision=r) for k, r in self.created.items()]
 
     def auth_enabled(self) -> bool:
         return False
@@ -312,7 +318,7 @@ def test_backups_continue_when_status_disk_is_full(unit, monkeypatch, archived):
         unit.advance(7 * HOUR)
         assert sum(name.endswith(".db") for name in unit.store.objects) == 2
     unit.advance(60)
-    assert keeper_files.Status.read(unit.keeper._status_file).newest == unit.backups[0].id
+    assert keeper_files.Status.read(unit.folder / "status").newest == unit.backups[0].id
 
 
 def test_backups_start_when_cache_disk_is_full(unit, monkeypatch):
@@ -440,7 +446,7 @@ def test_status_shows_new_backup_at_once(unit):
     unit.etcd.written += 1
     while len(unit.backups) < 2:
         unit.advance(1, every=600)
-    assert keeper_files.Status.read(unit.keeper._status_file).newest == unit.backups[0].id
+    assert keeper_files.Status.read(unit.folder / "status").newest == unit.backups[0].id
 
 
 def reconfigure(unit: Unit, **changes: object) -> None:
@@ -457,7 +463,7 @@ def test_cluster_outage_is_not_reported_as_backup_failure(unit, cause):
     unit.closed = cause == "clients blocked"
     status = unit.advance(13 * HOUR, every=HOUR)
     unit.advance(1, every=5)
-    written = keeper_files.Status.read(unit.keeper._status_file)
+    written = keeper_files.Status.read(unit.folder / "status")
     assert status.error and written.failures == 0
     assert written.problem_message(unit.now, "The archive of changes is 13 h behind") == ""
     assert written.problem_message(unit.now + 600), "the keeper must catch up soon"
@@ -511,3 +517,62 @@ def test_unexpected_verification_error_is_retried(unit):
     assert "KeyError" in status.inconclusive_error and not status.verification_error
     unit.refusal = None
     assert unit.advance(2 * HOUR).verified_id == made.id
+
+
+@pytest.mark.parametrize("cron", ["", "0 0 29 2 *"])
+def test_first_data_is_backed_up_within_ten_minutes(tmp_path, monkeypatch, cron):
+    unit = Unit(tmp_path, monkeypatch)
+    unit.etcd.created = {}
+    unit.advance(60)
+    reconfigure(unit, cron=cron)
+    for key, count in ((b"/etcd-charm/keeper", 1), (b"/first", 2), (b"/second", 2)):
+        unit.etcd.written += 1
+        unit.etcd.created = {key: unit.etcd.written}
+        assert unit.advance(540).count == count
+
+
+@pytest.mark.parametrize("keys_arrive", [True, False])
+def test_first_backup_waits_for_the_signing_keys(tmp_path, monkeypatch, keys_arrive):
+    unit = Unit(tmp_path, monkeypatch)
+    unit.keeper._read_config()
+    reconfigure(unit, units=3)
+    assert not unit.advance(300).problem_message(unit.now) and not unit.backups
+    if keys_arrive:
+        (tmp_path / "keys").write_text(Keys().rotated(1.0).to_json())
+        reconfigure(unit, keys=str(tmp_path / "keys"))
+    assert not unit.advance(1 if keys_arrive else 420).error and unit.backups
+
+
+def test_other_units_soon_see_the_first_backup_and_its_verification(tmp_path, monkeypatch):
+    unit = Unit(tmp_path, monkeypatch)
+    unit.etcd.held = False
+    unit.advance(5, every=5)
+    first = unit.take()
+    assert unit.advance(20, every=5).newest == first.id
+    memory_store.folder(unit.store).write_manifest(
+        dataclasses.replace(first, verified_at=unit.now)
+    )
+    assert unit.advance(65, every=5).verified_id == first.id
+
+
+@pytest.mark.parametrize("compared", [True, False, None])
+def test_health_says_if_a_backup_was_only_restored(unit, compared):
+    unit.etcd.written += 1
+    memory_store.add(unit.store, 0, unit.etcd.written, compared=compared)
+    assert ("not compared" in unit.advance(700).summary(unit.now)) is (compared is False)
+
+
+def test_lasting_failure_of_local_snapshots_triggers_a_hook_and_a_note(tmp_path, monkeypatch):
+    monkeypatch.setattr(keeper_files, "STATUS", tmp_path / "status")
+    (tmp_path / "config").write_text(keeper_config.build(folder=tmp_path, remote="").to_json())
+    notes, fields = [], {"local_error": "no space"}
+    keeper = BackupScheduler(
+        lambda: notes.append(reporting.local_snapshot_note()),
+        tmp_path / "config",
+        keeper_files.STATUS,
+        local_status=lambda: fields,
+    )
+    for stuck in (False, True, True, False):
+        fields["local_stuck"] = stuck
+        keeper.step()
+    assert notes == [f"{reporting.NO_SNAPSHOTS}: no space", ""]

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from backup import keeper_files
+from backup import keeper_files, keeper_status
 from backup.catalog.signing import Keys
 from keeper.backups.archiver_supervisor import ArchiverSupervisor
 from keeper.backups.scheduler import BackupScheduler
@@ -91,7 +91,7 @@ def test_pruning_by_another_unit_clears_error(keeper, store):
 
 
 def test_base_backups_are_not_reported_as_overdue_for_deletion(keeper, store, monkeypatch):
-    monkeypatch.setattr(keeper_files, "_OVERDUE", -1.0)
+    monkeypatch.setattr(keeper_status, "_OVERDUE", -1.0)
     memory_store.add(store, 8, 10)  # the base of the oldest recovery point
     memory_store.add(store, 0.0, 30)
     poll_once(keeper)

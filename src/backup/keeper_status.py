@@ -1,0 +1,292 @@
+"""The keeper's status file, and what `juju status` and `health` say about it."""
+
+from __future__ import annotations
+
+import dataclasses
+import pathlib
+from typing import TYPE_CHECKING
+
+from backup import schedule
+from backup.catalog import listing
+from machine import codec
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+FILE = pathlib.Path("/var/lib/etcd-keeper/status.json")
+_VERIFICATION_OVERDUE = 2 * 86400.0  # seconds after which the daily verification counts as overdue
+# Seconds after a backup by which the expired backups should have been deleted.
+_OVERDUE = 600.0
+_CATCH_UP = 120.0  # seconds after a pause before late backups count as a problem
+# Seconds for which a warning is shown after an etcd client has written to the key that elects the
+# backup unit.
+_TAKEOVER_REPORTED = 86400.0
+_EMPTIED_REPORTED = 7 * 86400.0  # seconds for which `health` says that backups have vanished
+
+
+@dataclasses.dataclass(frozen=True)
+class Status:
+    """The keeper's status. Times are in seconds since the epoch, with 0 for never.
+
+    Attributes:
+        at: when this status was written.
+        unit: the unit that wrote it.
+        role: `off`; `holder` on the elected backup unit; `candidate` on the other units; or
+            `blind` if etcd or the remote did not respond.
+        elected_member: the member that is elected to take backups, or "".
+        interval: the configured seconds between backups.
+        count: the number of backups on the remote.
+        newest: the ID of this cluster's newest backup.
+        newest_at: when that backup was taken.
+        newest_revision: that backup's revision.
+        newest_seconds: the seconds needed to take and upload that backup.
+        revision: the cluster's current revision.
+        verified_id: the ID of the newest verified backup.
+        verified_at: when that backup was taken.
+        window_since: the start of the period in which any point in time can be restored. Set only
+            on the unit that archives.
+        archive_verified_at: the time up to which the archive is verified.
+        archive_since: the last time at which the archive needed no verification, because there was
+            no backup to compare it with. 0 if there is no archive.
+        next_at: when the next backup is due.
+        unchanged_at: when a backup was last skipped because nothing had changed.
+        failures: the number of consecutive failed attempts.
+        error: why the last attempt failed, or "".
+        verification_error: why the last verification failed, or "".
+        problems: a message for each problem on the remote.
+        unsigned: the number of backups without this application's signature.
+        write_denial: why this application may not write to the folder, or "".
+        delete_error: why the store does not delete expired backups, or "".
+        overdue: the number of expired backups that still exist.
+        overdue_at: when `overdue` last rose above zero or last decreased while above zero.
+        inconclusive_error: why the last verification could not finish, or "".
+        writes_blocked: etcd rejects writes, so backups are taken without an election.
+        forged_value: the value, in quotes, that another etcd client wrote to the key that elects
+            the backup unit.
+        forged_at: when the keeper noticed that value and took the key back.
+        copies: the number of backups on the secondary remote.
+        copied_at: when the newest of those was taken.
+        uncopied: the number of verified backups that still need a copy.
+        changes_copied_at: the time up to which the secondary remote has the change archive. Set
+            only on the unit that copies it.
+        copy_error: why the last attempt to copy failed, or "".
+        generation: the generation that this status describes, or 0 if an earlier charm revision
+            wrote it.
+        paused_at: the last time at which the state of the cluster prevented backups on this unit,
+            for example during a restore or without quorum.
+        mismatch: `missing` or `reverted` if `write_denial` comes from `backup.continuity`, or "".
+        emptied_at: when a folder that still gets backups was found without its earlier ones.
+        uncompared: the newest verified backup was restored, but not compared with the cluster.
+        local_error: why the last attempt at a local snapshot failed, or "".
+        local_stuck: that failure is lasting, so it shows in the unit's status.
+    """
+
+    at: float = 0.0
+    unit: str = ""
+    role: str = "off"
+    elected_member: str = ""
+    interval: float = 0.0
+    count: int = 0
+    newest: str = ""
+    newest_at: float = 0.0
+    newest_revision: int = 0
+    newest_seconds: float = 0.0
+    revision: int = 0
+    verified_id: str = ""
+    verified_at: float = 0.0
+    window_since: float = 0.0
+    archive_verified_at: float = 0.0
+    archive_since: float = 0.0
+    next_at: float = 0.0
+    unchanged_at: float = 0.0
+    failures: int = 0
+    error: str = ""
+    verification_error: str = ""
+    problems: tuple[str, ...] = ()
+    unsigned: int = 0
+    write_denial: str = ""
+    delete_error: str = ""
+    overdue: int = 0
+    overdue_at: float = 0.0
+    inconclusive_error: str = ""
+    writes_blocked: bool = False
+    forged_value: str = ""
+    forged_at: float = 0.0
+    copies: int = 0
+    copied_at: float = 0.0
+    uncopied: int = 0
+    changes_copied_at: float = 0.0
+    copy_error: str = ""
+    generation: int = 0
+    paused_at: float = 0.0
+    mismatch: str = ""
+    emptied_at: float = 0.0
+    uncompared: bool = False
+    local_error: str = ""
+    local_stuck: bool = False
+
+    def to_json(self) -> str:
+        """Return the content of the status file."""
+        return _STATUS.to_json(self, indent=1)
+
+    @classmethod
+    def read(cls, path: pathlib.Path = FILE) -> Status:
+        """Read this unit's keeper status. Return an empty status if there is none."""
+        return _STATUS.read_file(path)
+
+    def covered_at(self, now: float) -> float:
+        """Return the Unix time up to which all writes are backed up, or 0 if it is unknown."""
+        return schedule.latest_past_time((self.newest_at, self.unchanged_at), now) or 0.0
+
+    @property
+    def worst_case(self) -> float:
+        """The longest period of recent writes, in seconds, that is lost if every unit is lost.
+
+        This is the backup interval plus the time that one backup takes.
+        """
+        return self.interval + self.newest_seconds
+
+    def problem_message(self, now: float, archive_problem: str = "") -> str:
+        """Return the message for `juju status`, or "" if backups and the archive are healthy.
+
+        Backups and the archive are expected to be late after a pause, until they have had time to
+        catch up. The unit's status has already shown the cause of the pause.
+        """
+        if self.role == "off" or not self.interval:
+            return archive_problem
+        if self.write_denial:
+            return f"Backups are not taken: {self.write_denial}"
+        if self.newest_at > now + schedule.MAX_CLOCK_SKEW:
+            return (
+                f"The newest backup is dated {listing.format_duration(self.newest_at - now)} in "
+                f"the future. Fix the clock of this unit, or of the unit that took {self.newest}"
+            )
+        covered = self.covered_at(now)
+        catching_up = abs(now - self.paused_at) < _CATCH_UP + 2 * self.newest_seconds
+        late = self._is_late(now) and not catching_up
+        if self.error and (late or self.failures >= 3):
+            return f"Backups are failing: {self.error}"
+        if self.verification_error:
+            return f"The newest backup failed verification: {self.verification_error}"
+        if covered and late:
+            return f"The newest backup is {_age(now, self.newest_at)} old"
+        if self.verified_at and now - self.verified_at > 2 * self.interval + _VERIFICATION_OVERDUE:
+            why = f": {self.inconclusive_error}" if self.inconclusive_error else ""
+            return f"The newest verified backup is {_age(now, self.verified_at)} old{why}"
+        if self.delete_error:
+            return f"Expired backups cannot be deleted: {self.delete_error}"
+        return "" if catching_up else archive_problem
+
+    def summary(self, now: float) -> str:
+        """Return the summary of backups for `health`."""
+        if self.role == "off":
+            return "Backups are off"
+        if self.write_denial:
+            return f"Backups are not taken: {self.write_denial}"
+        if not self.newest and self.role == "candidate" and self.elected_member:
+            return (
+                f"{self.elected_member} is elected to take the backups. This unit has not seen "
+                "a backup on the remote yet"
+            )
+        if not self.newest:
+            return "No backup yet" + (f": {self.error}" if self.error else "")
+        text = f"Newest backup {_age(now, self.newest_at)} old"
+        lag = self.revision - self.newest_revision
+        if self.revision and lag >= 0 and self.role != "blind":  # otherwise `revision` is stale
+            text += f", {lag} revisions behind" if lag else ", no writes since"
+        verified = f"{_age(now, self.verified_at)} old" if self.verified_id else "none"
+        text += f"; newest verified backup: {verified}"
+        if self.uncompared:
+            text += " (only restored, not compared with the cluster)"
+        return "; ".join([text, self._describe_risk(now), *self._remarks(now)])
+
+    def _describe_risk(self, now: float) -> str:
+        """Say which writes can be lost. The schedule limits that only while backups succeed."""
+        if self.verification_error:
+            return f"the newest backup failed verification: {self.verification_error}"
+        if self.error or self._is_late(now):
+            why = self.error or "the next backup is late"
+            return f"every write since the newest backup can be lost: {why}"
+        return f"at most {listing.format_duration(self.worst_case)} of writes can be lost"
+
+    def _is_late(self, now: float) -> bool:
+        return now - self.covered_at(now) > 2 * self.interval + max(2 * self.newest_seconds, 60.0)
+
+    def _remarks(self, now: float) -> Iterator[str]:
+        """Yield further warnings for `summary`."""
+        if self.emptied_at and now - self.emptied_at < _EMPTIED_REPORTED:
+            yield (
+                f"the earlier backups were found missing {_age(now, self.emptied_at)} ago. Check "
+                "the bucket's expiry rules, and its access log"
+            )
+        if self.writes_blocked:
+            yield (
+                "an alarm blocks writes to etcd, so no unit can be elected to take backups. "
+                "Backups continue without an election"
+            )
+        if self.inconclusive_error:
+            yield f"the last backup verification could not finish: {self.inconclusive_error}"
+        if self.delete_error or (
+            self.overdue and now - self.overdue_at > self.interval + _OVERDUE
+        ):
+            why = self.delete_error or (
+                "the storage service has either locked them or denied permission to delete them"
+            )
+            yield (
+                f"{self.overdue} backups are older than backup-retention allows, but have not "
+                f"been deleted: {why}"
+            )
+        if self.copy_error:
+            newest = f"{_age(now, self.copied_at)} old" if self.copied_at else "none"
+            yield (
+                f"backups are not being copied to the secondary remote (newest copy: {newest}): "
+                f"{self.copy_error}"
+            )
+        if self.unsigned:
+            yield (
+                f"{self.unsigned} of {self.count} backups are not signed by this application, "
+                "so recover-total-loss does not use them"
+            )
+        if self.forged_value and now - self.forged_at < _TAKEOVER_REPORTED:
+            ago = _age(now, self.forged_at)
+            yield (
+                f"an etcd client wrote {self.forged_value} to the key that the charm uses to "
+                f"elect its backup unit. The charm reclaimed the key {ago} ago"
+            )
+
+
+def _age(now: float, at: float) -> str:
+    """Format the time since `at`, for a message in which "old" or "ago" comes next.
+
+    If `at` is in the future, the text says that a clock is wrong. It then ends in "not", so that
+    the message still reads correctly with the word that comes next.
+    """
+    if at > now + schedule.MAX_CLOCK_SKEW:
+        return f"{listing.format_duration(at - now)} in the future (a clock is wrong), not"
+    return listing.format_duration(max(now - at, 0.0))
+
+
+# The limits for fields that hold messages. `max_items` is high because the list of problems may
+# have one message for every object on a remote.
+_MESSAGE = codec.Form(sanitize=True, max_items=100_000)
+# The keys on disk of the fields that have another name in the code.
+_STATUS_KEYS = {
+    "verification_error": "proof_error",
+    "archive_verified_at": "archive_proven_at",
+    "verified_at": "proven_at",
+    "verified_id": "proven",
+    "writes_blocked": "full",
+    "elected_member": "holder",
+    "forged_value": "usurper",
+    "write_denial": "foreign",
+    "delete_error": "stays",
+    "forged_at": "usurped_at",
+    "unsigned": "unsealed",
+    "inconclusive_error": "hindered",
+}
+_ERRORS = ("error", "verification_error", "inconclusive_error", "delete_error", "copy_error")
+_STATUS = codec.Codec(
+    Status,
+    dict.fromkeys((*_ERRORS, "problems", "write_denial", "local_error"), _MESSAGE),
+    names=_STATUS_KEYS,
+)

@@ -1,0 +1,43 @@
+"""Writes the keeper's status file, and notices when the unit's status must change."""
+
+from __future__ import annotations
+
+import dataclasses
+import logging
+from typing import TYPE_CHECKING
+
+from backup import keeper_files
+
+if TYPE_CHECKING:
+    import pathlib
+
+    from backup.keeper_status import Status
+
+log = logging.getLogger("etcd-keeper")
+
+# If only timestamps and the revision have changed, the file is rewritten at most once in this many
+# seconds.
+_INTERVAL = 15.0
+
+
+class StatusWriter:
+    """Remembers what the status file holds."""
+
+    def __init__(self, path: pathlib.Path) -> None:
+        self._path = path
+        self._written_at = 0.0
+        self._written: Status | None = None  # without the fields that change on every poll
+        self._problems = False, keeper_files.Status.read(path).local_stuck
+
+    def write(self, status: Status, archive_problem: str) -> bool:
+        """Write the status if needed. Return whether a problem has appeared or cleared."""
+        stable = dataclasses.replace(status, at=0.0, revision=0, next_at=0.0, paused_at=0.0)
+        problems = bool(status.problem_message(status.at, archive_problem)), status.local_stuck
+        changed, self._problems = problems != self._problems, problems
+        if changed or stable != self._written or abs(status.at - self._written_at) > _INTERVAL:
+            self._written_at, self._written = status.at, stable
+            try:
+                keeper_files.write(self._path, status.to_json())
+            except OSError as error:  # this disk may be full while backups use another
+                log.warning("Cannot write %s: %s", self._path, error.strerror)
+        return changed
