@@ -58,7 +58,7 @@ from hook.reconcile.load_balancer import LoadBalancer
 from hook.reconcile.observe import Observer
 from hook.standby import unit as standby_unit
 from hook.unit_status import UnitStatus
-from keeper import disk_watch
+from keeper import disk_watch, reporting
 from machine import procfs
 from relations import liveness
 
@@ -301,6 +301,7 @@ def report_status(
         notice = "; ".join(filter(None, (notice, "data is in memory, so a reboot erases it")))
     if plan.state is State.HEALTHY:
         notice = notice or maintenance.describe_retained(node)
+        notice = "; ".join(filter(None, (notice, reporting.local_snapshot_note())))
     status = unit_status.choose_status(plan, certs, problem, notice)
     if clients.deadline:
         status = dataclasses.replace(status, message=f"{status.message}; {clients.deadline}")
