@@ -289,9 +289,13 @@ def build_listing(
             except ValueError as error:
                 problems.append(f"{match[1]} cannot be used: {error}")
                 unread += [match[1]] if isinstance(error, _UnreadableError) else []
+    stored_ids = frozenset(m[1] for m in map(backup_manifest.FILE.fullmatch, objects) if m)
     problems += (
         f"backup {each} is incomplete, but it is pinned, so its files are kept until you run "
         "unpin-backup"
+        if each in stored_ids
+        else f"the pinned backup {each} is gone. A pin does not protect against the store's "
+        "expiry rules. Run unpin-backup"
         for each in sorted(pins.keys() - {manifest.id for manifest in found})
     )
     ids = {name[: -len(".json")] for name in objects if name.endswith(".json")} | pins.keys()
@@ -333,7 +337,7 @@ def build_listing(
         unreadable=frozenset(unread),
         heartbeat=heartbeat or Heartbeat(),
         listed_at=now,
-        stored_ids=frozenset(m[1] for m in map(backup_manifest.FILE.fullmatch, objects) if m),
+        stored_ids=stored_ids,
         reverted=reverted,
     )
 

@@ -532,6 +532,7 @@ class Backups:
             archive_retention=settings.archive_retention,
             unavailable_reason=self.refusal,
             local_snapshot_interval=settings.local_snapshot_interval,
+            local_snapshot_cron=settings.local_snapshot_cron,
             cron=settings.backup_cron,
             takeover=node.takeover is not None,
             metrics_address=node.addresses.client_bind if scraped else "",
