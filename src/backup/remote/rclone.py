@@ -29,6 +29,7 @@ from backup.remote.error_map import RemoteError
 from backup.remote.process import Process
 from machine import files
 from machine.untrusted import InputError
+from machine.waiting import Backoff
 
 if TYPE_CHECKING:
     import pathlib
@@ -212,7 +213,7 @@ class Remote(Process):
                         attempt = 1
                     if not error.transient or attempt == _ATTEMPTS:
                         raise
-                    time.sleep(min(2.0 ** (attempt - 1), 8.0))
+                    time.sleep(Backoff(1.0, 8.0).delay_after(attempt))
             got = os.fstat(target.fileno()).st_size
             if limit is not None and got > limit:
                 target.truncate(0)
