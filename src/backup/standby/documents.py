@@ -18,7 +18,8 @@ if TYPE_CHECKING:
     from backup.catalog.signing import Keys
     from backup.remote import rclone
 
-_FOLDER = "standby"
+FOLDER = "standby"
+ORDER_FILE = "promoted.json"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -52,7 +53,7 @@ class Documents:
     """
 
     def __init__(self, remote: rclone.Remote, folder: str, keys: Keys) -> None:
-        self._remote = remote.child(folder).child(_FOLDER)
+        self._remote = remote.child(folder).child(FOLDER)
         self._keys = keys
 
     def read_notice(self) -> Notice | None:
@@ -77,15 +78,10 @@ class Documents:
 
     def _read(self, kind: str, reader: codec.Codec[Any]) -> Any:
         try:
-            data = self._remote.get_bytes(f"{kind}.json", manifest.MAX_BYTES)
-            document = manifest.load_document(data.decode())
+            document = manifest.load_document(_download(self._remote, f"{kind}.json").decode())
             return reader.read(document) if self._keys.verify(kind, document) else None
-        except RemoteError as error:
-            if error.kind is not error_map.Kind.NOT_FOUND:
-                raise
         except ValueError:
-            pass
-        return None
+            return None
 
     def _write(self, kind: str, values: dict[str, Any]) -> None:
         # Every reader has the first key, however old its export is.
@@ -104,3 +100,25 @@ def find_order(remote: rclone.Remote, record: RoleRecord, keys: Keys) -> str:
             if order and promotion.label(order) not in record.dismissed:
                 return promotion.label(order)
     return ""
+
+
+def download_order(remote: rclone.Remote, folder: str) -> bytes:
+    """Return the order file in an application's folder, or b"" if there is none."""
+    return _download(remote.child(folder).child(FOLDER), ORDER_FILE)
+
+
+def parse_unverified_order(data: bytes) -> Order | None:
+    """Parse an order without checking its signature. Never stop a cluster because of it."""
+    try:
+        return _PROMOTION.read(manifest.load_document(data.decode()))
+    except ValueError:
+        return None
+
+
+def _download(folder: rclone.Remote, name: str) -> bytes:
+    try:
+        return folder.get_bytes(name, manifest.MAX_BYTES)
+    except RemoteError as error:
+        if error.kind is not error_map.Kind.NOT_FOUND:
+            raise
+    return b""

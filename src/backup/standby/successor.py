@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from backup.catalog import listing, owner, write_access
 from backup.catalog.repository import Catalog
+from backup.standby import documents
 
 if TYPE_CHECKING:
     from backup.remote.lsjson import Entry
@@ -30,11 +31,13 @@ class Activity:
         wrote_at: the time of its last write.
         gone_at: the time by which it writes again if it is running.
         regular: the folder has a heartbeat. Otherwise an idle application may write nothing.
+        replaced_by: the order of its own standby, if that was promoted in turn.
     """
 
     wrote_at: float
     gone_at: float
     regular: bool
+    replaced_by: Order | None
 
 
 def find_activity(remote: Remote, order: Order, own: write_access.Claimant) -> list[Activity]:
@@ -76,4 +79,5 @@ def _read_activity(remote: Remote, folder: str) -> Activity:
     period = backups.heartbeat.period
     last = owner.Heartbeat(max(times), period or write_access.HEARTBEAT)
     gone_at = write_access.gone_at(dataclasses.replace(backups, heartbeat=last))
-    return Activity(last.at, gone_at, regular=bool(period))
+    order = documents.parse_unverified_order(documents.download_order(remote, folder))
+    return Activity(last.at, gone_at, regular=bool(period), replaced_by=order)

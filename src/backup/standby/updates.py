@@ -19,6 +19,7 @@ import msgspec
 from backup.catalog.signing import Keys
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
+from backup.standby import documents, renewal
 
 if TYPE_CHECKING:
     import pathlib
@@ -26,7 +27,7 @@ if TYPE_CHECKING:
     from backup.remote import rclone
 
 FILE = "update.bin"
-_OBJECT = f"standby/{FILE}"
+_OBJECT = f"{documents.FOLDER}/{FILE}"
 _HEADER = b"etcd-update-1\n"
 _NONCE_BYTES = 12
 _MAX_BYTES = 16 << 20
@@ -91,15 +92,18 @@ def download(folder: rclone.Remote, keys: Keys) -> Update | None:
 
 
 def upload(folder: rclone.Remote, update: Update) -> None:
-    """Put an update into the primary's folder, unless that has the same or a newer one.
+    """Put an update into the primary's folder, or renew it, unless that has a newer one.
 
     It can have a newer one if this unit has lost Juju's leadership, and has run no hook since.
 
     Raises:
         RemoteError: the remote cannot be read or written.
     """
-    if supersedes(update, download(folder, update.keys)):
+    stored = download(folder, update.keys)
+    if supersedes(update, stored):
         folder.put_bytes(_OBJECT, update.to_bytes())
+    elif stored and stored.sequence == update.sequence:
+        renewal.renew(folder.child(documents.FOLDER), FILE, update.to_bytes())
 
 
 def supersedes(new: Update, old: Update | None) -> bool:

@@ -75,9 +75,12 @@ def _check_remotes(host: ActionHost, labels: Sequence[str]) -> Findings:
 def check_successors(
     remotes: Sequence[Remote], orders: Sequence[Order], own: Claimant, now: float
 ) -> Findings:
-    """Return what the remotes show of the applications that gave these orders."""
-    found = Findings()
-    for order in orders:
+    """Return what the remotes show of the applications that gave these orders.
+
+    Any standby that has replaced such an application, as in a fail-back, is checked too.
+    """
+    found, queue = Findings(), list(orders)
+    for order in queue:
         name = f"the promoted application {order.application} in model {order.model}"
         activity: list[successor.Activity] = []
         for remote in remotes:
@@ -85,6 +88,9 @@ def check_successors(
                 activity += successor.find_activity(remote, order, own)
             except RemoteError as error:  # noqa: PERF203 - the other remote may still show it
                 found.obstacles.append(f"{name} cannot be checked: {error}")
+        for each in activity:
+            if each.replaced_by and each.replaced_by not in queue:
+                queue.append(each.replaced_by)
         until = max((each.gone_at for each in activity), default=order.at + successor.FIRST_WRITE)
         if now < until:
             last = max((each.wrote_at for each in activity), default=order.at)

@@ -1,4 +1,7 @@
-"""On the leader of a primary: uploads the update for its standbys (`backup.standby.updates`)."""
+"""On the leader of a primary: uploads the update for its standbys (`backup.standby.updates`).
+
+On a promoted application, the same task renews its order.
+"""
 
 from __future__ import annotations
 
@@ -9,6 +12,7 @@ from typing import TYPE_CHECKING
 from backup import keeper_files
 from backup.remote.error_map import RemoteError
 from backup.standby import updates
+from keeper.standby.order_renewer import OrderRenewer
 
 if TYPE_CHECKING:
     import pathlib
@@ -24,6 +28,7 @@ class UpdatePublisher:
 
     def __init__(self, config: pathlib.Path = keeper_files.CONFIG) -> None:
         self._config = config
+        self._order = OrderRenewer(config)
         self._sent: dict[str, tuple[bytes, float]] = {}  # by location: content, and the next check
 
     def publish(self) -> None:
@@ -33,6 +38,7 @@ class UpdatePublisher:
             RemoteError: a remote forbids the upload, so that the unit reports a failing task. The
                 scheduler reports a remote that fails for other reasons.
         """
+        self._order.check()
         try:
             data = self._config.with_name(keeper_files.STANDBY_UPDATE.name).read_bytes()
             config = keeper_files.Config.read(self._config)

@@ -20,7 +20,7 @@ from backup.remote import settings as remote_settings
 from backup.standby import follower as followers
 from backup.standby.documents import Documents, Notice
 from cluster.model.mode import Mode
-from cluster.model.role_record import Order, RoleRecord
+from cluster.model.role_record import Order, Promotion, RoleRecord
 from cluster.modes.promotion import label
 from commands.framework.action_base import RefusedError
 from commands.roles import standby as actions
@@ -30,6 +30,7 @@ from etcd.offline import snapshot
 from keeper import mode_file
 from keeper.standby import primary as primary_link
 from keeper.standby import tasks
+from keeper.standby.publisher import UpdatePublisher
 from support import fake_unit, keeper_config
 
 
@@ -266,3 +267,26 @@ def test_standby_follows_the_index_without_listing(site, standby, monkeypatch):
     monkeypatch.delattr(rclone.Remote, "scan")
     site.wait_archived(last := site.online.put("/third", "x"))
     assert (standby.follow(), standby.tasks.status.revision) == ("", last)
+
+
+@pytest.mark.slow
+def test_promoted_application_renews_only_its_own_order(site, standby, monkeypatch):
+    monkeypatch.setattr(keeper_files, "MODE", standby.folder / keeper_files.MODE.name)
+    monkeypatch.setattr(keeper_files, "STATUS", standby.folder / "status.json")
+    own, documents = Order("standby", "far", 1.0), standby.follower.documents
+    mode_file.write(Mode(), RoleRecord(archive_site.FOLDER, Promotion(own, required=True)))
+
+    def run_keeper() -> Order | None:
+        UpdatePublisher(standby.folder / "keeper.json").publish()
+        return documents.read_promotion()
+
+    assert run_keeper() is None
+    documents.write_promotion(own)
+    (path,) = stored(site, "promoted.json")
+    os.utime(path, (1000, 1000))
+    assert run_keeper() == own and path.stat().st_mtime > time.time() - 600
+    path.unlink()
+    assert run_keeper() == own
+    documents.write_promotion(rival := Order("rival", "far", 2.0))
+    os.utime(path, (1000, 1000))
+    assert run_keeper() == rival and path.stat().st_mtime == 1000

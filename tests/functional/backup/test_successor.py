@@ -8,8 +8,10 @@ import pytest
 
 from backup.catalog.owner import Heartbeat
 from backup.catalog.repository import Catalog
+from backup.catalog.signing import Keys
 from backup.catalog.write_access import Claimant
 from backup.remote import rclone, settings
+from backup.standby.documents import Documents
 from cluster.model.role_record import Order
 from commands.roles import reinstate
 
@@ -58,3 +60,14 @@ def test_recent_promotion_is_an_obstacle_before_its_first_write(local):
 def test_unreadable_remote_is_an_obstacle():
     config = "[disk]\ntype = alias\nremote = missing:\n"
     assert check(rclone.Remote(settings.from_config("disk:backups", config))) == "unreadable"
+
+
+@pytest.mark.slow
+def test_standby_of_the_stopped_successor_is_checked_too(local):
+    write(local, PROMOTED)
+    order = Order("third", "prod", time.time() - 3600)
+    Documents(local, "any/cluster/name", Keys().rotated(1.0)).write_promotion(order)
+    third = Catalog(local, "third")
+    third.write_owner(Claimant("third", "prod", "uuid-3").to_owner(8))
+    third.write_heartbeat(Heartbeat(time.time() + 1000, 120.0))
+    assert (check(local, later=1000), check(local, later=2000)) == ("refused", "stopped")

@@ -1,0 +1,64 @@
+"""On a promoted application: keeps its order on the remote, in case the primary comes back.
+
+The application no longer has the primary's signing key. So each unit saves a copy of the signed
+file, and puts that back if the store expires a file that it does not allow to be overwritten.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import logging
+import math
+import time
+from typing import TYPE_CHECKING
+
+from backup import keeper_files
+from backup.remote.error_map import RemoteError
+from backup.standby import documents, renewal
+from keeper import mode_file
+from machine import files
+
+if TYPE_CHECKING:
+    import pathlib
+
+    from backup.remote.rclone import Remote
+    from cluster.model.role_record import Order
+
+log = logging.getLogger("etcd-keeper")
+
+_INTERVAL = 600.0  # seconds between two readings of the order
+
+
+class OrderRenewer:
+    """Renews only this application's own order, and only where this unit has seen it."""
+
+    def __init__(self, config: pathlib.Path) -> None:
+        self._config = config
+        self._checked_at = -math.inf
+
+    def check(self) -> None:
+        """Renew the order if that is due."""
+        record = mode_file.read(self._config).record
+        if not record.promotion or time.monotonic() - self._checked_at < _INTERVAL:
+            return
+        self._checked_at = time.monotonic()
+        try:
+            config = keeper_files.Config.read(self._config)
+            if config.remote:
+                _renew(config.root(), record.primary, record.promotion.order)
+        except (RemoteError, OSError, ValueError) as error:
+            log.warning("Cannot renew the order that stops the former primary: %s", error)
+
+
+def _renew(remote: Remote, primary: str, own: Order) -> None:
+    folder = remote.child(primary).child(documents.FOLDER)
+    place = hashlib.sha256(folder.location.encode()).hexdigest()[:16]
+    saved = keeper_files.STATUS.with_name(f"order-{place}.json")
+    found = documents.download_order(remote, primary)
+    if documents.parse_unverified_order(found) == own:
+        files.write(saved, found, 0o600)
+        renewal.renew(folder, documents.ORDER_FILE, found)
+    elif not found and saved.exists():
+        remote.check_visible()
+        if not folder.find(documents.ORDER_FILE):  # Never replace another standby's order.
+            folder.put_bytes(documents.ORDER_FILE, saved.read_bytes())
