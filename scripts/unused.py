@@ -24,7 +24,6 @@ EXTERNAL_CALLERS = {
     "build_backups": "the hook.run.Charm protocol",
     "caller": "the commands.framework.host.Host protocol",
     "expiries": "the commands.framework.host.Host protocol",
-    "write_config_command": "templates/etcd.service.j2",
     "do_GET": "http.server",
     "do_HEAD": "http.server",
     "handle_error": "socketserver",
