@@ -45,7 +45,7 @@ shutil.rmtree(store.path, ignore_errors=True)
 while not store.read():
     time.sleep(1)
     task.poll()
-    assert not paths.error.exists(), paths.error.read_text()
+    assert not task.status_fields.get("local_error"), task.status_fields
 shutil.rmtree(store.path)
 """
 _COMPARE = """\

@@ -88,6 +88,7 @@ def fill(etcd, text: str, count: int = 300) -> int:
 
 
 @pytest.mark.slow
+@pytest.mark.needs("zstd")
 def test_backup_is_listed_fetched_and_verified(etcd, any_remote, tmp_path):
     revision = fill(etcd, "abc")
     said: list[str] = []
@@ -399,6 +400,7 @@ def test_verification_is_inconclusive_on_full_disk(backed, local, tmp_path, full
     assert not (full_disk / "proof").exists()
 
 
+@pytest.mark.needs("permission to mount")
 def test_verification_is_inconclusive_if_disk_fills_at_etcd_start(backed, local, tmp_path):
     """The data fits, but etcd's preallocated WAL does not."""
     manifest, _ = backed
@@ -407,8 +409,7 @@ def test_verification_is_inconclusive_if_disk_fills_at_etcd_start(backed, local,
     small.mkdir()
     size = (manifest.size >> 20) + 8
     mount = ["mount", "-t", "tmpfs", "-o", f"size={size}m", "none", str(small)]
-    if subprocess.run(mount, capture_output=True, timeout=10, check=False).returncode:
-        pytest.skip("cannot mount here")
+    subprocess.run(mount, check=True, timeout=10)
     try:
         with pytest.raises(InconclusiveError):
             verify.verify_snapshot(fetched.path, small / "proof", manifest)
@@ -429,7 +430,7 @@ def provers(folder: pathlib.Path) -> set[int]:
     return found
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root has others work")
+@pytest.mark.needs("CAP_SYS_PTRACE")
 def test_verify_runs_unprivileged_and_cleans_up(backed, local, tmp_path, monkeypatch):
     manifest, _ = backed
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", local)
@@ -586,4 +587,4 @@ def test_operator_creates_verifies_and_deletes_a_backup(etcd, local, tmp_path):
 def test_verify_works_without_a_cluster(etcd, local, tmp_path):
     made = take(etcd, local, tmp_path)
     _, found = by_hand(etcd, local, tmp_path).verify(made.id)
-    assert found.matched and found.revision == made.revision
+    assert found.matched is None and found.revision == made.revision  # It is unsigned.

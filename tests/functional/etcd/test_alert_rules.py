@@ -28,7 +28,7 @@ BEFORE, MINUTES = 10, 60  # healthy minutes at the start, and total minutes
 VERSION = '# TYPE etcd_server_version gauge\netcd_server_version{{server_version="{}"}} 1\n'
 LEADS = "# TYPE etcd_server_has_leader gauge\netcd_server_has_leader {}\n"
 
-pytestmark = pytest.mark.skipif(not PROMTOOL.exists(), reason="the distribution has no promtool")
+pytestmark = pytest.mark.needs("promtool from apt")
 
 
 @dataclasses.dataclass(frozen=True)

@@ -421,6 +421,7 @@ def test_missing_or_outdated_file_is_recognised_as_damage(cluster, damage):
     assert integrity.is_database_damaged(node.data_dir) is not of_log
 
 
+@pytest.mark.needs("openssl")
 def test_crafted_tls_server_name_in_log_cannot_fake_an_exit_reason(
     one,
 ):
