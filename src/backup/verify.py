@@ -296,8 +296,14 @@ def _temporary_etcd(
         etcd_directory = directory / _ETCD_DIRECTORY
         etcd_directory.mkdir()
         # etcd's check at start-up would hash all keys, although it has no peer to compare with.
+        # It serves only after an election, so keep that short.
         config = temporary.make_config(
-            "proof", etcd_directory, token=secrets.token_hex(16), compare=False
+            "proof",
+            etcd_directory,
+            token=secrets.token_hex(16),
+            compare=False,
+            heartbeat_ms=10,
+            election_ms=100,
         )
         peer_url = config.advertise_peer_urls[0]
         for each in dataclasses.astuple(config.server_tls):
