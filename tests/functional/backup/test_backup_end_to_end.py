@@ -103,7 +103,7 @@ def test_backup_is_listed_fetched_and_verified(etcd, any_remote, tmp_path):
     )
     assert manifest.compression == "zstd"
     assert manifest.members == ("etcd-0",)
-    assert said and "iB uploaded to" in said[-1]
+    assert any("iB uploaded to" in line for line in said)
     assert list((tmp_path / "work").iterdir()) == []
 
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", any_remote)

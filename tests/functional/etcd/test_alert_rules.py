@@ -211,7 +211,7 @@ def test_scenario_fires_only_the_expected_alerts(tmp_path, scenario, expected):
     ("minute", "expected"), [(10, set[str]()), (20, {"EtcdDataCheckOverdue"})]
 )
 def test_overdue_data_check_fires_after_a_wait(tmp_path, minute, expected):
-    assert firing(tmp_path, Scenario(overdue=1), expected, BEFORE + minute) == ""
+    assert firing(tmp_path, Scenario(1, overdue=1), expected, BEFORE + minute) == ""
 
 
 @pytest.mark.parametrize(("minute", "expected"), [(240, set[str]()), (255, {"EtcdPaused"})])
