@@ -26,7 +26,7 @@ from etcd.client import metrics
 from etcd.client.api import Client
 from etcd.datadir.root import DataRoot
 from etcd.offline import snapshot
-from keeper.backups import changes, scheduler
+from keeper.backups import changes, pauses
 from keeper.maintenance import store as maintenance_store
 from machine import files, processes, writeback
 
@@ -169,7 +169,7 @@ class LocalSnapshots:
                 # keeper that cannot connect.
                 overdue = time.monotonic() - self._due_since > _MAX_WAIT
                 if overdue and not (
-                    isinstance(error, errors.NoQuorumError) or scheduler.is_member_down()
+                    isinstance(error, errors.NoQuorumError) or pauses.is_member_down()
                 ):
                     raise
                 return

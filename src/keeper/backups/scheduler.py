@@ -32,6 +32,7 @@ from keeper.backups import (
     changes,
     folder_records,
     handover,
+    pauses,
     retention,
     root_access,
     shared_checks,
@@ -56,15 +57,6 @@ _LIST = (60.0, 600.0)  # seconds between listings of the remote: minimum and max
 _SWEEP = 3600.0  # seconds between clean-ups of interrupted uploads
 _DEFRAG_WAIT = 600.0  # seconds that a backup waits for a defragmentation of this member
 _MAX_BACKOFF = 60.0  # longest wait after an error, in seconds
-_KEYS_WAIT = 600.0  # seconds after which backups are taken even without signing keys
-# The reasons for which backups pause. None of them is a failure of the backups.
-_CLOSED = "backups are paused until the restored cluster is confirmed to be working"
-_DIVERGED = (
-    "this unit's data differs from that of the other members, so another unit takes the backups"
-)
-_OUTAGE = "backups are paused until this unit's etcd responds and the cluster has quorum"
-_NO_KEYS = "backups are paused until the Juju leader has shared the keys that sign them"
-_PAUSES = (_CLOSED, _DIVERGED, _OUTAGE, _NO_KEYS)
 _ERRORS = (errors.EtcdError, RemoteError, OSError)
 
 
@@ -99,12 +91,6 @@ def back_up(
         )
 
 
-def is_member_down() -> bool:
-    """Return whether this unit's etcd is stopped, still starting, or stalled."""
-    stalled = fault_reports.current_stall() is not Fault.NONE
-    return stalled or not fault_reports.ready_pid()
-
-
 class BackupScheduler:
     """Runs the backup schedule, one `step` at a time, and writes the keeper's status file."""
 
@@ -116,7 +102,7 @@ class BackupScheduler:
         cache: pathlib.Path = keeper_files.MANIFEST_CACHE,
         lock: pathlib.Path = create.LOCK,
         closed: Callable[[], bool] = service.blocks_clients,
-        down: Callable[[], bool] = is_member_down,
+        down: Callable[[], bool] = pauses.is_member_down,
         local_status: Callable[[], dict[str, Any]] = dict,
     ) -> None:
         """Create the scheduler.
@@ -177,18 +163,18 @@ class BackupScheduler:
                 self._archiver.close()
                 self._verifier.close()
                 self._election.disconnect()
-                return self._pause(_CLOSED)
+                return self._pause(pauses.CLOSED)
             if fault_reports.read(fault_reports.DATA).fault is Fault.DIVERGED:
                 self.close()
-                return self._pause(_DIVERGED)
-            if config.units > 1 and not config.keys and abs(now - self._started_at) < _KEYS_WAIT:
-                return self._pause(_NO_KEYS)
+                return self._pause(pauses.DIVERGED)
+            if pauses.awaits_keys(config, abs(now - self._started_at)):
+                return self._pause(pauses.NO_KEYS)
             if self.status.role == "off":  # the first listing of a remote can take minutes
                 self._update_status(now, role="candidate")
             return self._poll(config, now)
         except _ERRORS as error:
             if self._is_outage(error):
-                return self._pause(_OUTAGE)
+                return self._pause(pauses.OUTAGE)
             self._fail(now, self._root_problem or str(error))
             retry = schedule.next_retry_time(self._failed_at, self.status.failures, _MAX_BACKOFF)
             return min(retry - self._failed_at, _MAX_BACKOFF)
@@ -276,7 +262,7 @@ class BackupScheduler:
         client = self._election.connect(config, now)
         here = client.status(config.local)
         if not here.leader:
-            return self._pause(_OUTAGE)
+            return self._pause(pauses.OUTAGE)
         voters = [m for m in client.members(linearizable=False).members if not m.learner]
         if self._guard.suspects_revert(client.revision()) or here.cluster_id != self._cluster:
             self._listed = 0.0
@@ -317,7 +303,7 @@ class BackupScheduler:
             interval=config.interval,
             revision=client.revision(),
             writes_blocked=full,
-            error="" if self.status.error in _PAUSES else self.status.error,
+            error="" if self.status.error in pauses.ALL else self.status.error,
         )
         if not held:
             # The elected unit skips a backup if the data has not changed, but does not tell the

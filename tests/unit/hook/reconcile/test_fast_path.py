@@ -20,6 +20,7 @@ from etcd.datadir.root import DataRoot
 from etcd.release import install, staging
 from hook.context.unit import Observation
 from hook.reconcile import fast_path, observe
+from keeper import reporting
 from machine import apt
 from tls import certificate, pem_files
 
@@ -159,6 +160,25 @@ def test_malformed_idle_record_needs_reconcile(unit, text):
 def test_failing_backups_need_reconcile(unit, monkeypatch):
     status = keeper_files.Status(role="worker", interval=30, error="no room", failures=3)
     monkeypatch.setattr(keeper_files.Status, "read", lambda *_: status)
+    assert fast_path.status_if_unchanged() == ""
+
+
+def test_changed_local_snapshots_need_one_reconcile(unit, monkeypatch, tmp_path):
+    monkeypatch.setattr(keeper_files, "SNAPSHOTS_CHANGED", tmp_path / "changed")
+    keeper_files.SNAPSHOTS_CHANGED.touch()
+    assert fast_path.status_if_unchanged() == ""
+    fast_path.invalidate()
+    fast_path.record_idle_state(unit.node, MESSAGE)
+    assert fast_path.status_if_unchanged() == MESSAGE
+
+
+def test_note_on_local_snapshots_needs_reconcile_to_appear_and_to_clear(unit, monkeypatch):
+    status = keeper_files.Status(local_error="no room", local_stuck=True)
+    monkeypatch.setattr(keeper_files.Status, "read", lambda *_: status)
+    assert fast_path.status_if_unchanged() == ""
+    fast_path.record_idle_state(unit.node, f"{MESSAGE}; {reporting.local_snapshot_note()}")
+    assert "no room" in fast_path.status_if_unchanged()
+    status = keeper_files.Status()
     assert fast_path.status_if_unchanged() == ""
 
 

@@ -156,7 +156,11 @@ def test_pin_outlives_its_backup_and_keeps_the_copy(site):
     pinned = site.wait(0).newest
     site.catalog.pin(pinned, Pin("audit", "etcd/0", site.now))
     site.store.times[f"here/snapshots/{pinned}.pin.json"] -= DAY  # Objects expire in any order.
-    for days in (0, 10, 10, 9.5, 10, 10, 15):
+    for days in (0, 10, 10, 9.5):
+        site.wait(days)
+        site.replicate()
+    assert pinned in site.catalog.read().pins
+    for days in (10, 10, 15):
         site.wait(days)
         site.replicate()
     assert pinned in memory_store.ids(site.copy) and not site.catalog.read().pins
