@@ -277,7 +277,6 @@ def _work(request: dict[str, Any], send: Callable[[dict[str, Any]], None]) -> di
         with cluster.client() as client:
             download = client.snapshot(path, source, _SNAPSHOT_TIMEOUT, progress, durable=False)
         return {**dataclasses.asdict(download), "path": str(path)}
-    os.nice(_NICE)
     if request["work"] == "check":
         processes.die_with_parent()
         rate = max(request["pace"] or math.inf, copy_hashes.READ_RATE)
@@ -285,6 +284,7 @@ def _work(request: dict[str, Any], send: Callable[[dict[str, Any]], None]) -> di
         with cluster.client() as client:
             verdict = consistency.check_member(client, cluster.local, staged=staged)
         return _VERDICT.to_object(verdict)
+    os.nice(_NICE)  # Not for a comparison, because a backup may be waiting for it.
     if request["work"] == "hash":
         processes.lower_priority()  # The archiver, unlike the keeper, has normal priority.
         processes.die_with_parent()  # The archiver exits without waiting for a hash.
