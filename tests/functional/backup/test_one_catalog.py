@@ -6,7 +6,6 @@ import contextlib
 import dataclasses
 import functools
 import json
-import math
 import pathlib
 import shutil
 import time
@@ -70,7 +69,7 @@ def take_snapshot(member, root):
     arguments = (reach(member), root / "backup", origin, 0.0, lambda _: None, root / "lock", 0.0)
     with member.client() as client, create.stage_snapshot(client, *arguments) as staged:
         packed = create.compress_snapshot(*staged, "gzip")
-        return LocalStore(root).add(*packed, math.inf, lambda: None)
+        return LocalStore(root).add(*packed)
 
 
 @pytest.fixture(scope="module")
