@@ -539,7 +539,8 @@ defrag:
   description: |
     Defragment the members' databases one at a time, with the raft leader last. Returns the size of
     each database before and after, in bytes. A member serves no requests while it is defragmented.
-    If it has over 32 MiB in use, it is stopped where possible, so that clients use the others. The
+    If it has over 32 MiB in use, it is restarted and hidden from clients, so that they use the
+    others. Where that is not possible, its clients wait, and the result has a warning. The
     action fails if a member is unhealthy, is a learner or keeps sending snapshots. It also fails
     if this unit's disk has no room for a second copy of the data in use. While the NOSPACE alarm is
     active, members that are down are skipped instead. It is refused during a restore. Unless that

@@ -52,8 +52,9 @@ options:
     default: true
     description: |
       Whether to defragment a member whose unused space exceeds both auto-defrag-free-percent and
-      auto-defrag-free-bytes. A member with over 32 MiB in use is stopped meanwhile. Members go one
-      at a time, followers first, while the cluster is healthy and no other operation runs.
+      auto-defrag-free-bytes. A member with over 32 MiB in use is restarted and hidden from clients
+      meanwhile. Members go one at a time, followers first, while the cluster is healthy and no
+      other operation runs.
   auto-defrag-free-percent:
     type: int
     default: 50

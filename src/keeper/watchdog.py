@@ -21,7 +21,7 @@ from etcd.client.api import Client
 from etcd.client.comparison import Comparison
 from etcd.faults import check_reports, consistency, copy_hashes, fault_reports, stall
 from etcd.faults.check_reports import AgreedHash
-from etcd.server import offline_defrag, service
+from etcd.server import hiding, service
 from keeper.backups import shared_checks
 from machine.waiting import Backoff
 
@@ -216,7 +216,7 @@ class DataWatchdog:
         if a backup has found a difference, or etcd's own check at a start was left to the keeper.
         """
         now, shared, name = time.time(), shared_checks.read(self._status), f"{member_id:x}"
-        if not offline_defrag.SUCCEEDED.exists():  # That restart was planned.
+        if not hiding.was_used():  # That restart was planned.
             self._unchecked_at = _read_mtime(service.UNCHECKED_CONFIG) or self._unchecked_at
         doubts = (self._unchecked_at, shared.differing.get(name, 0.0))
         if self._confirmed_at > now + schedule.MAX_CLOCK_SKEW:  # The clock was set back.

@@ -25,9 +25,9 @@ _OPTIONS: Mapping[str, object] = {
     "tls_terminate": False,
     # A dead member is noticed after three failed checks, which take at most six seconds.
     "check": {"interval": 1, "rise": 2, "fall": 3},
-    # Clients keep their connections open, so a restarted member has the fewest connections.
-    # Sending new connections to that member evens out the load.
-    "load_balancing": {"algorithm": "leastconn"},
+    # A member that is hidden for a defragmentation passes the checks, and has no connections. If
+    # it is still listed, `leastconn` would send every new connection to it.
+    "load_balancing": {"algorithm": "roundrobin"},
     # Until the checks notice a dead member, retry its connections on another member.
     "retry": {"count": 3, "redispatch": True},
     # A watch can be idle for a long time.

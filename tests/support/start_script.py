@@ -6,7 +6,7 @@ import pathlib
 import subprocess
 
 from etcd.server import config as etcd_config
-from etcd.server import hold, offline_defrag, service
+from etcd.server import hiding, hold, service
 
 
 def redirect(monkeypatch, folder: pathlib.Path) -> None:
@@ -15,7 +15,7 @@ def redirect(monkeypatch, folder: pathlib.Path) -> None:
         (service, ("STARTED", "UNCHECKED_CONFIG")),
         (etcd_config, ("LISTENING",)),
         (hold, ("REQUEST", "CONFIG", "CRL_LINK")),
-        (offline_defrag, ("RUNNING", "SUCCEEDED")),
+        (hiding, ("WANTED", "CONFIG", "LINK")),
     ):
         for name in names:
             monkeypatch.setattr(module, name, folder / getattr(module, name).name)
@@ -24,5 +24,5 @@ def redirect(monkeypatch, folder: pathlib.Path) -> None:
 def prepare_start(data_root: pathlib.Path) -> str:
     """Run the script up to the start of etcd. Return the configuration file that etcd gets."""
     script = service.render_start_script().replace("exec ", "echo ")
-    command = ["/bin/sh", "-c", script, "start.sh", "serve", data_root]
+    command = ["/bin/sh", "-c", script, "start.sh", data_root]
     return subprocess.check_output(command, text=True, timeout=60).split()[-1]

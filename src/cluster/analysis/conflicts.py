@@ -23,6 +23,7 @@ SUBJECTS = {
     Operation.REMOVAL: "the removal of a unit",
     Operation.JOIN: "the join of a unit",
     Operation.RESTART: "a rolling restart",
+    Operation.DEFRAG: "a defragmentation",
 }
 """The name of each operation in messages and in the manual."""
 

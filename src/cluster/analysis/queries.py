@@ -6,6 +6,8 @@ import dataclasses
 import functools
 from typing import TYPE_CHECKING
 
+from cluster.analysis import absence
+from cluster.analysis.absence import Absence
 from cluster.model import confirmation, steps
 from cluster.model import generation as generation_model
 from cluster.model.generation import Generation, InitialMember
@@ -14,20 +16,16 @@ from cluster.model.takeover_record import Phase
 from cluster.model.view import Disk, DiskFacts, KnownVoters, Member, Policy, Service, Unit, View
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable
 
 DISK_READ_RATE = confirmation.DISK_READ_RATE
 
 TRANSFER_RATE = 1e6
 """Bytes per second at which a database reaches a new member over a slow network."""
 
-CATCH_UP = 5000
-"""A member this many raft entries behind gets the whole database (`SnapshotCatchUpEntries`)."""
-
-
-def quorum(voters: int) -> int:
-    """Return the size of a quorum of this many voters."""
-    return voters // 2 + 1
+CATCH_UP = absence.CATCH_UP
+quorum = absence.quorum
+counts_for_quorum = absence.counts_for_quorum
 
 
 @functools.lru_cache(maxsize=1024)
@@ -181,22 +179,9 @@ def voters(view: View) -> tuple[Member, ...]:
     return tuple(m for m in view.etcd.members or () if not m.learner)
 
 
-def counts_for_quorum(member: Member) -> bool:
-    """Return whether the member is a healthy voter with good data."""
-    return member.healthy and not (member.corrupt or member.diverged or member.learner)
-
-
 def is_caught_up(view: View, member: Member) -> bool:
-    """Return whether the member counts towards quorum and its raft log is current.
-
-    A member that is still receiving the database acknowledges no writes.
-    """
-    return _is_current(view.etcd.members or (member,), member)
-
-
-def _is_current(members: Iterable[Member], member: Member) -> bool:
-    newest = max(each.raft_index for each in members)
-    return counts_for_quorum(member) and newest - member.raft_index <= CATCH_UP
+    """Return whether the member counts towards quorum and its raft log is current."""
+    return absence.is_caught_up(view.etcd.members or (member,), member)
 
 
 def is_healthy(view: View, name: str) -> bool:
@@ -219,41 +204,15 @@ def largest_database(view: View) -> int:
     return max((m.size for m in view.etcd.members or ()), default=0)
 
 
-def may_stop(view: View, member: Member) -> bool:
-    """Return whether the cluster keeps quorum while the member is down."""
-    others = sum(is_caught_up(view, m) for m in voters(view) if m.id != member.id)
-    return member.learner or others >= quorum(len(voters(view)))
-
-
 def may_restart(view: View, member: Member) -> bool:
-    """Return whether the member may restart.
-
-    The cluster must keep quorum. Clusters of one or two voters are the exception: any restart
-    pauses their writes, so they only need the other voter, if any, to be caught up. A cluster that
-    is being taken over is never paused.
-    """
-    if view.mode.stage is Stage.TAKEOVER:
-        return may_stop(view, member)
-    alone = len(voters(view)) == 1
-    pair = len(voters(view)) == 2 and all(
-        is_caught_up(view, m) for m in voters(view) if m.id != member.id
-    )
-    return alone or pair or may_stop(view, member)
+    """Return whether the member may restart. A cluster that is being taken over never pauses."""
+    kind = Absence.STOP if view.mode.stage is Stage.TAKEOVER else Absence.RESTART
+    return absence.may_be_away(view.etcd.members or (), member, kind)
 
 
 def may_remove(view: View, member: Member) -> bool:
-    """Return whether the remaining voters have quorum after the member is removed.
-
-    See "Runtime reconfiguration" in etcd's documentation.
-    """
-    able, needed = count_without(view.etcd.members or (), member)
-    return member.learner or able >= needed
-
-
-def count_without(members: Sequence[Member], member: Member) -> tuple[int, int]:
-    """Return how many other voters are caught up, and how many a quorum of them needs."""
-    others = [m for m in members if not m.learner and m.id != member.id]
-    return sum(_is_current(members, m) for m in others), quorum(len(others))
+    """Return whether the member may be removed from the cluster."""
+    return absence.may_be_away(view.etcd.members or (), member, Absence.REMOVAL)
 
 
 def is_data_needed(view: View) -> bool:
@@ -289,7 +248,7 @@ def keeps_quorum(view: View, planned: tuple[steps.Step, ...]) -> bool:
     if all_leaving or outdated or own is None or own.id in removed or not counts_for_quorum(own):
         return True
     if any(isinstance(s, steps.Stop) for s in planned):
-        return may_stop(view, own)
+        return absence.may_be_away(view.etcd.members, own, Absence.STOP)
     restarts = any(isinstance(s, steps.Restart) for s in planned)
     return not restarts or may_restart(view, own)
 

@@ -132,7 +132,6 @@ class Situation:
         hold: the cluster operation that maintenance must wait for.
         history: how far the key history may be compacted. It is known only while a NOSPACE alarm
             is active.
-        write_rate: the raft entries that the cluster has recently added per second.
     """
 
     own: Database
@@ -147,7 +146,6 @@ class Situation:
     hold: Hold = Hold.NONE
     history: History = History()
     past: Past = Past()
-    write_rate: float = 0.0
 
     @property
     def members(self) -> tuple[Database, ...]:
@@ -166,12 +164,12 @@ class Compact:
 class Defragment:
     """Defragment this unit's member.
 
-    If `successor` is not 0, first move raft leadership to the member with that ID. With `offline`,
-    stop the member meanwhile, so that clients use the others.
+    If `successor` is not 0, first move raft leadership to the member with that ID. With `hidden`,
+    hide the member meanwhile, so that clients use the others.
     """
 
     successor: int = 0
-    offline: bool = False
+    hidden: bool = False
 
 
 @dataclasses.dataclass(frozen=True)
@@ -194,7 +192,7 @@ class State(enum.Enum):
     SINGLE_MEMBER = "single-member"
     OUTSIDE_WINDOW = "outside-window"
     TOO_SOON = "too-soon"  # this member was defragmented a short time ago
-    BUSY = "busy"  # a stopped member would miss too many writes
+    BUSY = "busy"  # only in reports that release 1.1 stored
     HELD = "held"  # see `Hold`
     DEGRADED = "degraded"
     NO_DISK_SPACE = "no-disk-space"

@@ -11,8 +11,8 @@ costs no quorum, because a member votes while it is defragmented online. The ala
 member is disarmed with the others. If that member returns with a full database, it raises NOSPACE
 again, and is then the only member in the queue.
 
-A planned defragmentation of a large database is done offline, because clients would otherwise wait
-for the member (`blocking`).
+For a planned defragmentation, a member with a large database is hidden from clients, which would
+otherwise wait for it (`blocking`).
 
 Compacting and disarming are idempotent, so any keeper may do them.
 """
@@ -22,6 +22,7 @@ from __future__ import annotations
 import dataclasses
 from typing import TYPE_CHECKING
 
+from cluster.analysis import absence
 from cluster.maintenance import blocking
 from cluster.maintenance.model import (
     Compact,
@@ -37,7 +38,7 @@ from cluster.maintenance.model import (
 from values import windows
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable
 
 RECOVERY_LIMIT = 3
 """How often a member is defragmented under NOSPACE within `RECOVERY_PERIOD`."""
@@ -57,10 +58,6 @@ _ESTIMATES = 2  # how many of them aim at half of the quota
 # Seconds that recovery from NOSPACE waits for the change archive to catch up, so that more history
 # can be compacted. After that, recovery continues with what could be compacted so far.
 ARCHIVE_WAIT = 90.0
-OFFLINE_MEMBERS = 3  # the smallest cluster that keeps quorum while a member is stopped
-CATCH_UP_ENTRIES = 5000  # raft entries that etcd keeps for a member that is behind
-_RESTART_TIME = 5.0  # seconds that a stopped member is assumed to miss, in addition to the copy
-_OFFLINE_RATE = 32 << 20  # bytes per second at which it is assumed to copy and load its data
 _COPIES = 16  # see `target_size`
 _WAL_MARGIN = 64 << 20  # bytes by which the WAL may grow during a defragmentation
 
@@ -105,36 +102,22 @@ def count_recoveries(times: Iterable[float], now: float) -> int:
     return sum(0 <= now - at < RECOVERY_PERIOD for at in times)
 
 
-def can_stop_one(members: Sequence[Database]) -> bool:
-    """Return whether all members are ready, and have quorum without any one of them."""
-    return len(members) >= OFFLINE_MEMBERS and all(member.ready for member in members)
-
-
-def needs_offline(in_use: int, members: int, *, full: bool) -> bool:
-    """Return whether a member should be stopped for its defragmentation."""
-    return members >= OFFLINE_MEMBERS and not blocking.is_allowed(in_use, alarm=full)
+def needs_hiding(in_use: int, members: int, *, full: bool) -> bool:
+    """Return whether a member should be hidden from clients for its defragmentation."""
+    return members >= absence.REDUNDANT and not blocking.is_allowed(in_use, alarm=full)
 
 
 def decide_requested(now: Situation, *, paused: bool) -> Decision:
-    """Return the step for an operator's request to defragment offline, or why there is none."""
+    """Return the step for an operator's request to hide and defragment, or why there is none."""
     obstacles = {
         State.NO_DISK_SPACE: now.free_disk < disk_needed(now.own.in_use),
-        State.DEGRADED: not can_stop_one(now.members),
+        State.DEGRADED: not all(member.ready for member in now.members),
         # A restart would apply any option, release or CA that is waiting for one.
         State.HELD: paused or now.hold is not Hold.NONE,
-        State.BUSY: _is_too_busy(now),
     }
     if obstacle := next((state for state, applies in obstacles.items() if applies), None):
         return Decision(obstacle)
-    return Decision(State.DEFRAGMENTING, Defragment(_choose_successor(now, []), offline=True))
-
-
-def _is_too_busy(now: Situation) -> bool:
-    """Return whether a stopped member would miss more entries than the raft log keeps.
-
-    The leader would then send its whole database file, which would undo the defragmentation.
-    """
-    return now.write_rate * (_RESTART_TIME + now.own.in_use / _OFFLINE_RATE) > CATCH_UP_ENTRIES
+    return Decision(State.DEFRAGMENTING, Defragment(_choose_successor(now, []), hidden=True))
 
 
 # Planned defragmentation
@@ -154,8 +137,8 @@ def _plan_defrag(now: Situation) -> Decision:
 
 def _obstacle_to_planned_defrag(now: Situation) -> State | None:
     options, past = now.options, now.past
-    offline = needs_offline(now.own.in_use, len(now.members), full=False)
-    stalls_clients = not now.others or not (offline or blocking.is_allowed(now.own.in_use))
+    hidden = needs_hiding(now.own.in_use, len(now.members), full=False)
+    stalls_clients = not now.others or not (hidden or blocking.is_allowed(now.own.in_use))
     obstacles = {
         State.DISABLED: not options.auto_defrag,
         State.SINGLE_MEMBER: stalls_clients and not options.single_member,
@@ -166,7 +149,6 @@ def _obstacle_to_planned_defrag(now: Situation) -> State | None:
         State.NO_DISK_SPACE: now.free_disk < disk_needed(now.own.in_use),
         State.OUTSIDE_WINDOW: not windows.parse(options.window).is_open(now.now),
         State.COMPACTING: not now.settled,
-        State.BUSY: offline and _is_too_busy(now),
     }
     return next((state for state, applies in obstacles.items() if applies), None)
 
@@ -175,8 +157,8 @@ def _defragment(now: Situation, queue: list[Database]) -> Decision:
     """Defragment this unit's member. A raft leader first hands leadership to another member."""
     if now.own.snapshotting:
         return Decision(State.SNAPSHOT)  # etcd would freeze until the snapshot ends
-    offline = needs_offline(now.own.in_use, len(now.members), full=now.full)
-    return Decision(State.DEFRAGMENTING, Defragment(_choose_successor(now, queue), offline))
+    hidden = needs_hiding(now.own.in_use, len(now.members), full=now.full)
+    return Decision(State.DEFRAGMENTING, Defragment(_choose_successor(now, queue), hidden))
 
 
 def _choose_successor(now: Situation, queue: list[Database]) -> int:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from cluster.model.declaration import (
     CURRENT_RECORDS,
     NO_BOOTSTRAP,
+    NO_DEFRAG,
     NO_OLD_MEMBERS,
     NO_PAUSE,
     NO_RESTORE,
@@ -40,7 +41,7 @@ _ISSUES_CERTIFICATE = Action(
 _UPGRADE_CHECK_NEEDS = [NO_OLD_MEMBERS, CURRENT_RECORDS]
 _CHANGES_RELEASE = Action(
     changes=[Change.MEMBERS],
-    needs=[OWN_CLUSTER, NO_BOOTSTRAP, NO_RESTORE, STEADY_MEMBERS, NO_PAUSE],
+    needs=[OWN_CLUSTER, NO_BOOTSTRAP, NO_RESTORE, STEADY_MEMBERS, NO_DEFRAG, NO_PAUSE],
     preview_needs=_UPGRADE_CHECK_NEEDS,
 )
 _TIED_TO_THE_GENERATION = [

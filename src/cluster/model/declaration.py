@@ -54,6 +54,7 @@ NO_BOOTSTRAP = Need(Operation.BOOTSTRAP)
 NO_OLD_MEMBERS = Need(Stage.BEFORE_TAKEOVER, Stage.TAKEOVER, Operation.TAKEOVER)
 NO_RESTORE = Need(Operation.PROMOTION, *RESTORES)
 NO_UPGRADE = Need(Operation.UPGRADE)
+NO_DEFRAG = Need(Operation.DEFRAG)
 NO_RIVAL_CLUSTER = Need(Stage.PROMOTION, Stage.REPLACED)
 """No other application may be serving the same clients."""
 STEADY_MEMBERS = Need(

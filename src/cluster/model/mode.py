@@ -64,6 +64,7 @@ class Operation(enum.Enum):
     REMOVAL = "removal"
     JOIN = "join"
     RESTART = "restart"  # a unit holds the restart lock
+    DEFRAG = "defrag"  # a member is hidden from clients
 
     @property
     def public_name(self) -> str:
@@ -80,6 +81,7 @@ _PUBLIC_NAMES = {
     Operation.REMOVAL: "",
     Operation.JOIN: "",
     Operation.RESTART: "",
+    Operation.DEFRAG: "",
 }
 RESTORES = (Operation.RESTORE, Operation.STALLED_RESTORE)
 """The operations that replace the cluster's data."""
@@ -156,6 +158,7 @@ def derive(
     lock: _Lock | None = None,
     overdue: bool = False,
     migrating: bool = False,
+    defragmenting: bool = False,
 ) -> Mode:
     """Return the mode that the peer relation's records and the options give.
 
@@ -163,6 +166,7 @@ def derive(
     It counts only while nothing is stored, so no option can change a role after that.
     `overdue` is the result of `confirmation.is_overdue`. `migrating` is whether the external CA is
     changing. The planner does not observe that, so none of its rules may depend on it.
+    `defragmenting` comes from etcd rather than from Juju, so only the planner's view has it.
     """
     orders = tuple(sorted({record.replaced_by, *reported} - {"", *record.dismissed}))
     stage = Stage.REPLACED if orders else _find_stage(record, generation, proposal) or wanted
@@ -180,6 +184,8 @@ def derive(
     if migrating:
         found.append(Operation.CA_MIGRATION)
     found += _find_unit_changes(generation, units, lock)
+    if defragmenting:
+        found.append(Operation.DEFRAG)
     done = tuple(_find_done(stage, record, generation))
     outdated = not orders and any(u.ahead and u.ahead.outdates(generation) for u in units)
     return Mode(stage, tuple(found), paused, orders, done, outdated)

@@ -299,6 +299,7 @@ class Member:
         stalled: it reports its status and knows a leader, but served no read in time.
         diverged: its data differs from that of a majority of the voters.
         peer_port: checked only for a voter that did not report its status.
+        defragmenting: it is not healthy, because its keeper has taken it away from clients.
     """
 
     id: int
@@ -316,6 +317,7 @@ class Member:
     stalled: bool = False
     diverged: bool = False
     peer_port: PeerPort = PeerPort.UNREACHABLE
+    defragmenting: bool = False
 
 
 class Link(NamedTuple):
@@ -592,6 +594,7 @@ class View:
             overdue=confirmation.is_overdue(
                 self.generation, self.policy.confirm_deadline, self.elapsed
             ),
+            defragmenting=any(member.defragmenting for member in self.etcd.members or ()),
             reported=[unit.replaced_by for unit in self.units],
             wanted=self.policy.wanted_stage,
             paused=self.policy.paused,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from cluster.analysis import join_limits, learner_links, queries
 from cluster.model import steps, upgrade_record
 from cluster.model.generation import Generation, member_name
+from cluster.model.mode import Operation
 from cluster.model.steps import Steps
 from cluster.model.view import Member, Unit, View
 from cluster.rules import local_member
@@ -121,6 +122,7 @@ def join(view: View) -> Steps | None:
         return _start(view, view.generation, own)
     if (
         queries.learner(view) is not None
+        or view.mode.has(Operation.DEFRAG)  # See `absence.may_be_away`.
         or not join_limits.may_attempt(view)
         or own.peer_url is None
     ):

@@ -72,6 +72,8 @@ def describe_wait(view: View) -> str:
         )
     if member is None or queries.may_remove(view, member):
         return ""
+    if view.mode.has(Operation.DEFRAG):
+        return "a defragmentation is in progress"
     others = [m for m in queries.voters(view) if m.id != member.id]
     behind = [m.name for m in others if not queries.is_caught_up(view, m)]
     unhealthy = sorted(m.name for m in others if not queries.counts_for_quorum(m))

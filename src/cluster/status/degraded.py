@@ -24,7 +24,8 @@ def _member_problems(view: View) -> Iterator[str]:
     for member in orphans:
         yield _describe_orphan(view, member)
     for member in members:
-        if not member.healthy and not member.learner and member not in orphans:
+        explained = member.learner or member.defragmenting or member in orphans
+        if not member.healthy and not explained:
             yield stalls.describe_member(view, member) or _describe_unreachable(view, member)
     for member in members:
         if member.diverged:
@@ -35,6 +36,8 @@ def _member_problems(view: View) -> Iterator[str]:
     for member in members:
         if member.learner:
             yield f"{wording.member_label(member)} is catching up as a learner"
+        elif member.defragmenting:
+            yield f"{member.name} is being defragmented. Clients use the other members"
 
 
 def _describe_orphan(view: View, member: Member) -> str:

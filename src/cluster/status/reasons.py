@@ -89,6 +89,7 @@ REASONS: Mapping[str, Reason] = {
             "Waiting for quorum…",
             "… is not responding…",
             "… is restarting",
+            "… is being defragmented. Clients use the other members",
             "… has not started yet",
             "… is stopped, or a firewall rejects its peer port. …",
             "… is hung or still loading its data. …",

@@ -166,18 +166,22 @@ def defrag(host: Host, member: str) -> CommandResult:
     free = {local: DataRoot(root).free_bytes()} if root else {}
     # A backup may be reading from this unit's member.
     lock = create.local_member_lock(local, compact_defrag.SNAPSHOT_WAIT)
+    balancer = ""
+    if host.in_action and drain.is_balanced():
+        balancer = (
+            "The load balancer keeps sending clients to each member while this action "
+            "defragments it. To avoid that, run `sudo etcd-admin defrag` on a unit instead"
+        )
+        host.say(balancer)
     with host.client() as client:
-        if host.in_action and drain.is_balanced():
-            host.say(
-                "The load balancer keeps sending clients to each member while this action "
-                "defragments it. To avoid that, run `sudo etcd-admin defrag` on a unit instead"
-            )
         done = compact_defrag.defragment(
             client, member, lock, host.say, free, drained, compact_defrag.SNAPSHOT_WAIT
         )
-    reclaimed = {"reclaimed": str(sum(each.reclaimed for each in done))}
+    results = {"reclaimed": str(sum(each.reclaimed for each in done))}
+    if warning := ". ".join(filter(None, (compact_defrag.describe_blocking(done), balancer))):
+        results["warning"] = warning
     return CommandResult(
-        formatting.defrag_table(done), formatting.defrag_records(done), reclaimed, "members"
+        formatting.defrag_table(done), formatting.defrag_records(done), results, "members"
     )
 
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import errors
 from cluster.analysis import queries
-from cluster.maintenance import policy
+from cluster.maintenance import blocking, policy
 from cluster.model.view import Member
 from etcd.admin import blocking_calls, defrag_request, lease_locks, membership
 from etcd.admin.defrag_request import Stage
@@ -34,12 +34,16 @@ _PROBE_TIMEOUT = 2.0  # seconds for the metrics of a member that serves no reads
 
 @dataclasses.dataclass(frozen=True)
 class DefragResult:
-    """The size in bytes of a member's database before and after, and the seconds it took."""
+    """The size in bytes of a member's database before and after, and the seconds it took.
+
+    `blocked` is why clients had to wait for a large database, or "" if they did not.
+    """
 
     member: Member
     before: int
     after: int
     seconds: float
+    blocked: str = ""
 
     @property
     def reclaimed(self) -> int:
@@ -108,7 +112,7 @@ def is_down(client: Client, member: Member) -> bool:
 
     A member that is being defragmented does not even report its status, but it serves metrics.
     """
-    if member.healthy:
+    if member.healthy or member.defragmenting:
         return False
     with contextlib.suppress(errors.EtcdError):
         for url in member.client_urls[:1]:
@@ -131,8 +135,8 @@ def defragment(
     each member, and the operation stops as soon as any member is unhealthy. If the keeper is
     defragmenting a member, this waits for it for up to two minutes.
 
-    A member with a large database is stopped by its own keeper, so that clients use the others.
-    If it cannot be stopped, it is defragmented online.
+    A member with a large database is hidden by its own keeper, so that clients use the others.
+    If it cannot be hidden, its clients wait.
 
     Under NOSPACE, members that are down are skipped, because writes stay blocked otherwise.
 
@@ -175,13 +179,22 @@ def defragment(
                 # Defragmenting during a snapshot would block the member until the snapshot ends.
                 if not acquired or metrics.is_handling(client.metrics(url), "Snapshot"):
                     _abort(f"a snapshot of {member.name} is being taken", done)
-                status, sizes = client.status(url), None
-                if policy.needs_offline(status.db_in_use, len(found.members), full=full):
-                    sizes = _defragment_offline(client, member, say, done)
-                before, after, seconds = sizes or defragment_endpoint(client, url, asked=True)
-            done.append(DefragResult(member, before, after, seconds))
-            say(f"Defragmented {member.name}: its database went from {before} to {after} bytes")
+                result = _defragment_member(client, member, len(found.members), full, say, done)
+            done.append(result)
+            say(
+                f"Defragmented {member.name}: its database went from {result.before} to "
+                f"{result.after} bytes"
+            )
     return tuple(done)
+
+
+def describe_blocking(done: Sequence[DefragResult]) -> str:
+    """Return a warning that names the members whose clients had to wait, or ""."""
+    return ". ".join(
+        f"{each.member.name} blocked its clients for {each.seconds:.1f} s, because {each.blocked}"
+        for each in done
+        if each.blocked
+    )
 
 
 def _await_snapshot(
@@ -195,23 +208,35 @@ def _await_snapshot(
         wait_until(is_idle, wait, interval=2.0)
 
 
-def _defragment_offline(
-    client: Client, member: Member, say: Callable[[str], None], done: Sequence[DefragResult]
-) -> tuple[int, int, float] | None:
-    """Do as `defragment_endpoint`, but through the member's keeper. Return None if it declines."""
-    url = member.client_urls[0]
-    before, began = client.status(url).db_size, time.monotonic()
-    client.avoid(url)
-    stage, reason = defrag_request.send(client, member.id, estimate_timeout(before))
-    if stage is Stage.FAILED:
-        _abort(f"{member.name} could not be defragmented: {reason}", done)
-    if stage is Stage.DONE:
-        return before, await_reads(client, url), time.monotonic() - began
-    _check_members(client, client.observe().members, set(), done)
-    if metrics.is_handling(client.metrics(url), "Snapshot"):
-        _abort(f"a snapshot of {member.name} is being taken", done)
-    say(f"Defragmenting {member.name} online, because {reason}. Requests to it wait meanwhile")
-    return None
+def _defragment_member(
+    client: Client,
+    member: Member,
+    members: int,
+    full: bool,
+    say: Callable[[str], None],
+    done: Sequence[DefragResult],
+) -> DefragResult:
+    """Defragment one of `members` members, through its keeper if it should be hidden."""
+    url, reason = member.client_urls[0], ""
+    status, began = client.status(url), time.monotonic()
+    if policy.needs_hiding(status.db_in_use, members, full=full):
+        client.avoid(url)
+        # The member restarts, copies its database, and catches up.
+        timeout = 3 * estimate_timeout(status.db_size)
+        stage, reason = defrag_request.send(client, member.id, timeout)
+        if stage is Stage.FAILED:
+            _abort(f"{member.name} could not be defragmented: {reason}", done)
+        if stage is Stage.DONE:
+            after = await_reads(client, url)
+            return DefragResult(member, status.db_size, after, time.monotonic() - began)
+        _check_members(client, client.observe().members, set(), done)
+        if metrics.is_handling(client.metrics(url), "Snapshot"):
+            _abort(f"a snapshot of {member.name} is being taken", done)
+    elif not blocking.is_allowed(status.db_in_use):
+        reason = "NOSPACE is active" if full else "the cluster has fewer than three members"
+    if reason:
+        say(f"Requests to {member.name} wait while it is defragmented, because {reason}")
+    return DefragResult(member, *defragment_endpoint(client, url, asked=True), reason)
 
 
 def _check_free_space(client: Client, member: Member, free: int) -> None:
@@ -270,6 +295,8 @@ def _check_members(
     for member in members:
         if member.learner:
             _abort(f"{member.name} is a learner and may still be catching up", done)
+        if member.defragmenting:
+            _abort(f"{member.name} is already being defragmented", done)
         if not member.healthy:
             _abort(f"{member.name} is not responding or has no leader", done)
         try:

@@ -1,4 +1,4 @@
-"""Lets the `defrag` action ask a member's own keeper to defragment that member offline.
+"""Lets the `defrag` action ask a member's own keeper to hide and defragment that member.
 
 Juju passes on no relation data during an action, so the request is a key in etcd. Its value is a
 `Stage`, followed by a reason if there is one. Its lease removes it if the action dies.

@@ -336,7 +336,11 @@ def check_health(
             membership = client.members(linearizable=False)
             members, cluster_id = membership.members, membership.cluster_id
     urls = tuple(m.client_urls[0] for m in members if m.client_urls) or client.endpoints
-    probes = client.statuses(urls)
+    hidden = [url for m in members if m.defragmenting for url in m.client_urls]
+    probes = [
+        dataclasses.replace(p, error="it is being defragmented") if p.endpoint in hidden else p
+        for p in client.statuses(urls)
+    ]
     quorum = not problem
     alarms: tuple[Alarm, ...] | None = None
     try:

@@ -1,7 +1,6 @@
 """Cluster-wide locks. Each is a lease with a fixed ID, so it adds no key and no revision.
 
-A lock is not renewed. It only has to last until its holder's member stops serving. From then on,
-other units see an unhealthy member, and leave their own members running.
+A lock is renewed while its holder works, and expires soon after its holder dies.
 """
 
 from __future__ import annotations
@@ -10,13 +9,14 @@ import contextlib
 import time
 from typing import TYPE_CHECKING, NamedTuple
 
+import background
 import errors
+from etcd.client import responses
+from etcd.client.api import Client
 from machine.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Generator
-
-    from etcd.client.api import Client
 
 
 class Lock(NamedTuple):
@@ -26,13 +26,18 @@ class Lock(NamedTuple):
     ttl: int
 
 
-DEFRAG = Lock(int.from_bytes(b"defrag", "big"), 600)
+DEFRAG = Lock(int.from_bytes(b"defrag", "big"), 60)
 """Orders defragmentations. The `defrag` action holds it for all members."""
 STOP = Lock(int.from_bytes(b"stop", "big"), 30)
 """Keeps a keeper and a hook from stopping two members at once.
 
 The restart lock cannot do that, because the keeper has no access to Juju.
 """
+
+
+def announcement(member_id: int) -> Lock:
+    """Return the lock that shows all units that a member is away for its defragmentation."""
+    return Lock(responses.defrag_lease(member_id), STOP.ttl)
 
 
 @contextlib.contextmanager
@@ -48,12 +53,26 @@ def acquire(client: Client, lock: Lock, wait: float = 0.0) -> Generator[bool]:
         acquired = wait_until(lambda: _try_lock(client, lock), wait, interval=1.0)
     except (errors.NoSpaceError, errors.CorruptError):
         acquired = False
+    if not acquired:
+        yield False
+        return
+    # Once the lease has expired, another process may hold the lock.
     expires = time.monotonic() + lock.ttl
+
+    def renew() -> None:
+        nonlocal expires
+        if (now := time.monotonic()) < expires:
+            with (
+                contextlib.suppress(errors.EtcdError),
+                Client(client.endpoints, client.transport.tls) as separate,
+            ):
+                expires = now + separate.keep_alive(lock.lease)
+
     try:
-        yield acquired
+        with background.repeating("lock-renewal", renew, lock.ttl / 6):
+            yield True
     finally:
-        # Once the lease has expired, another process may hold the lock.
-        if acquired and time.monotonic() < expires:
+        if time.monotonic() < expires:
             with contextlib.suppress(errors.EtcdError):
                 client.revoke(lock.lease)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import errors
-from cluster.analysis import queries
+from cluster.analysis import absence, queries
 from cluster.model.view import Member, Unit
 from etcd.client.api import Client
 from values import members as values_members
@@ -49,13 +49,14 @@ def remove(client: Client, which: str, units: Iterable[Unit]) -> Member:
             f"{which} was not removed. It belongs to the unit {unit.name}, which would rejoin. "
             f"Run `juju remove-unit {unit.name}` instead"
         )
-    healthy, needed = queries.count_without(members, member)
-    if not member.learner and healthy < needed:
-        raise OperatorError(
-            f"{member.name or which} was not removed. Quorum would need {needed} healthy voting "
-            f"members, and only {healthy} would remain. Repair an unhealthy member first, or "
-            "let it catch up"
+    if not absence.may_be_away(members, member, absence.Absence.REMOVAL):
+        reason = (
+            "A defragmentation is in progress. Try again when it has finished"
+            if any(each.defragmenting for each in members)
+            else "Quorum would need more healthy voting members than would remain. Repair an "
+            "unhealthy member first, or let it catch up"
         )
+        raise OperatorError(f"{member.name or which} was not removed. {reason}")
     client.remove(member.id)
     return member
 

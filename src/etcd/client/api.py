@@ -387,6 +387,7 @@ class Client:
                     healthy=m.healthy and m.id not in stalled,
                     stalled=m.id in stalled,
                     diverged=m.id in diverged,
+                    defragmenting=m.id not in comparison.revisions and self._is_defragmenting(m),
                 )
                 for m in members
             ),
@@ -394,6 +395,11 @@ class Client:
             leader=max(with_leader, key=lambda s: s.raft_term).leader if with_leader else 0,
             alarms=alarms,
         )
+
+    def _is_defragmenting(self, member: Member) -> bool:
+        with contextlib.suppress(errors.EtcdError):
+            return not member.learner and self.granted_ttl(responses.defrag_lease(member.id)) > 0
+        return False
 
     def _if_in_cluster(
         self, status: responses.EndpointStatus | None, membership: responses.Membership

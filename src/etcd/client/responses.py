@@ -178,3 +178,8 @@ def parse_status(endpoint: str, response: proto.StatusResponse, latency: float) 
 def parse_key_value(kv: proto.KeyValue) -> KeyValue:
     """Convert a `KeyValue` message."""
     return KeyValue(kv.key, kv.value, kv.create_revision, kv.mod_revision, kv.version, kv.lease)
+
+
+def defrag_lease(member_id: int) -> int:
+    """Return the ID of the lease that exists while a keeper defragments this member."""
+    return (member_id ^ int.from_bytes(b"defrag", "big")) >> 1  # Lease IDs have 63 bits.

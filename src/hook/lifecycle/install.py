@@ -16,7 +16,7 @@ import errors
 from backup import keeper_files
 from cluster.model import versions
 from etcd.release import install, staging
-from etcd.server import offline_defrag, service
+from etcd.server import hiding, service
 from hook.context import local_state
 from hook.lifecycle import machine_owner, removal
 from keeper import systemd_unit
@@ -178,7 +178,7 @@ def _install_services(charm: ops.CharmBase) -> None:
 def _install_watchers(charm: ops.CharmBase) -> None:
     """Install the systemd units that trigger hooks, defragment, and clean up after a removal."""
     juju_exec.ensure_trigger_units(charm.unit.name, charm.charm_dir)
-    offline_defrag.ensure_units()
+    hiding.ensure_units()
     removal.ensure_services(charm.charm_dir.parent, charm.unit.name)
 
 

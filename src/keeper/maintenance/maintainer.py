@@ -30,9 +30,8 @@ from cluster.maintenance.model import (
 from etcd.admin import compact_defrag, defrag_request, lease_locks
 from etcd.client.api import Client
 from etcd.server import service
-from keeper.maintenance import offline, store, survey
+from keeper.maintenance import hidden_defrag, store, survey
 from keeper.maintenance.contents import ContentsScanner
-from keeper.maintenance.write_rate import WriteRate
 from machine import untrusted
 
 if TYPE_CHECKING:
@@ -100,7 +99,6 @@ class Maintainer:
         self._sizes_stale = True
         self._compactions = 0
         self._scanner = ContentsScanner()
-        self._write_rate = WriteRate()
         # Monotonic times.
         self._sampled_at = self._saved_at = time.monotonic()
         self._surveyed_at = self._refreshed_at = self._compacted_at = -math.inf
@@ -119,7 +117,6 @@ class Maintainer:
         try:
             with Client([config.local, *config.endpoints], config.tls) as client:
                 here = client.status(config.local)
-                self._write_rate.add(here.raft_index)
                 if self._serve_request(client, config, instructions, here):
                     return _ACTIVE_INTERVAL
                 return self._poll(client, config, instructions, here)
@@ -144,7 +141,9 @@ class Maintainer:
         if not defrag_request.accept(client, here.member_id):
             return False
         now = self._observe(client, config, instructions, here)
-        outcome = offline.serve_request(client, config.local, now, instructions.paused)
+        outcome = hidden_defrag.serve_request(
+            client, config.local, now, instructions.paused, self._trigger_hook
+        )
         defrag_request.finish(client, here.member_id, *outcome)
         return True
 
@@ -240,7 +239,6 @@ class Maintainer:
             hold=instructions.hold,
             history=history,
             past=self._recall(),
-            write_rate=self._write_rate.per_second,
         )
         return dataclasses.replace(now, settled=self._has_settled(client, found, now))
 
@@ -347,8 +345,8 @@ class Maintainer:
                 with contextlib.suppress(*((errors.EtcdError,) if now.full else ())):
                     client.move_leader(step.successor)
                     log.info("Moved raft leadership to member %x", step.successor)
-            if step.offline:
-                before, after, seconds = offline.defragment(client, url)
+            if step.hidden:
+                before, after, seconds = hidden_defrag.defragment(client, url, self._trigger_hook)
             else:
                 before, after, seconds = compact_defrag.defragment_endpoint(
                     client, url, asked=now.options.single_member

@@ -41,8 +41,7 @@ def logs(cluster):
 
 def count_scans(online: Client) -> float:
     pages = [online.metrics(url) for url in online.endpoints]
-    names = ("mvcc_hash_rev", "disk_backend_defrag")
-    return sum(metrics.total(p, f"etcd_{n}_duration_seconds_count") for p in pages for n in names)
+    return sum(metrics.total(page, "etcd_mvcc_hash_rev_duration_seconds_count") for page in pages)
 
 
 def fragment(online: Client) -> None:
@@ -57,25 +56,17 @@ def has_shrunk(online: Client) -> bool:
     return all(probe.status and probe.status.db_size < (LIVE + 6) * MIB for probe in probes)
 
 
-def test_defrag_action_stops_each_member(cluster: Cluster, online):
+def test_defrag_action_hides_each_member(cluster: Cluster, online):
     fragment(online)
-    assert int(cluster.run("defrag", wait=600).results["reclaimed"]) > 3 * 10 * MIB
+    results = cluster.run("defrag", wait=600).results
+    assert int(results["reclaimed"]) > 3 * 10 * MIB and "warning" not in results
     assert has_shrunk(online) and count_scans(online) == 0
     assert online.get_prefix("/etcd-charm/defrag/") == ()
 
 
-def test_automatic_defrag_stops_each_member(cluster: Cluster, online):
-    fragment(online)
-    options = {"auto-defrag-free-bytes": 12 * MIB, "auto-defrag-free-percent": 10}
-    cluster.juju.config(cluster.app, options)
-    eventually(lambda: has_shrunk(online), every=3)
-    cluster.wait_healthy(3)
-    assert count_scans(online) == 0
-
-
 def test_restart_waits_for_stop_lock_and_scans_nothing(cluster: Cluster, online):
     before = set(cluster.everywhere(PID).items())
-    with lease_locks.acquire(online, lease_locks.STOP._replace(ttl=900), wait=120) as held:
+    with lease_locks.acquire(online, lease_locks.STOP, wait=120) as held:
         assert held
         cluster.juju.config(cluster.app, {"max-txn-ops": 129})
         eventually(lambda: "Step Restart failed" in cluster.juju.debug_log(), every=3)

@@ -5,14 +5,17 @@ A sample of each kind runs in `make test`. The rest is marked slow.
 
 from __future__ import annotations
 
+import dataclasses
 import pathlib
 
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from cluster.analysis import absence
 from cluster.rules import rolling_restart
-from model import bugs, check, document, mode_bugs, pauses, simulator, takeover
+from hook.reconcile import stop_guard
+from model import bugs, check, defrags, document, mode_bugs, pauses, simulator, takeover
 
 pytestmark = pytest.mark.usefixtures("untraced")
 PLAY = settings(
@@ -112,6 +115,37 @@ def test_repair_during_a_pause_is_detected() -> None:
         pytest.raises(simulator.Violation, match="during a pause"),
     ):
         test_histories_with_pauses_keep_invariants(range(60))
+
+
+@pytest.mark.parametrize("seeds", [range(5), slow(range(5, 500))], ids=["few", "many"])
+def test_histories_with_defrags_keep_invariants(seeds: range) -> None:
+    for seed in seeds:
+        defrags.History(seed).run()
+
+
+def _defrag_like_a_restart(members, member, kind, rule=absence.may_be_away):
+    return rule(
+        members, member, absence.Absence.RESTART if kind is absence.Absence.DEFRAG else kind
+    )
+
+
+def _overlook_defrag(members, member, kind, rule=absence.may_be_away):
+    return rule([dataclasses.replace(m, defragmenting=False) for m in members], member, kind)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("module", "name", "bug", "violation"),
+    [
+        (absence, "may_be_away", _defrag_like_a_restart, "defragmentation .* cost the quorum"),
+        (absence, "may_be_away", _overlook_defrag, "during a defragmentation"),
+        (stop_guard, "needs_lock", lambda *_: False, r"\) cost the quorum"),
+    ],
+)
+def test_unsafe_absence_is_detected(monkeypatch, module, name, bug, violation) -> None:
+    monkeypatch.setattr(module, name, bug)
+    with pytest.raises(simulator.Violation, match=violation):
+        test_histories_with_defrags_keep_invariants(range(500))
 
 
 def test_alarm_without_a_majority_converges() -> None:

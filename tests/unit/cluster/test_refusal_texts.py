@@ -193,6 +193,10 @@ TEXTS = """
 - defrag downgrade upgrade:
     a rolling restart is in progress. Try again when `juju status` shows that it has finished
 
+[during defrag]
+- downgrade upgrade:
+    a defragmentation is in progress. Try again when `juju status` shows that it has finished
+
 [after take-over]
 - cancel-take-over:
     db has already taken over its cluster, and no old member is left to return to

@@ -46,6 +46,8 @@ own-cluster:
   join:
     if full: [defrag]
     preview: [downgrade, upgrade]
+  defrag:
+    preview: [downgrade, upgrade]
   restart:
     if full: [defrag]
     preview: [downgrade, upgrade]
@@ -141,3 +143,4 @@ maintenance:
   removal: membership
   join: membership
   restart: restart
+  defrag: none

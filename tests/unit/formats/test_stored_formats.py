@@ -576,7 +576,7 @@ def test_stored_agreed_and_rejected_options_are_read_back(commit, monkeypatch):
 
 
 @samples("haproxy.json")
-def test_haproxy_route_is_unchanged(path):
+def test_haproxy_route_is_compatible(path):
     def republish(charm: ops.CharmBase) -> Pool:
         haproxy = Haproxy(charm)
         pool = haproxy.pool()
@@ -587,6 +587,8 @@ def test_haproxy_route_is_unchanged(path):
     stored = load(path)
     old = testing.Relation("haproxy-route-tcp", local_app_data=stored["app"])
     assert run_hook(testing.State(relations=[old]), republish)[0] == Pool(("192.0.2.1",), 2379)
+    # Releases up to 1.1 asked for `leastconn`, which favours a hidden member.
+    stored["app"] = stored["app"] | {"load_balancing": '{"algorithm": "roundrobin"}'}
     new = testing.Relation("haproxy-route-tcp", local_unit_data={})
     written = run_hook(testing.State(relations=[new]), republish)[1].get_relation(new.id)
     assert {"app": written.local_app_data, "unit": written.local_unit_data} == stored

@@ -13,7 +13,7 @@ from cluster.model.view import Fault, Member
 from etcd.client.comparison import Comparison, HashKV
 from etcd.faults import check_reports, fault_reports
 from etcd.faults.consistency import Verdict
-from etcd.server import offline_defrag, service
+from etcd.server import hiding, service
 from keeper import watchdog
 from keeper.archiver import hasher
 from keeper.backups import shared_checks
@@ -31,7 +31,7 @@ def now(monkeypatch, tmp_path) -> list[float]:
     monkeypatch.setattr(time, "monotonic", lambda: clock[0])
     monkeypatch.setattr(fault_reports, "DATA", tmp_path / "divergence")
     monkeypatch.setattr(service, "UNCHECKED_CONFIG", tmp_path / "unchecked")
-    monkeypatch.setattr(offline_defrag, "SUCCEEDED", tmp_path / "defragmented")
+    monkeypatch.setattr(hiding, "LINK", tmp_path / "presented")
     monkeypatch.setattr(check_reports, "FILE", tmp_path / "report")
     monkeypatch.setattr(keeper_files, "STATUS", tmp_path / "status")
     return clock

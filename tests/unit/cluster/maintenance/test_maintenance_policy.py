@@ -62,7 +62,7 @@ def recover(*members: Database | tuple[int, int], **changes: Any) -> Decision:
     ids=["both", "neither", "share only", "bytes only"],
 )
 def test_defrag_needs_both_size_and_percentage_thresholds(sizes, due):
-    assert decide(sizes, TIDY, TIDY).step == (Defragment(offline=True) if due else None)
+    assert decide(sizes, TIDY, TIDY).step == (Defragment(hidden=True) if due else None)
 
 
 @pytest.mark.parametrize(
@@ -123,7 +123,7 @@ def test_planned_defrag_skips_a_stuck_member_after_timeout():
     waited = Past(queued_for=policy.QUEUE_TIMEOUT)
     assert decide(FRAGMENTED, TIDY, FRAGMENTED, me=2) == Decision(State.QUEUED, awaited="etcd-0")
     assert decide(FRAGMENTED, TIDY, FRAGMENTED, me=2, past=waited).step == Defragment(
-        2, offline=True
+        2, hidden=True
     )
 
 
@@ -298,19 +298,14 @@ def test_past_nospace_recoveries_are_forgotten_after_an_hour():
     assert policy.count_recoveries([0.0, 5000.0, 7000.0, 9999.0], now=7200.0) == 2
 
 
-def test_only_a_large_database_is_defragmented_offline():
+def test_only_a_large_database_is_defragmented_hidden():
     assert decide((800, 32), TIDY, TIDY).step == Defragment()
-    assert decide((800, 33), TIDY, TIDY).step == Defragment(offline=True)
+    assert decide((800, 33), TIDY, TIDY).step == Defragment(hidden=True)
 
 
 def test_one_of_two_members_is_never_stopped():
     assert decide(FRAGMENTED, TIDY) == Decision(State.SINGLE_MEMBER)
     assert decide(FRAGMENTED, TIDY, options=Options(single_member=True)).step == Defragment()
-
-
-def test_member_is_not_stopped_if_it_could_not_catch_up():
-    assert decide(FRAGMENTED, TIDY, TIDY, write_rate=2000) == Decision(State.BUSY)
-    assert decide(FRAGMENTED, TIDY, TIDY, write_rate=200).step == Defragment(offline=True)
 
 
 @pytest.mark.parametrize(
@@ -320,8 +315,6 @@ def test_member_is_not_stopped_if_it_could_not_catch_up():
         ({}, True, State.HELD),
         ({"hold": Hold.RESTART}, False, State.HELD),
         ({"free_disk": MIB}, True, State.NO_DISK_SPACE),
-        ({"write_rate": 2000}, False, State.BUSY),
-        ({"others": (database(1, TIDY),)}, False, State.DEGRADED),
         ({"others": (database(1, TIDY), database(2, TIDY, ready=False))}, False, State.DEGRADED),
     ],
 )

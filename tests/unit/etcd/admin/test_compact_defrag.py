@@ -9,7 +9,7 @@ import pytest
 
 import errors
 from cluster.model.view import Alarm, Member
-from etcd.admin import compact_defrag, membership
+from etcd.admin import compact_defrag, defrag_request, membership
 from etcd.client import responses
 
 MiB = 1 << 20
@@ -51,6 +51,9 @@ class FakeCluster:
 
     def grant(self, ttl: int, lease: int) -> int:
         return lease
+
+    def avoid(self, endpoint: str) -> None:
+        pass
 
     def revoke(self, lease: int) -> None:
         pass
@@ -121,6 +124,21 @@ def test_defrag_needs_space_for_a_copy(free: dict[str, int], room: bool):
     assert all(part in str(refused.value) for part in ("etcd-0", "85 MiB", "83 MiB"))
     assert not cluster.defragmented
     assert compact_defrag.defragment(cluster, "etcd-1", free=free)  # pyright: ignore[reportArgumentType]
+
+
+@pytest.mark.parametrize(
+    ("cluster", "stage", "warns"),
+    [
+        (FakeCluster(), "declined", False),
+        (FakeCluster(in_use=40 * MiB), "done", False),
+        (FakeCluster(in_use=40 * MiB), "declined", True),
+        (FakeCluster(in_use=40 * MiB, armed=("NOSPACE",)), "done", True),
+    ],
+)
+def test_defrag_warns_if_it_blocked_clients(monkeypatch, cluster, stage, warns):
+    monkeypatch.setattr(defrag_request, "send", lambda *_: (defrag_request.Stage(stage), "why"))
+    warning = compact_defrag.describe_blocking(compact_defrag.defragment(cluster))
+    assert ("etcd-0" in warning) == warns and "etcd-1" not in warning
 
 
 def test_defrag_skips_a_dead_member_under_nospace():

@@ -5,11 +5,13 @@ from __future__ import annotations
 import dataclasses
 import hashlib
 import json
+import os
 import pathlib
 import shlex
 import signal
 import ssl
 import subprocess
+import time
 
 import pytest
 import yaml
@@ -19,11 +21,12 @@ from cluster.model.view import Service
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.server import config as etcd_config
-from etcd.server import config_check, exit_reason, hold, offline_defrag, service
+from etcd.server import config_check, exit_reason, hiding, hold, service
 from etcd.server.config import InitialClusterState
 from etcd.server.exit_reason import Failure, FailureKind
 from keeper import systemd_unit
 from machine import processes, systemd
+from machine.waiting import wait_until
 from support import start_script
 
 CONFIG = etcd_config.Config(
@@ -123,7 +126,7 @@ def test_unit_file_has_hardening_and_start_conditions(machine):
         f"ExecCondition=+/bin/sh -c '[ ! -e /srv/etcd/current/fenced ] && [ -d {service.UNIT_DIR} "
         "]'",
         "ReadWritePaths=/srv/etcd",
-        f"ExecStart=/bin/sh {service.START_SCRIPT} serve /srv/etcd",
+        f"ExecStart=/bin/sh {service.START_SCRIPT} /srv/etcd",
         "SyslogIdentifier=etcd",
         "User=etcd",
         "Type=notify",
@@ -277,10 +280,10 @@ def test_stop_of_last_member_kills_etcd_if_it_is_slow_to_exit(machine, monkeypat
     assert calls[1:] == [begin, *killed, finish, "reset-failed etcd.service"]
 
 
-def find_command(step: str) -> list[str]:
-    """Return the unit's command for a step of the start script."""
-    (line,) = (x for x in service.UNIT_FILE.read_text().splitlines() if f".sh {step} " in x)
-    return shlex.split(line.partition("=")[2].lstrip("-"))
+def find_command() -> list[str]:
+    """Return the unit's command for the start script."""
+    (line,) = (x for x in service.UNIT_FILE.read_text().splitlines() if x.startswith("ExecStart="))
+    return shlex.split(line.partition("=")[2])
 
 
 def started(machine) -> str:
@@ -288,19 +291,47 @@ def started(machine) -> str:
     return start_script.prepare_start(service.configured_data_root())
 
 
-@pytest.mark.parametrize(("tool", "code"), [("etcdutl", 0), ("etcdctl", 0), ("etcdutl", 1)])
-def test_start_defragments_only_on_request(machine, tool, code):
+def prepare_copy(machine):
+    """Configure etcd, and return the path of a defragmentation's copy."""
     root = DataRoot(machine / "root")
-    (service.INSTALLED / tool).write_text(f'#!/bin/sh\necho "$@"\nexit {code}\n')
-    (service.INSTALLED / tool).chmod(0o755)
     service.ensure_unit(root.path)
-    offline_defrag.SUCCEEDED.touch()
-    assert subprocess.check_output(find_command("defragment")) == b""
-    assert not offline_defrag.SUCCEEDED.exists()
-    offline_defrag.RUNNING.touch()
-    done = subprocess.run(find_command("defragment"), capture_output=True, text=True, check=False)
-    assert done.stdout == f"defrag --data-dir {root.etcd_dir}\n"
-    assert offline_defrag.SUCCEEDED.exists() == (code == 0)
+    etcd_config.ensure_config(CONFIG)
+    (root.etcd_dir / "member/snap").mkdir(parents=True)
+    return root.etcd_dir / "member/snap/db.tmp.123"
+
+
+def test_start_deletes_an_interrupted_copy(machine):
+    copy = prepare_copy(machine)
+    copy.touch()
+    copy.with_name("db").touch()
+    started(machine)
+    assert [path.name for path in copy.parent.iterdir()] == ["db"]
+
+
+@pytest.mark.parametrize("offset", [-60, 60])
+def test_start_ignores_a_stale_request_to_hide(machine, offset):
+    prepare_copy(machine)
+    hiding.WANTED.touch()
+    os.utime(hiding.WANTED, (0, time.time() + offset))
+    assert started(machine) == str(etcd_config.CONFIG) and not hiding.was_used()
+
+
+@pytest.mark.slow
+def test_hidden_member_returns_after_its_copy_if_the_keeper_dies(machine):
+    copy = prepare_copy(machine)
+    hiding.WANTED.touch()
+    assert started(machine) == str(hiding.CONFIG) and not service.needs_restart()
+    copy.touch()
+    os.utime(hiding.WANTED, (0, 0))
+    assert not wait_until(lambda: not hiding.is_active(), 2)
+    copy.unlink()
+    assert wait_until(lambda: hiding.LINK.readlink() == etcd_config.TLS / "server", 20)
+
+
+def test_restore_blocks_clients_despite_a_request_to_hide(machine):
+    closed_root(machine)
+    hiding.WANTED.touch()
+    assert started(machine) == str(etcd_config.CLOSED_CONFIG) and not hiding.was_used()
 
 
 def test_etcd_gets_a_clean_environment(machine):
@@ -311,9 +342,7 @@ def test_etcd_gets_a_clean_environment(machine):
         poison[name] = "poison"
     for name in ("LC_ALL", "GODEBUG", "GOMEMLIMIT", "SSL_CERT_FILE", "ETCDCTL_API"):
         poison[name] = "poison"
-    made = subprocess.run(
-        find_command("serve"), env=poison, check=True, capture_output=True, text=True
-    )
+    made = subprocess.run(find_command(), env=poison, check=True, capture_output=True, text=True)
     of_the_shell = ("PWD=", "_=", "SHLVL=", "OLDPWD=", "ETCD_UNSUPPORTED_ARCH=")
     passed = sorted(x for x in made.stdout.splitlines() if not x.startswith(of_the_shell))
     assert passed == ["LANG=C.UTF-8", "NOTIFY_SOCKET=@/systemd/1 2", f"PATH={processes.PATH}"]

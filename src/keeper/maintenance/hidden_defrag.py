@@ -1,0 +1,169 @@
+"""Defragment this unit's member while it is hidden from clients (`etcd.server.hiding`).
+
+The member keeps voting and storing the raft log meanwhile, so the write rate does not matter. A
+stopped member would fall behind, and the leader would send it a whole, fragmented database.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import logging
+import os
+import signal
+import time
+from typing import TYPE_CHECKING
+
+import background
+import errors
+from cluster.analysis import absence
+from cluster.maintenance import policy
+from cluster.maintenance.model import Defragment, Situation, State
+from etcd import proto
+from etcd.admin import compact_defrag, lease_locks
+from etcd.admin.defrag_request import Stage
+from etcd.client.api import Client
+from etcd.faults import fault_reports
+from etcd.server import hiding
+from machine.waiting import wait_until
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from tls.pem_files import TLSFiles
+
+log = logging.getLogger("etcd-keeper")
+
+_OUTAGE_LIMIT = 8.0  # seconds without a working leader after which the copy is abandoned
+_PROBE_TIMEOUT = 3.0  # seconds
+_INTERVAL = 0.5  # seconds between probes
+_CAUGHT_UP = 1.0  # seconds within which a member that has caught up serves a linearizable read
+_OBSTACLES = {
+    State.NO_DISK_SPACE: (Stage.FAILED, "its disk has no room for a second copy of the database"),
+    State.DEGRADED: (Stage.FAILED, "another member is not ready"),
+    State.HELD: (Stage.DECLINED, "a pause or another operation forbids a restart"),
+}
+
+
+class AbandonedError(errors.EtcdError):
+    """The member was not defragmented, because the cluster cannot spare it."""
+
+
+def serve_request(
+    client: Client, url: str, now: Situation, paused: bool, trigger_hook: Callable[[], object]
+) -> tuple[Stage, str]:
+    """Act on a request from the `defrag` action. Return the outcome and its reason."""
+    decision = policy.decide_requested(now, paused=paused)
+    if not isinstance(decision.step, Defragment):
+        return _OBSTACLES[decision.state]
+    try:
+        if decision.step.successor:
+            client.move_leader(decision.step.successor)
+        defragment(client, url, trigger_hook)
+    except errors.EtcdError as error:
+        return Stage.FAILED, str(error)
+    return Stage.DONE, ""
+
+
+def defragment(
+    client: Client, url: str, trigger_hook: Callable[[], object]
+) -> tuple[int, int, float]:
+    """Return the database's size in bytes before and after, and the seconds that it took.
+
+    `client` reaches all members, and `url` is this unit's. The hooks update this unit's status.
+
+    Raises:
+        errors.EtcdError: the cluster cannot spare the member, or the defragmentation failed.
+    """
+    before = client.status(url)
+    timeout = compact_defrag.estimate_timeout(before.db_size)
+    with contextlib.ExitStack() as stack:
+        stack.callback(trigger_hook)
+        for lock in (lease_locks.STOP, lease_locks.announcement(before.member_id)):
+            if not stack.enter_context(lease_locks.acquire(client, lock, 2 * lock.ttl)):
+                raise AbandonedError("another member is restarting, or an alarm is active")
+        began = time.monotonic()
+        _check_spare(client, before.member_id)
+        with (
+            hiding.hidden(timeout),
+            Client([url], hiding.trust_hidden(client.transport.tls)) as own,
+        ):
+            trigger_hook()
+            _await_catch_up(own, timeout)
+            others = _check_spare(client, before.member_id)
+            _Copy(own, others, client.transport.tls).run(timeout)
+            _await_catch_up(own, timeout)
+        after = compact_defrag.await_reads(client, url)
+    return before.db_size, after, time.monotonic() - began
+
+
+def _check_spare(client: Client, member_id: int) -> list[str]:
+    """Raise unless the cluster can spare this unit's member. Return the others' client URLs."""
+    found = client.observe()
+    others = [member for member in found.members if member.id != member_id]
+    if own := found.by_id(member_id):
+        own = dataclasses.replace(own, defragmenting=False)
+        if absence.may_be_away([own, *others], own, absence.Absence.DEFRAG):
+            return [member.client_urls[0] for member in others]
+    raise AbandonedError("another member is not ready")
+
+
+def _await_catch_up(own: Client, timeout: float) -> None:
+    def has_caught_up() -> bool:
+        if not hiding.is_active():
+            raise errors.EtcdError("etcd did not stay hidden. See `journalctl -u etcd`")
+        with contextlib.suppress(errors.EtcdError):
+            return own.health() < _CAUGHT_UP
+        return False
+
+    if not wait_until(has_caught_up, timeout):
+        raise errors.EtcdError(f"etcd did not catch up within {timeout:.0f} s")
+
+
+class _Copy:
+    """The time in which the member copies its database, and applies no raft entries.
+
+    Its vote usually keeps the cluster serving if another member fails. But as the leader it renews
+    no leases, and an election or a change of members can stall its raft loop. So it hands over any
+    leadership, and is killed if the cluster stops serving. etcd cannot cancel a copy otherwise.
+    """
+
+    def __init__(self, own: Client, others: list[str], tls: TLSFiles) -> None:
+        self._own, self._others, self._tls = own, others, tls
+        self._member_id, self._pid = own.status().member_id, fault_reports.ready_pid()
+        self._served_at = time.monotonic()
+        self._killed = False
+
+    def run(self, timeout: float) -> None:
+        with (
+            Client(self._others, self._tls, _PROBE_TIMEOUT) as for_watch,
+            Client(self._others, self._tls, _PROBE_TIMEOUT) as for_resign,
+            background.repeating("defrag-quorum", lambda: self._watch(for_watch), _INTERVAL),
+            background.repeating("defrag-leader", lambda: self._resign(for_resign), _INTERVAL),
+        ):
+            try:
+                self._own.defragment(self._own.endpoints[0], timeout)
+            except errors.EtcdError as error:
+                if self._killed:
+                    raise AbandonedError("quorum needed the member") from error
+                raise
+
+    def _watch(self, others: Client) -> None:
+        # Only a leader that has quorum and applies entries renews a lease.
+        with contextlib.suppress(errors.EtcdError):
+            others.keep_alive(lease_locks.STOP.lease)
+            self._served_at = time.monotonic()
+        overdue = time.monotonic() - self._served_at > _OUTAGE_LIMIT
+        if overdue and self._pid and self._pid == fault_reports.ready_pid():
+            log.warning("Killing etcd to abandon its defragmentation: the cluster is not serving")
+            self._killed = True
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(self._pid, signal.SIGKILL)  # systemd starts etcd again, on the old file.
+
+    def _resign(self, others: Client) -> None:
+        with contextlib.suppress(errors.EtcdError):
+            if (other := others.status()).leader == self._member_id:
+                # `Client.move_leader` needs the member's status, which waits for the copy.
+                with Client(self._own.endpoints, self._own.transport.tls, _PROBE_TIMEOUT) as own:
+                    request = proto.MoveLeaderRequest(targetID=other.member_id)
+                    own.transport.call("Maintenance/MoveLeader", request)

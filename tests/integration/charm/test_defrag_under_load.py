@@ -1,0 +1,131 @@
+"""Defragmentation under a few hundred writes a second, as etcd's Go client sees it."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import os
+import time
+
+import pytest
+from benchmarks.support import go_client
+from cluster_under_test import Cluster, eventually
+
+import errors
+from cluster.analysis import absence
+from etcd.client import metrics, snapshot_stream
+from etcd.client.api import Client
+from etcd.server import hiding
+
+MIB = 1 << 20
+LIVE, GARBAGE = 48, 100  # MiB
+SIGNAL_KEEPER = "systemctl kill --kill-whom=main etcd-keeper -s"
+IN_FLIGHT = 3  # the Go client's requests that one change of leader may lose
+
+
+@pytest.fixture(scope="module")
+def load(cluster, tmp_path_factory):
+    go_client.build()
+    cluster.juju.config(cluster.app, {"auto-defrag": False, "local-snapshot-interval": "off"})
+    with cluster.writing(tmp_path_factory.mktemp("client"), clients=32, rate=12) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def online(load):
+    with Client(load.endpoints, load.tls, timeout=30) as client:
+        for number in range(LIVE):
+            client.put(f"live/{number}", os.urandom(MIB))
+        yield client
+
+
+@pytest.fixture(autouse=True)
+def logs(cluster):
+    """Print the services' logs, which pytest shows if the test fails."""
+    yield
+    for unit in cluster.units():
+        print(unit, cluster.shell(unit, "journalctl -u etcd-keeper -n 25 --no-pager", ok=False))
+
+
+@contextlib.contextmanager
+def long_copy(cluster: Cluster, unit: str, tls, start):
+    """Call `start`, and make the unit's copy last until the block ends, with an open snapshot."""
+    (url,) = cluster.endpoints(unit)
+    ca = tls.ca.with_name("peer-ca.pem")
+    ca.write_text(cluster.shell(unit, "cat /etc/etcd/tls/peer/ca.pem"))
+    hidden = f"until readlink {hiding.LINK} | grep -q peer; do sleep 0.1; done"
+    cluster.shell(unit, f"systemd-run timeout 600 sh -c '{hidden}; {SIGNAL_KEEPER} STOP'")
+    start()
+    with Client([url], dataclasses.replace(tls, ca=ca)) as own:
+        eventually(lambda: own.statuses()[0].status, timeout=300)
+        with (
+            own.transport.channel(url) as channel,
+            contextlib.closing(snapshot_stream.read(channel, 600, None)) as blobs,
+        ):
+            next(blobs)
+            cluster.shell(unit, f"{SIGNAL_KEEPER} CONT")
+            eventually(lambda: metrics.is_handling(own.metrics(url), "Defragment"))
+            yield
+
+
+def list_followers(cluster: Cluster) -> list[str]:
+    return sorted(set(cluster.units()) - {cluster.raft_leader()})
+
+
+def await_writes(load, count: int) -> None:
+    goal = len(load.writes) + count
+    eventually(lambda: len(load.writes) > goal)
+
+
+def test_automatic_defrag_frees_space_unnoticed(cluster: Cluster, load, online):
+    for _ in range(GARBAGE):
+        online.put("garbage", bytes(MIB))
+    online.compact(online.delete("garbage"), physical=True)
+    limit = online.status().db_size - GARBAGE * MIB // 2
+    options = {
+        "auto-defrag": True,
+        "auto-defrag-free-bytes": GARBAGE * MIB // 2,
+        "auto-defrag-free-percent": 10,
+    }
+    first = list_followers(cluster)[0]
+
+    def has_shrunk() -> bool:
+        return all(probe.status and probe.status.db_size < limit for probe in online.statuses())
+
+    def work() -> None:
+        with long_copy(
+            cluster, first, load.tls, lambda: cluster.juju.config(cluster.app, options)
+        ):
+            await_writes(load, absence.CATCH_UP + 1000)
+            for unit in cluster.units():
+                cluster.says(unit, f"{first.replace('/', '-')} is being defragmented")
+            assert "being defragmented" in cluster.shell(first, "etcd-admin health; true")
+        eventually(has_shrunk, timeout=600, every=3)
+
+    began, revision = time.monotonic(), online.revision()
+    seen = go_client.observe(work, load.endpoints, load.tls)
+    print(f"{(online.revision() - revision) / (time.monotonic() - began):.0f} writes/s", seen)
+    assert len(seen.errors) <= IN_FLIGHT and not (seen.lost_leases or seen.lost_events)
+
+
+def test_cluster_serves_after_a_second_machine_dies(cluster: Cluster, load, online):
+    unit, victim = list_followers(cluster)
+    member = unit.replace("/", "-")
+    command = f"systemd-run etcd-admin defrag {member}"
+    with long_copy(cluster, unit, load.tls, lambda: cluster.shell(unit, command)):
+        began = time.monotonic()
+        cluster.kill(victim)
+        message = cluster.says(unit, f"{victim.replace('/', '-')} is not responding")
+        assert f"{member} is being defragmented" in message
+        await_writes(load, 1000)
+        assert load.longest_gap(began) < 5
+
+        # A change of members stalls the hidden member's raft loop, so quorum is lost.
+        with Client(load.endpoints, load.tls) as client, contextlib.suppress(errors.EtcdError):
+            client.rewrite_voters()
+        eventually(lambda: cluster.serves(unit))
+        await_writes(load, 200)
+        print(f"Writes stopped for {load.longest_gap(began):.0f} s")
+    assert "db.tmp" not in cluster.shell(unit, "ls /var/lib/etcd/current/etcd/member/snap")
+    cluster.start(victim)
+    cluster.check(3, load)
