@@ -245,8 +245,7 @@ class LocalSnapshots:
         ):
             _check_pages(path)
             give_way()
-            # Always compress. A restore then works on its own unpacked copy, and is not disturbed
-            # if this snapshot is deleted meanwhile.
+            # Always compress: `backup.restore.fetch` relies on that.
             method = "zstd" if processes.which("zstd") else "gzip"
             return store.add(*create.compress_snapshot(manifest, path, method))
 
