@@ -7,13 +7,14 @@ to try random examples.
 
 from __future__ import annotations
 
+import gc
 import os
 import secrets
 
 import hypothesis
 import pytest
 
-from backup import keeper_files
+from backup import create, keeper_files
 from machine import processes
 from support import needs
 
@@ -34,6 +35,11 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "needs(*what): see tests/support/needs.py")
 
 
+def pytest_collection_finish() -> None:
+    """Keep the garbage collector from scanning all collected tests again and again."""
+    gc.freeze()
+
+
 def pytest_runtest_setup(item: pytest.Item) -> None:
     for mark in item.iter_markers("needs"):
         needs.require(*mark.args)
@@ -43,3 +49,17 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 def _forget_backup_folders(tmp_path_factory: pytest.TempPathFactory) -> None:
     """Give each test its own record of the folders that have held backups."""
     keeper_files.FOLDERS = tmp_path_factory.getbasetemp() / secrets.token_hex(8) / "folders"
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _own_member_lock(tmp_path_factory: pytest.TempPathFactory) -> None:
+    """Move the member lock out of /run, which needs root and is shared with parallel tests.
+
+    Patching `create.LOCK` would not change the parameters that have it as their default.
+    """
+    lock, own = create.member_lock, tmp_path_factory.getbasetemp() / "member.lock"
+
+    def member_lock(path=create.LOCK, *args, **named):
+        return lock(own if path == create.LOCK else path, *args, **named)
+
+    create.member_lock = member_lock

@@ -29,6 +29,7 @@ def _has_capability(number: int) -> bool:
 
 
 _CHECKS = {
+    "root": lambda: os.geteuid() == 0,
     "permission to mount": _can_mount,
     "CAP_SYS_PTRACE": lambda: _has_capability(19),
     "CAP_SYS_NICE": lambda: _has_capability(23),

@@ -1,18 +1,32 @@
-"""Make the unit under test the owner of the machine, in every unit test."""
+"""Keep every unit test away from the real machine, and from slow work that it does not check."""
 
 from __future__ import annotations
 
+import functools
+import os
 import pathlib
 
 import pytest
+import yaml
 
 from backup import keeper_files
 from backup.restore import firewall
 from cluster.model.view import PeerPort
+from commands import etcd_admin
 from etcd.admin import peer_port
 from hook.context import local_state, repair_log
 from hook.lifecycle import install, machine_owner
 from machine import libraries
+
+# Many tests parse the charm's YAML files, or run etcd-admin several times.
+yaml.safe_load = functools.partial(yaml.load, Loader=yaml.CSafeLoader)
+etcd_admin.build_parser = functools.cache(etcd_admin.build_parser)
+
+
+@pytest.fixture(autouse=True)
+def _skip_fsync(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Do not flush files. That is slow, and makes deleting them slow too."""
+    monkeypatch.setattr(os, "fsync", lambda _: None)
 
 
 @pytest.fixture(autouse=True)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import pwd
 import subprocess
 
+from support import needs
+
 NAME = "nobody"
 UID, GID = pwd.getpwnam(NAME).pw_uid, pwd.getpwnam(NAME).pw_gid
 _AS_USER = ("setpriv", f"--reuid={UID}", f"--regid={GID}", "--clear-groups", "--")
@@ -14,6 +16,7 @@ WRITE = ("sh", "-c", 'echo "$1" > "$0"')
 
 def run(*command: object) -> str | None:
     """Run a command as that user. Return its output, or None if permission is denied."""
+    needs.require("root", "setpriv")
     done = subprocess.run(
         [*_AS_USER, *(str(word) for word in command)],
         cwd="/",

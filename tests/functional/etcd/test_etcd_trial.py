@@ -91,6 +91,7 @@ def test_machine_fault_is_not_reported_as_invalid_option(config, tmp_path, monke
 
 
 @pytest.mark.parametrize("forged", [True, False])
+@pytest.mark.needs("/usr/bin/python3")
 def test_forged_ready_message_is_ignored(forged):
     """Any user can find the socket in `/proc/net/unix`, and so hide a bad configuration."""
     say = (

@@ -84,6 +84,7 @@ def test_command_accepts_its_arguments(
     monkeypatch.setattr(admin_host.AdminHost, "backups", lambda _: Unreachable())
     monkeypatch.setattr(juju_exec, "run_hook", ask)
     monkeypatch.setattr(store, "Store", Unreachable)
+    monkeypatch.setattr(admin_host.service, "DATA_ROOT", tmp_path)
     monkeypatch.setattr(AdminConfig, "read", lambda: AdminConfig(()))
     monkeypatch.setattr(AdminConfig, "client", lambda _: contextlib.nullcontext(Unreachable()))
     assert etcd_admin.main(typed.split()) == 1

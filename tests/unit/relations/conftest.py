@@ -31,6 +31,7 @@ class Juju:
 
     def __init__(self) -> None:
         self.become(0)
+        self.is_leader = False
         self.goals = {"etcd/0": "active"}
         self.unjoined: dict[str, dict[str, str]] = {}  # databags of units that have not joined
         self.out: testing.State | None = None
@@ -41,6 +42,7 @@ class Juju:
 
     @contextlib.contextmanager
     def hook(self, state: testing.State) -> Iterator[Charm]:
+        self.is_leader = state.leader
         with self.context(self.context.on.update_status(), state) as manager:
             yield manager.charm
             self.out = manager.run()
@@ -57,6 +59,8 @@ class Juju:
 def juju(monkeypatch: pytest.MonkeyPatch) -> Juju:
     fake = Juju()
     monkeypatch.setattr(goal_state, "goal_state", lambda: fake.goals)
+    # A hook asks again if it takes long, as on a busy machine.
+    monkeypatch.setattr(goal_state, "is_leader", lambda: fake.is_leader)
     monkeypatch.setattr(
         goal_state, "read_unjoined_databag", lambda _, unit: fake.unjoined.get(unit, {})
     )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import re
 
 import pytest
@@ -19,6 +20,7 @@ pytestmark = pytest.mark.usefixtures("untraced")
 SEPARATOR = "; "
 
 
+@functools.cache
 def pattern(message: str) -> re.Pattern[str]:
     return re.compile(".*".join(map(re.escape, message.split("…"))), re.DOTALL)
 
