@@ -19,7 +19,7 @@ ALLOW_OUTDATED :=
 VERSION :=
 
 .DEFAULT_GOAL := help
-.PHONY: help demo demo-down test test-all lint static format unit coverage histories functional clouds releases core core-package core-26-04 dist-check integration juju-four faults proof bench docs pack dist lock etcd-version clean setup setup-tests check-machines machines
+.PHONY: help demo demo-down quick test test-all lint static format unit coverage histories functional clouds releases core core-package core-26-04 dist-check integration juju-four faults proof bench docs pack dist lock etcd-version clean setup setup-tests check-machines machines
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -29,6 +29,11 @@ demo: check-machines ## Deploy three units of etcd on this machine and show how 
 
 demo-down: ## Remove the demo
 	@$(if $(wildcard build/demo),$(AS_ROOT)) tests/demo/demo down
+
+quick: setup ## Run ruff and the fast unit tests (about a minute)
+	@$(AS_OWNER) $(PYTHON) -m ruff check --quiet .
+	@$(AS_OWNER) $(PYTHON) -m ruff format --quiet --check .
+	@$(AS_OWNER) $(PYTHON) scripts/suite.py run quick $(PYTEST)
 
 test: setup-tests ## Run the checks that every change must pass (about 13 minutes)
 	@$(AS_TESTER) scripts/test

@@ -30,6 +30,7 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent
 REPORTS = ROOT / "build" / "reports"
 HOME = ROOT / "build" / "home"
 """The home of the minijuju controller for the tests. It is removed after each suite."""
+MEMORY = pathlib.Path("/dev/shm")
 AUTOGROUP = pathlib.Path("/proc/self/autogroup")
 TEST_NICENESS = -10
 """Gives the tests nine times the CPU weight of a normal session; see `raised_priority`."""
@@ -46,6 +47,8 @@ class Suite:
         timeout: seconds that one test may take.
         workers: how many test files run at the same time. A suite that mostly waits can use more.
         uses_juju: the tests deploy models, so the controller is removed afterwards.
+        arguments: additional arguments for pytest.
+        in_memory: keep temporary files in `MEMORY` if possible, which is faster than a disk.
         env: additional environment variables.
         coverage: measure and print the branch coverage of src/.
         sampled: the tests choose their faults with `sampling`.
@@ -59,6 +62,8 @@ class Suite:
     timeout: int = 900
     workers: int = 2
     uses_juju: bool = False
+    arguments: tuple[str, ...] = ()
+    in_memory: bool = False
     env: Mapping[str, str] = dataclasses.field(default_factory=dict)
     coverage: bool = False
     sampled: bool = False
@@ -84,12 +89,33 @@ def _fault_tests() -> list[str]:
 
 
 _UNIT = ["tests/years", "tests/unit", "minijuju/tests/unit"]
+_NOT_QUICK = (
+    "proof",
+    "cluster/test_histories.py",
+    "cluster/status/test_reasons.py",
+    "commands/test_action_states.py",
+    "hook/context/test_config_rollout.py",
+    "keeper/backups/test_scheduler.py",
+    "relations/test_external_ca_migration.py",
+    "relations/test_old_ca.py",
+    "test_all_suites.py",
+    "test_fuzz_targets.py",
+)
+"""The parts of tests/unit that `make quick` leaves to `make test`, because they take longest."""
 _CONFORMANCE = "minijuju/tests/conformance"
 _ARCHIVE = "tests/functional/backup/test_archive.py"
 _CLOUDS = "tests/functional/backup/test_cloud_emulators.py"
 SUITES = {
-    "unit": Suite(_UNIT),
-    "coverage": Suite(_UNIT, coverage=True),
+    "quick": Suite(
+        ["tests/unit"],
+        arguments=(
+            *("-m", "not slow and not hypothesis", "-k", "not histories"),
+            *(f"--ignore=tests/unit/{path}" for path in _NOT_QUICK),
+        ),
+        in_memory=True,
+    ),
+    "unit": Suite(_UNIT, in_memory=True),
+    "coverage": Suite(_UNIT, in_memory=True, coverage=True),
     "functional": Suite(
         ["tests/functional", "minijuju/tests/functional"],
         workers=3,
@@ -147,7 +173,7 @@ def run(name: str, arguments: list[str]) -> int:
     command += [f"--numprocesses={suite.workers}", "--dist=loadfile", "--no-loadscope-reorder"]
     # xdist can hang after it replaces a crashed worker, so a crash ends the suite.
     command += ["--max-worker-restart=0"]
-    command += _resume_arguments(suite)
+    command += [*suite.arguments, *_resume_arguments(suite)]
     env = _environment(suite)
     print(f"== {name} tests", flush=True)
     if suite.sampled:
@@ -206,7 +232,17 @@ def _environment(suite: Suite) -> dict[str, str]:
     venv = pathlib.Path(sys.executable).parent
     env["PATH"] = f"{ROOT / 'build/bin'}:{venv}:{ROOT / 'build/etcd-bundled'}:{env['PATH']}"
     env["COVERAGE_FILE"] = str(REPORTS / "coverage")
+    if suite.in_memory and _can_hold_test_files(MEMORY):
+        env.setdefault("TMPDIR", str(MEMORY))
     return env | proxy_exceptions(env)
+
+
+def _can_hold_test_files(folder: pathlib.Path) -> bool:
+    """Return whether a folder has space and allows programs. A container's /dev/shm does not."""
+    if not os.access(folder, os.W_OK):
+        return False
+    found = os.statvfs(folder)
+    return found.f_bavail * found.f_frsize >= 4 << 30 and not found.f_flag & os.ST_NOEXEC
 
 
 @contextlib.contextmanager
