@@ -324,7 +324,9 @@ options:
       Whether to compact, defragment and disarm NOSPACE when the database is full, regardless of the
       auto-defrag options. The charm keeps the history that auto-compaction-retention covers or, if
       that is off, as much as fits. With archive=true, it discards only archived history. If false,
-      writes stay blocked until you run compact, defrag and alarm-disarm.
+      writes stay blocked until you run compact, defrag and alarm-disarm. If the disk has less room
+      than the quota, this option also lets the charm compact and shorten the write-ahead log before
+      the disk is full.
   recover-quorum-loss:
     type: boolean
     default: false

@@ -14,6 +14,7 @@ from backup.remote import process as rclone_process
 from cluster.access import trust
 from cluster.analysis import data_gate, queries, revision_bump, routing
 from cluster.maintenance import policy as maintenance
+from cluster.maintenance import room
 from cluster.model import versions
 from cluster.model.view import Policy
 from cluster.rules import restore, stalls
@@ -84,7 +85,16 @@ def disk_space() -> Rows:
     margin = size(files.SPACE_MARGIN)
     upgrade_margin = size(dry_run.required_bytes(pathlib.Path("/nonexistent"), 0))
     return [
-        ("A backup", f"Twice the database, plus {margin}"),
+        (
+            "A member, to avoid `low disk space`",
+            f"One copy of the database. The write-ahead log must also be able to grow to "
+            f"{size(room.WAL_RESERVE)}.",
+        ),
+        (
+            "A backup",
+            f"The database, plus {size(2 * files.SPACE_MARGIN)}. It is compressed or compacted "
+            "only if a second copy fits.",
+        ),
         ("A verification or `diff-backup`", "Twice the database"),
         (
             "A backup and a verification at the same time",

@@ -231,7 +231,8 @@ class EtcdCharm(ops.CharmBase):
 
     def _on_collect_unit_status(self, event: ops.CollectStatusEvent) -> None:
         if (current := self._status) is not None:
-            current = current.with_note(host.find_problem())
+            note = host.find_problem() or host.describe_low_space(self.unit.name)
+            current = current.with_note(note)
             event.add_status(ops.StatusBase.from_name(current.status, current.printable))
             current.save_reason()
 

@@ -95,6 +95,10 @@ restore. Add the size of the database for each earlier restore whose replaced da
 The memory of etcd includes the pages of its database file. Leave another 1.5 GiB for the keeper
 and the temporary etcd of a verification. The time for a new unit starts when its machine has the
 packages. The `undelete` finds the objects in the cluster's own history.
+
+etcd also keeps its latest writes in memory as the raft log, however small the database is: about
+5,000 of them, and before etcd 3.6 up to `snapshot-count` more. Multiply that by the size of a
+typical write, and double it for Go's garbage collector. Writes of 100 kB need about 1 GB.
 """
 _CAUSES = """\
 **The slowest request during a backup and its verification** can exceed that during a snapshot by

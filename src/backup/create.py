@@ -25,7 +25,7 @@ from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
 from backup.comparison import BackupComparison
 from cluster.model.view import Member
-from etcd.client import responses
+from etcd.client import responses, snapshot_pace
 from etcd.client.api import Client
 from etcd.offline import snapshot as etcd_snapshot
 from etcd.storage import bbolt, bbolt_compact
@@ -43,6 +43,8 @@ LOCK = pathlib.Path("/run/etcd-charm/member.lock")
 Only root can write to its directory, so no other user can hold the lock or redirect it.
 """
 _TRIES = 5  # maximum number of snapshots to take while a follower lags behind the leader
+_CANCELLATIONS = 2  # snapshots of one backup that may give way to a member that is short of room
+_COMPACTION_WAIT = 120.0  # seconds
 _PROGRESS_INTERVAL = 5.0  # seconds between progress messages
 _PREFIX = "etcd-backup-"
 
@@ -140,8 +142,7 @@ def create_backup(
         client: a client of the cluster.
         cluster: the endpoints and certificates for the child process that takes the snapshot.
         catalog: the destination.
-        workdir: a directory on a disk with room for the snapshot and its compressed copy. No files
-            are left in it.
+        workdir: a directory on a disk with room for the snapshot. No files are left in it.
         origin: the unit that takes the backup.
         pace: as for `worker.snapshot`.
         say: called with a progress message every few seconds.
@@ -161,11 +162,14 @@ def create_backup(
         client, cluster, workdir, origin, pace, progress, lock, lock_timeout, comparison.start
     )
     with contextlib.closing(comparison), staged as (manifest, path):
-        if compact:
+        no_room = files.space_problem(workdir, manifest.size)
+        if no_room and say:
+            say(f"The backup is not compressed or compacted, because {no_room}")
+        if compact and not no_room:
             manifest = dataclasses.replace(manifest, full_size=manifest.size)
             manifest, path = _without_free_pages(manifest, path, say)
         comparison.provide(path)
-        if method := compression.choose(path):
+        if not no_room and (method := compression.choose(path)):
             manifest, path = compress_snapshot(manifest, path, method)
         uploaded = _Progress(say, f"uploaded to {catalog.remote.location}").update
         return catalog.publish(manifest, path, uploaded, comparison.finish)
@@ -197,12 +201,16 @@ def stage_snapshot(
             cluster, client = trusted, stack.enter_context(trusted.client())
         status = client.status(cluster.local if pace else None)
         stamp = source.read_stamp(client, local, origin.data_root, status.cluster_id)
-        if problem := files.space_problem(workdir, 2 * status.db_size):
-            raise errors.TargetError(f"no backup was taken: {problem}. Free some space")
+        # Leave a second margin for etcd's writes, unless the database is small.
+        _check_space(workdir, status.db_size + min(status.db_size, files.SPACE_MARGIN))
 
-        def take() -> responses.Download:
-            path = folder / "snapshot.db"
-            return worker.snapshot(cluster, path, progress, pace, lambda: begun(cluster, folder))
+        def watch_disk(done: int) -> None:
+            progress(done)
+            _check_space(workdir, 0)  # etcd may have used the space meanwhile.
+
+        def take(must_finish: bool) -> responses.Download:
+            path, announce = folder / "snapshot.db", lambda: begun(cluster, folder)
+            return worker.snapshot(cluster, path, watch_disk, pace, announce, must_finish)
 
         with snapshot_lock(lock_timeout, lock):
             snapshot, facts = _snapshot(client, take)
@@ -238,6 +246,11 @@ def stage_snapshot(
             auth_revision=facts.auth_revision,
         )
         yield manifest, snapshot.path
+
+
+def _check_space(workdir: pathlib.Path, size: int) -> None:
+    if problem := files.space_problem(workdir, size):
+        raise errors.TargetError(f"no backup was taken: {problem}. Free some space")
 
 
 def compress_snapshot(
@@ -332,12 +345,12 @@ class _Progress:
 
 
 def _snapshot(
-    client: Client, take: Callable[[], responses.Download]
+    client: Client, take: Callable[[bool], responses.Download]
 ) -> tuple[responses.Download, _Facts]:
     """Take a snapshot that includes everything that was committed before this call."""
     committed = client.revision()
     for _ in range(_TRIES):
-        download = take()
+        download = _take_when_there_is_room(client, take)
         facts = _read_facts(download.path)
         if facts.revision >= committed:
             return download, facts
@@ -346,6 +359,31 @@ def _snapshot(
         "no backup was taken: the member that provides the snapshot has not caught up with the "
         f"cluster's revision {committed}"
     )
+
+
+def _take_when_there_is_room(
+    client: Client, take: Callable[[bool], responses.Download]
+) -> responses.Download:
+    """Call `take` until a snapshot is not cancelled. The last one must finish, even at NOSPACE.
+
+    The usual cause of a cancellation is a compaction, so wait while pages are being freed.
+    """
+    for _ in range(_CANCELLATIONS):
+        with contextlib.suppress(snapshot_pace.CancelledError):
+            return take(False)
+        _await_compaction(client)
+    return take(True)
+
+
+def _await_compaction(client: Client) -> None:
+    in_use = math.inf
+
+    def has_settled() -> bool:
+        nonlocal in_use
+        before, in_use = in_use, client.status().db_in_use
+        return in_use >= before
+
+    waiting.wait_until(has_settled, _COMPACTION_WAIT, interval=2.0)
 
 
 def _without_free_pages(

@@ -31,7 +31,7 @@ from backup.restore import fetch
 from backup.verify import InconclusiveError, Limits, Verification, VerificationError
 from cluster.model.view import Member
 from etcd.changelog import kv_hash
-from etcd.client import responses, snapshot_stream
+from etcd.client import responses, snapshot_pace
 from etcd.client.api import Client
 from etcd.faults import check_reports, consistency, copy_hashes
 from etcd.faults.consistency import Verdict
@@ -96,6 +96,7 @@ def snapshot(
     progress: Callable[[int], None] | None = None,
     pace: float = 0.0,
     begun: Callable[[], None] = lambda: None,
+    must_finish: bool = True,
 ) -> responses.Download:
     """Run `Client.snapshot` in a child process.
 
@@ -104,6 +105,8 @@ def snapshot(
     from the first of `cluster.endpoints`. `begun` is called when the first bytes have arrived.
 
     Raises:
+        snapshot_pace.CancelledError: the member was running out of room. This needs `pace`, and
+            `must_finish` prevents it.
         errors.EtcdError: the snapshot failed.
     """
     announce_once = functools.cache(begun)
@@ -113,10 +116,11 @@ def snapshot(
         if progress:
             progress(done)
 
-    request = {"work": "snapshot", "path": str(path), "pace": pace}
+    request = {"work": "snapshot", "path": str(path), "pace": pace, "must_finish": must_finish}
     result = _child(request, cluster, _SNAPSHOT_TIMEOUT, report)
     if "error" in result:
-        raise errors.EtcdError(result["error"])
+        kind = snapshot_pace.CancelledError if result.get("cancelled") else errors.EtcdError
+        raise kind(result["error"])
     return responses.Download(path, result["size"], result["sha256"], result["seconds"])
 
 
@@ -271,12 +275,7 @@ def _work(request: dict[str, Any], send: Callable[[dict[str, Any]], None]) -> di
     tls = pem_files.TLSFiles(*(pathlib.Path(name) for name in request["tls"]))
     cluster = Cluster(tuple(request["endpoints"]), request["local"], tls)
     if request["work"] == "snapshot":
-        progress, source = _progress_sender(send), None
-        if request["pace"]:
-            progress, source = snapshot_stream.limit_rate(request["pace"], progress), cluster.local
-        with cluster.client() as client:
-            download = client.snapshot(path, source, _SNAPSHOT_TIMEOUT, progress, durable=False)
-        return {**dataclasses.asdict(download), "path": str(path)}
+        return _download(request, cluster, path, _progress_sender(send))
     if request["work"] == "check":
         processes.die_with_parent()
         rate = max(request["pace"] or math.inf, copy_hashes.READ_RATE)
@@ -300,6 +299,28 @@ def _work(request: dict[str, Any], send: Callable[[dict[str, Any]], None]) -> di
         Limits(**request["limits"]),
     )
     return dataclasses.asdict(found)
+
+
+def _download(
+    request: dict[str, Any], cluster: Cluster, path: pathlib.Path, report: Callable[[int], None]
+) -> dict[str, Any]:
+    with cluster.client() as client:
+        pacer, source = None, None
+        if rate := request["pace"]:
+            # A keeper from before a refresh does not retry a cancelled snapshot.
+            source, must_finish = cluster.local, request.get("must_finish", True)
+            pacer = snapshot_pace.Pacer(client, source, rate, path.parent, must_finish=must_finish)
+
+        def progress(done: int) -> None:
+            report(done)
+            if pacer:
+                pacer.advance(done)
+
+        try:
+            download = client.snapshot(path, source, _SNAPSHOT_TIMEOUT, progress, durable=False)
+        except snapshot_pace.CancelledError as error:
+            return {"error": str(error), "cancelled": True}
+    return {**dataclasses.asdict(download), "path": str(path)}
 
 
 def _hash_local(cluster: Cluster, cluster_id: int) -> responses.HashKV:

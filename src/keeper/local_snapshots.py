@@ -20,6 +20,7 @@ from backup import create, keeper_files, schedule, worker
 from backup.local import policy
 from backup.local.store import LocalSnapshot, LocalStore
 from backup.remote.error_map import RemoteError
+from cluster.maintenance import room
 from cluster.maintenance.model import Hold
 from etcd.admin import lease_locks
 from etcd.client import metrics
@@ -137,7 +138,7 @@ class LocalSnapshots:
         # An operation may use the reserve for as long as it takes.
         short = disk.free < needed and self._read_hold() not in _OPERATIONS
         self._short_since = min(self._short_since, now) if short else math.inf
-        goals = [policy.min_free(disk.total)]
+        goals = [room.margin(disk.total)]
         if now - self._short_since >= policy.SHORTAGE_WAIT:
             goals.append(needed)
         sizes = [each.manifest.stored_size for each in snapshots]

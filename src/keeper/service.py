@@ -44,6 +44,7 @@ from keeper.auth_watch import AuthWatch
 from keeper.backups.scheduler import BackupScheduler
 from keeper.exporter import Exporter
 from keeper.fencing import FenceGuard
+from keeper.maintenance import disk_space
 from keeper.maintenance.maintainer import Maintainer, Paths
 from keeper.monitor import ClusterMonitor
 from keeper.standby.primary import PrimaryLink
@@ -101,6 +102,7 @@ def _start_tasks(
         ("stall-watchdog", watchdog.StallWatchdog(trigger).check, 4.0, 15.0),
         ("data-watchdog", watchdog.DataWatchdog(trigger).check, 4.0, 15.0),
         ("maintenance", Maintainer(trigger, drain.drained, Paths()).poll, 2.0, 60.0),
+        ("disk-space", disk_space.DiskSpace(trigger, Paths()).poll, disk_space.INTERVAL, 10.0),
         ("auth-watch", AuthWatch(trigger).poll, 5.0, 5.0),
         ("size-recorder", size_recorder.record_size, trend.INTERVAL, 60.0),
         ("metrics-port", exporter.apply_config, 5.0, 5.0),

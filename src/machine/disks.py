@@ -33,6 +33,13 @@ def find_problem(path: pathlib.Path) -> str:
     return ""
 
 
+def describe_full(path: pathlib.Path) -> str:
+    """Return advice if the file system of `path` has no room for one WAL file, otherwise ""."""
+    found = _examine(path)
+    full = found and found.f_blocks and found.f_bavail * found.f_frsize < files.SPACE_MARGIN
+    return _describe_full(path) if full else ""
+
+
 def forbids_programs(path: pathlib.Path) -> bool:
     """Return whether the file system of `path` is mounted with `noexec`."""
     return "noexec" in procfs.mount_options(path)
@@ -50,7 +57,11 @@ def explain(error: Exception) -> str:
     disk = procfs.describe_disk(path)
     if error.errno == errno.EIO:
         return f"the disk {disk} reports an I/O error for {path}. See `journalctl -k`"
-    return find_problem(path) or f"the disk is full ({disk}). Free up space, or grow the volume"
+    return find_problem(path) or _describe_full(path)
+
+
+def _describe_full(path: pathlib.Path) -> str:
+    return f"the disk is full ({procfs.describe_disk(path)}). Free up space, or grow the volume"
 
 
 def _describe_read_only(path: pathlib.Path) -> str:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from backup import schedule
+from cluster.maintenance import room
 from values import durations
 
 if TYPE_CHECKING:
@@ -18,11 +19,7 @@ MAX_AGE_WITH_REMOTE = 7 * durations.DAY
 SHORTAGE_WAIT = 600.0
 """How long the reserve may be in use, as by a defragmentation, before snapshots are deleted."""
 _SLOT = 10.0
-# The lower limit covers a new WAL file and a configuration check. The upper limit is above the
-# threshold of the alert EtcdDiskNearlyFull.
-_MIN_FREE = (384 << 20, 1280 << 20)
-_NEGLIGIBLE = 64 << 20  # Less than one WAL file is of no use to etcd.
-_COPIES = 3  # copies of the database that a restore from a compressed file makes
+_NEGLIGIBLE = room.WAL_FILE  # Less free space than this is of no use to etcd.
 
 
 def may_start(position: int, members: int, now: float) -> bool:
@@ -35,14 +32,9 @@ def may_start(position: int, members: int, now: float) -> bool:
     return slot % members == position and elapsed < _SLOT / 2
 
 
-def min_free(disk_size: int) -> int:
-    """Return the margin: the free space below which snapshots give way at once."""
-    return min(max(disk_size // 4, _MIN_FREE[0]), _MIN_FREE[1])
-
-
 def reserve(disk_size: int, database_size: int) -> int:
     """Return the free space that is left for etcd, a defragmentation, an upgrade or a restore."""
-    return min_free(disk_size) + _COPIES * database_size
+    return room.margin(disk_size) + room.restore_space(database_size)
 
 
 def space_to_take(disk_size: int, database_size: int) -> tuple[int, int]:
@@ -51,8 +43,8 @@ def space_to_take(disk_size: int, database_size: int) -> tuple[int, int]:
     Snapshots that are too small to be deleted for space need only the smallest margin.
     """
     small = schedule.LOCAL_RETENTION.last * database_size < _NEGLIGIBLE
-    margin = _MIN_FREE[0] if small else min_free(disk_size)
-    return margin + (_COPIES + 1) * database_size, margin
+    margin = room.WAL_KEPT if small else room.margin(disk_size)
+    return margin + room.restore_space(database_size) + database_size, margin
 
 
 def count_to_keep(sizes: Sequence[int], free: int, goals: Sequence[int]) -> int:
@@ -64,7 +56,7 @@ def count_to_keep(sizes: Sequence[int], free: int, goals: Sequence[int]) -> int:
     """
     counts = range(len(sizes), -1, -1)
     least = next((count for count in counts if sum(sizes[:count]) < _NEGLIGIBLE), 0)
-    for goal in sorted((*goals, _MIN_FREE[0]), reverse=True):
+    for goal in sorted((*goals, room.WAL_KEPT), reverse=True):
         for count in counts:
             if count >= least and free + sum(sizes[count:]) >= goal:
                 return count

@@ -88,6 +88,7 @@ def describe_unit(
         "prepared": _prepared_token(disk, proposal) or _prepared_token(disk, committed),
         "retained": replaced if replaced in disk.retained else "",
         "broken": bool(disk.broken),
+        "disk_full": bool(disk.full),
         "facts": disk.facts,
         "release": here.active,
         "staged": here.staged,

@@ -12,7 +12,8 @@ These calls and settings of etcd can do that:
 - A `Range` over many keys counts them under a lock that writes need. The charm sends one only
   under NOSPACE, or for an action that reads those keys.
 
-`Snapshot` and `Status` block nothing, and `Compact` blocks for one small batch at a time.
+`Status` blocks nothing, and `Compact` blocks for one small batch at a time. `Snapshot` blocks a
+member whose file outgrows its quota meanwhile, which `room.choose_pace` guards against.
 """
 
 from __future__ import annotations

@@ -91,6 +91,10 @@ class History:
     expired: int = 0
     archived: int | None = None
 
+    def limit(self, revision: int) -> int:
+        """Return how far towards `revision` the retention and the archive allow a compaction."""
+        return min(revision, self.expired, revision if self.archived is None else self.archived)
+
 
 @dataclasses.dataclass(frozen=True)
 class Past:
@@ -256,6 +260,7 @@ class Report:
         error: why the last defragmentation failed, or "".
         recoveries: the Unix times at which the latest defragmentations under NOSPACE finished.
         failures: see `Past`.
+        compacted_at: when history was last compacted to keep a disk from filling, or 0.
     """
 
     state: State = State.IDLE
@@ -268,3 +273,4 @@ class Report:
     error: str = ""
     recoveries: tuple[float, ...] = ()
     failures: int = 0
+    compacted_at: float = 0.0

@@ -15,6 +15,10 @@ For a planned defragmentation, a member with a large database is hidden from cli
 otherwise wait for it (`blocking`).
 
 Compacting and disarming are idempotent, so any keeper may do them.
+
+If a member's disk allows less than its quota (`room`), its keeper compacts without waiting for an
+alarm, and etcd reuses the freed pages. It does not raise NOSPACE itself: one small disk would
+block the whole cluster, and below its quota etcd still appends each rejected write to the WAL.
 """
 
 from __future__ import annotations
@@ -23,7 +27,7 @@ import dataclasses
 from typing import TYPE_CHECKING
 
 from cluster.analysis import absence
-from cluster.maintenance import blocking
+from cluster.maintenance import blocking, room
 from cluster.maintenance.model import (
     Compact,
     Database,
@@ -59,7 +63,6 @@ _ESTIMATES = 2  # how many of them aim at half of the quota
 # can be compacted. After that, recovery continues with what could be compacted so far.
 ARCHIVE_WAIT = 90.0
 _COPIES = 16  # see `target_size`
-_WAL_MARGIN = 64 << 20  # bytes by which the WAL may grow during a defragmentation
 
 
 def decide(now: Situation) -> Decision:
@@ -78,7 +81,12 @@ def is_fragmented(size: int, in_use: int, options: Options) -> bool:
 
 def disk_needed(in_use: int) -> int:
     """Return the bytes of free disk space that a defragmentation needs to copy the database."""
-    return in_use + _WAL_MARGIN
+    return in_use + room.WAL_FILE
+
+
+def may_free_space(options: Options, hold: Hold) -> bool:
+    """Return whether the keeper may clean up to keep the disk from filling."""
+    return options.recover_nospace and hold is not Hold.RESTORE
 
 
 def is_freeing_space(now: Situation) -> bool:
@@ -229,9 +237,7 @@ def _compact(now: Situation) -> Decision | None:
             State.SNAPSHOT
         )  # that member counts no freed pages until the snapshot ends
     partial = _is_compaction_partial(now)
-    revision = _revision_to_keep(now) if partial else history.expired
-    if history.archived is not None:
-        revision = min(revision, history.archived)
+    revision = history.limit(_revision_to_keep(now) if partial else history.expired)
     if revision > history.compacted and (partial or past.since_compaction >= COMPACTION_GAP):
         return Decision(State.COMPACTING, Compact(revision))
     if _awaits_archive(now) and past.full_for < ARCHIVE_WAIT:
@@ -305,7 +311,7 @@ def _shrink_files(now: Situation) -> Decision:
 
 def _ask_operator(now: Situation, state: State) -> Decision:
     """Stop in `state`, unless the disk is nearly full: no other remedy works until it has room."""
-    return Decision(State.NO_DISK_SPACE if now.free_disk < _WAL_MARGIN else state)
+    return Decision(State.NO_DISK_SPACE if now.free_disk < room.WAL_FILE else state)
 
 
 def _least_room(quota: int, options: Options) -> int:

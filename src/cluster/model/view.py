@@ -205,6 +205,7 @@ class Unit:
         marked_removed: see `Releases`.
         replaced_by: the label of the last promotion order that it has found, or "".
         ahead: set while its machine or its disk is ahead of the generation record.
+        disk_full: see `Disk.full`.
     """
 
     name: str
@@ -250,6 +251,7 @@ class Unit:
     marked_removed: tuple[int, ...] = ()
     replaced_by: str = ""
     ahead: Ahead | None = None
+    disk_full: bool = False
 
     def failure_of(self, token: str) -> Failure | None:
         """Return why the unit could not prepare or start the generation `token`, or None."""
@@ -366,6 +368,7 @@ class Disk:
             `current/`.
         blocks_clients: client access to `current/` is blocked until `Open`.
         wal_damaged: `broken` is due to the write-ahead log, so the database file may be intact.
+        full: a message that names the disk if it has too little space for etcd to run, or "".
     """
 
     token: str | None = None
@@ -379,6 +382,7 @@ class Disk:
     fenced: Fenced = Fenced()
     blocks_clients: bool = False
     wal_damaged: bool = False
+    full: str = ""
 
 
 @dataclasses.dataclass(frozen=True)

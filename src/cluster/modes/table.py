@@ -76,6 +76,7 @@ TASKS = {
         "do. Starts `key-scan` to name the largest prefixes.",
         OWN,
     ),
+    "disk-space": Task("Notices a filling disk, and has etcd release its write-ahead log.", OWN),
     "monitor": Task("Notices alarms and lost members between hooks.", *Stage),
     "stall-watchdog": Task("Notices a hung member.", *_WITH_MEMBER),
     "data-watchdog": Task("Notices diverged data.", *_WITH_MEMBER),

@@ -124,6 +124,7 @@ def _run_checks(view: View) -> Status:
         _check_lifecycle,
         _check_clock,
         _check_gate,
+        _check_full_disks,
         _check_data,
         _check_restore,
         _check_losses,
@@ -211,6 +212,26 @@ def _describe_survivor_choice(view: View, headline: str) -> Status:
             f"Fix the cause, or run {command}"
         )
     return State.RECOVERING, headline
+
+
+def _check_full_disks(view: View) -> Status | None:
+    """Report a full disk as the cause of an outage, because later checks may suggest `recover`.
+
+    etcd's last exit is no guide here: between two exits, it looks like a member without quorum.
+    """
+    if view.mode.has(Operation.RESTORE):
+        return None
+    no_quorum = view.etcd.members is None
+    if view.disk.full and queries.has_own_data(view) and (no_quorum or not view.etcd.local_id):
+        return State.DOWN, f"etcd cannot run: {view.disk.full}. The data is unchanged"
+    others = (u for u in queries.alive_units(view) if u.name != view.me)
+    full = [u.name for u in others if u.disk_full and queries.has_committed_data(view, u)]
+    if not (full and no_quorum and queries.quorum_timed_out(view)) or view.etcd.failure:
+        return None
+    return State.QUORUM_LOST, (
+        f"No quorum. The disk is full on {wording.join_names(full)}. Free up space there. Remove "
+        "any unit whose machine is lost for good"
+    )
 
 
 def _check_data(view: View) -> Status | None:

@@ -1,4 +1,4 @@
-"""The `usage` command: what fills the database, and when it will reach its quota."""
+"""The `usage` command: what fills the database, and when it will run out of room."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from commands.framework import registry
 from commands.framework.host import Host
 from commands.framework.result import CommandResult
 from etcd.admin.formatting import format_size, format_table
+from etcd.datadir import space
 from etcd.server import config as etcd_config
 from etcd.usage import forecast, scan, trend
 from values import durations
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Callable, Iterator
 
+    from cluster.maintenance.room import Room
     from etcd.client.api import Client
     from etcd.client.responses import EndpointStatus
     from etcd.usage.tally import PrefixUsage
@@ -78,6 +80,7 @@ class _Database:
     limits: forecast.Limits
     status: EndpointStatus | None
     growth: trend.Trend | None
+    room: Room
 
     @property
     def in_use(self) -> int:
@@ -97,14 +100,15 @@ class _Database:
         return max(self.limits.quota - self.in_use, 0) / self.growth.rate
 
     def seconds_to_quota(self) -> int | None:
-        """Return the seconds until the database is expected to reach its quota.
+        """Return the seconds until the database is expected to reach `room.limit`.
 
         One forecast uses the sampled write rate, and another uses the long-term trend. The earlier
         of the two is returned.
 
-        Return None if neither forecast reaches the quota within a year.
+        Return None if neither forecast reaches the limit within a year.
         """
-        times = (0 if self.is_full else None, self.by_sample().seconds, self.by_trend())
+        reached = self.is_full or (self.room.is_limited_by_disk and self.in_use >= self.room.limit)
+        times = (0 if reached else None, self.by_sample().seconds, self.by_trend())
         return min((int(t) for t in times if t is not None and t < _FAR_FUTURE), default=None)
 
 
@@ -135,8 +139,9 @@ def run(
     truncated, groups = len(groups) > request.top, groups[: request.top]
     status = _local_status(connect)
     growth = trend.estimate(status.cluster_id, time.time()) if status else None
-    limits = forecast.Limits(etcd_config.quota(), *etcd_config.auto_compaction())
-    database = _Database(found, total, limits, status, growth)
+    room = space.measure(data_dir, etcd_config.quota())
+    limits = forecast.Limits(room.limit, *etcd_config.auto_compaction())
+    database = _Database(found, total, limits, status, growth, room)
 
     rows = [_row(each.label[:_MAX_LABEL], each, database) for each in groups]
     lines = [format_table(_COLUMNS, [*rows, _row("(total)", selected, database)])]
@@ -151,7 +156,10 @@ def run(
         "revision": found.revision,
         "db-size": found.file_bytes,
         "db-in-use": database.in_use,
-        "quota": limits.quota,
+        "quota": room.quota,
+        "room": room.limit,
+        "disk-free": room.free,
+        "wal-bytes": room.wal,
         "keys": total.keys,
         "live-bytes": total.live_bytes,
         "history-bytes": total.history_bytes,
@@ -208,13 +216,19 @@ def _record(group: PrefixUsage, seconds: float) -> dict[str, Any]:
 
 
 def _describe_database(database: _Database) -> Iterator[str]:
-    found = database.found
+    found, room = database.found, database.room
     in_use = f", {format_size(database.in_use)} in use" if database.status else ""
     yield (
         f"Database {format_size(found.file_bytes)}{in_use}, quota "
-        f"{format_size(database.limits.quota)}. History from revision {found.compacted} to "
+        f"{format_size(room.quota)}. History from revision {found.compacted} to "
         f"{found.revision}."
     )
+    if room.is_limited_by_disk:
+        yield (
+            f"The disk limits the database to {format_size(room.limit)}, which leaves room for "
+            f"one copy. It has {format_size(room.free)} free, and the write-ahead log takes "
+            f"{format_size(room.wal)}."
+        )
     if database.status is None or not database.status.leader:
         yield "This unit's member is stopped or has no leader, so its data may be out of date."
     if not found.exact:
@@ -225,11 +239,15 @@ def _describe_forecast(database: _Database) -> Iterator[str]:
     if database.is_full:
         yield "The quota has been reached, and etcd rejects writes (NOSPACE)."
         return
+    if database.room.is_limited_by_disk and database.in_use >= database.room.limit:
+        yield "The disk's limit has been reached. etcd stops when the disk is full."
+        return
+    limit = "the disk's limit" if database.room.is_limited_by_disk else "the quota"
     sample, expected = format_duration(max(database.found.seconds, 1)), database.by_sample()
     if database.total.writes:
         cause = ", unless history is compacted" if expected.by_history else ""
         when = _describe_time(expected.seconds, cause)
-        yield f"At the write rate of the last {sample}, the quota {when}."
+        yield f"At the write rate of the last {sample}, {limit} {when}."
     elif database.found.seconds:
         yield f"Nothing was written in the last {sample}."
     if database.growth is None:
@@ -240,7 +258,7 @@ def _describe_forecast(database: _Database) -> Iterator[str]:
             format_duration(database.growth.seconds),
             _describe_time(database.by_trend()),
         )
-        yield f"At the growth rate of the last {period} ({daily} a day), the quota {when}."
+        yield f"At the growth rate of the last {period} ({daily} a day), {limit} {when}."
 
 
 def _describe_time(seconds: float | None, cause: str = "") -> str:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 import errors
 from cluster.analysis import wording
+from cluster.maintenance.room import Room
 from cluster.model import versions, view
 from cluster.model.view import Alarm, Fault, Member
 from etcd.admin import formatting
@@ -218,7 +219,7 @@ class Health:
     def _disk_lines(self) -> list[str]:
         """Return the report's line about free disk space, or no line if that is unknown.
 
-        The line includes a warning if the disk will fill up before the database reaches its quota.
+        The line includes a warning if the disk allows a smaller database than the quota does.
         """
         if self.host_problem:
             return [f"on this unit, {self.host_problem}"]
@@ -226,8 +227,8 @@ class Health:
             return []
         largest = max((s.db_size for s in self.statuses), default=0)
         line = f"this unit's data disk has {formatting.format_size(self.free)} free"
-        if largest + self.free < self.quota:
-            line += ", so it will fill up before the database reaches its quota"
+        if Room(self.quota, largest, largest, self.free).is_limited_by_disk:
+            line += ", so it will run short before the database reaches its quota"
         return [line]
 
     def to_text(self) -> str:

@@ -132,6 +132,14 @@ class Channel:
         response_class = type(request).__name__.removesuffix("Request") + "Response"
         return getattr(proto, response_class).FromString(response)
 
+    def call_many(self, method: str, request: Any, count: int, timeout: float) -> None:
+        """Send a request `count` times at once, and wait for all responses. See `call`."""
+        send = self.grpc.unary_unary(f"/etcdserverpb.{method}").future
+        data = request.SerializeToString()
+        with self._translate_errors(timeout):
+            for sent in [send(data, timeout, REQUIRE_LEADER) for _ in range(count)]:
+                sent.result()
+
     @contextlib.contextmanager
     def stream(self, method: str, request: bytes, timeout: float) -> Generator[Iterator[bytes]]:
         """Start a streaming call and provide its serialized responses. Cancel it on exit.

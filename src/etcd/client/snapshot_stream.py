@@ -20,9 +20,7 @@ if TYPE_CHECKING:
 _STRIDE = 64 * 1024  # bytes of a rate-limited snapshot between two pauses
 
 
-def limit_rate(
-    rate: float, progress: Callable[[int], None] | None = None
-) -> Callable[[int], None]:
+def limit_rate(rate: float) -> Callable[[int], None]:
     """Return a progress callback that sleeps to limit a stream to `rate` bytes per second.
 
     If the stream stalls, it does not speed up afterwards to catch up, because etcd uses a whole
@@ -32,8 +30,6 @@ def limit_rate(
 
     def pause(done: int) -> None:
         nonlocal began, counted
-        if progress:
-            progress(done)
         if done - counted >= _STRIDE:
             time.sleep(max(0.0, (done - counted) / rate - (time.monotonic() - began)))
             began, counted = time.monotonic(), done

@@ -6,6 +6,7 @@ import contextlib
 import errno
 import os
 import pathlib
+import re
 import stat
 
 import errors
@@ -18,6 +19,7 @@ from machine import files
 CLOSED_MARKER = "closed"
 """A file next to `etcd/` that makes the systemd unit start etcd with client access blocked."""
 ETCD_DIR = "etcd"
+_RAFT_SNAPSHOT = re.compile(r"[0-9a-f]{16}-([0-9a-f]{16})\.snap")  # term and index
 _TRANSIENT_ERRNOS = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN, errno.EINTR)
 """Errors that come from a temporary shortage on the machine, not from damaged data."""
 
@@ -76,6 +78,13 @@ def logged_index(data_dir: pathlib.Path) -> int:
     with contextlib.suppress(OSError, ValueError):
         return wal.last_entry(data_dir)[1]
     return 0
+
+
+def raft_snapshot_index(data_dir: pathlib.Path) -> int:
+    """Return the index of the newest raft snapshot, or 0 if there is none."""
+    paths = files.list_directory(data_dir / "member" / "snap", ".snap")
+    found = (_RAFT_SNAPSHOT.fullmatch(path.name) for path in paths)
+    return max((int(match[1], 16) for match in found if match), default=0)
 
 
 def database_size(data_dir: pathlib.Path) -> int:

@@ -26,7 +26,7 @@ from etcd.datadir import inspection, ownership, retained
 from etcd.datadir import stamp as data_stamp
 from etcd.datadir.retained import RetainedData
 from etcd.datadir.stamp import Fence, Stamp
-from machine import files
+from machine import disks, files
 
 if TYPE_CHECKING:
     import pathlib
@@ -440,6 +440,7 @@ class DataRoot:
             member=member,
             fenced=Fenced(fence.number, fence.where, fence.order) if fence else Fenced(),
             blocks_clients=self.blocks_clients(),
+            full=disks.describe_full(self.path),
         )
 
     def _part(self, token: str) -> pathlib.Path:

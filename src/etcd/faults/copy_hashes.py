@@ -1,6 +1,6 @@
 """Hash the keys of serving members without blocking them.
 
-etcd's own HashKV stops a member's writes until it has read every key. A snapshot stops nothing. So
+etcd's own HashKV stops a member's writes until it has read every key. A snapshot does not. So
 each member sends a rate-limited snapshot, and this module computes the same hash from that copy.
 """
 
@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 import errors
 from cluster.analysis import queries
 from etcd.changelog import kv_hash
-from etcd.client import snapshot_stream
+from etcd.client import snapshot_pace, snapshot_stream
 from etcd.client.comparison import HashKV
 from etcd.storage import bbolt, outline
 from etcd.storage.outline import Outline
@@ -115,11 +115,10 @@ def hash_copies(
 
 
 def _copy(client: Client, endpoint: str, timeout: float, rate: float) -> Outline:
+    pacer = snapshot_pace.Pacer(client, endpoint, rate)
     with (
         client.transport.channel(endpoint) as channel,
-        contextlib.closing(
-            snapshot_stream.read(channel, timeout, snapshot_stream.limit_rate(rate))
-        ) as stream,
+        contextlib.closing(snapshot_stream.read(channel, timeout, pacer.advance)) as stream,
     ):
         return Outline(stream, kv_hash.summarize_page)
 

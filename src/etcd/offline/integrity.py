@@ -9,11 +9,11 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import re
 import time
 from typing import TYPE_CHECKING
 
 import errors
+from etcd.datadir import inspection
 from etcd.offline import snapshot
 from etcd.server.exit_reason import Failure, FailureKind
 from etcd.storage import bbolt, wal
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
 _CHECKSUM_TIMEOUT = 60.0  # seconds for verifying the WAL's checksums
 _SECTOR = 512  # bytes that a disk writes atomically (etcd, wal/decoder.go)
 _LARGEST_ENTRY = 10 << 20  # bytes; etcd 3.4 rejects longer records
-_RAFT_SNAPSHOT = re.compile(r"[0-9a-f]{16}-([0-9a-f]{16})\.snap")
 
 
 def confirm_failure(
@@ -109,15 +108,9 @@ def is_database_damaged(data_dir: pathlib.Path) -> bool:
         snapshot.check_pages(path)
     except (FileNotFoundError, FormatError, errors.SnapshotError):
         return True
-    newest = _newest_snapshot(path.parent)
+    newest = inspection.raft_snapshot_index(data_dir)
     received_database = path.with_name(f"{newest:016x}.snap.db")
     return applied < newest and not received_database.exists()
-
-
-def _newest_snapshot(folder: pathlib.Path) -> int:
-    """Return the index of the newest raft snapshot, or 0 if there is none."""
-    found = (_RAFT_SNAPSHOT.fullmatch(path.name) for path in files.list_directory(folder, ".snap"))
-    return max((int(match[1], 16) for match in found if match), default=0)
 
 
 def is_wal_damaged(data_dir: pathlib.Path, reported_last_index: int | None = None) -> bool:
@@ -128,7 +121,7 @@ def is_wal_damaged(data_dir: pathlib.Path, reported_last_index: int | None = Non
     early, if it did.
     """
     logs = wal.log_files(data_dir)
-    first = _first_needed_file(logs, _newest_snapshot(data_dir / "member" / "snap"))
+    first = _first_needed_file(logs, inspection.raft_snapshot_index(data_dir))
     if first is None:
         return True
     until = time.monotonic() + _CHECKSUM_TIMEOUT

@@ -8,15 +8,13 @@ entries to make even an idle cluster take one.
 from __future__ import annotations
 
 import contextlib
-import functools
-import threading
 import time
 from typing import TYPE_CHECKING
 
-import background
 import errors
 from cluster.model import versions
 from etcd import proto
+from etcd.client import raft_entries
 from etcd.client.api import Client
 from machine import waiting
 
@@ -24,11 +22,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     Connect = Callable[[], contextlib.AbstractContextManager[Client]]
-
-
-_WRITER_DELAY = 0.5  # seconds before a writer starts, and before it reconnects after an error
-_WRITERS = 8
-"""The number of concurrent writers. etcd flushes concurrent writes to disk together."""
 
 
 def downgrade_storage(connect: Connect, version: str, wait: float) -> bool:
@@ -46,14 +39,13 @@ def downgrade_storage(connect: Connect, version: str, wait: float) -> bool:
         except errors.RefusedError as error:
             if "in progress" not in error.reason:
                 raise
-        stop = threading.Event()
-        write = functools.partial(_generate_entries, connect, stop)
-        with contextlib.ExitStack() as stack:
-            for _ in range(_WRITERS):
-                stack.enter_context(background.repeating("raft-entries", write, _WRITER_DELAY))
-                stack.callback(stop.set)
-            left = until - time.monotonic()
-            return waiting.wait_until(lambda: _is_downgraded(online, version), left, 1)
+
+        def advance() -> bool:
+            with contextlib.suppress(errors.EtcdError):
+                raft_entries.add_batch(online)
+            return _is_downgraded(online, version)
+
+        return waiting.wait_until(advance, until - time.monotonic(), 0.05)
 
 
 def cancel(online: Client) -> None:
@@ -81,10 +73,3 @@ def _is_downgraded(online: Client, version: str) -> bool:
         return False
     stores = [member.storage_version for member in online.observe().members]
     return all(store and versions.minor_of(store) <= wanted for store in stores)
-
-
-def _generate_entries(connect: Connect, stop: threading.Event) -> None:
-    """Grant and revoke leases until `stop` is set. This adds raft entries but changes no key."""
-    with contextlib.suppress(errors.EtcdError), connect() as online:
-        while not stop.is_set():
-            online.revoke(online.grant(60))

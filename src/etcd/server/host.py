@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import pathlib
 
-from etcd.server import service
-from machine import disks, processes, users
+from etcd.datadir import space
+from etcd.datadir.root import DataRoot
+from etcd.server import config, service
+from machine import disks, processes, procfs, users
 
 
 def find_problem() -> str:
@@ -15,9 +18,22 @@ def find_problem() -> str:
         return ""
     return (
         disks.find_problem(root)
+        or disks.describe_full(root)
         # The charm sets the permissions of its own folders, but not of those above them.
         or users.find_access_problem(service.USER, root.resolve().parent)
         or users.find_access_problem(service.USER, service.INSTALLED.parent)
         or users.find_access_problem(processes.WORKER, service.INSTALLED.parent)
         or users.find_access_problem(processes.WORKER, pathlib.Path(__file__).parent)
     )
+
+
+def describe_low_space(unit: str) -> str:
+    """Return a warning if etcd has outgrown its disk, or "". This is cheap too."""
+    root = service.configured_data_root()
+    with contextlib.suppress(OSError):  # Other checks report data that cannot be read.
+        if root and space.measure(DataRoot(root).etcd_dir, config.quota()).needs_warning:
+            return (
+                f"low disk space on {procfs.describe_disk(root)}. Free up space, grow the volume, "
+                f"or see `juju run {unit} usage`"
+            )
+    return ""

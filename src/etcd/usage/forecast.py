@@ -19,7 +19,7 @@ class Limits:
     """The options that limit the size of the database.
 
     Attributes:
-        quota: `quota-backend-bytes`.
+        quota: `quota-backend-bytes`, or the disk's limit if that is lower.
         compaction_mode: `auto-compaction-mode`.
         retention: `auto-compaction-retention`, as etcd reads it. `0` turns compaction off.
     """

@@ -22,6 +22,8 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Generator, Iterable, Iterator
 
+_MILESTONE = 1 << 20  # bytes
+
 
 @dataclasses.dataclass(frozen=True)
 class Scan:
@@ -35,6 +37,7 @@ class Scan:
         seconds: the length of the sample of writes, or 0 if none was taken.
         revisions: the number of revisions that were written during the sample.
         exact: False if a compaction removed rows meanwhile. Deleted keys may then count as live.
+        milestones: the revision at the end of each `_MILESTONE` bytes of rows, oldest first.
     """
 
     tally: Tally
@@ -44,6 +47,11 @@ class Scan:
     seconds: float
     revisions: int
     exact: bool
+    milestones: tuple[int, ...] = ()
+
+    def revision_before(self, size: int) -> int:
+        """Return the revision after which about `size` bytes were written, or 0 if fewer were."""
+        return max(self.milestones[: -1 - size // _MILESTONE], default=0)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -76,11 +84,13 @@ def scan(data_dir: pathlib.Path, sample: float = 0.0) -> Generator[Scan]:
 
 
 def _fill(sizes: Tally, path: pathlib.Path, sample: float) -> Scan:
+    milestones: list[int] = []
     try:
         first = bbolt_live.read(path, _read_state)
         began, seconds = time.monotonic(), 0.0
         with progress.phase("Reading the database") as phase:
-            sizes.add(_with_progress(bbolt_live.iter_rows(path, 0, first.revision), phase))
+            rows = bbolt_live.iter_rows(path, 0, first.revision)
+            sizes.add(_with_progress(rows, phase, milestones))
         last = bbolt_live.read(path, _read_state)
         exact = not first.compacting and first.compacted == last.compacted
         if sample:
@@ -103,14 +113,18 @@ def _fill(sizes: Tally, path: pathlib.Path, sample: float) -> Scan:
     exact = exact and last.compacted <= first.revision
     revision = last.revision if sample else first.revision
     revisions = revision - first.revision
-    return Scan(sizes, revision, last.compacted, last.size, seconds, revisions, exact)
+    return Scan(
+        sizes, revision, last.compacted, last.size, seconds, revisions, exact, tuple(milestones)
+    )
 
 
 def _with_progress(
-    rows: Iterable[bbolt_live.Row], phase: progress.Phase
+    rows: Iterable[bbolt_live.Row], phase: progress.Phase, milestones: list[int]
 ) -> Iterator[bbolt_live.Row]:
     done = 0
     for row in rows:
         done += len(row.value)
         phase.update(done)
+        while done >= (len(milestones) + 1) * _MILESTONE:
+            milestones.append(row.revision)
         yield row

@@ -73,5 +73,8 @@ def _published(node: Node) -> Iterator[Repair]:
 
 def _nospace_repairs(unit: str) -> Iterator[Repair]:
     """Yield the repairs of the keeper, which cannot write to the log itself."""
-    for at in maintenance_store.read_report(keeper_files.MAINTENANCE_REPORT).recoveries:
+    report = maintenance_store.read_report(keeper_files.MAINTENANCE_REPORT)
+    if at := report.compacted_at:
+        yield Repair(int(at), "nospace", "compacted old revisions", "a disk was filling up")
+    for at in report.recoveries:
         yield Repair(int(at), "nospace", f"freed space on {unit}", "NOSPACE blocked writes")

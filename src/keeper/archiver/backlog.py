@@ -2,23 +2,19 @@
 
 etcd loads all of them at once, and applies no writes meanwhile. Its API does not report their
 size, so they are measured in the database file of this unit's member. That also brings them into
-the page cache. The keeper may not read that file, so a child process reads it as etcd's user.
+the page cache.
 """
 
 from __future__ import annotations
 
 import logging
-import os
 import pathlib
-import pwd
 import sys
 
-import errors
 from cluster.maintenance import blocking
 from etcd.datadir.root import DataRoot
-from etcd.server import service
 from etcd.storage import bbolt_live
-from machine import processes
+from machine import users
 
 log = logging.getLogger("etcd-archiver")
 
@@ -28,12 +24,12 @@ def is_too_large(data_root: pathlib.Path, after: int) -> bool:
 
     Return False if they cannot be measured, so that the archive has no needless gap.
     """
-    database = DataRoot(data_root).etcd_dir / "member" / "snap" / "db"
-    command = processes.python("keeper.archiver.backlog", str(database), str(after))
+    data_dir = DataRoot(data_root).etcd_dir
     try:
-        return not blocking.is_allowed(int(processes.check_output(command)))
-    except errors.ToolError as error:
-        log.info("Cannot measure the changes after revision %d: %s", after, error.output or error)
+        with users.reading_as_owner(data_dir):
+            return not blocking.is_allowed(measure(data_dir / "member" / "snap" / "db", after))
+    except (OSError, ValueError) as error:
+        log.info("Cannot measure the changes after revision %d: %s", after, error)
         return False
 
 
@@ -45,19 +41,3 @@ def measure(database: pathlib.Path, after: int) -> int:
         if not blocking.is_allowed(size):
             break
     return size
-
-
-def main(database: pathlib.Path, after: int) -> None:
-    """Print the result of `measure`."""
-    try:
-        if not os.access(database, os.R_OK):
-            user = pwd.getpwnam(service.USER)
-            os.setgid(user.pw_gid)
-            os.setuid(user.pw_uid)
-        sys.stdout.write(f"{measure(database, after)}\n")
-    except (KeyError, OSError, ValueError) as error:
-        sys.exit(str(error))
-
-
-if __name__ == "__main__":
-    main(pathlib.Path(sys.argv[1]), int(sys.argv[2]))

@@ -29,8 +29,11 @@ from cluster.maintenance.model import (
 )
 from etcd.admin import compact_defrag, defrag_request, lease_locks
 from etcd.client.api import Client
+from etcd.datadir import space
+from etcd.datadir.root import DataRoot
+from etcd.server import config as etcd_config
 from etcd.server import service
-from keeper.maintenance import hidden_defrag, store, survey
+from keeper.maintenance import excess_history, hidden_defrag, store, survey
 from keeper.maintenance.contents import ContentsScanner
 from machine import untrusted
 
@@ -96,6 +99,9 @@ class Maintainer:
         self.report = store.read_report(paths.report)
         self._timeline = store.read_timeline(paths.timeline)
         self._last: survey.Survey | None = None
+        self._excess = excess_history.ExcessHistory()
+        self._measured: tuple[float, int] | None = None  # a monotonic time, and the bytes in use
+        self._in_burst = False  # the disk has no space for a planned defragmentation just now
         self._sizes_stale = True
         self._compactions = 0
         self._scanner = ContentsScanner()
@@ -119,7 +125,8 @@ class Maintainer:
                 here = client.status(config.local)
                 if self._serve_request(client, config, instructions, here):
                     return _ACTIVE_INTERVAL
-                return self._poll(client, config, instructions, here)
+                soon = self._make_room(client, config, instructions, here)
+                return min(soon, self._poll(client, config, instructions, here))
         except errors.EtcdError as error:  # the monitor and the watchdog report what is wrong
             log.log(
                 logging.WARNING if self.report.state in _ACTIVE else logging.DEBUG,
@@ -147,6 +154,37 @@ class Maintainer:
         defrag_request.finish(client, here.member_id, *outcome)
         return True
 
+    def _make_room(
+        self,
+        client: Client,
+        config: keeper_files.Config,
+        instructions: store.Instructions,
+        here: EndpointStatus,
+    ) -> float:
+        """Compact the history that a disk has no room for. Return the seconds to the next poll."""
+        options, data_dir = instructions.options, DataRoot(config.data_root).etcd_dir
+        if here.errors or not policy.may_free_space(options, instructions.hold):
+            self._in_burst = False
+            return _INTERVAL
+        room = space.measure(data_dir, etcd_config.quota(), here.db_in_use)
+        wanted = self._excess.find(room, data_dir)
+        archived = survey.archived_revision(config, here.cluster_id, self._paths.status)
+        if wanted and archived is not None:
+            excess_history.request_compaction(client, wanted)
+        if archived:
+            wanted = excess_history.read_request(client)
+        if wanted:
+            expired = retention.expired_revision(options, client.revision(), self._timeline)
+            revision = History(expired=expired, archived=archived).limit(wanted)
+            is_new = revision > 1 and client.has_revision(revision - 1)
+            if is_new and self._compact(client, revision, "before a member's disk is full"):
+                self._save(compacted_at=time.time())
+        (then, before), now = self._measured or (0.0, room.in_use), time.monotonic()
+        self._measured = now, room.in_use
+        self._in_burst = room.is_needed_for_writes((room.in_use - before) / (now - then))
+        changing = abs(room.in_use - before) > _JITTER
+        return _ACTIVE_INTERVAL if changing and room.is_limited_by_disk else _INTERVAL
+
     def _poll(
         self,
         client: Client,
@@ -164,7 +202,7 @@ class Maintainer:
                 self._last = None
                 self._publish(Decision(State.IDLE), full=False, in_use=here.db_in_use)
                 return _INTERVAL
-            if not self._survey_due():
+            if self._in_burst or not self._survey_due():
                 return _INTERVAL
         now = self._observe(client, config, instructions, here)
         decision = policy.decide(now)
@@ -174,7 +212,7 @@ class Maintainer:
                 return _ACTIVE_INTERVAL
             case Compact(revision=revision):
                 self._publish(decision, full=True, in_use=now.own.in_use)
-                self._compact(client, revision)
+                self._compact(client, revision, "during a NOSPACE alarm")
             case Disarm():
                 for alarm in client.alarms():
                     if alarm.kind == "NOSPACE":
@@ -290,15 +328,17 @@ class Maintainer:
 
     # Acting
 
-    def _compact(self, client: Client, revision: int) -> None:
+    def _compact(self, client: Client, revision: int, when: str) -> bool:
+        """Compact, and return whether this call did it. `when` completes the log message."""
         self._compacted_at = time.monotonic()
         # CompactedError means that another unit's keeper has already done this compaction.
         with contextlib.suppress(errors.CompactedError):
             client.compact(revision, physical=True)
             log.warning(
-                "Compacted the history before revision %d, to free space during a NOSPACE alarm",
-                revision,
+                "Compacted the history before revision %d, to free space %s", revision, when
             )
+            return True
+        return False
 
     def _defragment_if_still_due(
         self, client: Client, config: keeper_files.Config, before: Situation

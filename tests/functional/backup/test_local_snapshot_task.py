@@ -14,6 +14,7 @@ from backup import schedule, worker
 from backup.local import policy
 from backup.local.store import LocalSnapshot, LocalStore
 from backup.restore import snapshot_file
+from cluster.maintenance import room
 from cluster.maintenance.model import Hold, Options
 from etcd.admin import lease_locks
 from etcd.client import metrics
@@ -162,7 +163,7 @@ def test_snapshot_waits_for_another_snapshot(unit, monkeypatch):
 
 
 def test_snapshot_does_not_use_the_reserve(unit):
-    unit.room = policy.min_free(0) + 1000
+    unit.room = room.margin(0) + 1000
     assert unit.fill(2) == unit.poll()
     assert "MiB free" in unit.error and unit.task.status_fields["local_stuck"]
     unit.configure(local_snapshot_interval=0.0)
@@ -171,9 +172,9 @@ def test_snapshot_does_not_use_the_reserve(unit):
 
 def test_snapshots_give_way_as_the_disk_fills(unit, monkeypatch):
     monkeypatch.setattr(policy, "_NEGLIGIBLE", 1)
-    monkeypatch.setattr(policy, "reserve", lambda *_: policy.min_free(DISK) + 150)
+    monkeypatch.setattr(policy, "reserve", lambda *_: room.margin(DISK) + 150)
     old = unit.fill(3, time.time())
-    unit.room = policy.min_free(DISK) + 250
+    unit.room = room.margin(DISK) + 250
     assert unit.poll() == old[:2]
     monkeypatch.setattr(policy, "SHORTAGE_WAIT", 0.0)
     unit.hold(Hold.RESTORE)

@@ -16,6 +16,7 @@ from etcd.server import config as etcd_config
 from etcd.storage import bbolt, bbolt_live
 from etcd.usage import largest, scan, trend
 from keeper import size_recorder
+from machine import files
 from support import keeper_config
 
 
@@ -111,8 +112,16 @@ def test_usage_measures_write_rate(cluster, member):
     busy, quiet = result.data["prefixes"]
     assert (busy["prefix"], quiet["writes-per-second"]) == ("/busy/", 0)
     assert busy["bytes-per-second"] == pytest.approx(busy["writes-per-second"] * 10_000, rel=0.01)
-    at_that_rate = (8 << 30) / busy["bytes-per-second"]
+    at_that_rate = result.data["room"] / busy["bytes-per-second"]
     assert at_that_rate / 3.1 < int(result.results["seconds-to-quota"]) <= at_that_rate
+
+
+def test_usage_forecasts_the_limit_of_a_small_disk(cluster, member, monkeypatch):
+    monkeypatch.setattr(files, "free_bytes", lambda _: 800 << 20)
+    with writing(cluster, lambda client, _: client.put("hot", b"x" * 10_000)):
+        found = run(cluster, sample="1").data
+    assert found["seconds-to-quota"] * found["total"]["bytes-per-second"] < 400 << 20
+    assert found["room"] < found["disk-free"] < found["quota"]
 
 
 def test_usage_works_when_database_is_full_or_etcd_is_stopped(cluster, member):

@@ -29,13 +29,11 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> list[float]:
 
 
 def test_stream_pauses_to_keep_its_rate(clock):
-    reported = []
-    progress = limit_rate(_STRIDE / 0.1, reported.append)
+    progress = limit_rate(_STRIDE / 0.1)
     for done in (1000, _STRIDE, _STRIDE + 1000):
         clock[0] += 0.01
         progress(done)
     assert clock[1:] == [pytest.approx(0.1)]
-    assert reported == [1000, _STRIDE, _STRIDE + 1000]
 
 
 def test_stream_does_not_burst_after_a_stall(clock):

@@ -244,3 +244,24 @@ def test_new_unit_suggests_no_command_before_automatic_restore(situation):
     )
     _, message = messages.describe(new)
     assert "backup" in message and RUN not in message
+
+
+@pytest.mark.parametrize("service", [Service.RUNNING, Service.FAILED, STOPPED])
+@pytest.mark.parametrize("broken", ["", "its write-ahead log is damaged"])
+def test_full_disk_is_named_in_every_state_of_the_service(service, broken):
+    disk = Disk("one", broken=broken, full="the disk is full")
+    alone = view(etcd=silent(service), units=(unit(0),), disk=disk, **TIMED_OUT)
+    state, message = messages.describe(alone)
+    assert state is State.DOWN and disk.full in message and RUN not in message
+
+
+def test_full_disk_of_another_unit_replaces_the_advice_to_recover():
+    units = tuple(unit(number, no_quorum=True) for number in range(3))
+    lost = view(etcd=silent(), units=units, **TIMED_OUT)
+    assert f"{RUN} recover" in messages.describe(lost)[1]
+    state, message = messages.describe(changed(lost, 1, disk_full=True))
+    assert state is State.QUORUM_LOST and "full on etcd/1" in message and RUN not in message
+
+
+def test_member_that_serves_on_a_full_disk_is_not_down():
+    assert messages.describe(view(disk=Disk("one", full="full")))[0] is State.HEALTHY

@@ -47,10 +47,10 @@ def test_healthy_text_and_results_agree():
     assert all(isinstance(value, str) for value in keys.values())
 
 
-@pytest.mark.parametrize(("free", "warned"), [(9 * 1024**3, False), (5 * 1024**3, True)])
+@pytest.mark.parametrize(("free", "warned"), [(17 * 1024**3, False), (9 * 1024**3, True)])
 def test_free_disk_space_below_quota_gives_a_warning(free: int, warned: bool):
     report = dataclasses.replace(HEALTHY, free=free)
-    assert ("will fill up" in report.to_text()) is warned
+    assert ("will run short" in report.to_text()) is warned
     assert report.to_results()["disk-free"] == str(free)
 
 

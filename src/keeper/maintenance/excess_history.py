@@ -1,0 +1,68 @@
+"""Find the history that this unit's disk has no room for."""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+from typing import TYPE_CHECKING
+
+import errors
+from cluster.access.model import CHARM_PREFIX
+from etcd.usage import scan
+from machine import users
+
+if TYPE_CHECKING:
+    import pathlib
+
+    from cluster.maintenance.room import Room
+    from etcd.client.api import Client
+
+log = logging.getLogger("etcd-keeper")
+
+_GROWTH = 16 << 20  # bytes by which the data must grow before each scan
+_REST = 4  # the time between two scans, as a multiple of a scan's CPU time
+_REQUEST_KEY = f"{CHARM_PREFIX}compact"
+_REQUEST_TTL = 120  # seconds
+
+
+class ExcessHistory:
+    """Scans the database file while the data grows close to the disk's limit.
+
+    A compaction only stops growth. So if other files fill the disk while the data does not grow,
+    no history is in excess.
+    """
+
+    def __init__(self) -> None:
+        self._baseline = math.inf  # the bytes in use from which growth is counted
+        self._scan_at = 0.0  # on the monotonic clock
+
+    def find(self, room: Room, data_dir: pathlib.Path) -> int:
+        """Return the revision before which the history should go, or 0."""
+        self._baseline = min(self._baseline, room.in_use) if room.needs_clean_up else room.in_use
+        if room.in_use - self._baseline < _GROWTH or time.monotonic() < self._scan_at:
+            return 0
+        self._baseline, began = room.in_use, time.thread_time()
+        try:
+            with users.reading_as_owner(data_dir), scan.scan(data_dir) as found:
+                history = found.tally.total().history_bytes
+        except errors.EtcdError as error:
+            log.warning("Cannot measure the history, although the disk is filling up: %s", error)
+            return 0
+        finally:
+            self._scan_at = time.monotonic() + _REST * (time.thread_time() - began)
+        if not room.gains_from_compaction(history):
+            return 0
+        return found.revision_before(room.history_to_keep)
+
+
+def request_compaction(client: Client, revision: int) -> None:
+    """Ask the archiver's unit to compact, because only that unit knows what is archived."""
+    if revision > read_request(client):
+        client.put(_REQUEST_KEY, str(revision), client.grant(_REQUEST_TTL))
+
+
+def read_request(client: Client) -> int:
+    """Return the revision of a recent `request_compaction`, or 0."""
+    found = client.get(_REQUEST_KEY, serializable=True)
+    return int(found.value[:20]) if found and found.value.isdigit() else 0

@@ -1,0 +1,132 @@
+"""The clean-up of a real member's history and write-ahead log when its disk is small."""
+
+from __future__ import annotations
+
+import dataclasses
+import pathlib
+import signal
+import time
+
+import backup_parts as parts
+import pytest
+
+from cluster.maintenance.model import Hold, Options
+from etcd.datadir import inspection
+from etcd.server import config as etcd_config
+from etcd.server import temporary
+from keeper.maintenance import store, survey
+from keeper.maintenance.disk_space import DiskSpace
+from keeper.maintenance.maintainer import Maintainer, Paths
+from machine import files
+from support import keeper_config
+
+pytestmark = pytest.mark.slow
+MIB = 1 << 20
+WRITES = 135
+
+
+class Unit:
+    """One member, and the files of its keeper."""
+
+    def __init__(self, folder: pathlib.Path, authority) -> None:
+        options = {"heartbeat_ms": 50, "election_ms": 500, "snapshot_count": 1000}
+        (self.member,) = parts.cluster(folder, authority, **options)
+        self.online = self.member.client(timeout=30.0)
+        (folder / "current").mkdir()
+        (folder / "current" / "etcd").symlink_to(self.member.config.data_dir)
+        self.paths = Paths(*(folder / field.name for field in dataclasses.fields(Paths)))
+        config = keeper_config.build(
+            local=self.member.endpoint, tls=self.member.config.server_tls, folder=folder
+        )
+        self.paths.config.write_text(config.to_json())
+        self.instruct(Options())
+
+    def instruct(self, options: Options, hold: Hold = Hold.NONE) -> None:
+        store.write_instructions(store.Instructions(options, hold), self.paths.instructions)
+
+    def start_keeper(self) -> Maintainer:
+        keeper = Maintainer(lambda: None, pytest.fail, self.paths)
+        keeper.poll()
+        return keeper
+
+    def write(self, key=lambda _: "hot") -> None:
+        for number in range(WRITES):
+            self.online.put(key(number), bytes(MIB))
+        time.sleep(0.5)  # etcd commits its database every 0.1 s.
+
+    def oldest_revision(self) -> int:
+        return next(filter(self.online.has_revision, range(1, 2 * WRITES)))
+
+
+@pytest.fixture
+def unit(tmp_path, authority, monkeypatch):
+    made = Unit(tmp_path, authority)
+    monkeypatch.setattr(files, "free_bytes", lambda _: 120 * MIB)
+    monkeypatch.setattr(etcd_config, "quota", lambda: 8 << 30)
+    yield made
+    made.online.close()
+    made.member.stop()
+
+
+def test_history_is_compacted_as_far_as_the_options_allow(unit):
+    first, second = unit.start_keeper(), unit.start_keeper()
+    unit.write()
+    for options, hold in ((Options(recover_nospace=False), Hold.NONE), (Options(), Hold.RESTORE)):
+        unit.instruct(options, hold)
+        first.poll()
+        assert unit.oldest_revision() == 1
+    unit.instruct(Options(keep_revisions=WRITES - 9))
+    first.poll()
+    assert unit.oldest_revision() == 10
+    unit.instruct(Options())
+    second.poll()
+    assert 25 < WRITES - unit.oldest_revision() < 40
+    assert second.report.compacted_at and not unit.online.alarms()
+
+
+def test_archiving_unit_compacts_for_the_unit_with_the_small_disk(unit, monkeypatch):
+    small, archiving = unit.start_keeper(), unit.start_keeper()
+    unit.write()
+    monkeypatch.setattr(survey, "archived_revision", lambda *_: 0)
+    small.poll()
+    assert unit.oldest_revision() == 1
+    monkeypatch.setattr(files, "free_bytes", lambda _: 1 << 40)
+    monkeypatch.setattr(survey, "archived_revision", lambda *_: 50)
+    archiving.poll()
+    assert unit.oldest_revision() == 50
+
+
+def test_history_stays_if_live_keys_fill_the_disk(unit):
+    keeper = unit.start_keeper()
+    unit.write(lambda number: str(max(number, 10)))
+    keeper.poll()
+    assert unit.oldest_revision() == 1
+
+
+def test_history_stays_if_other_files_fill_the_disk(unit, monkeypatch):
+    keeper = unit.start_keeper()
+    unit.write()
+    for free in (1 << 40, MIB, MIB):
+        monkeypatch.setattr(files, "free_bytes", lambda _, free=free: free)
+        keeper.poll()
+    assert unit.oldest_revision() == 1
+
+
+def test_large_wal_brings_the_raft_snapshot_forward(unit):
+    hooks, data_dir = [], unit.member.config.data_dir
+    task = DiskSpace(lambda: hooks.append(1), unit.paths)
+    unit.write()
+    unit.instruct(Options(recover_nospace=False))
+    task.poll()
+    assert not inspection.raft_snapshot_index(data_dir)
+    unit.instruct(Options())
+    task.poll()
+    index = unit.online.status().raft_index
+    task.poll()
+    assert unit.online.status().raft_index == index >= inspection.raft_snapshot_index(data_dir) > 0
+    assert len(hooks) == 1
+    unit.member.stop(signal.SIGKILL)
+    unit.member = temporary.start(unit.member.config)
+    with unit.member.client(timeout=30.0) as client:
+        unit.member.await_healthy(client, lambda: None)
+        assert client.revision() == WRITES + 1

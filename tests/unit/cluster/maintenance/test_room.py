@@ -1,0 +1,73 @@
+"""A member's room, and the thresholds that follow from it."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.maintenance import policy
+from cluster.maintenance.room import Pace, Room, choose_pace
+
+MIB = 1 << 20
+
+
+def room(size: int, **sizes: int) -> Room:
+    """Return a room from sizes in MiB."""
+    given = {"quota": 8192, "size": size, "in_use": size, **sizes}
+    return Room(**{name: value * MIB for name, value in given.items()})
+
+
+def test_large_disk_leaves_the_limit_to_the_quota():
+    full = room(8000, free=20_000, wal_pinned=640)
+    assert full.limit == full.quota
+    assert not (full.needs_clean_up or full.needs_warning or full.needs_raft_snapshot())
+
+
+def test_new_member_on_a_small_volume_needs_nothing():
+    new = room(1, free=780, wal=128, wal_pinned=64)
+    assert not (new.needs_clean_up or new.needs_warning or new.needs_raft_snapshot())
+
+
+def test_limit_does_not_move_as_etcd_and_a_backup_use_their_space():
+    states = (room(0, free=2048, wal=128), room(500, free=1292), room(500, free=792, staged=500))
+    assert {each.limit for each in states} == {832 * MIB}
+
+
+@pytest.mark.parametrize("disk", [500, 2000, 12_000])
+def test_clean_up_precedes_the_warning_and_both_leave_room_to_defragment(disk):
+    growing = [room(size, free=disk - size) for size in range(disk)]
+    clean_up = next(each for each in growing if each.needs_clean_up)
+    warning = next(each for each in growing if each.needs_warning)
+    assert clean_up.size < warning.size
+    assert warning.free >= policy.disk_needed(warning.in_use)
+
+
+def test_only_a_burst_needs_the_space_of_the_copy():
+    compacted = room(700, in_use=300, free=1000)
+    assert compacted.is_needed_for_writes(8 * MIB) and not compacted.is_needed_for_writes(MIB)
+
+
+def test_wal_alone_can_cause_the_warning():
+    assert room(10, free=900, wal=1100, wal_pinned=1024).needs_warning
+
+
+def test_wal_grows_further_while_a_member_is_behind():
+    early, late = (room(10, free=1500, wal_pinned=pinned) for pinned in (256, 512))
+    assert early.needs_raft_snapshot() and not early.needs_raft_snapshot(member_behind=True)
+    assert late.needs_raft_snapshot(member_behind=True)
+
+
+@pytest.mark.parametrize(
+    ("start", "now", "pace"),
+    [
+        (room(2000), room(2100), Pace.LIMITED),
+        (room(8000, in_use=2000), room(8000, in_use=2100), Pace.LIMITED),
+        (room(7000), room(7000), Pace.FULL_SPEED),
+        (room(6000), room(6400), Pace.FULL_SPEED),
+        (room(400), room(600), Pace.FULL_SPEED),
+        (room(8200), room(8201), Pace.FULL_SPEED),
+        (room(7000), room(7700), Pace.CANCEL),
+        (room(500, free=300), room(650), Pace.CANCEL),
+    ],
+)
+def test_snapshot_pace_follows_the_headroom(start, now, pace):
+    assert choose_pace(start, now) is pace
