@@ -152,6 +152,8 @@ def parse_failure(lines: Sequence[str]) -> Failure | None:
         text = _fatal_message(line)
         if not text:
             continue
+        if text.startswith("failed to repair WAL"):
+            text += _repair_errors(lines)
         for pattern, kind, message in _REASONS:
             if re.search(pattern, text):
                 return _failure(kind, message, text, lines)
@@ -159,6 +161,17 @@ def parse_failure(lines: Sequence[str]) -> Failure | None:
     if fallback.startswith("[signal SIGSEGV") and _crashed_in_bootstrap(lines):
         return Failure(FailureKind.BAD_WAL, _WAL_DAMAGED)
     return _unclassified(fallback) if fallback else None
+
+
+def _repair_errors(lines: Sequence[str]) -> str:
+    """Return the warnings that say why etcd could not repair its WAL.
+
+    A full disk tears the last record, and then has no room for the copy that the repair makes.
+    The fatal message names only the torn record, although the repair works once there is room.
+    """
+    entries = (_parse_entry(line) for line in lines)
+    found = (each for each in entries if str(each.get("caller")).startswith("wal/repair.go:"))
+    return "".join(f" {each.get('error', '')}" for each in found)
 
 
 def _crashed_in_bootstrap(lines: Sequence[str]) -> bool:
