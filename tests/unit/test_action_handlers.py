@@ -14,6 +14,7 @@ from ops import testing
 
 import errors
 from backup import create
+from backup.restore import firewall
 from cluster.model import generation
 from cluster.model.generation import Generation, InitialMember, RemoteBackup
 from cluster.model.mode import Mode
@@ -255,6 +256,27 @@ def test_recover_preview_says_that_another_chosen_unit_must_run(
     context.run(asked, testing.State(relations={relation}, leader=True))
     message = context.action_results["message"]
     assert (f"The machine of {unit} must be running" in message) == (unit == "etcd/1")
+
+
+def test_recover_does_not_choose_a_dead_units_disk(context, monkeypatch, tmp_path):
+    monkeypatch.setattr(service, "DATA_ROOT", tmp_path)
+    monkeypatch.setattr(firewall, "_reaches", lambda *_: False)
+    monkeypatch.setattr(recover_preview, "check_other_members", lambda *_: ({}, ""))
+    own = Disk("one", facts=DiskFacts(2, 90, 40))
+    monkeypatch.setattr(DataRoot, "inspect_disk", lambda *_, **__: own)
+    dead = Unit("etcd/1", peer_url="https://127.0.0.2:1", token="one", facts=DiskFacts(2, 95, 45))
+    record = Generation(1, "one", generation.Source.SURVIVOR, (), confirmed=True)
+    relation = testing.PeerRelation(
+        "cluster",
+        peers_data={1: {"unit": schema.encode_unit(dead)}},
+        local_app_data={"generation": schema.encode_generation(record)},
+    )
+    before = testing.State(relations={relation}, leader=True)
+    context.run(context.on.action("recover"), before)
+    assert "unit=etcd/0" in context.action_results["run"]
+    assert "5 more revisions" in context.action_results["message"]
+    with pytest.raises(testing.ActionFailed, match="newer data"):
+        context.run(context.on.action("recover", params={"confirm": True}), before)
 
 
 def test_recover_preview_names_units_that_have_not_reported():

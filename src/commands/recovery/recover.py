@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from typing import Any
 
 import errors
+from backup.restore import firewall
+from cluster.model.view import DiskFacts
 from commands.framework import registry
 from commands.framework.action_base import ActionHost, RefusedError
 from commands.recovery import follow_disks, newer_backups, recover_preview
@@ -41,7 +44,15 @@ def _recover(host: ActionHost, unit: str, confirm: bool) -> dict[str, Any]:
         raise RefusedError(recover_preview.describe_missing_data(unreported))
     # These are the units on whose data etcd cannot start.
     broken = {u.name for u in current if u.broken}
-    best = max(disks, key=lambda name: (name not in broken, disks[name]))
+    # A unit's report stays in its databag after its machine has died.
+    others = (u for u in current if u.name in disks and u.name != node.unit)
+    down = {u.name for u in others if u.peer_url and not firewall.is_machine_up(u.peer_url)}
+    best = _choose_disk(disks, broken, down)
+    if confirm and not unit.strip() and any(disks[name] > disks[best] for name in down - broken):
+        raise RefusedError(
+            f"{recover_preview.describe_down(sorted(down))}. It has newer data than {best}. "
+            f"Nothing was changed. For the choices, run `juju run {node.unit} recover`"
+        )
     # Accept a member name (`etcd-0`) as well as a unit name (`etcd/0`), because the action's
     # result lists each unit's data under its member name.
     unit = re.sub(r"-([0-9]+)$", r"/\1", unit.strip().lower()) or best
@@ -56,6 +67,8 @@ def _recover(host: ActionHost, unit: str, confirm: bool) -> dict[str, Any]:
     message = recover_preview.describe_loss(unit, disks, unreported)
     if damage := recover_preview.damage_warning(node, unit, disks[unit]):
         message = f"{damage}. {message}"
+    if down:
+        message = f"{recover_preview.describe_down(sorted(down))}. {message}"
     if not confirm:
         command = f"juju run {node.unit} recover unit={unit} confirm=true"
         members, advice = recover_preview.check_other_members(node, unit)
@@ -72,6 +85,11 @@ def _recover(host: ActionHost, unit: str, confirm: bool) -> dict[str, Any]:
         )
     started = f"The recovery from {unit} has started. Follow it in juju status"
     return {"disks": summaries, "message": f"{started}. {message}"}
+
+
+def _choose_disk(disks: Mapping[str, DiskFacts], broken: set[str], down: set[str]) -> str:
+    """Return the unit with the newest usable data, among the running units if there are any."""
+    return max(disks, key=lambda name: (name not in down, name not in broken, disks[name]))
 
 
 def _check_no_quorum(node: Node, *, quick: bool) -> None:

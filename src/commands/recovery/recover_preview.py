@@ -96,6 +96,14 @@ def describe_needed_machine(unit: str) -> str:
     )
 
 
+def describe_down(units: Sequence[str]) -> str:
+    """Return a sentence about units that have reported their data, and have since gone down."""
+    return (
+        f"The machine of {', '.join(units)} cannot be reached. Its data can be used only after "
+        "you start it"
+    )
+
+
 def describe_missing_data(others: Sequence[str]) -> str:
     """Return why there is no data to recover from, and what to do.
 
