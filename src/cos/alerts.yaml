@@ -125,9 +125,9 @@ groups:
         expr: >-
           sum without (grpc_type, grpc_service, grpc_method, grpc_code) (rate(grpc_server_handled_total{
           grpc_code=~"Unknown|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded",
-          grpc_method=~"Range|Put|Txn|DeleteRange|LeaseGrant|LeaseRevoke",%%juju_topology%%}[5m]))
+          grpc_method=~"Range|RangeStream|Put|Txn|DeleteRange|LeaseGrant|LeaseRevoke",%%juju_topology%%}[5m]))
           / sum without (grpc_type, grpc_service, grpc_method, grpc_code) (rate(grpc_server_handled_total{
-          grpc_method=~"Range|Put|Txn|DeleteRange|LeaseGrant|LeaseRevoke",%%juju_topology%%}[5m])) > 0.01
+          grpc_method=~"Range|RangeStream|Put|Txn|DeleteRange|LeaseGrant|LeaseRevoke",%%juju_topology%%}[5m])) > 0.01
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -140,7 +140,7 @@ groups:
         expr: >-
           histogram_quantile(0.99, sum without (grpc_type, grpc_service, grpc_method)
           (rate(grpc_server_handling_seconds_bucket{
-          grpc_method=~"Range|Put|Txn|DeleteRange|LeaseGrant|LeaseRevoke",%%juju_topology%%}[5m]))) > 0.5
+          grpc_method=~"Range|RangeStream|Put|Txn|DeleteRange|LeaseGrant|LeaseRevoke",%%juju_topology%%}[5m]))) > 0.5
         for: 10m
         labels: {severity: warning}
         annotations:
