@@ -55,7 +55,8 @@ ARCHIVE_STATUS = STATUS.with_name("archive.json")  # `backup.archiver_status.Sta
 STANDBY_STATUS = STATUS.with_name("standby.json")  # `backup.standby.status.Status`
 MAINTENANCE_REPORT = STATUS.with_name("maintenance.json")
 TIMELINE = STATUS.with_name("revisions.json")  # when the cluster reached each sampled revision
-# Its mtime is when a comparison of hashes last confirmed this member's data.
+# Its mtime is when a comparison of hashes last confirmed this member's data, and it holds the
+# machine's boot ID of that time.
 DATA_CONFIRMED = STATUS.with_name("data-confirmed")
 MANIFEST_CACHE = STATUS.with_name("manifests")
 FOLDERS = STATUS.with_name("folders")  # `backup.continuity.missing`; the charm also adds some

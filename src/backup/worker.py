@@ -130,13 +130,17 @@ def check_member(
     staged: pathlib.Path | None = None,
     pace: float = 0.0,
     started: Started | None = None,
+    *,
+    with_all: bool = False,
 ) -> Verdict:
     """Compare `cluster.local` with a majority in a child process, for at most `seconds`.
 
     `staged` is where a snapshot of that member will appear, which has already begun at `pace`. The
-    other members are read at least as fast. Any failure is reported in the result.
+    other members are read at least as fast. `with_all` compares it with every voter. Any failure
+    is reported in the result.
     """
     request = {"work": "check", "path": str(staged or ""), "pace": pace, "seconds": seconds}
+    request["with_all"] = with_all
     try:
         result = _child(request, cluster, seconds, started=started)
     except (OSError, ValueError) as error:
@@ -281,7 +285,9 @@ def _work(request: dict[str, Any], send: Callable[[dict[str, Any]], None]) -> di
         rate = max(request["pace"] or math.inf, copy_hashes.READ_RATE)
         staged = copy_hashes.Staged(path, request["seconds"], rate) if request["path"] else None
         with cluster.client() as client:
-            verdict = consistency.check_member(client, cluster.local, staged=staged)
+            verdict = consistency.check_member(
+                client, cluster.local, staged=staged, with_all=request["with_all"]
+            )
         return _VERDICT.to_object(verdict)
     os.nice(_NICE)  # Not for a comparison, because a backup may be waiting for it.
     if request["work"] == "hash":

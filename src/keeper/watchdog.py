@@ -19,10 +19,13 @@ from backup import keeper_files, schedule, worker
 from cluster.model.view import Fault
 from etcd.client.api import Client
 from etcd.client.comparison import Comparison
+from etcd.datadir.root import DataRoot
 from etcd.faults import check_reports, consistency, copy_hashes, fault_reports, stall
 from etcd.faults.check_reports import AgreedHash
 from etcd.server import hiding, service
 from keeper.backups import shared_checks
+from keeper.copy_tracker import CopyTracker
+from machine import files, procfs
 from machine.waiting import Backoff
 
 if TYPE_CHECKING:
@@ -171,6 +174,11 @@ class DataWatchdog:
         if not self._confirmed_at:
             self._record_confirmation(time.time())
         self._unchecked_at = 0.0  # the Unix time of the last start that was left to the keeper
+        # etcd's own check is off for a planned start, and a power cut may have come right after.
+        if files.read_or_empty(self._record) not in ("", procfs.boot_id()):
+            self._unchecked_at = time.time()
+        self._copy = CopyTracker(trigger_hook)
+        self._was_serving = False  # at the previous check
         self._not_before = 0.0  # monotonic seconds
         self._backoff = Backoff(_HASH_RETRY, HASH_INTERVALS[1])
         self._suspicious = False
@@ -189,25 +197,36 @@ class DataWatchdog:
         return _REVISION_INTERVAL
 
     def _compare(self, config: keeper_files.Config) -> None:
+        root, was_serving, self._was_serving = DataRoot(config.data_root), self._was_serving, False
         with Client([config.local], config.tls) as online:
             here = online.status(config.local)
             if fault_reports.read(fault_reports.DATA).member_id != here.member_id:
                 fault_reports.write(fault_reports.DATA, fault_reports.Report())
             comparison = online.observe(here).comparison
-        if comparison is None or here.member_id not in comparison.revisions:
-            return
-        fault = None
+            if comparison is None or here.member_id not in comparison.revisions:
+                return
+            if not was_serving:  # A member that fell far behind has received a whole database.
+                self._copy.notice_transfer(root, online.metrics(config.local))
+        fault, self._was_serving = None, True
         if here.member_id in comparison.diverged:
             fault = Fault.DIVERGED
         elif len(comparison.voters) == 1:
             fault = Fault.NONE
+            self._copy.mark(root, unchecked=False)
         elif any("NOSPACE" in error for error in here.errors):  # No attempt, so no back-off.
             self._problem = consistency.NO_SPACE
+        elif self._copy_check_due(root, comparison):
+            fault = self._compare_hashes(config, comparison, here.cluster_id, with_all=True)
         elif self._hash_due(comparison, here.member_id):
             fault = self._compare_hashes(config, comparison, here.cluster_id)
         if fault is not None:
             fault_reports.write(fault_reports.DATA, fault_reports.Report(fault, here.member_id))
         self._report(config, comparison, here)
+
+    def _copy_check_due(self, root: DataRoot, comparison: Comparison) -> bool:
+        """Return whether to compare an unchecked copy now, which takes every voter."""
+        complete = len(comparison.revisions) == len(comparison.voters)
+        return root.is_unchecked_copy() and complete and time.monotonic() >= self._not_before
 
     def _due_at(self, comparison: Comparison, member_id: int) -> float:
         """Return the Unix time from which the member's hash must be compared again.
@@ -241,15 +260,26 @@ class DataWatchdog:
         return new_sign or (due and time.monotonic() >= self._not_before)
 
     def _compare_hashes(
-        self, config: keeper_files.Config, comparison: Comparison, cluster_id: int
+        self,
+        config: keeper_files.Config,
+        comparison: Comparison,
+        cluster_id: int,
+        *,
+        with_all: bool = False,
     ) -> Fault | None:
         """Compare the hashes and schedule the next comparison. Return the fault, if known."""
         began, timeout = time.time(), 4 * copy_hashes.estimate_timeout(comparison.voters)
-        verdict = worker.check_member(worker.cluster_from_config(config), timeout)
+        verdict = worker.check_member(
+            worker.cluster_from_config(config), timeout, with_all=with_all
+        )
         self._problem = verdict.problem
         if verdict.fault is Fault.NONE:
             self._record_confirmation(began)
             self._agreed = verdict.hash and AgreedHash(cluster_id, verdict.hash, time.time())
+        all_equal = {member.id for member in comparison.voters} <= set(verdict.confirmed)
+        if with_all and all_equal:
+            self._copy.mark(DataRoot(config.data_root), unchecked=False)
+        if verdict.fault is Fault.NONE and (all_equal or not with_all):
             self._not_before = 0.0
             self._backoff.reset()
         else:
@@ -279,5 +309,5 @@ class DataWatchdog:
     def _record_confirmation(self, at: float) -> None:
         self._confirmed_at = at
         with contextlib.suppress(OSError):  # A full disk must not stop the checks.
-            self._record.touch()
+            self._record.write_text(procfs.boot_id())
             os.utime(self._record, (at, at))

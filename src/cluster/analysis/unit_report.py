@@ -89,6 +89,7 @@ def describe_unit(
         "retained": replaced if replaced in disk.retained else "",
         "broken": bool(disk.broken),
         "disk_full": bool(disk.full),
+        "unchecked_copy": disk.unchecked_copy,
         "facts": disk.facts,
         "release": here.active,
         "staged": here.staged,

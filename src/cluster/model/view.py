@@ -206,6 +206,7 @@ class Unit:
         replaced_by: the label of the last promotion order that it has found, or "".
         ahead: set while its machine or its disk is ahead of the generation record.
         disk_full: see `Disk.full`.
+        unchecked_copy: see `Disk`.
     """
 
     name: str
@@ -252,6 +253,7 @@ class Unit:
     replaced_by: str = ""
     ahead: Ahead | None = None
     disk_full: bool = False
+    unchecked_copy: bool = False
 
     def failure_of(self, token: str) -> Failure | None:
         """Return why the unit could not prepare or start the generation `token`, or None."""
@@ -369,6 +371,8 @@ class Disk:
         blocks_clients: client access to `current/` is blocked until `Open`.
         wal_damaged: `broken` is due to the write-ahead log, so the database file may be intact.
         full: a message that names the disk if it has too little space for etcd to run, or "".
+        unchecked_copy: the data came from the raft leader, and has not matched that of every other
+            voter since.
     """
 
     token: str | None = None
@@ -383,6 +387,7 @@ class Disk:
     blocks_clients: bool = False
     wal_damaged: bool = False
     full: str = ""
+    unchecked_copy: bool = False
 
 
 @dataclasses.dataclass(frozen=True)

@@ -1,4 +1,9 @@
-"""Rules for CORRUPT alarms, diverged members, and alarms that removed members leave behind."""
+"""Rules for CORRUPT alarms, diverged members, and alarms that removed members leave behind.
+
+A member's data is replaced only if a majority disagrees with it. A new member gets its data from
+the raft leader, including any damage, so their agreement shows nothing. Such an *unchecked copy*
+counts towards that majority only after its keeper has found all voters equal.
+"""
 
 from __future__ import annotations
 
@@ -33,6 +38,26 @@ def is_disputed(view: View) -> bool:
     voters = {member.id for member in queries.voters(view)}
     reported = (u.fault is Fault.DISPUTED and u.member_id in voters for u in view.units)
     return len(voters) > 1 and (view.etcd.disputed or any(reported))
+
+
+def list_deciding_copies(view: View) -> list[Member]:
+    """Return the unchecked copies among the agreeing voters, if those need them for a majority."""
+    voters = queries.voters(view)
+    # An etcd that has failed its check at start-up is not running, so it has no `diverged` mark.
+    own = queries.own_member(view) if view.disk.differs else None
+    agreeing = [m for m in voters if not (m.diverged or m.corrupt or m == own)]
+    if not queries.quorum(len(voters)) <= len(agreeing) < len(voters):
+        return []
+    copies = [m for m in agreeing if _may_be_unchecked_copy(view, m)]
+    return copies if len(agreeing) - len(copies) < queries.quorum(len(voters)) else []
+
+
+def _may_be_unchecked_copy(view: View, member: Member) -> bool:
+    if (unit := queries.unit_of(view, member)) is None:
+        return False
+    # A member can be promoted before its unit's hook ends and publishes anything about it.
+    outdated = unit.token is None or unit.broken or unit.member_id not in (None, member.id)
+    return unit.unchecked_copy or (member.healthy and outdated)
 
 
 def compare_members(view: View) -> Steps | None:
@@ -81,10 +106,10 @@ def corruption_reason(view: View, member: Member) -> str:
     The data counts as wrong only if a majority of the voters disagrees with it. Either this member
     has a CORRUPT alarm and most voters have none, or its data differs from that of most voters.
     """
+    if not (member.diverged or member.corrupt or view.disk.differs) or list_deciding_copies(view):
+        return ""
     if member.diverged:
         return DIVERGED
-    if not member.corrupt and not view.disk.differs:
-        return ""
     voters = queries.voters(view)
     needed = queries.quorum(len(voters))
     if member.corrupt and sum(not m.corrupt for m in voters) >= needed:

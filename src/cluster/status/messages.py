@@ -125,6 +125,7 @@ def _run_checks(view: View) -> Status:
         _check_clock,
         _check_gate,
         _check_full_disks,
+        _check_copies,
         _check_data,
         _check_restore,
         _check_losses,
@@ -231,6 +232,24 @@ def _check_full_disks(view: View) -> Status | None:
     return State.QUORUM_LOST, (
         f"No quorum. The disk is full on {wording.join_names(full)}. Free up space there. Remove "
         "any unit whose machine is lost for good"
+    )
+
+
+def _check_copies(view: View) -> Status | None:
+    """Report members whose data differs from a majority that depends on unchecked copies."""
+    differing = [m for m in queries.voters(view) if m.diverged or m.corrupt]
+    if not differing or view.disk.broken or view.mode.has(Operation.RESTORE):
+        return None
+    if not (copies := alarms.list_deciding_copies(view)):
+        return None
+    names, unchecked = (
+        wording.join_names([wording.member_label(m) for m in each]) for each in (differing, copies)
+    )
+    unit = queries.unit_of(view, differing[0])
+    return State.DIFFERENT, (
+        f"The data of {names} differs, but may be right: {unchecked} only copied another member. "
+        f"Save it with `juju run {unit.name if unit else 'UNIT'} snapshot --wait=1h`. Then "
+        "restore that file to keep this version, or remove that unit to keep the other"
     )
 
 

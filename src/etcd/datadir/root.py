@@ -31,6 +31,7 @@ from machine import disks, files
 if TYPE_CHECKING:
     import pathlib
 
+_UNCHECKED_COPY = "unchecked-copy"
 _PART = ".part"
 WORK_DIRS = ("fetched", "backup", "trial")
 """Directories for temporary files in the data root. Their contents can always be recreated."""
@@ -231,6 +232,17 @@ class DataRoot:
             return False
         ownership.grant_to_etcd(self.current, self.owner)
         return True
+
+    def is_unchecked_copy(self) -> bool:
+        """Return whether the data came from the raft leader, and has not been compared since."""
+        return os.path.lexists(self.current / _UNCHECKED_COPY)
+
+    def set_unchecked_copy(self, unchecked: bool) -> None:
+        """Create or remove the marker for `is_unchecked_copy`, which stays with the data."""
+        if unchecked:
+            files.write(self.current / _UNCHECKED_COPY, "", 0o600)
+        else:
+            (self.current / _UNCHECKED_COPY).unlink(missing_ok=True)
 
     def blocks_clients(self) -> bool:
         """Return whether client access to the current data is blocked."""
@@ -441,6 +453,7 @@ class DataRoot:
             fenced=Fenced(fence.number, fence.where, fence.order) if fence else Fenced(),
             blocks_clients=self.blocks_clients(),
             full=disks.describe_full(self.path),
+            unchecked_copy=self.is_unchecked_copy(),
         )
 
     def _part(self, token: str) -> pathlib.Path:

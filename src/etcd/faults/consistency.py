@@ -51,11 +51,16 @@ class Verdict:
 
 
 def check_member(
-    client: Client, url: str, revision: int = 0, staged: Staged | None = None
+    client: Client,
+    url: str,
+    revision: int = 0,
+    staged: Staged | None = None,
+    *,
+    with_all: bool = False,
 ) -> Verdict:
     """Compare the member at `url` with a majority. Failed requests are reported in the result.
 
-    For the other arguments, see `compare_hashes`.
+    `with_all` compares it with every voter. For the other arguments, see `compare_hashes`.
     """
     try:
         here = client.status(url)
@@ -70,7 +75,8 @@ def check_member(
             return Verdict(problem="too few members respond")
         if staged and (subject not in base.revisions or subject in base.diverged):
             return Verdict(problem=f"{url} is not a healthy voter")
-        result = compare_hashes(client, base, membership.leader, subject, revision, staged)
+        first = None if with_all else subject
+        result = compare_hashes(client, base, membership.leader, first, revision, staged)
     except errors.EtcdError as error:
         return Verdict(problem=str(error))
     return judge(result, subject)

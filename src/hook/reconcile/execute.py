@@ -199,6 +199,7 @@ class Executor:
         hold.cancel_request()
         stamp = Stamp.of(record, self._node.member, self._node.peers.deployment)
         self._node.root.create_current(stamp, closed=record.blocks_clients)
+        self._node.root.set_unchecked_copy(initial is InitialClusterState.EXISTING)
         service.ensure_unit(self._node.root.path)
         self._configurator.configure(
             initial=initial, initial_cluster=initial_cluster, token=record.token

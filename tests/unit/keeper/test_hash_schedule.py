@@ -11,6 +11,7 @@ import pytest
 from backup import keeper_files, worker
 from cluster.model.view import Fault, Member
 from etcd.client.comparison import Comparison, HashKV
+from etcd.datadir.root import DataRoot
 from etcd.faults import check_reports, fault_reports
 from etcd.faults.consistency import Verdict
 from etcd.server import hiding, service
@@ -18,6 +19,7 @@ from keeper import watchdog
 from keeper.archiver import hasher
 from keeper.backups import shared_checks
 from keeper.backups.verifier import Verifier
+from machine import procfs
 from support import keeper_config, memory_store
 
 SIZE = 2 << 30
@@ -60,7 +62,7 @@ def test_keeper_restart_does_not_postpone_comparison(tmp_path, now):
 
 def test_unchecked_start_is_compared_until_confirmed(tmp_path, now, monkeypatch):
     dog, faults = start_keeper(tmp_path), iter((None, Fault.NONE))
-    monkeypatch.setattr(worker, "check_member", lambda *_: Verdict(next(faults)))
+    monkeypatch.setattr(worker, "check_member", lambda *_, **__: Verdict(next(faults)))
     now[0] += 5
     service.UNCHECKED_CONFIG.touch()
     os.utime(service.UNCHECKED_CONFIG, (now[0], now[0]))
@@ -80,6 +82,31 @@ def test_backup_postpones_only_its_members_by_one_interval(tmp_path, now):
     assert [dog._hash_due(MEMBERS, n) for n in range(3)] == [False, False, True]
     now[0] += 2
     assert dog._hash_due(MEMBERS, 0)
+
+
+def test_reboot_is_followed_by_a_comparison(tmp_path, now, monkeypatch):
+    start_keeper(tmp_path)
+    now[0] += 5
+    monkeypatch.setattr(procfs, "boot_id", lambda: "another")
+    assert start_keeper(tmp_path)._hash_due(MEMBERS, 0)
+
+
+def test_copy_is_checked_only_when_all_voters_are_equal(tmp_path, now, monkeypatch):
+    dog, root = start_keeper(tmp_path), DataRoot(tmp_path)
+    root.current.mkdir()
+    page = 'etcd_network_snapshot_receive_success{From="1"} 1'
+    dog._copy.notice_transfer(root, page)
+    assert not dog._copy_check_due(root, dataclasses.replace(MEMBERS, revisions={0: 5, 1: 5}))
+    running = dataclasses.replace(MEMBERS, revisions={0: 5, 1: 5, 2: 5})
+    verdicts = (Verdict(Fault.NONE, confirmed=ids) for ids in ((0, 1), (0, 1, 2)))
+    monkeypatch.setattr(worker, "check_member", lambda *_, **__: next(verdicts))
+    for _ in range(2):
+        assert dog._copy_check_due(root, running)
+        dog._compare_hashes(keeper_config.build(folder=tmp_path), running, 7, with_all=True)
+        assert not dog._copy_check_due(root, running)
+        now[0] += 61
+    dog._copy.notice_transfer(root, page)
+    assert not root.is_unchecked_copy()
 
 
 def test_wrong_clock_postpones_nothing(tmp_path, now):

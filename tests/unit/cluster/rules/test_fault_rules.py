@@ -83,6 +83,21 @@ def test_diverged_member_replaces_itself_and_keeps_data():
     assert plan.plan(view(2, etcd=etcd(2, *members))).state is plan.State.DEGRADED
 
 
+@pytest.mark.parametrize("sign", ["diverged", "corrupt"])
+@pytest.mark.parametrize("report", [{"unchecked_copy": True}, {"member_id": 999}])
+@pytest.mark.parametrize("me", [0, 1])
+def test_unchecked_copy_outvotes_no_member(me, report, sign):
+    seen = changed(view(me, etcd=etcd(me, 0, member(1, **{sign: True}), 2)), 2, **report)
+    assert do(seen) == [] and plan.plan(seen).state is plan.State.DIFFERENT
+    assert "juju run etcd/1 snapshot" in plan.plan(seen).message
+
+
+def test_unchecked_copy_is_healthy_and_can_be_outvoted():
+    assert plan.plan(changed(view(1), 1, unchecked_copy=True)).state is plan.State.HEALTHY
+    seen = view(1, etcd=etcd(1, 0, member(1, diverged=True), 2))
+    assert "SetAside" in do(changed(seen, 1, unchecked_copy=True))
+
+
 def test_published_divergence_applies_to_that_member_only():
     units = (Unit("etcd/1", member_id=101, fault=Fault.DIVERGED),)
     marked = alarms.mark_diverged(etcd(0, 0, 1, 2), units)
