@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import json
-import types
 
 import pytest
 
 from backup.admin import restore_target
+from backup.admin.operations import Operations
 from backup.catalog import manifest
 from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
@@ -28,14 +28,15 @@ def backup(revision: int, taken_at: float) -> Manifest:
     )  # fmt: skip
 
 
-def test_backup_list_has_windows_gaps_and_problems():
+def test_backup_list_has_windows_gaps_and_problems(monkeypatch, tmp_path):
     taken = (backup(50, 2000.0), backup(10, 1000.0))
     listing = Listing(taken, ("a problem",), (), {m.id: m.taken_at for m in taken})
     segment = archive.Segment(
         cluster_id=7, first=11, last=20, began=1000.0, ended=1100.0, digest="ab"
     )
     found = RecoveryPoints(listing, (segment,))
-    host = fake_host.create(backups=types.SimpleNamespace(recovery_points=lambda _: found))
+    monkeypatch.setattr(Operations, "recovery_points", lambda *_: found)
+    host = fake_host.create(backups=Operations(None, "here", None, tmp_path, None))
     answer = backup_commands.backup_list(host, "")
     records = json.loads(answer.as_results("json")["backups"])
     assert [record["id"] for record in records] == [m.id for m in taken]

@@ -80,6 +80,7 @@ def test_few_modules_use_field_numbers():
         "etcd/changelog/events.py",
         "etcd/client/bulk.py",
         "etcd/storage/wal.py",
+        "keeper/archiver/lease_tracker.py",  # It sends a request for every new lease.
     }
 
 
