@@ -25,7 +25,7 @@ SOURCES = {
     "restore": {"backup-id", "path", *POINT_IN_TIME},
     "member-remove": {"member"},
     "preview": POINT_IN_TIME,
-    "diff-backup": POINT_IN_TIME,
+    "diff-backup": {"path", *POINT_IN_TIME},
     "undelete": {"namespace", *POINT_IN_TIME},
 }
 """For these actions, the parameters of which one is required. No schema expresses this."""

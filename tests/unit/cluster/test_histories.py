@@ -13,6 +13,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from cluster.analysis import absence
+from cluster.modes.table import OWN, RUNS, Modes
 from cluster.rules import rolling_restart
 from hook.reconcile import stop_guard
 from model import bugs, check, defrags, document, mode_bugs, pauses, simulator, takeover
@@ -111,7 +112,7 @@ def test_histories_with_pauses_keep_invariants(seeds: range) -> None:
 
 def test_repair_during_a_pause_is_detected() -> None:
     with (
-        mode_bugs.with_row(rolling_restart.grant_lock, "-y-----y"),
+        mode_bugs.with_row(rolling_restart.grant_lock, Modes(OWN, paused=RUNS)),
         pytest.raises(simulator.Violation, match="during a pause"),
     ):
         test_histories_with_pauses_keep_invariants(range(60))
