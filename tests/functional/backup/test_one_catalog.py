@@ -25,6 +25,7 @@ from backup.restore import firewall
 from cluster.model import generation
 from cluster.model.view import Unit
 from commands import actions
+from commands.framework import registry
 from commands.framework.action_base import ActionHost
 from etcd.storage import bbolt
 from hook.backups import restore, snapshot_sharing
@@ -141,7 +142,7 @@ class Leader:
 
     def run(self, action: str, params=None):
         given = {**OTHER_PARAMETERS.get(action, {}), **(params or {})}
-        return actions._run(ActionHost(self, action, given, print))
+        return actions._run(ActionHost(self, action, given, print), registry.ACTIONS[action])
 
 
 @pytest.fixture

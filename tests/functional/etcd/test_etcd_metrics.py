@@ -29,6 +29,7 @@ LATER = {
     "etcd_archive_proven_age_seconds",
     "etcd_backup_copy_age_seconds",
     "etcd_backup_last_error",
+    "etcd_charm_data_check_problem",
     "etcd_charm_deadline_days",
     "etcd_charm_status",
     "etcd_network_peer_round_trip_time_seconds_bucket",
