@@ -42,8 +42,8 @@ _INTRODUCTION = """\
 This page says [what clients see](#what-clients-see) during the charm's work, [how long a restore
 takes](#how-long-a-restore-takes), and [how large a machine must be](#sizing). All members share
 two slow cores and one disk in these [measurements](#method). The figures of the benchmarks
-`clients`, `many-keys`, `restore`, `restore-s3`, `scaling` and `update-status` are from this
-release, and the others from 1.0.
+`verified-backup` and `keeper-memory` are from this release. Those of `clients`, `many-keys`,
+`restore`, `restore-s3`, `scaling` and `update-status` are from 1.1, and the others from 1.0.
 """
 _METHOD = """\
 `make bench` compares the charm with the same work done by hand, in the same run. It records a
