@@ -37,13 +37,20 @@ def select(words: Sequence[str]) -> list[Benchmark | SharedBenchmark]:
     """Return the benchmarks that `words` name, each once; all of them if there are no words.
 
     Raises:
-        ValueError: a word is neither a benchmark's name nor one of its one-letter aliases.
+        ValueError: a word is not a benchmark's name, group or one-letter alias.
     """
-    known = {key: each for each in BENCHMARKS for key in (each.name, *each.letters)}
+    known = {key: [each] for each in BENCHMARKS for key in (each.name, *each.letters)}
+    for each in BENCHMARKS:
+        if group := _group_of(each):
+            known.setdefault(group, []).append(each)
     if unknown := [word for word in words if word not in known]:
         raise ValueError(f"Unknown benchmark: {', '.join(unknown)}. Run `make bench BENCH=list`.")
     whole = [each for each in BENCHMARKS if not (isinstance(each, Benchmark) and each.partial)]
-    return list(dict.fromkeys(known[word] for word in words)) or whole
+    return list(dict.fromkeys(each for word in words for each in known[word])) or whole
+
+
+def _group_of(benchmark: Benchmark | SharedBenchmark) -> str:
+    return benchmark.group if isinstance(benchmark, Benchmark) else ""
 
 
 @dataclasses.dataclass
@@ -142,7 +149,7 @@ def main(words: list[str]) -> int:
     options = _parse_arguments(words)
     if options.names == ["list"]:
         for each in BENCHMARKS:
-            print(f"{each.name:<16}{', '.join(each.letters):<6}{each.summary}")
+            print(f"{each.name:<16}{', '.join(each.letters) or _group_of(each):<9}{each.summary}")
         return 0
     if options.names == ["page"]:
         page.write()

@@ -1,114 +1,49 @@
-"""Automatic defragmentation of a 1 GiB database, as a client with all endpoints sees it."""
+"""Automatic defragmentation of 2.1 GiB at 200 writes per second, as etcd's own client sees it."""
 
 from __future__ import annotations
 
-import itertools
-import pathlib
-import tempfile
-import threading
-import time
 from typing import TYPE_CHECKING
 
 from cluster_under_test import eventually
 
-import errors
-from benchmarks.support import deployment, writers
-from benchmarks.support.figures import MIB, Benchmark, Figure, log, stopwatch
+from benchmarks import many_keys
+from benchmarks.report import client_table
+from benchmarks.support import go_client, shared_cluster, workloads
+from benchmarks.support.figures import MIB, Benchmark, Figure
 from etcd.client.api import Client
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-UNITS = 3
-LIVE = 1024 * MIB
-"""The data that each member has to copy. It decides how long the member pauses."""
-UNUSED = 160 * MIB
-DEADLINE = 10.0
-"""Seconds that the client gives a request, over all of its attempts."""
+_LOAD = go_client.Load(writes=200, reads=10, watchers=100)
+_DELETED = 10  # percent of the keys
 _TIMEOUT = 1800.0  # seconds for all members to be defragmented
 
 
-class RetryingClient(threading.Thread):
-    """A client that alternates writes and reads, and fails over if a member does not respond.
-
-    Attributes:
-        seconds: how long each request took, including its retries.
-        failures: the errors of the requests that no member served in time.
-    """
-
-    def __init__(self, online: Client) -> None:
-        super().__init__(daemon=True)
-        self._online = online
-        self._ended = threading.Event()
-        self.seconds: list[float] = []
-        self.failures: list[str] = []
-
-    def run(self) -> None:
-        """Send requests until `stop` is called. Each request tries a different endpoint first."""
-        for number, endpoint in enumerate(itertools.cycle(self._online.endpoints)):
-            if self._ended.wait(1 / writers.GAP_RATE):
-                return
-            self._online.transport.preferred = endpoint
-            began = time.monotonic()
-            try:
-                if number % 2:
-                    self._online.get("bench/counter")
-                else:
-                    self._online.put("bench/counter", str(number))
-            except errors.EtcdError as error:
-                self.failures.append(str(error))
-            self.seconds.append(time.monotonic() - began)
-
-    def stop(self) -> None:
-        """Finish the current request, and send no more."""
-        self._ended.set()
-        self.join()
-
-
 def measure() -> Iterator[Figure]:
-    """Count the failed requests while the charm defragments every member."""
-    with deployment.deploy(UNITS) as cluster, tempfile.TemporaryDirectory() as folder:
-        tls = deployment.client_certificate(cluster, pathlib.Path(folder))
-        urls = cluster.endpoints()
-        with Client(urls, tls, timeout=120) as online, Client(urls, tls, DEADLINE) as retrying:
-            _fragment(online)
-            leader, client = online.leader(), RetryingClient(retrying)
-            client.start()
-            log("lowering the threshold, which starts the defragmentation")
-            with stopwatch() as seconds:
-                cluster.juju.config(cluster.app, {"auto-defrag-free-percent": 10})
-                try:
-                    eventually(lambda: _is_defragmented(online), timeout=_TIMEOUT)
-                finally:
-                    client.stop()
-                    logs = cluster.everywhere("journalctl -u etcd-keeper -n 20 -o cat")
-                    log("\n".join(f"{unit}:\n{text}" for unit, text in logs.items()))
-                took = seconds()
-            log(f"raft leadership {'stayed' if online.leader() == leader else 'moved'}")
-    for failure in client.failures:
-        log(failure)
-    name = "Automatic defragmentation at 1 GiB"
-    yield Figure(
-        f"{name}, failed", len(client.failures), len(client.seconds), 0, "requests", "all requests"
-    )
-    yield Figure(f"{name}, slowest request", max(client.seconds))
-    yield Figure(f"{name}, all members", took)
+    """Lower the threshold for automatic defragmentation, and wait until every file has shrunk."""
+    go_client.build()
+    with shared_cluster.deploy(()) as shared:
+        cluster, urls = shared.cluster, shared.cluster.endpoints()
+        workloads.fill(shared, many_keys.KEYS[-1])
+        workloads.delete_namespaces(shared, _DELETED)
+        with Client(urls, shared.tls, timeout=120) as online:
+            online.compact(online.revision(), physical=True)
+            before = min(online.status(url).db_size for url in urls)
+
+            def have_shrunk() -> bool:
+                probes = online.statuses(timeout=2)
+                return all(probe.status and probe.status.db_size < before for probe in probes)
+
+            with go_client.running(_LOAD, urls, shared.tls) as client:
+                cluster.juju.config(cluster.app, {"auto-defrag-free-percent": _DELETED})
+                report = client.observe(lambda: eventually(have_shrunk, _TIMEOUT, every=5))
+            after = max(online.status(url).db_size for url in urls)
+    yield from client_table.row_figures("large", "Automatic defragmentation", report, True)
+    name = "Database after the defragmentation, large"
+    yield Figure(name, after / MIB, before / MIB, 1, "MiB", "before")
 
 
-def _fragment(online: Client) -> None:
-    log("filling the database")
-    value = b"v" * MIB
-    for number in range(LIVE // MIB):
-        online.put(f"fill/{number}", value)
-    for _ in range(UNUSED // MIB):
-        online.put("fill/0", value)
-    online.compact(online.revision(), physical=True)
-
-
-def _is_defragmented(online: Client) -> bool:
-    time.sleep(2)
-    probes = online.statuses(timeout=2)
-    return all(probe.status and probe.status.db_size < LIVE + UNUSED // 2 for probe in probes)
-
-
-BENCHMARKS = (Benchmark("defrag", "failed requests in a defragmentation", measure),)
+BENCHMARKS = (
+    Benchmark("defrag", "what clients see in a large defragmentation", measure, group="clients"),
+)

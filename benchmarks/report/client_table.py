@@ -1,43 +1,52 @@
-"""The figures of the `clients` benchmark, and their table on the performance page."""
+"""The figures on what a client saw, and their table on the performance page."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from benchmarks.support.figures import Figure
+from benchmarks.support.figures import Figure, format_amount
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from benchmarks.support.go_client import Report
+    from benchmarks.support.go_client import Load, Report
 
-_FAILED, _SLOWEST, _LOST = "Failed requests", "Slowest request", "Lost leases and events"
-_SEPARATOR = " / "  # between the work, the cache state and the column in a figure's name
-HEAD = ["Work", "Database", _FAILED, _SLOWEST, _LOST]
-
-
-def check_figures(work: str, cached: bool, charm: Report, snapshot: Report) -> Iterator[Figure]:
-    """Yield a row for work that must fail no request, and be no slower than a plain snapshot."""
-    row = _name_row(work, cached)
-    yield Figure(row + _FAILED, len(charm.errors), 0, 1, "requests", "limit")
-    yield Figure(row + _SLOWEST, charm.slowest, snapshot.slowest, 1, against="snapshot")
-    yield _count_lost(row, charm)
+_SEPARATOR = " / "  # between the cluster size, the work and the column in a figure's name
+HEAD = [
+    *("Size", "Work", "Duration", "Requests", "Failed at a change of leader", "Failed otherwise"),
+    *("p99", "Slowest", "Lost leases and events"),
+]
 
 
-def change_figures(work: str, cached: bool, charm: Report, manual: Report) -> Iterator[Figure]:
-    """Yield a row for work that must fail no more requests than the same work by hand."""
-    row = _name_row(work, cached)
-    yield Figure(row + _FAILED, len(charm.errors), len(manual.errors), 1, "requests")
-    yield Figure(row + _SLOWEST, charm.slowest, manual.slowest)
-    yield _count_lost(row, charm)
+def row_figures(size: str, work: str, report: Report, moves_leader: bool) -> Iterator[Figure]:
+    """Yield a row. Only with `moves_leader` may a request fail, at a change of leader."""
+    # Each cell has a value, its unit, and whether it must be zero.
+    cells = (
+        (round(report.seconds), "s", False),
+        (report.requests, "requests", False),
+        (len(report.leader_errors), "requests", not moves_leader),
+        (len(report.other_errors), "requests", True),
+        (report.p99, "s", False),
+        (report.slowest, "s", False),
+        (report.lost_leases + report.lost_events, "lost", True),
+    )
+    for column, (value, unit, must_be_zero) in zip(HEAD[2:], cells, strict=True):
+        name = _SEPARATOR.join((size, work, column))
+        yield (
+            Figure.expect_none(name, value, unit)
+            if must_be_zero
+            else Figure(name, value, unit=unit)
+        )
 
 
-def _name_row(work: str, cached: bool) -> str:
-    return _SEPARATOR.join((work, "cached" if cached else "not cached", ""))
+def read_rate_figure(run: str, used: Load, wanted: Load) -> Figure:
+    """Return the figure that shows whether a run had to lower its reads."""
+    return Figure(f"Reads per second, {run}", used.reads, wanted.reads, None, "reads", "wanted")
 
 
-def _count_lost(row: str, report: Report) -> Figure:
-    return Figure(row + _LOST, report.lost_leases + report.lost_events, 0, 1, "lost", "limit")
+def gap_figure(run: str, gaps: int) -> Figure:
+    """Return the figure for the gaps in the archive after a run."""
+    return Figure.expect_none(f"Gaps in the archive, {run}", gaps, "gaps")
 
 
 def is_cell(figure: Figure) -> bool:
@@ -46,17 +55,14 @@ def is_cell(figure: Figure) -> bool:
 
 
 def to_rows(figures: Iterable[Figure]) -> list[list[str]]:
-    """Return the table's rows. Both cache states of the same work are next to each other."""
-    works: dict[str, dict[str, list[str]]] = {}
+    """Return the table's rows."""
+    rows: dict[tuple[str, str], list[str]] = {}
     for figure in filter(is_cell, figures):
-        work, cache, _ = figure.name.split(_SEPARATOR)
-        works.setdefault(work, {}).setdefault(cache, [work, cache]).append(_format_cell(figure))
-    return [row for rows in works.values() for row in rows.values()]
+        size, work, _ = figure.name.split(_SEPARATOR)
+        rows.setdefault((size, work), [size, work]).append(_format_cell(figure))
+    return list(rows.values())
 
 
 def _format_cell(figure: Figure) -> str:
-    form = "{:.2f} s" if figure.unit == "s" else "{:.0f}"
-    text = form.format(figure.value) if figure.met else f"**{form.format(figure.value)}**"
-    if figure.against == "limit":
-        return text
-    return f"{text} ({figure.against}: {form.format(figure.baseline)})"
+    text = format_amount(figure.value, "s") if figure.unit == "s" else f"{figure.value:,.0f}"
+    return text if figure.met else f"**{text}**"

@@ -51,6 +51,11 @@ class Figure:
     size: int = 0
     keys: int = 0
 
+    @classmethod
+    def expect_none(cls, name: str, count: float, unit: str) -> Figure:
+        """Return a count whose goal is zero."""
+        return cls(name, count, 0, 1, unit, "limit")
+
     @property
     def ratio(self) -> float | None:
         """The value divided by the baseline, or None if the baseline is missing or zero."""
@@ -103,6 +108,7 @@ class Benchmark:
         measure: the function that runs the benchmark and yields its figures.
         letters: one-letter aliases for `name`, one per character. New benchmarks need none.
         partial: another benchmark includes this one, so it runs only if it is named.
+        group: a name that selects this benchmark together with others, or "".
     """
 
     name: str
@@ -110,6 +116,7 @@ class Benchmark:
     measure: Callable[[], Iterator[Figure]]
     letters: str = ""
     partial: bool = False
+    group: str = ""
 
 
 def format_size(mib: int) -> str:

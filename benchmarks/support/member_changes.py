@@ -1,14 +1,13 @@
-"""Restart, upgrade, defragment, add and remove members, with the charm and by hand."""
+"""Restart, upgrade, defragment, add and remove members with the charm."""
 
 from __future__ import annotations
 
 import pathlib
 import tempfile
-import time
 from typing import TYPE_CHECKING
 
 import release
-from cluster_under_test import ETCDCTL, eventually
+from cluster_under_test import eventually
 
 from benchmarks.support import deployment
 from benchmarks.support.shared_cluster import UNITS
@@ -19,7 +18,6 @@ if TYPE_CHECKING:
     from benchmarks.support.shared_cluster import SharedCluster
 
 _STARTED = "systemctl show etcd --property=ActiveEnterTimestampMonotonic --value"
-_SETTLE = 5.0  # seconds between two restarts by hand
 
 
 def restart(shared: SharedCluster) -> None:
@@ -27,14 +25,6 @@ def restart(shared: SharedCluster) -> None:
     juju, app = shared.cluster.juju, shared.cluster.app
     changed = {"max-txn-ops": int(juju.config(app)["max-txn-ops"]) + 1}
     _await_restarts(shared, lambda: juju.config(app, changed))
-
-
-def restart_by_hand(shared: SharedCluster) -> None:
-    """Restart each member with `systemctl`, which waits until it is ready. The leader is last."""
-    leader = shared.cluster.raft_leader()
-    for unit in sorted(shared.cluster.units(), key=lambda unit: unit == leader):
-        shared.cluster.shell(unit, "systemctl restart etcd")
-        time.sleep(_SETTLE)
 
 
 def upgrade(shared: SharedCluster) -> None:
@@ -62,20 +52,13 @@ def defragment(shared: SharedCluster) -> None:
     shared.cluster.run("defrag", wait=UNITS * deployment.TIMEOUT)
 
 
-def defragment_by_hand(shared: SharedCluster) -> None:
-    """Run `etcdctl defrag --cluster`."""
-    command = f"{ETCDCTL} --command-timeout={deployment.TIMEOUT}s defrag --cluster"
-    shared.cluster.shell(shared.cluster.leader(), command)
-
-
 def add_unit(shared: SharedCluster) -> None:
     """Add a fourth unit."""
     shared.cluster.juju.add_unit(shared.cluster.app)
     deployment.await_healthy_status(shared.cluster, UNITS + 1)
 
 
-def remove_unit(shared: SharedCluster) -> None:
-    """Remove the newest unit."""
-    units = sorted(shared.cluster.units(), key=lambda unit: int(unit.partition("/")[2]))
-    shared.cluster.juju.remove_unit(units[-1])
-    deployment.await_healthy_status(shared.cluster, len(units) - 1)
+def remove_raft_leader(shared: SharedCluster) -> None:
+    """Remove the raft leader's unit from a cluster of four."""
+    shared.cluster.juju.remove_unit(shared.cluster.raft_leader())
+    deployment.await_healthy_status(shared.cluster, UNITS)

@@ -73,9 +73,13 @@ class ProcessTable:
             pid = process.parent
         return 0
 
+    def memories(self) -> list[float]:
+        """Return the private memory of each instance of the program, in MiB."""
+        return [sum(map(_private_bytes, tree)) / MIB for tree in self.trees()]
+
     def memory(self) -> float:
         """Return the private memory of the program's largest instance, in MiB."""
-        return max((sum(map(_private_bytes, tree)) for tree in self.trees()), default=0) / MIB
+        return max(self.memories(), default=0.0)
 
     def cpu_seconds(self) -> float:
         """Return the CPU time of all instances, including children that have exited."""

@@ -24,7 +24,7 @@ from backup.standby.status import Status as StandbyStatus
 from cluster.model.mode import Role
 from etcd.faults import check_reports, fault_reports
 from etcd.server import config as etcd_config
-from etcd.server import service
+from etcd.server import hiding, service
 from keeper import metrics, mode_file
 from keeper.maintenance import store
 from tls import deadline
@@ -104,7 +104,7 @@ class Exporter:
         config = self._read_config()
         seen = metrics.scrape_etcd(config) if config is not None else None
         status = keeper_files.Status.read(self._status)
-        closed, reason = service.blocks_clients(), keeper_files.read_reason()
+        closed, reason = service.blocks_clients() or hiding.is_active(), keeper_files.read_reason()
         archived = archiver_status.Status.read(
             self._status.with_name(keeper_files.ARCHIVE_STATUS.name)
         )

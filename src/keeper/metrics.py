@@ -91,7 +91,7 @@ def render(
         status: the backup scheduler's latest status.
         seen: the data from this unit's etcd, or None if it does not respond.
         now: the Unix time.
-        closed: client access is deliberately blocked until a restore is confirmed.
+        closed: client access is deliberately blocked, for a restore or a defragmentation.
         sight: which members respond to this unit, or None if that is unknown.
         reason: the reason key of the unit's Juju status, or "" if that is unknown.
         archived: the latest status of this unit's archiver.
@@ -108,7 +108,7 @@ def render(
         _gauge("etcd_charm_member_up", "Whether this unit's etcd responds.", seen is not None),
         _gauge(
             "etcd_charm_member_closed",
-            "Whether this unit's etcd blocks clients until a restore is confirmed.",
+            "Whether this unit's etcd keeps clients out, for a restore or a defragmentation.",
             closed,
         ),
         _gauge("etcd_charm_paused", "Whether the charm's automation is paused.", paused),

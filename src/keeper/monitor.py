@@ -37,6 +37,9 @@ _RECHECK_PERIOD = 3600.0
 class Reachability:
     """Which members respond to this unit.
 
+    A member that is hidden for its defragmentation still votes, so it counts as responding. It is
+    also in `unreachable`, because the status names it.
+
     Attributes:
         responds: whether each member responds, by name, or by hexadecimal ID if it has no name.
             Learners that do not respond are left out: that is normal while they receive the data.
@@ -160,13 +163,15 @@ def probe_members(config: keeper_files.Config) -> Reachability:
         others = [m for m in members if m.client_urls and m.id != own.member_id]
         urls = [m.client_urls[0] for m in others]
         probes = client.statuses(urls, _PROBE_TIMEOUT)
-    answered = {own.member_id} | {p.status.member_id for p in probes if p.status}
+        answered = {own.member_id} | {p.status.member_id for p in probes if p.status}
+        silent = [m for m in others if m.id not in answered]
+        answered |= {m.id for m in silent if own.leader and client.is_defragmenting(m)}
     voters = [m for m in members if not m.learner]
     return Reachability(
         responds={
             _label(m): m.id in answered for m in members if m.id in answered or not m.learner
         },
-        unreachable=tuple(sorted(_label(m) for m in others if m.id not in answered)),
+        unreachable=tuple(sorted(map(_label, silent))),
         voters=len(voters),
         responding_voters=sum(m.id in answered for m in voters),
         local_errors=tuple(sorted(own.errors)),

@@ -387,7 +387,7 @@ class Client:
                     healthy=m.healthy and m.id not in stalled,
                     stalled=m.id in stalled,
                     diverged=m.id in diverged,
-                    defragmenting=m.id not in comparison.revisions and self._is_defragmenting(m),
+                    defragmenting=m.id not in comparison.revisions and self.is_defragmenting(m),
                 )
                 for m in members
             ),
@@ -396,7 +396,8 @@ class Client:
             alarms=alarms,
         )
 
-    def _is_defragmenting(self, member: Member) -> bool:
+    def is_defragmenting(self, member: Member) -> bool:
+        """Return whether a member's keeper has announced that it hides the member from clients."""
         with contextlib.suppress(errors.EtcdError):
             return not member.learner and self.granted_ttl(responses.defrag_lease(member.id)) > 0
         return False

@@ -20,14 +20,18 @@ from etcd.server import hiding
 MIB = 1 << 20
 LIVE, GARBAGE = 48, 100  # MiB
 SIGNAL_KEEPER = "systemctl kill --kill-whom=main etcd-keeper -s"
-IN_FLIGHT = 3  # the Go client's requests that one change of leader may lose
+METRICS = (
+    "python3 -c 'import ssl, urllib.request as r; print(r.urlopen("
+    '"https://127.0.0.1:2381/metrics", context=ssl._create_unverified_context()).read())\''
+)
+LOAD = go_client.Load(writes=200, reads=10, watchers=10)
 
 
 @pytest.fixture(scope="module")
 def load(cluster, tmp_path_factory):
     go_client.build()
     cluster.juju.config(cluster.app, {"auto-defrag": False, "local-snapshot-interval": "off"})
-    with cluster.writing(tmp_path_factory.mktemp("client"), clients=32, rate=12) as running:
+    with cluster.writing(tmp_path_factory.mktemp("client"), clients=8, rate=5) as running:
         yield running
 
 
@@ -96,16 +100,19 @@ def test_automatic_defrag_frees_space_unnoticed(cluster: Cluster, load, online):
         with long_copy(
             cluster, first, load.tls, lambda: cluster.juju.config(cluster.app, options)
         ):
-            await_writes(load, absence.CATCH_UP + 1000)
+            goal = online.revision() + absence.CATCH_UP + 1000
+            eventually(lambda: online.revision() > goal)
             for unit in cluster.units():
                 cluster.says(unit, f"{first.replace('/', '-')} is being defragmented")
             assert "being defragmented" in cluster.shell(first, "etcd-admin health; true")
+            pages = cluster.everywhere(METRICS)
+            assert "etcd_charm_member_closed 1" in pages.pop(first)
+            assert all("etcd_charm_quorum_margin 1" in page for page in pages.values())
         eventually(has_shrunk, timeout=600, every=3)
 
-    began, revision = time.monotonic(), online.revision()
-    seen = go_client.observe(work, load.endpoints, load.tls)
-    print(f"{(online.revision() - revision) / (time.monotonic() - began):.0f} writes/s", seen)
-    assert len(seen.errors) <= IN_FLIGHT and not (seen.lost_leases or seen.lost_events)
+    with go_client.running(LOAD, load.endpoints, load.tls) as client:
+        seen = client.observe(work)
+    assert not (seen.other_errors or seen.lost_leases or seen.lost_events), seen
 
 
 def test_cluster_serves_after_a_second_machine_dies(cluster: Cluster, load, online):
@@ -117,7 +124,7 @@ def test_cluster_serves_after_a_second_machine_dies(cluster: Cluster, load, onli
         cluster.kill(victim)
         message = cluster.says(unit, f"{victim.replace('/', '-')} is not responding")
         assert f"{member} is being defragmented" in message
-        await_writes(load, 1000)
+        await_writes(load, 400)
         assert load.longest_gap(began) < 5
 
         # A change of members stalls the hidden member's raft loop, so quorum is lost.

@@ -1,0 +1,86 @@
+"""The two smaller cluster sizes of etcd's hardware guide, with backups and the archive on."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import os
+import time
+from typing import TYPE_CHECKING
+
+from cluster_under_test import eventually
+
+from benchmarks.support import deployment, go_client, kubernetes_data
+from benchmarks.support.figures import log
+from benchmarks.support.go_client import Load
+from etcd.client.api import Client
+
+if TYPE_CHECKING:
+    from benchmarks.support.shared_cluster import SharedCluster
+
+_TRIAL = 15.0  # seconds for which a read rate is tried
+_SERVED = 0.1  # the most seconds (p99) at which members count as serving a load
+
+
+@dataclasses.dataclass(frozen=True)
+class Workload:
+    """A cluster size: its number of Kubernetes-like objects, and its clients."""
+
+    name: str
+    keys: int
+    load: Load
+
+
+SMALL = Workload("small", 23_000, Load(writes=40, reads=160, watchers=100))  # 100 MB
+MEDIUM = Workload("medium", 115_000, Load(writes=200, reads=800, watchers=500))  # 500 MB
+
+
+def fill(shared: SharedCluster, keys: int) -> None:
+    """Write Kubernetes-like objects."""
+    log(f"Writing {keys:,} keys")
+    with Client(shared.cluster.endpoints(), shared.tls, timeout=120) as client:
+        kubernetes_data.write_objects(client, 0, keys)
+    os.sync()
+
+
+def delete_namespaces(shared: SharedCluster, count: int) -> None:
+    """Delete `count` percent of those objects."""
+    log(f"Deleting {count} namespaces")
+    with Client(shared.cluster.endpoints(), shared.tls, timeout=120) as client:
+        for number in range(count):
+            kubernetes_data.delete_namespace(client, number)
+
+
+def fit_reads(shared: SharedCluster, load: Load) -> Load:
+    """Return `load`, with its reads halved until otherwise idle members serve it on this host."""
+    while True:
+        with go_client.running(load, shared.cluster.endpoints(), shared.tls) as client:
+            report = client.observe(lambda: time.sleep(_TRIAL))
+        if report.p99 <= _SERVED or load.reads <= load.writes // 2:
+            return load
+        load = dataclasses.replace(load, reads=load.reads // 2)
+        log(f"Lowering the reads to {load.reads} per second")
+
+
+def enable_backups(shared: SharedCluster, interval: str) -> None:
+    """Take a verified backup, and turn on scheduled backups and the archive."""
+    shared.create_backup()
+    shared.run_action("verify-backup")
+    shared.cluster.juju.config(shared.cluster.app, {"backup-interval": interval, "archive": True})
+    shared.cluster.put("bench/archived", "yes")
+    count_archive_gaps(shared)
+
+
+def count_archive_gaps(shared: SharedCluster) -> int:
+    """Wait until the current revision can be restored. Return the archive's gaps before it."""
+    cluster, unit = shared.cluster, shared.cluster.leader()
+    revision = cluster.status(unit)["header"]["revision"]
+
+    def read_if_complete() -> dict[str, list[str]] | None:
+        found = json.loads(cluster.run("list-backups", unit, format="json").results["backups"])[0]
+        return found if any(w["last-revision"] >= revision for w in found["recoverable"]) else None
+
+    gaps = eventually(read_if_complete, deployment.TIMEOUT, every=5)["gaps"]
+    for gap in gaps:
+        log(gap)
+    return len(gaps)
