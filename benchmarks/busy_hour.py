@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import datetime
 import json
 import pathlib
 import re
@@ -11,6 +10,7 @@ import time
 from typing import TYPE_CHECKING
 
 import bucket
+import everyday
 import prometheus
 
 from benchmarks.report import client_table
@@ -99,15 +99,10 @@ def _count_uncompared_backups(cluster: Cluster) -> Figure:
 
 def _count_false(cluster: Cluster, since: float) -> int:
     """Count the statuses since a Unix time that are neither healthy nor name a defragmentation."""
-    count = 0
-    for unit in cluster.units():
-        options = ("--type=workload", "-n", "1000", "--format=json", "--utc")
-        for entry in json.loads(cluster.juju.cli("show-status-log", unit, *options)):
-            at = datetime.datetime.fromisoformat(entry["since"].replace("Z", "+00:00"))
-            if at.timestamp() >= since:
-                log(f"{unit} at {at:%H:%M:%S}: {entry['status']}, {entry['message']}")
-                count += not _TRUE_STATUS.match(entry["message"])
-    return count
+    statuses = everyday.read_statuses(cluster, since)
+    for status in dict.fromkeys(statuses):
+        log(" ".join(status))
+    return sum(not _TRUE_STATUS.match(message) for *_, message in statuses)
 
 
 BENCHMARKS = (Benchmark("busy-hour", "an hour under load, with no operator", measure),)

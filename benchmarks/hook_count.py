@@ -1,4 +1,4 @@
-"""The number of hooks that run while a cluster grows from one member to nine."""
+"""The number of hooks that run in a deployment, in a restore, and while a cluster grows."""
 
 from __future__ import annotations
 
@@ -6,15 +6,16 @@ import re
 import time
 from typing import TYPE_CHECKING
 
+from cluster_under_test import Cluster, eventually
+
 from benchmarks.support import deployment
 from benchmarks.support.figures import Benchmark, Figure, log, stopwatch
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from cluster_under_test import Cluster
-
 _HALF, _FULL = 5, 9
+_LAST_TIMER = 20  # seconds for the hooks that were scheduled before the units became healthy
 
 
 def measure() -> Iterator[Figure]:
@@ -41,6 +42,27 @@ def measure() -> Iterator[Figure]:
             "hooks",
             f"from 1 to {_HALF}",
         )
+
+
+def measure_everyday() -> Iterator[Figure]:
+    """Count all hooks in a deployment of three units, and in a restore from a file."""
+    with deployment.temporary_model() as juju:
+        juju.model_config({"logging-config": "<root>=INFO;unit=DEBUG"})
+        juju.deploy(deployment.charm_file(), "etcd", num_units=3)
+        cluster = Cluster(juju)
+        deployed = _count_when_healthy(cluster)
+        yield Figure("Hooks in a deployment of three units", deployed, unit="hooks")
+        path = cluster.run("snapshot").results["snapshot"]["path"]
+        cluster.put("later", "yes")
+        cluster.run("restore", path=path)
+        eventually(lambda: not cluster.get("later", "etcd/0"), every=5)
+        yield Figure("Hooks in a restore", _count_when_healthy(cluster) - deployed, unit="hooks")
+
+
+def _count_when_healthy(cluster: Cluster) -> int:
+    deployment.await_healthy_status(cluster, 3)
+    time.sleep(_LAST_TIMER)
+    return _count_hooks(cluster)
 
 
 def _new_pairs(before: int, after: int) -> int:
@@ -76,7 +98,11 @@ def _count_hooks(cluster: Cluster) -> int:
     text = cluster.juju.debug_log(limit=0)
     periodic = len(re.findall(r'ran "update-status" hook', text))
     scheduled = len(re.findall(r"Emitting Juju event update_status", text)) - periodic
+    log(f"{max(scheduled, 0)} scheduled hooks so far")
     return len(re.findall(r'ran "\S+" hook', text)) + max(scheduled, 0)
 
 
-BENCHMARKS = (Benchmark("hook-count", "hooks that run in growing to nine units", measure, "g"),)
+BENCHMARKS = (
+    Benchmark("hook-count", "hooks that run in growing to nine units", measure, "g"),
+    Benchmark("everyday-hooks", "hooks in a deployment and a restore", measure_everyday),
+)

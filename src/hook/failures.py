@@ -40,7 +40,7 @@ def schedule_retry(
     if isinstance(error, (SettingsError, ForeignEtcdError)):
         return
     with contextlib.suppress(errors.EtcdError):
-        juju_exec.schedule_hook(unit_context.MAX_RECONCILE_DELAY, charm.unit.name, charm.charm_dir)
+        juju_exec.schedule_hook(unit_context.MAX_RECONCILE_DELAY, charm.unit.name)
     if isinstance(event, ops.UpdateStatusEvent):
         return
     try:

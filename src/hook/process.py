@@ -10,11 +10,14 @@ import gc
 import os
 from collections.abc import Generator
 
+from machine import hook_lock
+
 _UNOBSERVED = ("-joined", "leader-settings-changed")
 
 
 def prepare() -> None:
     """Tune the process for the charm's imports. Exit if the charm need not or cannot run."""
+    hook_lock.hold()
     if os.environ.get("JUJU_DISPATCH_PATH", "").endswith(_UNOBSERVED):
         raise SystemExit
     from machine import interpreter  # Imported late, to keep the exit above quick.
@@ -31,12 +34,13 @@ def running_ops() -> Generator[None]:
     """Set up the process for `ops.main`, once the imports are done."""
     import pathlib
 
-    from machine import files
+    from machine import files, journal_log
 
     # Keep the ops state database in memory. The charm stores nothing in it, and on a full disk it
     # would fail every hook.
     name = f"{os.environ['JUJU_UNIT_NAME'].replace('/', '-')}.db"
     files.keep_in_memory(pathlib.Path(".unit-state.db"), name)
+    journal_log.copy_records("hook.reconcile")  # for the `report` action
     gc.freeze()  # Keep the garbage collector from scanning the imported modules, also at exit.
     gc.enable()
     yield

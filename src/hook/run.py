@@ -59,7 +59,7 @@ from hook.reconcile.observe import Observer
 from hook.standby import unit as standby_unit
 from hook.unit_status import UnitStatus
 from keeper import disk_watch, reporting
-from machine import procfs
+from machine import juju_exec, procfs
 from relations import liveness
 
 if TYPE_CHECKING:
@@ -100,15 +100,19 @@ def run(charm: Charm, node: Node, recover: str | None = None) -> UnitStatus:
     `recover` is the unit whose disk the operator has chosen to recover from.
     """
     fast_path.invalidate()
+    if node.event is not None and not node.in_removal_hook:  # A removal hook often fails.
+        juju_exec.clear_requests()
     if LoadBalancer(node, charm.haproxy).drain_for_removal():
         return UnitStatus("leaving", "maintenance", "Leaving the load balancer")
     certs = update_certificates(charm, node)
     node, storage_problem = configure_etcd(node, certs)
+    voters = node.local_state.known_voters()
     node, plan = run_planner(charm, node, certs.keyring, recover)
     if plan.state is State.RECORD_OUTDATED:
         # Clients and the keeper must keep the members that run, which this record does not name.
         return UnitStatus(plan.state.value, plan.status, plan.message)
-    clients = serve_clients(charm, node, certs, plan)
+    steady = not plan.steps and node.local_state.known_voters() == voters
+    clients = serve_clients(charm, node, certs, steady=steady)
     tools_problem = configure_tools(charm, node)
     problem = tools_problem or storage_problem or clients.problem
     if node.runs("describe_standby") and problem is None:
@@ -222,14 +226,19 @@ class Clients:
     relations: tuple[int, ...] = ()
 
 
-def serve_clients(charm: Charm, node: ObservedNode, certs: Certificates, plan: Plan) -> Clients:
-    """Update the load balancer, the client relations, the revocations and etcd's users."""
+def serve_clients(
+    charm: Charm, node: ObservedNode, certs: Certificates, *, steady: bool
+) -> Clients:
+    """Update the load balancer, the client relations, the revocations and etcd's users.
+
+    `steady` means that the planner has nothing left to do, and found the same voters as before.
+    """
     balancer, leader = LoadBalancer(node, charm.haproxy), node.peers.is_leader()
     balancer.publish_address()
     address_changed = balancer.update(node.members)
     # Publish even in update-status if this unit's state has changed: Juju sends no event when etcd
     # becomes ready, or is promoted, between two hooks.
-    idle = certs.unchanged and node.is_periodic and not plan.steps
+    idle = certs.unchanged and node.is_periodic and steady
     # Nor is there always an event when a relation ends; see `relations.liveness`.
     idle = idle and not (leader and db_clients.has_departed_clients(node, charm.db))
     changed = address_changed or not idle or node.state.me != node.state.me_at_start

@@ -127,11 +127,7 @@ class ClusterMonitor:
         self._responded = responds
 
     def _report(self, found: Reachability, now: float) -> None:
-        """Trigger a hook for a change, and back off if changes are frequent.
-
-        Juju runs a triggered hook before queued relation events, so frequent triggers could starve
-        those events.
-        """
+        """Trigger a hook for a change, and back off if changes are frequent."""
         self._trigger_hook()
         if self._reported_at is None or now - self._reported_at > 2 * self._backoff.maximum:
             self._backoff.reset()

@@ -43,7 +43,7 @@ _STALLED_INTERVAL = 2.0  # seconds between two reads while reads fail
 # A stall is diagnosed from the samples taken in this many most recent seconds.
 _WINDOW = 60.0
 # The minimum seconds between two triggered hooks. Otherwise a member that keeps failing and
-# recovering could trigger so many hooks that Juju's own events never run.
+# recovering would keep the machine busy with hooks.
 _TRIGGER_GAP = 15.0
 _REVISION_INTERVAL = 15.0  # seconds between two comparisons of revisions
 HASH_INTERVALS = (600.0, 86400.0)  # least and most seconds between two comparisons of hashes

@@ -1,7 +1,13 @@
-"""Run the charm without a Juju event: on a timer, on request, or when etcd fails."""
+"""Run the charm without a Juju event: on a timer, on request, or when etcd fails.
+
+Juju runs `juju-exec` before any queued event, and a call cannot be withdrawn. So timers and
+requests only create a file. One service waits until Juju has stopped running hooks, and makes the
+call unless one of those hooks has done the work. It never has two calls waiting.
+"""
 
 from __future__ import annotations
 
+import contextlib
 import shlex
 import shutil
 import subprocess
@@ -10,7 +16,7 @@ import types
 from typing import TYPE_CHECKING
 
 import errors
-from machine import files, processes, sandbox, systemd
+from machine import files, hook_lock, processes, sandbox, systemd
 
 if TYPE_CHECKING:
     import pathlib
@@ -21,6 +27,8 @@ WAKE_UNIT = "etcd-wake.service"
 WAKE_PATH_UNIT = "etcd-wake.path"
 WAKE = files.MEMORY / "wake"
 """When this file appears, systemd removes it and runs the charm."""
+DUE = files.MEMORY / "wake-due"
+"""The same, for a timer. A later timer replaces this request."""
 
 _KILL_SELF = '/usr/bin/python3 -Ic "import os; os.kill(os.getpid(), 9)"'
 """A command that kills its own process, so a shell that runs it with `exec` dies of a signal.
@@ -42,17 +50,20 @@ stopped etcd, the service is in neither state and stays stopped.
 """
 
 
-def schedule_hook(seconds: float, unit: str, charm_dir: pathlib.Path) -> None:
-    """Run the charm's `update-status` hook after `seconds`, or at once if `seconds` is 0.
+def schedule_hook(seconds: float, unit: str) -> None:
+    """Run the charm's `update-status` hook after `seconds`, instead of any scheduled earlier.
 
-    This cancels any hook that was scheduled earlier and has not started. Juju's machine lock keeps
-    the scheduled hook from running at the same time as another hook.
+    With 0 seconds, this is `trigger_hook`, so a later call cannot postpone the hook.
 
     Raises:
         errors.ToolError: systemd rejected the timer.
     """
-    cancel_scheduled_hook(unit)
-    command = processes.with_clean_environment(_command(unit, dispatch_script(charm_dir)))
+    processes.run_tool(["systemctl", "stop", f"{_timer_prefix(unit)}-*.timer"])
+    _remove(DUE)
+    if seconds <= 0:
+        trigger_hook()
+        return
+    command = processes.with_clean_environment(["/usr/bin/touch", str(DUE)])
     processes.check_output(
         [
             "systemd-run",
@@ -61,14 +72,14 @@ def schedule_hook(seconds: float, unit: str, charm_dir: pathlib.Path) -> None:
             f"--on-active={max(seconds, 0.1):.3f}s",
             "--timer-property=AccuracySec=100ms",
             f"--unit={_timer_prefix(unit)}-{time.time_ns()}",
-            f"--description=Run a scheduled hook of {unit}",
+            f"--description=Request a scheduled hook of {unit}",
             *command,
         ]
     )
 
 
 def trigger_hook() -> None:
-    """Run the charm at once, by creating a file that systemd watches. This needs no privileges.
+    """Run the charm soon, by creating a file that systemd watches. This needs no privileges.
 
     The keeper cannot ask systemd directly, which may reject a service without `CAP_SYS_ADMIN`.
 
@@ -79,6 +90,22 @@ def trigger_hook() -> None:
         WAKE.touch()
     except OSError as error:
         raise errors.ToolError(f"{WAKE} cannot be written: {error.strerror}") from error
+
+
+def clear_requests() -> None:
+    """Drop the requests for a hook that are waiting, because this hook is about to reconcile."""
+    _remove(WAKE)
+    _remove(DUE)
+
+
+def _remove(request: pathlib.Path) -> None:
+    with contextlib.suppress(OSError):  # A request that stays only costs a hook.
+        request.unlink()
+
+
+def render_condition() -> str:
+    """Return a shell command that waits for Juju, and succeeds if it can then take a request."""
+    return f"{hook_lock.render_wait()}; [ -e {WAKE} ] || [ -e {DUE} ] && rm -f {WAKE} {DUE}"
 
 
 def ensure_trigger_units(unit: str, charm_dir: pathlib.Path) -> bool:
@@ -102,22 +129,17 @@ def ensure_trigger_units(unit: str, charm_dir: pathlib.Path) -> bool:
     # If the trigger file is created again while the hook runs, systemd runs another hook.
     units[WAKE_UNIT] = (
         f"{head}[Unit]\nDescription=Run a requested hook of {unit}\nStartLimitIntervalSec=0\n\n"
-        f"[Service]\nExecStartPre=/bin/rm -f {WAKE}\n{run}"
+        f"[Service]\nExecCondition=/bin/sh -c '{render_condition()}'\n{run}"
         f"{sandbox.unit_settings([*juju, str(files.MEMORY)])}"
     )
     units[WAKE_PATH_UNIT] = (
         f"{head}[Unit]\nDescription=Watch for requests to run a hook of {unit}\n\n"
-        f"[Path]\nPathExists={WAKE}\n\n[Install]\nWantedBy=multi-user.target\n"
+        f"[Path]\nPathExists={WAKE}\nPathExists={DUE}\n\n[Install]\nWantedBy=multi-user.target\n"
     )
     changed = systemd.ensure_services(units)
     if changed:
         systemd.systemctl("restart", WAKE_PATH_UNIT)
     return changed
-
-
-def cancel_scheduled_hook(unit: str) -> None:
-    """Cancel a scheduled hook that has not started."""
-    processes.run_tool(["systemctl", "stop", f"{_timer_prefix(unit)}-*.timer"])
 
 
 def run_hook(
@@ -137,7 +159,11 @@ def run_hook(
         return processes.check_output(command, timeout)
     except errors.ToolError as error:
         if not isinstance(error.__cause__, subprocess.TimeoutExpired):
-            raise
+            raise errors.ToolError(
+                f"this command needs Juju, which could not run the charm: {error}. If `juju "
+                "status` does not respond, bring the controller back first. Otherwise see "
+                f"`juju debug-log --replay --include {unit}`"
+            ) from error
         raise errors.ToolError(
             f"the charm did not respond within {timeout:.0f} s. Juju may still run the request "
             "after the current hook. Check `juju status` before you try again"

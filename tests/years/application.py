@@ -148,7 +148,7 @@ class Application:
             node = with_readiness(node, ready=True, reuse_addresses=False)
             planned, seen = self._run_planner(member, node)
             node = with_observation(node, seen.etcd, seen.disk)
-            clients = run.serve_clients(charm, node, certs, planned)
+            clients = run.serve_clients(charm, node, certs, steady=not planned.steps)
             keys = node.peers.ensure_backup_keys(keeper_files.read_keys(keeper_files.KEYS))
             files.write(keeper_files.KEYS, keys.to_json(), 0o600)
             status = run.report_status(node, planned, certs.status, clients, clients.problem)

@@ -101,6 +101,8 @@ def _describe_on_running_machine(view: View, member: Member, unit: Unit) -> str:
         return f"{name} is stopped, or a firewall rejects its peer port. {advice}"
     if member.peer_port is PeerPort.SILENT:
         return f"{name} is hung or still loading its data. {advice}"
+    if not unit.started or not queries.has_committed_data(view, unit):
+        return f"{name} is starting"  # If that fails, its own unit's status gives the cause.
     return f"{name} is starting, or its client port is blocked. {advice}"
 
 

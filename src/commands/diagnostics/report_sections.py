@@ -29,7 +29,7 @@ from hook.context import repair_log
 from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import AdminConfig
 from keeper import systemd_unit
-from machine import juju_exec, processes
+from machine import journal_log, juju_exec, processes
 from tls import store
 
 if TYPE_CHECKING:
@@ -80,6 +80,9 @@ def for_unit(unit: str, since: float) -> Sections:
         "logs/etcd.log": lambda: redaction.clean_etcd_log(_journal(service.UNIT, start)),
         "logs/keeper.log": lambda: redaction.clean_message(_journal(systemd_unit.UNIT, start)),
         "logs/charm.log": lambda: redaction.clean_message(_juju_log(unit, start)),
+        "logs/steps.log": lambda: redaction.clean_message(
+            _journal(journal_log.IDENTIFIER, start, "identifier")
+        ),
         "metrics.txt": _metrics,
         "machine/system.txt": _system,
         "machine/disks.txt": functools.partial(_output, "df", "--local", "-hT"),
@@ -139,8 +142,8 @@ def _output(*command: str) -> str:
     return done.stdout
 
 
-def _journal(unit: str, start: float) -> str:
-    """Return a service's newest entries."""
+def _journal(name: str, start: float, field: str = "unit") -> str:
+    """Return the newest entries of a service, or of a syslog `identifier`."""
     # Without --reverse, some versions of systemd return the oldest entries after --since.
     options = (
         "--no-pager",
@@ -152,7 +155,7 @@ def _journal(unit: str, start: float) -> str:
     )
     limits = (f"--since=@{max(start, 0):.0f}", f"--lines={_MAX_LINES}")
     return "\n".join(
-        reversed(_output("journalctl", f"--unit={unit}", *options, *limits).split("\n"))
+        reversed(_output("journalctl", f"--{field}={name}", *options, *limits).split("\n"))
     )
 
 

@@ -94,7 +94,7 @@ def record_auth(node: ObservedNode) -> None:
         with node.client() as online:
             enabled = online.auth_enabled()
     except errors.EtcdError as error:  # the keeper triggers another hook if it matters
-        log.info("Cannot determine whether authentication is enabled: %s", error)
+        log.debug("Cannot determine whether authentication is enabled: %s", error)
         return
     node.peers.set_state(AUTH_KEY, "on" if enabled else "")
     if enabled:

@@ -7,18 +7,20 @@ server certificates include it; see `hook.reconcile.load_balancer`.
 
 from __future__ import annotations
 
+import contextlib
 import urllib.parse
 from typing import TYPE_CHECKING
 
+import errors
 from cluster.analysis import queries
 from cluster.model import generation
 from etcd.admin.endpoint_formats import Endpoints
 from etcd.server import config as etcd_config
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Sequence
+    from collections.abc import Sequence
 
-    from cluster.model.view import Member, Unit
+    from cluster.model.view import Member
     from hook.context.unit import Node, ObservedNode
 
 STABLE_URLS = "client-urls"
@@ -47,8 +49,16 @@ def client_urls(
 def archive_urls(node: Node) -> tuple[str, ...]:
     """Return the URLs for a credentials archive, which may be made before any member starts."""
     planned = (unit.client_url for unit in node.peers.units() if unit.alive and unit.client_url)
-    voters = tuple(sorted(set(voter_urls(node, None).values())))
+    voters = tuple(sorted(set(voter_urls(node, _ask_members(node)).values())))
     return (stable_urls(node) or voters) if voters else tuple(planned)
+
+
+def _ask_members(node: Node) -> Sequence[Member] | None:
+    """Return etcd's members, or None. The units' reports can be several hooks behind etcd."""
+    if node.state.me.started:
+        with contextlib.suppress(errors.EtcdError), node.client() as client:
+            return client.members().members
+    return None
 
 
 def known_endpoints(node: Node, members: Sequence[Member] | None) -> Endpoints:
@@ -66,28 +76,23 @@ def voter_urls(node: Node, members: Sequence[Member] | None) -> dict[str, str]:
     """Map the name of each unit that has a voting member, and is staying, to its client URL.
 
     If `members` is None, the voters are taken from the units' reports.
-    """
-    units = [unit for unit in node.peers.units() if unit.alive]
-    reported = {name for unit in units if unit.started for name in unit.voters}
-    return {
-        unit.name: unit.client_url
-        for unit in units
-        if unit.client_url and _is_voter(unit, members, reported)
-    }
-
-
-def _is_voter(unit: Unit, members: Iterable[Member] | None, reported: Collection[str]) -> bool:
-    """Return whether the unit's member is a voter, as far as is known.
 
     Learners reject client requests. A voter that is down stays in the list, because clients fail
     over to the others, and a Kubernetes control plane restarts whenever the list changes.
     """
-    if members is None:
-        return unit.name in reported if reported else unit.started or unit.token is not None
-    return any(
-        not member.learner and member.client_urls and queries.is_member_of(member, unit)
-        for member in members
-    )
+    units = [unit for unit in node.peers.units() if unit.alive]
+    if members is not None:
+        return {
+            unit.name: unit.client_url or member.client_urls[0]
+            for unit in units
+            for member in members
+            if not member.learner and member.client_urls and queries.is_member_of(member, unit)
+        }
+    reported = {name for unit in units if unit.started for name in unit.voters}
+    voters = reported or {unit.name for unit in units if unit.started or unit.token is not None}
+    return {
+        unit.name: unit.client_url for unit in units if unit.client_url and unit.name in voters
+    }
 
 
 def _translate(node: Node, unit: str, url: str, relation_id: int | None) -> str:

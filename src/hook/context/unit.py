@@ -327,10 +327,9 @@ class Node:
 
         A unit that is being removed gets no later hook, so it has to wait in this one.
 
-        Juju runs a scheduled reconcile before queued relation events, so frequent ones could
-        starve those events. The delay is therefore raised to twice this hook's run time, or to a
-        quarter of the age of the oldest timer if that is longer. It is capped at `within` and at
-        60 seconds. The run time includes Python's start-up, which dominates on a busy machine.
+        Polling must not keep the machine busy. The delay is therefore raised to twice this hook's
+        run time, or to a quarter of the age of the oldest timer if that is longer. It is capped at
+        `within` and at 60 seconds. The run time includes Python's start-up.
         """
         if self.in_removal_hook:
             time.sleep(min(seconds, 1.0))
@@ -343,7 +342,7 @@ class Node:
     def schedule_reconcile_exactly(self, seconds: float) -> None:
         """Schedule a reconcile in exactly `seconds`."""
         try:
-            juju_exec.schedule_hook(seconds, self.unit, self.charm_dir)
+            juju_exec.schedule_hook(seconds, self.unit)
         except errors.EtcdError as error:
             log.warning("Cannot schedule a reconcile, so waiting for update-status: %s", error)
 

@@ -201,7 +201,7 @@ def _run_logged(argv: list[str]) -> None:
     except (OSError, subprocess.TimeoutExpired) as error:
         log.warning("%s: %s", shlex.join(argv[:3]), error)
     else:
-        log.info("%s: %d %s", shlex.join(argv[:3]), done.returncode, done.stderr.strip())
+        log.debug("%s: %d %s", shlex.join(argv[:3]), done.returncode, done.stderr.strip())
 
 
 def _retain_data(me: machine_owner.Owner) -> pathlib.Path | None:

@@ -15,7 +15,7 @@ from cluster import loop
 from cluster.model import steps
 from cluster.model.view import Failure, View
 from cluster.plan import SLOW, Plan, State
-from cluster.status import repairs
+from cluster.status import narration, repairs
 from etcd.release import install
 from etcd.server.first_start import StartError
 from hook.backups import restore
@@ -123,7 +123,9 @@ class Reconciler:
         node = self._node
         if step.needs_etcd:
             install.await_install()
-        log.info("step: %s", step)
+        log.debug("Step: %s", step)
+        if sentence := narration.describe(step, view):
+            log.info("%s", sentence)
         last_started = node.state.me.last_started
         self._start_failure = ""
         boundary("before", step)

@@ -207,7 +207,7 @@ def observe_etcd(node: EtcdAccess, *, ready: bool = True, moving: bool = False) 
             leader = membership.leader or client.leader()
             alarms = client.alarms() if membership.alarms is None else membership.alarms
         except errors.EtcdError as error:
-            log.info("The cluster is not responding: %s", error)
+            log.debug("The cluster is not responding: %s", error)
             return dataclasses.replace(
                 seen,
                 clock_skewed=_clock_skewed(node, error),
@@ -283,7 +283,7 @@ def _local_status(client: Client, local_url: str) -> responses.EndpointStatus | 
     try:
         return client.status(local_url, timeout=3)
     except errors.EtcdError as error:
-        log.info("The local etcd is not responding: %s", error)
+        log.debug("The local etcd is not responding: %s", error)
         return None
 
 

@@ -110,7 +110,7 @@ def _is_cut_off(node: Node, etcd: Etcd) -> bool:
         try:
             missing = healthy - connected.connected_peers(node.local_url, node.current_admin_tls())
         except OSError as error:
-            log.info("Cannot determine which peers etcd is connected to: %s", error)
+            log.debug("Cannot determine which peers etcd is connected to: %s", error)
             return node.state.me.cut_off
         if not missing or time.monotonic() > until:
             return bool(missing)

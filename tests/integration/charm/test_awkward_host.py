@@ -158,7 +158,7 @@ def test_unit_joins_during_a_rolling_restart(cluster: Cluster):
     cluster.juju.config("etcd", {"snapshot-count": 20000})
     assert_nothing_lost(cluster, 3)
     log = cluster.juju.debug_log().splitlines()
-    assert not [line for line in log if "unit-etcd-2" in line and "step: Stop(" in line]
+    assert not [line for line in log if "unit-etcd-2" in line and "Stopping etcd" in line]
 
 
 def test_lost_large_packets_are_named(cluster: Cluster):

@@ -86,7 +86,8 @@ def test_report_contains_no_etcd_key_or_secret(cluster: Cluster, tmp_path):
     assert "missing" not in results, files["README.txt"]
     assert "Healthy" in files["juju/status.json"]
     assert "cluster is healthy" in files["cluster/health.txt"]
-    assert "became leader" in files["logs/etcd.log"] and "step:" in files["logs/charm.log"]
+    assert "became leader" in files["logs/etcd.log"]
+    assert "Starting etcd" in files["logs/charm.log"] and "Bootstrap(" in files["logs/steps.log"]
     assert "etcd_server_has_leader" in files["metrics.txt"]
 
 

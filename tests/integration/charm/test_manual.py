@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pathlib
 
+import everyday
 import jubilant
 import pytest
 from cluster_under_test import Cluster
@@ -20,6 +21,11 @@ def shell(
 
 def test_tutorial_commands_recover_deleted_keys(juju: jubilant.Juju, shell: Shell):
     follow("tutorial.md", shell, Cluster(juju))
+
+
+@pytest.mark.minijuju
+def test_tutorial_suggests_no_fault(juju: jubilant.Juju):
+    everyday.check_calm(Cluster(juju))
 
 
 @pytest.mark.minijuju

@@ -65,6 +65,6 @@ def test_replaced_primary_never_starts_from_its_volume(juju, primary):
     eventually(lambda: primary.shell(unit, fence))
     assert not primary.shell(unit, "journalctl -q -u etcd _COMM=etcd").strip()
     steps = [line for line in juju.debug_log().splitlines() if unit.replace("/", "-") in line]
-    assert any("step: RecordRole" in line for line in steps)
-    assert not any("step: Start" in line for line in steps)
+    assert any("this application's role" in line for line in steps)
+    assert not any("Starting etcd" in line for line in steps)
     assert not primary.serves(unit) and primary.failed_hooks() == []

@@ -158,18 +158,21 @@ def test_quorum_margin_counts_spare_voters(voters, answering, margin):
     assert Reachability({}, (), voters, answering).quorum_margin == margin
 
 
-def test_syncing_learner_is_not_reported_as_missing(monkeypatch):
+@pytest.mark.parametrize("hidden", [False, True])
+def test_learner_and_hidden_member_are_not_reported_as_missing(monkeypatch, hidden):
     """Otherwise an alert would send the operator to a healthy machine."""
     members = tuple(
         Member(number, f"etcd-{number}", (), (f"https://{number}:2379",), learner=number > 3)
         for number in (1, 2, 3, 4)
     )
-    status = types.SimpleNamespace(member_id=1, errors=())
+    status = types.SimpleNamespace(member_id=1, errors=(), leader=1)
     online = types.SimpleNamespace(
         status=lambda _: status,
+        is_defragmenting=lambda member: hidden and member.id == 3,
         members=lambda **_: types.SimpleNamespace(members=members),
         statuses=lambda *_: (types.SimpleNamespace(status=types.SimpleNamespace(member_id=2)),),
     )
     monkeypatch.setattr(monitor, "Client", lambda *_: contextlib.nullcontext(online))
     seen = monitor.probe_members(keeper_config.build())
-    assert seen.responds == {"etcd-1": True, "etcd-2": True, "etcd-3": False}
+    assert seen.responds == {"etcd-1": True, "etcd-2": True, "etcd-3": hidden}
+    assert seen.quorum_margin == int(hidden) and "etcd-3" in seen.unreachable

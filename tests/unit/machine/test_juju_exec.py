@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import fcntl
+import shutil
 import signal
 import subprocess
 
 import pytest
 
 import errors
-from machine import juju_exec, processes
+from machine import hook_lock, juju_exec, processes
 
 
 @pytest.mark.parametrize(("outcome", "code"), [("exit 0", 0), ("exit 1", -signal.SIGKILL)])
@@ -31,3 +33,27 @@ def test_timeout_warns_that_request_may_still_run(tmp_path, monkeypatch):
     with pytest.raises(errors.ToolError, match="may still run the request") as caught:
         juju_exec.run_hook("etcd/0", tmp_path, {})
     assert "could not be run" not in str(caught.value)
+
+
+def test_failure_of_juju_exec_names_the_controller(tmp_path, monkeypatch):
+    monkeypatch.setattr(juju_exec, "_command", lambda *_: ["false"])
+    with pytest.raises(errors.ToolError, match="controller"):
+        juju_exec.run_hook("etcd/0", tmp_path, {})
+
+
+@pytest.mark.skipif(not shutil.which("flock"), reason="flock is not installed")
+@pytest.mark.parametrize(("request_name", "served"), [("WAKE", 0), ("DUE", 0), ("DUE", 1)])
+def test_request_waits_for_a_hook_that_may_serve_it(tmp_path, monkeypatch, request_name, served):
+    for module, name in ((juju_exec, "WAKE"), (juju_exec, "DUE"), (hook_lock, "FILE")):
+        monkeypatch.setattr(module, name, tmp_path / name)
+    monkeypatch.setattr(hook_lock, "_GAP", 0)
+    (tmp_path / request_name).touch()
+    with open(hook_lock.FILE, "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_SH)
+        condition = subprocess.Popen(["sh", "-c", juju_exec.render_condition()])
+        with pytest.raises(subprocess.TimeoutExpired):
+            condition.wait(0.1)
+        if served:
+            juju_exec.clear_requests()
+    assert condition.wait(60) == served
+    assert not (tmp_path / request_name).exists()

@@ -196,7 +196,7 @@ def test_systemd_units_clear_their_environment(tmp_path, monkeypatch):
     ran = []
     for name in ("check_output", "run_tool"):
         monkeypatch.setattr(processes, name, lambda command, *_: ran.append(list(command)))
-    juju_exec.schedule_hook(1, "etcd/0", tmp_path)
+    juju_exec.schedule_hook(1, "etcd/0")
     monkeypatch.setattr(users, "ensure_user", lambda *_: None)
     monkeypatch.setattr(install, "_BEGUN", tmp_path / "begun")
     install.begin_install(None, tmp_path)

@@ -474,19 +474,17 @@ def commands(tmp_path, monkeypatch):
     return tmp_path
 
 
-def test_scheduled_reconcile_replaces_previous(commands):
-    juju_exec.schedule_hook(2.5, "etcd/0", pathlib.Path("/var/lib/juju/agents/unit-etcd-0/charm"))
+def test_scheduled_reconcile_replaces_previous(commands, monkeypatch):
+    monkeypatch.setattr(juju_exec, "DUE", commands / "due")
+    juju_exec.DUE.touch()
+    juju_exec.schedule_hook(2.5, "etcd/0")
+    assert not juju_exec.DUE.exists()
     stopped = (commands / "systemctl.calls").read_text().splitlines()
     assert stopped == ["stop", "etcd-wake-etcd-0-*.timer"]
     ran = (commands / "systemd-run.calls").read_text().splitlines()
     assert "--on-active=2.500s" in ran and "--collect" in ran
     assert any(a.startswith("--unit=etcd-wake-etcd-0-") for a in ran)
-    assert ran[-2] == "etcd/0"
-    assert ran[-1].startswith(
-        "cd /var/lib/juju/agents/unit-etcd-0/charm && "
-        "JUJU_DISPATCH_PATH=hooks/update-status JUJU_HOOK_NAME=update-status ./dispatch || "
-    )
-    assert ran[-3].endswith("juju-exec")
+    assert ran[-2:] == ["/usr/bin/touch", str(juju_exec.DUE)]
 
 
 def test_unprivileged_trigger_uses_path_unit(commands, monkeypatch):
@@ -507,7 +505,7 @@ def test_unprivileged_trigger_uses_path_unit(commands, monkeypatch):
     assert not (commands / "systemd-run.calls").exists()
     assert f"PathExists={juju_exec.WAKE}" in (units / "etcd-wake.path").read_text().splitlines()
     service = (units / "etcd-wake.service").read_text().splitlines()
-    removes = service.index(f"ExecStartPre=/bin/rm -f {juju_exec.WAKE}")
+    removes = service.index(f"ExecCondition=/bin/sh -c '{juju_exec.render_condition()}'")
     runs = next(n for n, line in enumerate(service) if line.startswith("ExecStart="))
     assert removes < runs, "a file that comes while it runs is met afterwards"
     assert "StartLimitIntervalSec=0" in service, "systemd would give the path up"
