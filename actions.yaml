@@ -1,7 +1,10 @@
 # src/commands/framework/parameters.py explains the keywords x-choices and x-allow-empty.
+# `juju actions` prints each description, so keep it to one short line. The full text is
+# x-help, which goes into docs/reference/actions.md.
 
 health:
-  description: |
+  description: Report whether the cluster and its backups are healthy.
+  x-help: |
     Report the members, raft state, latency, alarms, database size, certificate expiry, backup age,
     etcd versions and recent automatic repairs. The result key summary is for people, and the others
     are for scripts. The key reason names the cause of the unit's status. The keys role, operations
@@ -9,7 +12,8 @@ health:
   additionalProperties: false
 
 check-machine:
-  description: |
+  description: Measure whether this unit's disk and network suit etcd.
+  x-help: |
     Measure fsync on this unit's data volume and the round trip to each other unit, and compare them
     with etcd's guidance, heartbeat-interval and election-timeout. The action writes less than 5
     MiB, is safe on a running member, and needs no cluster. Returns ok, summary (what to change),
@@ -22,7 +26,8 @@ check-machine:
   additionalProperties: false
 
 snapshot:
-  description: |
+  description: Save a verified snapshot file on this unit.
+  x-help: |
     Save a snapshot on this unit and verify its hash. Returns snapshot.path, snapshot.size (in
     bytes), snapshot.sha256, snapshot.revision, snapshot.version and copy.cmd (a download command).
     For a copy on the backup remote, use create-backup.
@@ -41,7 +46,8 @@ snapshot:
   additionalProperties: false
 
 restore:
-  description: |
+  description: Replace all data with a backup, a point in time or a file.
+  x-help: |
     Replace all data with a backup, a point in time or a snapshot file. Run it on the leader. Before
     it stops etcd, the charm verifies the new data and checks that it fits in quota-backend-bytes. A
     failed restore puts the previous data back. The action returns once the restore has started, so
@@ -113,7 +119,8 @@ restore:
   additionalProperties: false
 
 generate-client-certificates:
-  description: |
+  description: Issue a client certificate, packed with its key and the CA.
+  x-help: |
     Issue a client certificate from the cluster's client CA, and pack it into
     /home/ubuntu/etcd_client_credentials.tar.gz with its key, the server CA and a README. Returns
     common-name, serial, expires, access (what the user may do) and copy.cmd (a download command).
@@ -164,7 +171,8 @@ generate-client-certificates:
   additionalProperties: false
 
 package-client-credentials:
-  description: |
+  description: Issue a client certificate in the classic charm's layout.
+  x-help: |
     Issue a new certificate with the common name "client" and an RSA key, in the classic etcd
     charm's layout. /home/ubuntu/etcd_credentials.tar.gz holds the folder etcd_credentials with
     client.crt, client.key, ca.crt and README.txt. Prefer generate-client-certificates, which
@@ -179,7 +187,8 @@ package-client-credentials:
   additionalProperties: false
 
 certificates:
-  description: |
+  description: List this unit's certificates and CAs.
+  x-help: |
     List this unit's certificates and the CAs that it knows, with subject, issuer, SANs, key usages,
     expiry date, renewal date and purpose. For the certificates that were issued to clients, use
     list-client-certificates.
@@ -192,7 +201,8 @@ certificates:
   additionalProperties: false
 
 list-client-certificates:
-  description: |
+  description: List the client certificates that actions have issued.
+  x-help: |
     List the unexpired client certificates that actions have issued, with serial number, common
     name, dates, issuing unit and state. The state is "believed" (etcd accepts it), "revoked",
     "replaced" (its CA was rotated), or "metrics-only".
@@ -205,7 +215,8 @@ list-client-certificates:
   additionalProperties: false
 
 revoke-client-certificate:
-  description: |
+  description: Revoke a client certificate. This cannot be undone.
+  x-help: |
     Make all members reject new connections with a certificate from list-client-certificates. This
     cannot be undone. Run it on the leader.
   params:
@@ -223,7 +234,8 @@ revoke-client-certificate:
   additionalProperties: false
 
 check-authentication:
-  description: |
+  description: Show what each client may do with authentication on.
+  x-help: |
     Show the permissions that each issued certificate and related application has with
     authentication on. Run it before you turn authentication on. Returns authentication (the current
     state), clients, and affected (the users whose certificates would stop working with etcd's JSON
@@ -237,7 +249,8 @@ check-authentication:
   additionalProperties: false
 
 rotate-ca:
-  description: |
+  description: Replace one of the cluster's own CAs.
+  x-help: |
     Replace one of the cluster's own CAs while the cluster keeps serving. Without confirm=true, the
     action only shows which certificates are replaced, how many restarts are needed, and which
     clients need new certificates. Run it on the leader. An expiring CA needs no rotation: the charm
@@ -257,7 +270,8 @@ rotate-ca:
   additionalProperties: false
 
 finish-rotation:
-  description: |
+  description: Stop waiting for clients to move to a new CA or certificate.
+  x-help: |
     End the wait that authority-overlap sets, once every client trusts the new CA and has a new
     certificate. Members then switch to the new CA and drop the old one, restarting one at a time.
     The action also ends the wait for an etcd-client application in another model, and revokes the
@@ -266,7 +280,8 @@ finish-rotation:
   additionalProperties: false
 
 member-list:
-  description: |
+  description: List etcd's members.
+  x-help: |
     List etcd's members, with ID, name, URLs, availability zone, and whether each is a learner. Also
     returns a warning if the members are in several zones, but losing one zone would cost the
     cluster its quorum. For the addresses to give to clients, use endpoints.
@@ -279,7 +294,8 @@ member-list:
   additionalProperties: false
 
 endpoints:
-  description: |
+  description: Show the addresses to give to clients.
+  x-help: |
     Return the addresses for clients in the key endpoints: the load balancer or client-address if
     there is one, or else the voting members. The action works without quorum.
   params:
@@ -306,7 +322,8 @@ endpoints:
   additionalProperties: false
 
 endpoint-status:
-  description: |
+  description: Show each member's version, size and raft state.
+  x-help: |
     Show the status of each endpoint: member ID, version, storage version (etcd 3.6 and later),
     database size and bytes in use, raft role, term, index and applied index, and errors. Also
     returns cluster-version. To check whether the cluster is healthy, use health.
@@ -319,7 +336,8 @@ endpoint-status:
   additionalProperties: false
 
 usage:
-  description: |
+  description: Show what fills the database.
+  x-help: |
     Show what fills the database: each prefix's keys, size, history, write rate and leases. The
     action reads this unit's database file, so it works under a NOSPACE alarm and without quorum.
     Returns usage (the table), revision, keys, forecast and, in bytes, db-size, db-in-use, quota,
@@ -367,7 +385,8 @@ usage:
   additionalProperties: false
 
 report:
-  description: |
+  description: Save logs and status, without secrets, for a support request.
+  x-help: |
     Save a tarball for a support request, with statuses, health, members, logs, configuration and
     metrics, but no etcd keys, values or secrets. It works while etcd is down. Returns path, size
     (in bytes), message, command (a download command) and missing (any parts that could not be
@@ -403,7 +422,8 @@ debug:
   additionalProperties: false
 
 member-remove:
-  description: |
+  description: Remove an etcd member that belongs to no unit.
+  x-help: |
     Remove an etcd member that belongs to no unit. Fails if the remaining members would lose
     quorum. To remove a unit's member, use juju remove-unit.
   params:
@@ -426,7 +446,8 @@ move-leader:
   additionalProperties: false
 
 recover:
-  description: |
+  description: Rebuild a cluster that has lost quorum, from one unit's data.
+  x-help: |
     Rebuild the cluster from one unit's data after a majority of the members is permanently lost.
     Run it on the leader. First remove the lost units with juju remove-unit --force, or the recovery
     waits for them. Without confirm=true, the action only shows what would be lost and which members
@@ -445,11 +466,13 @@ recover:
     confirm:
       type: boolean
       default: false
-      description: Start the recovery.
+      description: |
+        Start the recovery. First power off the lost machines, and remove their units.
   additionalProperties: false
 
 take-over:
-  description: |
+  description: Join the running cluster that the option take-over names.
+  x-help: |
     Join the running cluster that the option take-over names. Run it on the leader. Without
     confirm=true, the action changes nothing, and returns the old members, their size, each
     precondition under checks, and ready (true or false). With confirm=true, it saves a verified
@@ -467,7 +490,8 @@ take-over:
   additionalProperties: false
 
 finish-take-over:
-  description: |
+  description: Remove the old members of a takeover.
+  x-help: |
     Remove the old members of a takeover, and move to the cluster's own peer CA. Run it on the
     leader. Without confirm=true, the action only shows the requests that each old member receives,
     and names under in-use those that have watches or writes. The cluster keeps trusting the old
@@ -490,7 +514,8 @@ finish-take-over:
   additionalProperties: false
 
 cancel-take-over:
-  description: |
+  description: Leave the cluster that is being taken over.
+  x-help: |
     Remove the units' members from a cluster that is being taken over, and leave that cluster as it
     was. Run it on the leader, before finish-take-over. Without confirm=true, the action only shows
     the requests that each unit's member receives, and names under in-use those that have writes.
@@ -506,18 +531,21 @@ cancel-take-over:
   additionalProperties: false
 
 alarm-list:
-  description: List the active alarms (NOSPACE, CORRUPT) and the members that raised them.
+  description: List the active alarms.
+  x-help: List the active alarms (NOSPACE, CORRUPT) and the members that raised them.
   additionalProperties: false
 
 alarm-disarm:
-  description: |
+  description: Disarm all alarms.
+  x-help: |
     Disarm all alarms. etcd rejects writes while a NOSPACE alarm is active. The charm clears that
     alarm by itself, unless the option recover-nospace is false. This action fails while a database
     is still full, so free space with the compact and defrag actions first.
   additionalProperties: false
 
 compact:
-  description: |
+  description: Discard the history of all keys. This cannot be undone.
+  x-help: |
     Discard the history of all keys before a revision, in the whole cluster. This cannot be undone,
     and watchers that are behind that revision get an error. etcd reuses the freed space, but the
     file shrinks only when it is defragmented.
@@ -536,7 +564,8 @@ compact:
   additionalProperties: false
 
 defrag:
-  description: |
+  description: Shrink the members' database files, one at a time.
+  x-help: |
     Defragment the members' databases one at a time, with the raft leader last. Returns the size of
     each database before and after, in bytes. A member serves no requests while it is defragmented.
     If it has over 32 MiB in use, it is restarted and hidden from clients, so that they use the
@@ -562,7 +591,8 @@ defrag:
   additionalProperties: false
 
 upgrade:
-  description: |
+  description: Upgrade all units to the staged etcd release.
+  x-help: |
     Upgrade all units to the staged etcd release, through the bundled releases in between. A staged
     release is installed but not yet running. If none is staged, a cluster that still runs the
     distribution's package by default moves to the bundled release. Run the action on the leader.
@@ -578,7 +608,8 @@ upgrade:
   additionalProperties: false
 
 downgrade:
-  description: |
+  description: Downgrade all units to etcd's previous minor version.
+  x-help: |
     Downgrade all units to the previous minor version of etcd: from 3.7 to 3.6, or from 3.6 to 3.5.
     First attach the older release as the etcd resource. Run the action on the leader. etcd converts
     its data to the older storage version before any member restarts. Apart from that, a downgrade
@@ -591,23 +622,27 @@ downgrade:
   additionalProperties: false
 
 pre-upgrade-check:
-  description: |
+  description: Run only the checks of an upgrade or a downgrade.
+  x-help: |
     Run only the checks of an upgrade or a downgrade, as those actions do without confirm=true. Run
     it on the leader.
   additionalProperties: false
 
 pause-upgrade:
-  description: |
+  description: Pause an upgrade or a downgrade.
+  x-help: |
     Pause an upgrade or a downgrade. No further unit switches to the new etcd release until you run
     resume-upgrade. Run it on the leader.
   additionalProperties: false
 
 resume-upgrade:
-  description: Resume a paused upgrade or downgrade. Run it on the leader.
+  description: Resume a paused upgrade or downgrade.
+  x-help: Resume a paused upgrade or downgrade. Run it on the leader.
   additionalProperties: false
 
 create-backup:
-  description: |
+  description: Take a backup now and upload it to the backup remote.
+  x-help: |
     Take a backup now and upload it to the backup remote. Returns its ID as backup.id. To save a
     file on this unit without a remote, use snapshot.
   params:
@@ -626,7 +661,8 @@ create-backup:
   additionalProperties: false
 
 list-backups:
-  description: |
+  description: List the backups, snapshots and times that can be restored.
+  x-help: |
     List the backups on the remote, with ID, time, revision, database size and backup size (in
     bytes), etcd version and cluster ID. Also shows whether each backup is verified, signed by this
     application, copied to backup-copy-remote, or pinned (protected from deletion). With the option
@@ -648,7 +684,8 @@ list-backups:
   additionalProperties: false
 
 preview:
-  description: |
+  description: Show the changes just before and after a point in time.
+  x-help: |
     Show the changes just before and after a point in time, with revision, time and key. It needs
     archive=true. Use it to find the last revision before a mistake, for restore or undelete. If you
     know the keys but not the time, use history.
@@ -686,7 +723,8 @@ preview:
   additionalProperties: false
 
 history:
-  description: |
+  description: Show the most recent changes to keys.
+  x-help: |
     Show the most recent changes to keys, with revision, time and key. It needs archive=true. The
     result key truncated says whether count left out earlier changes. For the changes around a known
     time, use preview. For the net difference, use diff-backup.
@@ -725,7 +763,8 @@ history:
   additionalProperties: false
 
 diff-backup:
-  description: |
+  description: Show which keys differ from a point in time or a snapshot file.
+  x-help: |
     Show which keys were added, changed and deleted since a point in time or a snapshot file. The
     old data is restored into a temporary etcd on this unit. To see each single change, use history.
   params:
@@ -775,7 +814,8 @@ diff-backup:
   additionalProperties: false
 
 undelete:
-  description: |
+  description: Bring back deleted keys, without overwriting any.
+  x-help: |
     Restore the keys that existed at a point in time and have been deleted since. Select the keys
     with the parameter prefix, namespace or include. Keys that exist now are never overwritten, and
     a key whose lease has expired is not restored. Without confirm=true, the action only shows which
@@ -826,7 +866,8 @@ undelete:
   additionalProperties: false
 
 verify-backup:
-  description: |
+  description: Verify a backup by restoring it into a temporary etcd.
+  x-help: |
     Verify a backup by restoring it into a temporary etcd on this unit. The cluster is not changed.
     To check that a backup or a file can be restored into this cluster, use restore with
     dry-run=true.
@@ -841,7 +882,8 @@ verify-backup:
   additionalProperties: false
 
 delete-backup:
-  description: |
+  description: Delete a backup or a local snapshot.
+  x-help: |
     Delete a backup from the remote and from backup-copy-remote, or delete a local snapshot of this
     unit. On a remote, the action refuses to delete the newest verified backup, a pinned backup, or
     a backup that point-in-time restore depends on.
@@ -853,7 +895,8 @@ delete-backup:
   additionalProperties: false
 
 pin-backup:
-  description: |
+  description: Protect a backup from deletion until you run unpin-backup.
+  x-help: |
     Protect a backup from deletion until you run unpin-backup. It does not count towards the limits
     of backup-retention. A local snapshot cannot be pinned.
   params:
@@ -868,7 +911,8 @@ pin-backup:
   additionalProperties: false
 
 unpin-backup:
-  description: |
+  description: Let backup-retention delete a pinned backup again.
+  x-help: |
     Undo pin-backup, so that backup-retention may delete the backup again.
   params:
     backup-id:
@@ -878,7 +922,8 @@ unpin-backup:
   additionalProperties: false
 
 export-credentials:
-  description: |
+  description: Put the keys that a standby needs into a Juju secret.
+  x-help: |
     Put what a standby at another site needs into a Juju secret: the client CA with its private key,
     the records of client certificates, and the keys that sign backups. A reader of that secret
     has full access to this cluster. From now on, this cluster stops if its standby is promoted. It
@@ -887,7 +932,8 @@ export-credentials:
   additionalProperties: false
 
 reinstate:
-  description: |
+  description: Start this primary again after a mistaken promotion.
+  x-help: |
     Start this replaced primary again on its old data, after its standby was promoted by mistake.
     First remove the promoted application: nothing stops it, and its writes are not copied back.
     The action refuses while the remote shows that the promoted application may be running. Without
@@ -907,7 +953,8 @@ reinstate:
   additionalProperties: false
 
 promote:
-  description: |
+  description: Make this standby the cluster, and stop its primary.
+  x-help: |
     Make this standby the cluster, with the newest data that its primary has archived. Clients keep
     their certificates, users and passwords. If the credentials of the remote allow it, the primary
     is ordered to stop. Without confirm=true, the action only returns revision, restorable-to, lost,

@@ -1,13 +1,13 @@
 """Run `make test-all`: run each suite that has not passed on this source, and print a table.
 
-All state is in build/test-all: `run.json` says what is being tested, and each suite has a journal,
-a log and a file of tracebacks. The state does not depend on the path of the checkout.
+Finished suites are recorded in the repository (`evidence`). The progress within a suite is in
+build/test-all: `run.json` says what is being tested, and each suite has a journal, a log and a
+file of tracebacks. Neither depends on the path of the checkout.
 """
 
 from __future__ import annotations
 
 import argparse
-import collections
 import contextlib
 import dataclasses
 import datetime
@@ -20,9 +20,10 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 
 import checkout
+import evidence
 import journal
 import sampling
 import suite
@@ -34,13 +35,13 @@ TARGETS = (
 """The make targets to run. `core` is part of `integration`."""
 SINGLE_CHECKS = ("lint", "histories")
 """The targets that write no journal themselves. Each counts as one test."""
+SAMPLED = ("faults", "proof")
 SETTINGS = (
     *("PYTEST", "PYTEST_ADDOPTS", "CHECK", "PROOF", "SEED", "EXHAUSTIVE", "EXPLORE", "MOMENTS"),
     *("FUZZ_SECONDS", "FUZZ_SEED", "JUJU_BINARY", "JUJU_AGENT_VERSION"),
     *("ETCD_CHARM", "ETCD_RELEASES", "ETCD_SOURCE"),
 )
 """The variables that change what is tested. Results are valid only for the same values."""
-OUTCOMES = ("passed", "failed", "skipped", "pending")
 PROGRESS_INTERVAL = 30
 """Seconds between two checks of a running suite's progress."""
 _SUPERVISE = """
@@ -76,8 +77,8 @@ class Run:
 class Runner:
     """Runs make targets in a checkout, and keeps their results."""
 
-    def __init__(self, root: pathlib.Path, lock: int) -> None:
-        self._root, self._lock = root, lock
+    def __init__(self, root: pathlib.Path, targets: Sequence[str], lock: int) -> None:
+        self._root, self._targets, self._lock = root, targets, lock
         self._folder = root / "build" / "test-all"
         self._run = self._load()
         self._record_source()
@@ -85,11 +86,12 @@ class Runner:
     def run(self, target: str) -> None:
         """Run a target unless it has passed."""
         record, log = self.open_journal(target), self._folder / f"{target}.log"
-        if record.read().passed:
+        if self.summarize(target).result == "passed":
             print(f"== {target}: already passed", flush=True)
             return
         print(f"== {target} (log: {log.relative_to(self._root)})", flush=True)
         record.record_time(0, None)
+        record.record_source(self._describe_source(target))
         if target in SINGLE_CHECKS:
             record.plan([target])
         env = {**os.environ, journal.VARIABLE: str(record.path), "SEED": str(self._run.seed)}
@@ -109,11 +111,22 @@ class Runner:
         finally:
             process.communicate()  # Closes its standard input, and waits.
             self._record_source()
+            record.record_source(self._describe_source(target))
         if process.returncode and not record.read().select("failed"):
             record.save_failure(target, log.read_text(errors="replace")[-20_000:])
             record.record(target, "failed")
         elif target in SINGLE_CHECKS:
             record.record(target, "passed")
+        evidence.write(self._root, self._targets, self.summarize(target))
+
+    def summarize(self, target: str) -> evidence.Row:
+        """Return a target's row from its journal, or else its committed row if that counts."""
+        record, row = self.open_journal(target), evidence.read(self._root).get(target)
+        if row and not record.path.exists():
+            same = all(f"(source {self._identify()})" in each for each in row.tested)
+            if same or os.environ.get("KEEP") == "1":
+                return row
+        return evidence.summarize(target, record.read())
 
     def open_journal(self, target: str) -> journal.Journal:
         """Return the journal of a target."""
@@ -126,12 +139,14 @@ class Runner:
             lines.insert(0, "WARNING These results are from more than one source:")
         return "\n".join([*lines, sampling.describe(self._run.seed)])
 
-    def report(self, targets: Sequence[str]) -> None:
-        """Save and print the table of results."""
-        results = {target: self.open_journal(target).read() for target in targets}
-        text = "\n".join([*_format_notes(results), "", self.describe(), *_format_table(results)])
-        (self._folder / "table.txt").write_text(f"{text}\n")
-        print(f"\n{text}", flush=True)
+    def report(self) -> None:
+        """Print the table of results."""
+        table = evidence.render(map(self.summarize, self._targets))
+        print(f"\n{self.describe()}\n{table}", flush=True)
+
+    def _describe_source(self, target: str) -> str:
+        faults = f", {sampling.describe(self._run.seed)}" if target in SAMPLED else ""
+        return f"{checkout.describe_commit(self._root)} (source {self._identify()}){faults}"
 
     def _identify(self) -> str:
         settings = [f"{name}={os.environ[name]}" for name in SETTINGS if os.environ.get(name)]
@@ -175,33 +190,11 @@ def _follow(target: str, process: subprocess.Popen[bytes], record: journal.Journ
         for test in results.select("failed"):
             if shown.get(test) != "failed":
                 print(f"FAILED {test} (see {record.failures.name})")
-        counts = ", ".join(f"{len(results.select(outcome))} {outcome}" for outcome in OUTCOMES)
+        counts = ", ".join(
+            f"{len(results.select(outcome))} {outcome}" for outcome in evidence.OUTCOMES
+        )
         print(f"{target} {_format_time(results.seconds)}: {counts}", flush=True)
         shown = results.outcomes
-
-
-def _format_notes(results: Mapping[str, journal.Results]) -> list[str]:
-    lines: list[str] = []
-    for target, found in results.items():
-        reasons = collections.Counter(found.details[test] for test in found.select("skipped"))
-        lines += [f"{target}: {count} skipped: {reason}" for reason, count in reasons.items()]
-        retried = sorted(found.ever_failed.intersection(found.select("passed")))
-        lines += [f"{target}: passed after an earlier failure: {test}" for test in retried]
-        lines += [f"{target}: FAILED {test}" for test in found.select("failed")]
-    return lines
-
-
-def _format_table(results: Mapping[str, journal.Results]) -> list[str]:
-    row = "{:<14}{:>8}{:>8}{:>9}{:>9}{:>10}  {}".format
-    groups = {target: [found] for target, found in results.items()}
-    lines = [row("suite", *OUTCOMES, "time", "result")]
-    for name, group in {**groups, "total": list(results.values())}.items():
-        counts = {each: sum(len(found.select(each)) for found in group) for each in OUTCOMES}
-        problem = "failed" if counts["failed"] else "incomplete"
-        verdict = "passed" if all(found.passed for found in group) else problem
-        seconds = sum(found.seconds for found in group)
-        lines.append(row(name, *counts.values(), _format_time(seconds), verdict))
-    return lines
 
 
 def _format_time(seconds: float) -> str:
@@ -229,7 +222,7 @@ def main(root: pathlib.Path, targets: Sequence[str], remove_machines: Callable[[
             fcntl.flock(lock, fcntl.LOCK_EX)
         if not remove_machines():
             return 1
-        runner = Runner(root, lock.fileno())
+        runner = Runner(root, targets, lock.fileno())
         print(runner.describe(), flush=True)
         try:
             for number in (signal.SIGINT, signal.SIGTERM):
@@ -241,8 +234,8 @@ def main(root: pathlib.Path, targets: Sequence[str], remove_machines: Callable[[
             print("Stopped. Run the same command to continue.")
             return 130
         finally:
-            runner.report(targets)
-        return 0 if all(runner.open_journal(target).read().passed for target in chosen) else 1
+            runner.report()
+        return 0 if all(runner.summarize(target).result == "passed" for target in chosen) else 1
 
 
 if __name__ == "__main__":

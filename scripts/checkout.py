@@ -7,7 +7,7 @@ import os
 import pathlib
 import subprocess
 
-_WITHOUT_RESULTS = ("--", ".", ":!docs/proof.md", ":!docs/proof.svg")
+_WITHOUT_RESULTS = ("--", ".", ":!docs/proof.md", ":!docs/proof.svg", ":!tests/results")
 """Selects all files except the results that tests write."""
 
 

@@ -28,6 +28,7 @@ class Results:
         ever_failed: the tests that failed in any attempt.
         seconds: the duration of all attempts.
         code: the exit code of the latest attempt, or None if that attempt did not finish.
+        tested: a description of each source that any attempt ran on.
     """
 
     outcomes: dict[str, str] = dataclasses.field(default_factory=dict)
@@ -35,6 +36,7 @@ class Results:
     ever_failed: set[str] = dataclasses.field(default_factory=set)
     seconds: float = 0
     code: int | None = None
+    tested: list[str] = dataclasses.field(default_factory=list)
 
     def select(self, *outcomes: str) -> list[str]:
         """Return the tests that have any of these outcomes."""
@@ -71,6 +73,11 @@ class Journal:
         """Add to the suite's duration, and record its exit code, which is None while it runs."""
         self._append(seconds=round(seconds, 1), code=code)
 
+    def record_source(self, description: str) -> None:
+        """Record what the running attempt tests."""
+        if description not in self.read().tested:
+            self._append(tested=description)
+
     def save_failure(self, test: str, text: str) -> None:
         """Save the traceback or the output of a failure."""
         with self.failures.open("a", errors="backslashreplace") as file:
@@ -100,6 +107,8 @@ def _apply(entry: dict[str, Any], results: Results) -> None:
         results.details[entry["test"]] = entry["detail"]
         if entry["outcome"] == "failed":
             results.ever_failed.add(entry["test"])
+    elif "tested" in entry:
+        results.tested.append(entry["tested"])
     else:
         results.seconds += entry["seconds"]
         results.code = entry["code"]

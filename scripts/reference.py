@@ -127,7 +127,7 @@ def actions() -> Iterator[str]:
     )
 
     def describe(action: dict[str, Any]) -> Iterator[str]:
-        yield paragraph(action["description"])
+        yield paragraph(action.get("x-help", action["description"]))
         if "params" in action:
             yield bullets(
                 (f"[`{name}`](#common-parameters)." if text in common else text)

@@ -207,7 +207,7 @@ groups:
           summary: The database on {{ $labels.juju_unit }} will reach its quota within four hours
           description: >-
             The whole cluster then rejects writes. To see what fills the database, run
-            `juju run {{ $labels.juju_application }}/leader usage`.
+            `juju run {{ $labels.juju_application }}/leader usage --wait=1h`.
       - alert: EtcdDatabaseNearQuota
         expr: >-
           etcd_mvcc_db_total_size_in_bytes{%%juju_topology%%}
@@ -220,7 +220,7 @@ groups:
           description: >-
             When the quota is reached, the whole cluster rejects writes. The charm then discards old
             revisions by itself, but it never deletes keys. To see what fills the database, run
-            `juju run {{ $labels.juju_application }}/leader usage`.
+            `juju run {{ $labels.juju_application }}/leader usage --wait=1h`.
       - alert: EtcdDatabaseWasFull
         expr: etcd_charm_nospace_recoveries{%%juju_topology%%} > 0
         labels: {severity: warning}
@@ -419,7 +419,7 @@ groups:
           description: >-
             This unit takes no backups. Mount the folder's disk, or put the backups back. If you
             deleted them on purpose, run
-            `juju run {{ $labels.juju_application }}/leader create-backup start-over=true`.
+            `juju run {{ $labels.juju_application }}/leader create-backup start-over=true --wait=1h`.
       - alert: EtcdBehindItsBackups
         expr: >-
           max by (juju_model, juju_model_uuid, juju_application)

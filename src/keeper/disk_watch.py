@@ -12,6 +12,7 @@ from backup import keeper_files
 from etcd.client import metrics
 from etcd.client.api import Client
 from machine import files, procfs
+from values import juju_run
 
 if TYPE_CHECKING:
     import pathlib
@@ -77,5 +78,5 @@ def status_note(
         return ""
     return (
         f"slow disk {procfs.describe_disk(data)}: {percent}% of recent syncs took over "
-        f"{SLOW_SYNC * 1000:.0f} ms. Run `juju run {unit} check-machine`"
+        f"{SLOW_SYNC * 1000:.0f} ms. Run {juju_run.quoted(unit, 'check-machine')}"
     )

@@ -61,6 +61,7 @@ from cluster.model.view import (
 )
 from cluster.plan import Plan
 from cluster.rules import alarms
+from cluster.status import narration
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable, Iterator
@@ -1089,6 +1090,7 @@ class World:
         """Execute one step, and return an error message or ""."""
         if self.trace is not None:
             self.log(f"{machine.name} {step!r}")
+        narration.describe(step, hook.view)  # An error here would fail a real hook.
         begun = machine.last_started
         try:
             self.step(machine, hook, step)

@@ -55,9 +55,9 @@ class Row:
 
     @property
     def verdict(self) -> str:
-        """The verdicts of all findings, or `clear` if there are none."""
+        """The verdicts of all findings, or `clear` if requests were checked and gave none."""
         found = dict.fromkeys(finding.partition(":")[0] for finding in self.findings)
-        return ", ".join(found) or "clear"
+        return ", ".join(found) or ("clear" if self.figures.requests else "no requests")
 
     @property
     def cells(self) -> tuple[str, ...]:
@@ -104,7 +104,7 @@ def _markdown(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
 
 def write(docs: pathlib.Path, rows: Sequence[Row], titles: Mapping[str, str]) -> None:
     """Write `proof.md` and its plot `proof.svg`. `titles` describes each case, by its name."""
-    clear = sum(not row.findings for row in rows)
+    clear = sum(row.verdict == "clear" for row in rows)
     minutes = sum(row.seconds for row in rows) / 60
     pairs = [row for row in rows if row.label.fault]
     cases = [
@@ -117,7 +117,8 @@ def write(docs: pathlib.Path, rows: Sequence[Row], titles: Mapping[str, str]) ->
         "# Fault test results\n\n"
         "`make proof EXHAUSTIVE=1` generates this page. Each run injects faults while clients\n"
         "write, read and watch on every member. A run is `clear` if every response was\n"
-        "consistent with etcd's order of revisions.\n"
+        "consistent with etcd's order of revisions. A run with `no requests` has no such\n"
+        "clients, and passed only its scenario's own checks.\n"
         "\n"
         "- *Healthy after* is the time from the first fault or command until all units stayed\n"
         "  `active`.\n"

@@ -13,6 +13,7 @@ import time
 
 import all_suites
 import checkout
+import evidence
 import pytest
 import sampling
 import suite
@@ -106,8 +107,7 @@ class Project:
 
     def row(self, name: str) -> str:
         """Return a row of the table without its name and time."""
-        table = (self.state / "table.txt").read_text()
-        *counts, _, verdict = re.findall(rf"^{name} (.*)", table, re.MULTILINE)[0].split()
+        *counts, _, verdict = re.findall(rf"^{name} (.*)", self.output, re.M)[-1].split()[:6]
         return " ".join([*counts, verdict])
 
 
@@ -136,6 +136,26 @@ def test_other_clone_repeats_only_the_failed_file(project: Project, tmp_path, wo
 
 
 @pytest.mark.slow
+def test_new_clone_continues_from_the_committed_file(project: Project):
+    project.order("a", "pytest.skip('needs Ubuntu')")
+    project.order("c", "1 / 0")
+    assert project.run()[0] == 1
+    first = evidence.read(project.root)["first"]
+    assert (first.counts, first.notes) == ((2, 0, 1, 0), ("1 skipped: needs Ubuntu",))
+    assert first.tested[0].startswith(f"{checkout.describe_commit(project.root)} (")
+
+    shutil.rmtree(project.state)
+    assert project.run() == (0, "a b1 b2 c")  # These are the tests of the second suite.
+    assert evidence.read(project.root)["first"] == first
+    assert project.row("total") == "7 0 1 0 passed"
+
+    shutil.rmtree(project.state)
+    (project.root / "new.py").touch()
+    assert project.run(KEEP="1") == (0, "")
+    assert project.run(SUITES="lint") == (0, "lint")
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["SIGINT", "SIGTERM", "SIGKILL"])
 def test_stopped_run_continues(project: Project, name: str):
     project.order("b1", "1 / 0")
@@ -152,7 +172,7 @@ def test_stopped_run_continues(project: Project, name: str):
             assert "ZeroDivisionError" in failures.read_text()
         finally:
             process.send_signal(signal.Signals[name])
-            process.communicate(timeout=120)
+            project.output = process.communicate(timeout=120)[0]
     assert machine.exists() == (name == "SIGKILL")
     if name != "SIGKILL":
         assert process.returncode == 130

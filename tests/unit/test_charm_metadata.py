@@ -49,7 +49,7 @@ def test_declared_name_appears_in_the_sources(name):
 def test_action_has_strict_schema_and_description(name):
     action = ACTIONS[name]
     assert action["additionalProperties"] is False
-    assert action["description"].strip().endswith(".")
+    assert action["description"].strip().endswith(".") and len(action["description"]) <= 70
     for schema in action.get("params", {}).values():
         assert schema["description"].strip().endswith(".")
 

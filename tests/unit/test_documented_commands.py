@@ -14,6 +14,7 @@ import yaml
 
 from minijuju.cli import argv
 from minijuju.cli import main as cli
+from values import juju_run
 
 ROOT = pathlib.Path(__file__).parents[2]
 ACTIONS: dict[str, Any] = yaml.safe_load((ROOT / "actions.yaml").read_text())
@@ -33,6 +34,8 @@ OTHERS = {"s3-integrator/leader": "sync-s3-credentials"}
 """Units of other charms that appear in the docs, and the action that is run on each."""
 NOT_IN_MINIJUJU = {"offers"}
 """Real Juju commands that minijuju lacks, so their arguments cannot be checked."""
+BUILDERS = ("juju_run.command", "juju_run.quoted", "wording.action_command")
+SOURCE = {path: path.read_text() for path in sorted(ROOT.glob("src/**/*.py"))}
 PAGES = sorted((*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("*.yaml")))
 
 
@@ -46,14 +49,26 @@ def texts(tree: ast.Module) -> Iterator[str]:
             yield node.value
 
 
+def built_commands(tree: ast.Module) -> Iterator[str]:
+    """Yield the commands that a module builds from a literal action and parameters."""
+    for node in ast.walk(tree):
+        name = getattr(node, "func", None)
+        is_builder = isinstance(name, (ast.Name, ast.Attribute)) and ast.unparse(name) in BUILDERS
+        if is_builder and node.args and isinstance(node.args[-1], (ast.Constant, ast.JoinedStr)):
+            yield juju_run.command("etcd", next(texts(node.args[-1])))
+
+
 def find_commands() -> Iterator[str]:
     """Yield each `juju` command that is in backticks, or at the start of a line of a page."""
     for page in PAGES:
         text = page.read_text().replace("\\\n", "")
         yield from re.findall(r"^ *\$? *(juju [a-z][^\n#]*)", text, re.MULTILINE)
         yield from re.findall(r"`(juju [a-z][^`]*)`", re.sub(r"\s+", " ", text))
-    for path in sorted(ROOT.glob("src/**/*.py")):
-        for text in texts(ast.parse(path.read_text())):
+    alerts = re.sub(r"{{.*?}}", VALUE, (ROOT / "src/cos/alerts.yaml").read_text())
+    yield from re.findall(r"`(juju [a-z][^`]*)`", alerts)
+    for tree in (ast.parse(text) for text in SOURCE.values() if re.search("juju|wording", text)):
+        yield from built_commands(tree)
+        for text in texts(tree):
             yield from re.findall(r"`(juju [a-z][^`]*)`", text)
 
 
@@ -68,7 +83,8 @@ def find_problem(command: str) -> str:
     except argv.UsageError as error:
         return str(error)
     if verb == "run" and len(flags.positionals) > 1:
-        return _action(*flags.positionals)
+        hasty = juju_run.is_slow(" ".join(flags.positionals[1:])) and "--wait" not in command
+        return _action(*flags.positionals) or ("it lacks --wait" if hasty else "")
     if verb == "config" and len(flags.positionals) > 1 and flags.positionals[0] != "vault":
         asked = {word.partition("=")[0] for word in flags.positionals[1:]} - {"value"}
         return f"no option {asked - OPTIONS.keys()}" if asked - OPTIONS.keys() else ""
@@ -101,10 +117,18 @@ def test_documented_command_is_valid(command: str):
     assert find_problem(command) == ""
 
 
+def test_only_one_module_builds_commands():
+    """`reasons.py` has the text of a page of the manual."""
+    found = {path.name for path, text in SOURCE.items() if re.search("juju run [^-]", text)}
+    assert found == {"juju_run.py", "reasons.py"}
+    assert set(juju_run.SLOW) <= ACTIONS.keys()
+
+
 @pytest.mark.parametrize(
     "command",
     [
-        "juju run etcd/leader restore",
+        "juju run etcd/leader restore --wait=1h",
+        "juju run etcd/leader defrag",
         "juju run etcd/leader member-remove",
         "juju run etcd/leader restoring backup-id=latest",
         "juju run etcd/leader health loud=true",

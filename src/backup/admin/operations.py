@@ -27,6 +27,7 @@ from backup.remote import rclone
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch
 from backup.verify import Verification
+from values import juju_run
 
 if TYPE_CHECKING:
     import pathlib
@@ -329,11 +330,11 @@ class Operations:
             raise BackupError(f"{manifest.id} was not deleted: it is the newest verified backup")
         if manifest.id in found.pins:
             application = self.claimant.application or "etcd"
+            unpin = juju_run.quoted(application, f"unpin-backup backup-id={manifest.id}")
             raise BackupError(
                 f"{manifest.id} was not deleted, because it is pinned: "
                 f"{found.pins[manifest.id].description}. "
-                f"To unpin it, run `juju run {application}/leader unpin-backup "
-                f"backup-id={manifest.id}`"
+                f"To unpin it, run {unpin}"
             )
         lost = known.revisions_lost_without(manifest)
         if lost and manifest.id in found.archive_bases:

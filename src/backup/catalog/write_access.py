@@ -17,6 +17,7 @@ import dataclasses
 from backup.catalog import manifest
 from backup.catalog import owner as catalog_owner
 from backup.catalog.listing import Listing
+from values import juju_run
 
 HEARTBEAT = 120.0  # seconds between two heartbeats, unless the backup interval is shorter
 _MARGIN = 30.0  # seconds, for clocks that differ and for a new election of the backup unit
@@ -58,7 +59,7 @@ class Claimant:
         if not self.application or self._owns(listing, folder, cluster_id):
             return ""
         whose = listing.owner.description if listing.owner else "another cluster"
-        confirm = f"run `juju run {self.application}/leader create-backup take-over=true`"
+        confirm = "run " + juju_run.quoted(self.application, "create-backup take-over=true")
         advice = (
             "so this application does not write or delete backups there. To use another folder, "
             f"set the cluster-name option. If the owner is permanently gone, {confirm}"

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from backup import keeper_files
 from machine import codec
+from values import juju_run
 
 if TYPE_CHECKING:
     import pathlib
@@ -123,8 +124,8 @@ def _is_later(backup_id: str, other: str) -> bool:
 
 def describe(location: str, application: str) -> str:
     """Return the cause and the way out, for a remote whose folder `is_lost`."""
+    start_over = juju_run.quoted(application, "create-backup start-over=true")
     return (
         f"the earlier backups are missing from {location}. Mount its disk, or put them back. If "
-        f"you deleted them on purpose, run `juju run {application}/leader create-backup "
-        "start-over=true`"
+        f"you deleted them on purpose, run {start_over}"
     )

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 import errors
 from backup.pitr.archive import Segment
 from etcd.client.api import Client
+from values import juju_run
 
 if TYPE_CHECKING:
     from backup import worker
@@ -77,9 +78,9 @@ def is_behind(client: Client, cluster: worker.Cluster, stored: int) -> bool:
 
 def describe(application: str) -> str:
     """Return the cause and the two ways out. Neither command discards any data."""
+    preview = juju_run.quoted(application, "restore time=latest dry-run=true")
     return (
         "the cluster went back in time, and its backups have writes that it lacks. To keep its "
         f"current data, run `juju config {application} cluster-name=NEW-FOLDER`. To return to the "
-        f"backed-up data, start with `juju run {application}/leader restore time=latest "
-        "dry-run=true`"
+        f"backed-up data, start with {preview}"
     )

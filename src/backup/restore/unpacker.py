@@ -42,6 +42,7 @@ import errors
 from etcd.storage import bbolt
 from etcd.storage.bbolt import FormatError
 from machine import processes, untrusted
+from values import juju_run
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Sequence
@@ -171,8 +172,8 @@ def etcd2_error(label: str) -> UnpackError:
     return UnpackError(
         Reason.ETCD2,
         f"{label} holds only etcd 2 data: it has a write-ahead log, but no v3 database with keys. "
-        "Only v3 data can be restored. On the classic charm, run `juju run UNIT snapshot "
-        "keys-version=v3`",
+        "Only v3 data can be restored. On the classic charm, run "
+        f"{juju_run.quoted('UNIT', 'snapshot keys-version=v3')}",
     )
 
 

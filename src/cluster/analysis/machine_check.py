@@ -34,6 +34,7 @@ class Measurements:
         host_problem: a fault of the data volume or of permissions, with its remedy, or "".
         client_port_blocked: the units whose client port does not respond.
         large_packets_lost: the units to or from which only small packets pass.
+        on_storage: the data volume is Juju storage. A unit can have only one.
     """
 
     disk: str
@@ -44,6 +45,7 @@ class Measurements:
     host_problem: str = ""
     client_port_blocked: Sequence[str] = ()
     large_packets_lost: Sequence[str] = ()
+    on_storage: bool = False
 
 
 def percentile(times: Sequence[float], share: float) -> float:
@@ -91,10 +93,13 @@ def _disk_problems(found: Measurements) -> Iterator[str]:
     if found.disk_error:
         yield f"Cannot measure {found.disk}: {found.disk_error}"
     if (slow := percentile(found.syncs, 0.99)) > FSYNC_GUIDANCE_MS:
+        how = "with `juju add-storage UNIT data=POOL,SIZE`"
+        if found.on_storage:
+            how = "by replacing this volume: see docs/how-to/storage.md#grow-the-data-volume"
         yield (
             f"{found.disk} is too slow: fsync takes {slow:.1f} ms at the 99th percentile, and "
             f"etcd needs less than {FSYNC_GUIDANCE_MS:.0f} ms. Move the data to an SSD that "
-            "nothing else uses, with `juju add-storage UNIT data=POOL,SIZE`"
+            f"nothing else uses, {how}"
         )
 
 

@@ -7,13 +7,14 @@ from collections.abc import Iterable
 
 from cluster.model.mode import Stage
 from cluster.model.view import Member, View
+from values import juju_run
 
 
 def action_command(view: View, action: str) -> str:
     """Return the command that runs an action on the Juju leader, in backticks."""
     if view.mode.stage is Stage.PROMOTION and action.startswith(("restore", "recover")):
         action = "promote"  # No client has written yet, and the mirror still has all the data.
-    return f"`juju run {view.application}/leader {action}`"
+    return juju_run.quoted(view.application, action)
 
 
 def resume_command(application: str) -> str:

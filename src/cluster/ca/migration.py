@@ -25,6 +25,7 @@ import time
 from typing import TYPE_CHECKING
 
 from cluster.model.overlap import Overlap, describe_unconfirmed
+from values import juju_run
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
@@ -215,7 +216,7 @@ def describe_unused(names: Collection[str], until: float, leader: str) -> str:
     return (
         f"CA {', '.join(sorted(names))} is no longer used, but stays in the clients' CA bundle "
         f"until {end} UTC. Restart clients that trust no other CA. To remove it now, run "
-        f"`juju run {leader} finish-rotation`"
+        f"{juju_run.quoted(leader, 'finish-rotation')}"
     )
 
 
@@ -225,7 +226,7 @@ def describe_wait(root: str, known: Mapping[str, TrackedCA], context: Context, l
     `root` is the SHA-256 of its root CA. `leader` is a name for `juju run`, such as `etcd/leader`.
     """
     waiting = "New server certificate is not in use yet"
-    finish = f"`juju run {leader} finish-rotation`"
+    finish = juju_run.quoted(leader, "finish-rotation")
     record = known.get(root)
     if record is None:
         return f"{waiting}: waiting for the leader to record the new CA"
@@ -245,9 +246,10 @@ def describe_wait(root: str, known: Mapping[str, TrackedCA], context: Context, l
             f"{waiting}: related applications get one minute to load the new CA first. Restart "
             "clients that read their CA only at start"
         )
+    reissue = juju_run.quoted(leader, "generate-client-certificates")
     return (
         f"{waiting}: the new CA is missing from {count} issued client "
-        f"bundle{'s' if count > 1 else ''}. Reissue with `juju run {leader} "
-        f"generate-client-certificates`, restart the clients, then run {finish}. Otherwise the "
+        f"bundle{'s' if count > 1 else ''}. Reissue with {reissue}, "
+        f"restart the clients, then run {finish}. Otherwise the "
         "charm switches when authority-overlap has passed"
     )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from cluster.maintenance import policy
 from cluster.maintenance.model import Options, Report, State
 from cluster.model import generation
+from values import juju_run
 
 _MAX_QUOTA = 64 << 30  # bytes; the limit of `quota-backend-bytes`
 _PROBLEMS = (State.NO_DISK_SPACE, State.FAILED)
@@ -25,7 +26,7 @@ def describe_full(
     `needs_operator` must be true for `report`. `can_restart` means that the members can restart
     with other options, which a higher `quota-backend-bytes` requires.
     """
-    application, usage = unit.rpartition("/")[0], f"`juju run {unit} usage`"
+    application, usage = unit.rpartition("/")[0], juju_run.quoted(unit, "usage")
     if report.state is State.REPEATED:
         text = (
             f"Database is full again after repeated clean-ups. Find the busiest keys with {usage}"
@@ -61,11 +62,11 @@ def _describe_obstacle(report: Report, application: str) -> str:
         # Only that member's own unit can check its free disk space before it defragments.
         return (
             f"Automatic defragmentation is stuck on {report.awaited}. Follow the status of its "
-            f"unit, or run `juju run {generation.unit_name(report.awaited)} defrag`"
+            f"unit, or run {juju_run.quoted(generation.unit_name(report.awaited), 'defrag')}"
         )
     return (
         "Old revisions are kept until they are backed up. Fix the backups, or discard the old "
-        f"revisions with `juju run {application}/leader compact`"
+        f"revisions with {juju_run.quoted(application, 'compact')}"
     )
 
 

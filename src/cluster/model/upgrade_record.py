@@ -10,6 +10,7 @@ import enum
 from typing import TYPE_CHECKING
 
 from cluster.model import versions
+from values import juju_run
 
 if TYPE_CHECKING:
     from cluster.model.generation import Generation
@@ -71,7 +72,7 @@ class Upgrade:
 
     def describe_wait(self, application: str) -> str:
         """Return the advice to let it finish. No other release can start until then."""
-        resume = f" with `juju run {application}/leader resume-upgrade`"
+        resume = f" with {juju_run.quoted(application, 'resume-upgrade')}"
         return f"let the {self.action} finish{resume if self.paused else ''}"
 
 

@@ -9,12 +9,13 @@ from __future__ import annotations
 
 from cluster.analysis import conflicts
 from cluster.model.mode import Mode, Operation, Stage
+from values import juju_run
 
 _RESUME = "`juju config {app} paused=false`"
 PAUSED = f"the charm is paused. To end the pause, run {_RESUME}"
 OUTDATED = (
-    "Juju's records are older than etcd's data. `juju run {app}/leader recover` previews how to "
-    "bring them up to date"
+    "Juju's records are older than etcd's data. "
+    f"{juju_run.quoted('{app}', 'recover')} previews how to bring them up to date"
 )
 _FOLLOW = "Follow it in `juju status`"
 
@@ -59,13 +60,13 @@ _DONE = {
 _NOT_STARTED = "the takeover has not started, so the old cluster is untouched"
 _NEW_APPLICATION = "restore a backup into a new application without the option take-over"
 _PRIMARY_LOST = (
-    f"{_STAGES[Stage.STANDBY]}. If the primary is lost, `juju run {{app}}/leader promote` "
+    f"{_STAGES[Stage.STANDBY]}. If the primary is lost, {juju_run.quoted('{app}', 'promote')} "
     "previews a promotion"
 )
 _PROMOTING = f"{{app}} is being promoted, which restores its primary's newest data. {_FOLLOW}"
 _MISTAKE = (
     f"{_STAGES[Stage.REPLACED]}. If the promotion was a mistake, "
-    "`juju run {app}/leader reinstate` previews the way back"
+    f"{juju_run.quoted('{app}', 'reinstate')} previews the way back"
 )
 _SPECIAL = {
     ("cancel-take-over", Stage.BEFORE_TAKEOVER): _NOT_STARTED,

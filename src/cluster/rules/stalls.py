@@ -13,6 +13,7 @@ from cluster.model.generation import member_name
 from cluster.model.steps import Steps
 from cluster.model.view import Fault, Member, Unit, View
 from cluster.rules import local_member
+from values import juju_run
 
 RESTART_LIMIT = 3
 _RETRY = 10.0  # seconds
@@ -104,7 +105,9 @@ def describe_unit(view: View, unit: Unit) -> str:
     if unit.fault not in _CAUSES:
         return ""
     if unit.fault is Fault.SLOW_DISK:
-        advice = f"Check the disk of {unit.name} with `juju run {unit.name} check-machine`"
+        advice = (
+            f"Check the disk of {unit.name} with {juju_run.quoted(unit.name, 'check-machine')}"
+        )
     elif unit.fault is Fault.BUSY:
         advice = "Wait for it to finish"
     elif unit.hung_restarts >= RESTART_LIMIT:

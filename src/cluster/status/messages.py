@@ -28,6 +28,7 @@ from cluster.model.view import Fault, Service, View
 from cluster.rules import alarms, bootstrap, join, leave, restore, stalls
 from cluster.status import degraded, network, reasons, repairs, takeover
 from cluster.upgrade import direct_switch, rollout
+from values import juju_run
 
 CATCHING_UP = "Catching up as a learner"
 """The status of a learner. The hook appends the bytes received and the time left."""
@@ -246,9 +247,10 @@ def _check_copies(view: View) -> Status | None:
         wording.join_names([wording.member_label(m) for m in each]) for each in (differing, copies)
     )
     unit = queries.unit_of(view, differing[0])
+    save = juju_run.quoted(unit.name if unit else "UNIT", "snapshot")
     return State.DIFFERENT, (
         f"The data of {names} differs, but may be right: {unchecked} only copied another member. "
-        f"Save it with `juju run {unit.name if unit else 'UNIT'} snapshot --wait=1h`. Then "
+        f"Save it with {save}. Then "
         "restore that file to keep this version, or remove that unit to keep the other"
     )
 

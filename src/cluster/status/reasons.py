@@ -131,7 +131,8 @@ REASONS: Mapping[str, Reason] = {
         "and deletions, but rejects other writes.",
         "It keeps checking. When keys are deleted, history expires or the quota is raised, it "
         "frees the space and disarms the alarm.",
-        "Follow the message. `juju run etcd/leader usage` shows what fills the database.",
+        "Follow the message. `juju run etcd/leader usage --wait=1h` shows what fills the "
+        "database.",
     ),
     "upgrading": Reason(
         "maintenance",
@@ -245,7 +246,7 @@ REASONS: Mapping[str, Reason] = {
         "Otherwise it changes nothing.",
         "Start any member that is down. If there is still no majority, compare the members with "
         "`juju run etcd/leader health`. Then run `juju remove-unit UNIT` for the unit with the "
-        "wrong data, or `juju run etcd/leader restore time=latest dry-run=true`.",
+        "wrong data, or `juju run etcd/leader restore time=latest dry-run=true --wait=1h`.",
     ),
     "hung": Reason(
         "blocked",
@@ -309,7 +310,7 @@ REASONS: Mapping[str, Reason] = {
         "The standby lacks some of its primary's data, or cannot check whether it does.",
         "It keeps what it has, and keeps trying.",
         "Fix the cause that the message names. If the primary is lost, run "
-        "`juju run etcd/leader promote` to see what a promotion would restore.",
+        "`juju run etcd/leader promote --wait=1h` to see what a promotion would restore.",
     ),
     "promotion-blocked": Reason(
         "blocked",
@@ -364,8 +365,8 @@ REASONS: Mapping[str, Reason] = {
         "Every unit has reported that it has none of the cluster's data.",
         "It starts nothing until the operator chooses what to restore.",
         "If `juju storage` lists a disk with the data, run `juju attach-storage UNIT DISK`. "
-        "Otherwise run `juju run etcd/leader restore time=latest`. If there is no backup, "
-        "run `juju remove-application etcd` and deploy again for an empty cluster.",
+        "Otherwise run `juju run etcd/leader restore time=latest --wait=1h`. If there is no "
+        "backup, run `juju remove-application etcd` and deploy again for an empty cluster.",
     ),
     "takeover-blocked": Reason(
         "blocked",
@@ -452,8 +453,8 @@ REASONS: Mapping[str, Reason] = {
         "application has yet to provide credentials.",
         "etcd keeps serving. The keeper retries, and the status clears when it succeeds.",
         "Fix the cause that the message names. To retry at once, run "
-        "`juju run etcd/leader create-backup`. If the earlier backups are missing, or the cluster "
-        "went back in time, the message gives the command to run instead.",
+        "`juju run etcd/leader create-backup --wait=1h`. If the earlier backups are missing, or "
+        "the cluster went back in time, the message gives the command to run instead.",
     ),
     "keeper": Reason(
         "blocked",

@@ -7,6 +7,7 @@ from typing import Any
 from commands.backups import undelete
 from commands.framework import registry
 from commands.framework.action_base import ActionHost
+from values import juju_run
 from values.action_params import format_params
 
 
@@ -15,7 +16,7 @@ def _undelete(host: ActionHost, time: str = "", **params: Any) -> dict[str, Any]
     request = undelete.Request(time_text=time, **params)
     results = undelete.run(undelete.site_of(host), request).as_results()
     if not request.confirm:
-        command = f"juju run {host.node.unit} undelete revision={results['revision']}"
-        arguments = format_params({**request.selection_params(), "confirm": True})
-        results["run"] = " ".join((command, *arguments))
+        selection = " ".join(format_params(request.selection_params()))
+        action = f"undelete revision={results['revision']} {selection} confirm=true"
+        results["run"] = juju_run.command(host.node.unit, action)
     return results

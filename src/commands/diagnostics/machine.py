@@ -47,6 +47,7 @@ def _check_machine(host: ActionHost, duration: str) -> dict[str, Any]:
             u.name for u in reachable if u.client_url and not _measure(u.client_url)
         ],
         large_packets_lost=packet_loss.probe(reachable),
+        on_storage=node.storage is not None,
     )
     settings = node.settings
     problems = machine_check.list_problems(

@@ -15,6 +15,7 @@ from hook.lifecycle.admin_command import AdminConfig
 from hook.run import Charm
 from keeper import mode_file
 from machine import untrusted
+from values import juju_run
 from values.action_params import format_params
 
 if TYPE_CHECKING:
@@ -147,8 +148,9 @@ class ActionHost:
                 k: v for k, v in self.params.items() if k in known and v != known[k].get("default")
             }
             given.pop("force", None)
-            words = (f"{self.charm.app.name}/leader", self.action, *format_params(given))
-            raise RefusedError(f"This must be run on the leader: juju run {' '.join(words)}")
+            action = " ".join((self.action, *format_params(given)))
+            command = juju_run.command(self.charm.app.name, action)
+            raise RefusedError(f"This must be run on the leader: {command}")
 
 
 def format_results(results: dict[str, Any]) -> dict[str, Any]:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from cluster.model import generation, upgrade_record, versions
 from etcd.release import staging
 from etcd.server import host
+from values import juju_run
 
 if TYPE_CHECKING:
     from etcd.admin.health import Health
@@ -27,7 +28,7 @@ def describe_upgrade(version: str, application: str) -> str:
     target = upgrade_record.version_of(release)
     if not versions.is_later(target, version) or versions.outdated_warning(target):
         return ""
-    command = f"`juju run {application}/leader upgrade`"
+    command = juju_run.quoted(application, "upgrade")
     advice = f"etcd {target} is available. To preview the upgrade, run {command}"
     if packaged:
         advice += ". If etcd-source is set to package, first set it to bundled"

@@ -17,6 +17,7 @@ from etcd.admin import formatting, membership
 from hook import run
 from hook.lifecycle import upgrade
 from hook.reconcile import fast_path
+from values import juju_run
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -72,7 +73,7 @@ def pre_upgrade_check(view: View, local: Sequence[preflight.Check] = ()) -> Comm
     }
     blocked = conflicts.list_obstacles(record.action, view.mode)
     if not blocked and not any(gate.problem for gate in found):
-        results["run"] = f"juju run {view.application}/leader {record.action} confirm=true"
+        results["run"] = juju_run.command(view.application, f"{record.action} confirm=true")
     return CommandResult(
         formatting.format_table(("CHECK", "PASSED"), rows), data, results, "gates"
     )

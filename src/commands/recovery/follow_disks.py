@@ -9,6 +9,7 @@ from cluster.model.generation import member_name
 from cluster.rules import outdated_record
 from commands.framework.action_base import RefusedError
 from hook.reconcile import served_data
+from values import juju_run
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -34,7 +35,7 @@ def is_needed(node: Node) -> bool:
 
 def run(host: ActionHost, unit: str, *, confirm: bool) -> dict[str, Any]:
     """Describe the change of the record or, with `confirm`, make it."""
-    node, command = host.node, f"juju run {host.application}/leader recover"
+    node, command = host.node, juju_run.command(host.application, "recover")
     if unit:
         raise RefusedError(
             "Juju's records are older than etcd's data, so no unit can be chosen yet. Nothing was "

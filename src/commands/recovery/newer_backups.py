@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 import background
 import errors
 from backup.pitr import recovery_points
+from values import juju_run
 
 if TYPE_CHECKING:
     from backup.pitr.recovery_points import RecoveryPoints
@@ -34,7 +35,7 @@ def compare(host: ActionHost, revision: int) -> str:
         return "The backups cannot be read now, so the charm cannot tell if they are newer"
     if (newest := _newest_revision(found[0])) <= revision:
         return ""
-    command = f"juju run {host.application}/leader restore time=latest dry-run=true"
+    command = juju_run.command(host.application, "restore time=latest dry-run=true")
     return (
         f"WARNING: the backups reach revision {newest}, but this disk's database ends at "
         f"{revision}. A restore may lose fewer writes: run `{command}`"

@@ -13,6 +13,7 @@ from commands.framework import registry
 from commands.framework.action_base import ActionHost, RefusedError
 from commands.recovery import follow_disks, newer_backups, recover_preview
 from hook.context.unit import Node
+from values import juju_run
 
 _QUICK_QUORUM_CHECK = 1.0  # seconds
 _HAS_QUORUM = "The cluster has quorum, so there is nothing to recover"
@@ -51,7 +52,7 @@ def _recover(host: ActionHost, unit: str, confirm: bool) -> dict[str, Any]:
     if confirm and not unit.strip() and any(disks[name] > disks[best] for name in down - broken):
         raise RefusedError(
             f"{recover_preview.describe_down(sorted(down))}. It has newer data than {best}. "
-            f"Nothing was changed. For the choices, run `juju run {node.unit} recover`"
+            f"Nothing was changed. For the choices, run {juju_run.quoted(node.unit, 'recover')}"
         )
     # Accept a member name (`etcd-0`) as well as a unit name (`etcd/0`), because the action's
     # result lists each unit's data under its member name.
@@ -70,7 +71,7 @@ def _recover(host: ActionHost, unit: str, confirm: bool) -> dict[str, Any]:
     if down:
         message = f"{recover_preview.describe_down(sorted(down))}. {message}"
     if not confirm:
-        command = f"juju run {node.unit} recover unit={unit} confirm=true"
+        command = juju_run.command(node.unit, f"recover unit={unit} confirm=true")
         members, advice = recover_preview.check_other_members(node, unit)
         warning = newer_backups.compare(host, disks[unit].revision)
         needed = recover_preview.describe_needed_machine(unit) if unit != node.unit else ""

@@ -12,6 +12,7 @@ from cluster.access.model import CHARM_PREFIX
 from commands.framework.action_base import RefusedError
 from etcd.changelog import events, replay
 from etcd.storage import bbolt
+from values import juju_run
 
 if TYPE_CHECKING:
     import pathlib
@@ -40,7 +41,7 @@ def check_snapshot(node: Node, detail: UnitSnapshot, *, explicit: bool) -> list[
     if not explicit and _may_have_keys(node):
         raise RefusedError(
             f"The snapshot {detail.id} holds no keys, so restoring it would empty the cluster. "
-            f"Nothing was changed. Run `juju run {node.application}/leader list-backups`, and "
+            f"Nothing was changed. Run {juju_run.quoted(node.application, 'list-backups')}, and "
             "give the ID of the snapshot that you want as backup-id"
         )
     return [_EMPTY]

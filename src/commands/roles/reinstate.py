@@ -14,6 +14,7 @@ from cluster.modes import promotion
 from commands.framework import registry
 from commands.framework.action_base import ActionHost, RefusedError
 from hook.reconcile import fast_path
+from values import juju_run
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -50,7 +51,7 @@ def _reinstate(host: ActionHost, confirm: bool, force: bool) -> dict[str, str]:
         found.warnings.append("The restore that the promotion interrupted is cancelled")
     results["warning"] = ". ".join((_WARNING, *found.warnings))
     if not confirm:
-        command = f"juju run {host.application}/leader reinstate confirm=true"
+        command = juju_run.command(host.application, "reinstate confirm=true")
         return results | {"message": "nothing was changed", "run": command}
     if found.obstacles:
         raise RefusedError(

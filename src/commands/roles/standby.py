@@ -31,6 +31,7 @@ from hook.reconcile import fast_path
 from hook.standby import export as exports
 from hook.standby import merging, publishing
 from tls import inventory
+from values import juju_run
 
 if TYPE_CHECKING:
     import pathlib
@@ -252,6 +253,6 @@ def _describe(preview: _Preview) -> dict[str, Any]:
 
 def _preview_results(application: str, preview: _Preview, *, rehearsal: bool) -> dict[str, Any]:
     flags = "rehearsal=true " * rehearsal + "confirm=true"
-    run = f"juju run {application}/leader promote {flags} --wait=1h"
+    run = juju_run.command(application, f"promote {flags}")
     message = f"nothing was changed. {_OVERRIDE}" if preview.obstacles else "nothing was changed"
     return {**_describe(preview), "message": message, "run": run}

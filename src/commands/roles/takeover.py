@@ -21,6 +21,7 @@ from hook.backups import restore
 from hook.certificates.old_ca import forget as forget_old_cas
 from hook.context import config_rollout
 from hook.reconcile import fast_path, takeover
+from values import juju_run
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -62,7 +63,7 @@ def _take_over(host: ActionHost, confirm: bool, target: str) -> dict[str, Any]:
     if not confirm:
         if failed or old is None:
             return results | {"message": "Fix the failed checks. Nothing was changed"}
-        command = f"juju run {node.application}/leader take-over confirm=true"
+        command = juju_run.command(node.application, "take-over confirm=true")
         return results | {"message": _describe_risk(old, view.planned), "run": command}
     if failed or old is None:
         raise RefusedError(f"The takeover was not started. {'. '.join(failed)}")
@@ -135,7 +136,7 @@ def _finish(host: ActionHost, confirm: bool, force: bool, drop_old_ca: bool) -> 
         return results | {
             "message": "Nothing was changed yet. Once the old members are removed, the takeover "
             "cannot be cancelled",
-            "run": f"juju run {node.application}/leader finish-take-over confirm=true",
+            "run": juju_run.command(node.application, "finish-take-over confirm=true"),
         }
     _commit_phase(node, view, Phase.REMOVING)
     when = "will be removed after the pause" if view.mode.paused else "are being removed"
@@ -150,7 +151,7 @@ def _drop_old_ca(node: Node, *, confirm: bool) -> dict[str, Any]:
         raise RefusedError("The cluster trusts no CA from a takeover. Nothing was changed")
     effect = "reject clients of the old CA, and stop presenting certificates from it"
     if not confirm:
-        command = f"juju run {node.application}/leader finish-take-over drop-old-ca=true"
+        command = juju_run.command(node.application, "finish-take-over drop-old-ca=true")
         message = f"Nothing was changed yet. The members will {effect}"
         return {"message": message, "run": f"{command} confirm=true"}
     forget_old_cas(node)
@@ -167,7 +168,7 @@ def _cancel(host: ActionHost, confirm: bool, force: bool) -> dict[str, Any]:
     # The archiver watches on one of these members, so only writes indicate a client.
     results = _check_clients(node, ours, refuse=confirm and not force, writes_only=True)
     if not confirm:
-        command = f"juju run {node.application}/leader cancel-take-over confirm=true"
+        command = juju_run.command(node.application, "cancel-take-over confirm=true")
         return results | {"message": "Nothing was changed yet", "run": command}
     _commit_phase(node, view, Phase.CANCELLING)
     return results | {"message": "The units are leaving the cluster. Follow it in juju status"}

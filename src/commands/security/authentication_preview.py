@@ -11,6 +11,7 @@ from etcd.admin import formatting
 from etcd.client import auth
 from hook.access import record
 from hook.certificates import operator_clients
+from values import juju_run
 
 if TYPE_CHECKING:
     from cluster.access.model import AccessRecord, AuthStore
@@ -60,8 +61,10 @@ def describe_clients(node: Node, *, db_related: bool) -> CommandResult:
         results["advice"] = (
             "With authentication on, the JSON gateway rejects the affected certificates. "
             "gRPC clients keep working. For Patroni, APISIX or curl, first get new credentials "
-            f"with `juju run {node.application}/leader generate-client-certificates "
-            "common-name=NAME json-gateway=true`"
+            "with "
+            + juju_run.quoted(
+                node.application, "generate-client-certificates common-name=NAME json-gateway=true"
+            )
         )
     if node.settings.trust_client_authority and node.external_ca:
         results["warning"] = (

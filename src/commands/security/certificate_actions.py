@@ -29,6 +29,7 @@ from hook.reconcile import fast_path
 from hook.standby import export, merging
 from tls import client_archive, deadline, inventory
 from tls.issued import FULL_ACCESS, Access, IssuedCertificate
+from values import juju_run
 from values.action_params import format_params
 
 if TYPE_CHECKING:
@@ -179,10 +180,11 @@ def _rotate_ca(host: ActionHost, domain: str, confirm: bool) -> dict[str, Any]:
     if domain == rotation_record.CLIENT and node.peers.state().get(EXPORT_KEY):
         planned["standby"] = (
             "A standby cannot learn the new CA's key by itself. Once the rotation has started, "
-            f"run `juju run {node.unit} export-credentials`, and update the standby's secret"
+            f"run {juju_run.quoted(node.unit, 'export-credentials')}, and update the "
+            "standby's secret"
         )
     if not confirm:
-        command = f"juju run {node.unit} rotate-ca domain={domain} confirm=true"
+        command = juju_run.command(node.unit, f"rotate-ca domain={domain} confirm=true")
         return {**planned, "message": "nothing was changed", "run": command}
     node.peers.rotate(domain)
     fast_path.reconcile_soon(node)
@@ -210,10 +212,13 @@ def _check_name_is_string(unit: str, params: Mapping[str, Any]) -> None:
     name = params.get("common-name")
     if isinstance(name, bool | int | float):
         others = {k: v for k, v in params.items() if k != "common-name" and v not in ("", False)}
+        rest = " ".join(format_params(others))
+        again = juju_run.quoted(
+            unit, f"generate-client-certificates 'common-name=\"NAME\"' {rest}"
+        )
         raise client_archive.BundleError(
             f"Juju read common-name as {json.dumps(name)}, not as a string. No certificate was "
-            f"issued. Run `juju run {unit} generate-client-certificates "
-            f"'common-name=\"NAME\"' {' '.join(format_params(others))}`"
+            f"issued. Run {again}"
         )
 
 

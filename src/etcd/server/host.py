@@ -9,6 +9,7 @@ from etcd.datadir import space
 from etcd.datadir.root import DataRoot
 from etcd.server import config, service
 from machine import disks, processes, procfs, users
+from values import juju_run
 
 
 def find_problem() -> str:
@@ -34,6 +35,6 @@ def describe_low_space(unit: str) -> str:
         if root and space.measure(DataRoot(root).etcd_dir, config.quota()).needs_warning:
             return (
                 f"low disk space on {procfs.describe_disk(root)}. Free up space, grow the volume, "
-                f"or see `juju run {unit} usage`"
+                f"or see {juju_run.quoted(unit, 'usage')}"
             )
     return ""

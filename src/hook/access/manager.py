@@ -26,6 +26,7 @@ from hook.certificates import operator_clients
 from hook.context import client_endpoints, deployment
 from machine.untrusted import InputError
 from relations.etcd_client_schema import Answer
+from values import juju_run
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -338,7 +339,7 @@ class _Reconcile:
             return "updating the trusted client certificates"
         renewed = {grant.relation for grant in plan.record.grants if grant.previous}
         if awaited := [each for each in unconfirmed if each in renewed]:
-            finish = f"`juju run {view.application}/leader finish-rotation`"
+            finish = juju_run.quoted(view.application, "finish-rotation")
             return describe_unconfirmed(awaited, "its renewed certificate", finish)
         return ""
 

@@ -31,6 +31,7 @@ from hook.lifecycle import upgrade
 from keeper import reporting, systemd_unit
 from machine import files, processes
 from relations import rclone_config
+from values import juju_run
 
 if TYPE_CHECKING:
     import pathlib
@@ -411,15 +412,15 @@ class Backups:
             try:
                 return self._keep_auth(listing, self._latest_source(listing)), ""
             except (RemoteError, errors.ArchiveError) as error:
+                preview = juju_run.quoted(application, "restore time=latest dry-run=true")
                 return None, (
                     f"the newest data in the backup folder {self.folder} cannot be determined: "
-                    f"{error}. To see what is left, run `juju run {application}/leader restore "
-                    "time=latest dry-run=true`"
+                    f"{error}. To see what is left, run {preview}"
                 )
         proven = ", none verified by this application" if settings.recover_total_loss else ""
         return None, (
             f"the folder {self.folder} has {len(listing.manifests)} backups{proven}. To restore "
-            f"the newest data, run `juju run {application}/leader restore time=latest`{other}"
+            f"the newest data, run {juju_run.quoted(application, 'restore time=latest')}{other}"
         )
 
     def _latest_source(self, listing: Listing) -> RemoteBackup:

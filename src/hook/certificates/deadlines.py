@@ -18,6 +18,7 @@ from hook.certificates import db_clients, operator_clients
 from relations.peer.schema import PeerError
 from tls import ca, certificate, deadline, inventory, renewal
 from tls.deadline import Deadline
+from values import juju_run
 from values.action_params import format_params
 
 if TYPE_CHECKING:
@@ -52,7 +53,7 @@ def announce(node: Node, relation: Certificates, access: AccessRecord) -> str:
     near = deadline.announced(found, now)
     notes = [each.describe(now) for each in near[:1]]
     if len(near) > 1:
-        notes.append(f"for {len(near) - 1} more, run `juju run {node.unit} certificates`")
+        notes.append(f"for {len(near) - 1} more, run {juju_run.quoted(node.unit, 'certificates')}")
     return "; ".join(notes)
 
 
@@ -91,7 +92,7 @@ def _stalled_remedy(node: Node) -> str:
 def _external_remedies(node: Node, relation: Certificates, name: str) -> tuple[str, str]:
     """Return what to do about an expiring certificate from another CA, and about that CA."""
     if node.takeover and not (relation.related and name == "server"):
-        finish = f"Run {_command(node, 'finish-take-over')} before then"
+        finish = f"Run {juju_run.quoted(node.application, 'finish-take-over')} before then"
         return finish, finish
     if not relation.related:
         return _drop_remedy(node), _drop_remedy(node)
@@ -104,7 +105,8 @@ def _external_remedies(node: Node, relation: Certificates, name: str) -> tuple[s
 
 
 def _drop_remedy(node: Node) -> str:
-    return f"First {_MOVE_CLIENTS} {_command(node, 'finish-take-over drop-old-ca=true')}"
+    command = juju_run.quoted(node.application, "finish-take-over drop-old-ca=true")
+    return f"First {_MOVE_CLIENTS} {command}"
 
 
 def _of_old_ca(node: Node) -> Iterator[Deadline]:
@@ -139,8 +141,12 @@ def _of_issued(
     """
     unused = sorted(issued, key=lambda each: each.issued_at)
     for each in sorted(issued, key=lambda each: each.expires_at):
-        reissue = _command(node, f"generate-client-certificates {_parameters(each, metrics)}")
-        revoke = _command(node, f"revoke-client-certificate --string-args serial={each.serial}")
+        reissue = juju_run.quoted(
+            node.application, f"generate-client-certificates {_parameters(each, metrics)}"
+        )
+        revoke = juju_run.quoted(
+            node.application, f"revoke-client-certificate --string-args serial={each.serial}"
+        )
         subject = f"the client certificate {each.name} (serial {each.serial[:8]})"
         remedy = f"Replace it with {reissue}. If it is unused, run {revoke}"
         found = Deadline(each.expires_at, subject, remedy)
@@ -202,7 +208,8 @@ def _of_earlier_ca(node: Node) -> Iterator[Deadline]:
         found = Deadline(
             before,
             f"the CA of clients that were started before {renewed}",
-            f"Restart them with the current CA, then run {_command(node, 'finish-rotation')}",
+            "Restart them with the current CA, then run "
+            f"{juju_run.quoted(node.application, 'finish-rotation')}",
         )
         if node.peers.overlap(0.0).ended < found.at - found.notice:
             yield found
@@ -229,7 +236,3 @@ def _of_provided_client(node: Node, relation: Certificates) -> Iterator[Deadline
             f"Request another for its users with `juju exec --unit {node.unit} -- relation-set "
             f"-r {relation.relation_id} 'client_cert_requests={request}'`",
         )
-
-
-def _command(node: Node, action: str) -> str:
-    return f"`juju run {node.application}/leader {action}`"

@@ -11,6 +11,7 @@ from hook.context import client_endpoints
 from tls import ca, certificate, client_archive, inventory, issued, revocation, scrapers
 from tls.ca import CA, KeyType, Usage
 from tls.issued import FULL_ACCESS, Access, IssuedCertificate
+from values import juju_run
 
 if TYPE_CHECKING:
     import pathlib
@@ -156,8 +157,8 @@ def revoke_certificates(node: Node, serial: str, name: str) -> tuple[IssuedCerti
     if not found:
         which = f"the serial {serial!r}" if serial else f"the common name {name!r}"
         raise client_archive.BundleError(
-            f"no valid client certificate has {which}. Nothing was revoked. Run `juju run "
-            f"{node.unit} list-client-certificates` to see them all"
+            f"no valid client certificate has {which}. Nothing was revoked. Run "
+            f"{juju_run.quoted(node.unit, 'list-client-certificates')} to see them all"
         )
     add_revoked_serials(node, {cert.serial: cert.expires_at for cert in found})
     return tuple(found)

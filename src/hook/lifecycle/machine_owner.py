@@ -23,6 +23,7 @@ from etcd.server import service
 from hook.context import local_state
 from keeper import systemd_unit
 from machine import codec, files, systemd, waiting
+from values import juju_run
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -174,10 +175,12 @@ def _existing_etcd_message(me: Owner, found: Owner | None, existing: tuple[str, 
     restore_advice = ""
     if database is not None:
         moved = aside / database.relative_to(service.DATA_ROOT.parent)
+        preview = juju_run.quoted(
+            me.application, f"restore path={_COPY} allow-missing-hash=true dry-run=true"
+        )
         restore_advice = (
             f". To keep using its data, wait until the new cluster is healthy, copy {moved} to "
-            f"{_COPY} on the leader's machine, and preview the restore with `juju run "
-            f"{me.application}/leader restore path={_COPY} allow-missing-hash=true dry-run=true`"
+            f"{_COPY} on the leader's machine, and preview the restore with {preview}"
         )
     return (
         f"This machine already has an etcd {whose} ({', '.join(existing)}). Nothing was changed. "

@@ -26,6 +26,7 @@ from hook.context import config_validation, configurator
 from hook.context.configurator import EtcdConfigurator
 from machine import files, systemd, writeback
 from relations.peer import relation
+from values import juju_run
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -117,7 +118,7 @@ def _describe_v2_keys(node: Node, keys: Sequence[str]) -> str:
         return ""
     return (
         f"etcd 3.6 does not start with keys of the v2 API ({', '.join(keys[:3])}). To drop them, "
-        f"stop the clients, run `juju run {node.application}/leader snapshot`, and restore that "
+        f"stop the clients, run {juju_run.quoted(node.application, 'snapshot')}, and restore that "
         "snapshot"
     )
 

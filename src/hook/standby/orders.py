@@ -13,6 +13,7 @@ from backup.admin.operations import BackupError
 from backup.remote.error_map import RemoteError
 from backup.standby import documents, follower
 from cluster.modes import promotion
+from values import juju_run
 
 if TYPE_CHECKING:
     from cluster.model.role_record import Promotion, RoleRecord
@@ -60,5 +61,5 @@ def give(backups: Backups, own: Promotion, application: str) -> None:
     if problem:
         raise errors.EtcdError(
             f"Not promoted yet: {problem}. Retrying. After five minutes, you can override this: "
-            f"see `juju run {application}/leader promote`"
+            f"see {juju_run.quoted(application, 'promote')}"
         )

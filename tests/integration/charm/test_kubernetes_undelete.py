@@ -45,7 +45,7 @@ def test_undeleted_namespace_keeps_its_objects(cluster: Cluster, tmp_path):
         assert preview["revision"] == str(began - 1) and "warning" not in preview
         assert "transient: /registry/leases/shop/leader" in preview["skipped"]
         assert not plane.exists("/api/v1/namespaces/shop")
-        cluster.juju.cli(*shlex.split(preview["run"])[1:], "--wait=5m")
+        cluster.juju.cli(*shlex.split(preview["run"])[1:])
 
         # After a compaction, etcd-admin needs the archive.
         cluster.run("compact")

@@ -144,7 +144,9 @@ def test_every_phase_runs_after_a_restore_is_committed(leader, monkeypatch):
         "configure_tools": None,
     }
     for name in results:
-        monkeypatch.setattr(run, name, lambda *_, name=name: called.append(name) or results[name])
+        monkeypatch.setattr(
+            run, name, lambda *_, name=name, **__: called.append(name) or results[name]
+        )
     leader.peers.set_generation(restore)
     assert run.run(leader, unit).reason == "restoring"
     assert called == list(results)
@@ -160,8 +162,7 @@ def test_update_status_with_changes_disables_next_fast_path(leader, monkeypatch,
     unit.state.update_me(started=changed)
     keyring = types.SimpleNamespace(update_crl=lambda: None)
     certs = run.Certificates(keyring, CertificateStatus(True), unchanged=True, pins_version=0)
-    healthy = plan.Plan((), plan.State.HEALTHY, "Healthy")
-    assert run.serve_clients(leader, unit, certs, healthy).busy is changed
+    assert run.serve_clients(leader, unit, certs, steady=True).busy is changed
 
 
 @pytest.mark.parametrize(("token", "known"), [("old", True), ("new", False)])
