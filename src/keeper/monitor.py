@@ -8,6 +8,7 @@ that unit stays in the peer relation.
 from __future__ import annotations
 
 import dataclasses
+import math
 import time
 from typing import TYPE_CHECKING
 
@@ -26,6 +27,9 @@ _POLL_INTERVAL = 5.0  # seconds between polls
 _CONFIRM_DELAY = 3.0  # seconds until the second poll that confirms a change
 _LOCAL_TIMEOUT = 3.0  # seconds for a request to this unit's etcd
 _PROBE_TIMEOUT = 2.0  # seconds for probing all other members
+# Seconds for which polls share their connections, because TLS handshakes are most of their cost.
+# New connections then find faults that only a new client meets, such as an expired certificate.
+_RECONNECT = 30.0
 _MAX_AGE = 30.0  # seconds for which the result of a poll is valid
 _BACKOFF = (15.0, 120.0)  # seconds between triggered hooks: initial and maximum backoff
 _RECHECK_INTERVAL = 40.0  # seconds between hooks on the Juju leader while a member is unreachable
@@ -83,7 +87,8 @@ class ClusterMonitor:
         self._config = config
         self._clock = clock
         self._seen: Reachability | None = None
-        self._seen_at = 0.0
+        self._seen_at = self._connected_at = 0.0
+        self._client: Client | None = None
         self._responded = True
         self._reported: tuple[tuple[str, ...], tuple[str, ...]] = ((), ())
         self._reported_at: float | None = None
@@ -104,8 +109,9 @@ class ClusterMonitor:
         """
         try:
             config = keeper_files.Config.read(self._config)
-            found = probe_members(config)
+            found = probe_members(self._connect(config))
         except (ValueError, OSError, errors.EtcdError):
+            self._connected_at = -math.inf  # The port may have changed.
             self._notice_own_member(responds=False)
             return _POLL_INTERVAL
         self._notice_own_member(responds=True)
@@ -120,6 +126,15 @@ class ClusterMonitor:
             self._trigger_hook()
             self._rechecked_at = now
         return _POLL_INTERVAL
+
+    def _connect(self, config: keeper_files.Config) -> Client:
+        if self._client and self._clock() - self._connected_at < _RECONNECT:
+            return self._client
+        if self._client:
+            self._client.close()
+        self._client = Client([config.local], config.tls, _LOCAL_TIMEOUT)
+        self._connected_at = self._clock()
+        return self._client
 
     def _notice_own_member(self, *, responds: bool) -> None:
         if responds != self._responded and mode_file.read(self._config).mode.paused:
@@ -147,21 +162,20 @@ class ClusterMonitor:
         )
 
 
-def probe_members(config: keeper_files.Config) -> Reachability:
-    """Get the member list from this unit's etcd, and probe each of the other members.
+def probe_members(client: Client) -> Reachability:
+    """Get the member list through a client of this unit's etcd, and probe the other members.
 
     Raises:
         errors.EtcdError: this unit's etcd does not respond.
     """
-    with Client([config.local], config.tls, _LOCAL_TIMEOUT) as client:
-        own = client.status(config.local)
-        members = client.members(linearizable=False).members
-        others = [m for m in members if m.client_urls and m.id != own.member_id]
-        urls = [m.client_urls[0] for m in others]
-        probes = client.statuses(urls, _PROBE_TIMEOUT)
-        answered = {own.member_id} | {p.status.member_id for p in probes if p.status}
-        silent = [m for m in others if m.id not in answered]
-        answered |= {m.id for m in silent if own.leader and client.is_defragmenting(m)}
+    own = client.status(client.endpoints[0])
+    members = client.members(linearizable=False).members
+    others = [m for m in members if m.client_urls and m.id != own.member_id]
+    urls = [m.client_urls[0] for m in others]
+    probes = client.statuses(urls, _PROBE_TIMEOUT)
+    answered = {own.member_id} | {p.status.member_id for p in probes if p.status}
+    silent = [m for m in others if m.id not in answered]
+    answered |= {m.id for m in silent if own.leader and client.is_defragmenting(m)}
     voters = [m for m in members if not m.learner]
     return Reachability(
         responds={

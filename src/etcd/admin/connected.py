@@ -13,9 +13,11 @@ from etcd.client import https
 from tls.pem_files import TLSFiles
 
 # Accept any value above 0. A member that joined a running cluster has a second, temporary
-# transport to each peer (`remote` in rafthttp), and reports 2 once it has used both.
+# transport to each peer (`remote` in rafthttp), and reports 2 once it has used both. A literal
+# newline is much faster to search for than `^`.
 _ACTIVE = re.compile(
-    r'^etcd_network_active_peers\{[^}]*Remote="([0-9a-f]{1,16})"[^}]*\} [1-9][0-9]*$', re.MULTILINE
+    r'\netcd_network_active_peers\{[^}]*Remote="([0-9a-f]{1,16})"[^}]*\} [1-9][0-9]*$',
+    re.MULTILINE,
 )
 
 
@@ -26,4 +28,4 @@ def connected_peers(endpoint: str, tls: TLSFiles, timeout: float = 2.0) -> froze
         OSError: the member does not respond within `timeout` seconds, or a TLS file is unusable.
     """
     page = https.get(endpoint, "/metrics", tls, timeout)
-    return frozenset(int(member_id, 16) for member_id in _ACTIVE.findall(page))
+    return frozenset(int(member_id, 16) for member_id in _ACTIVE.findall(f"\n{page}"))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import http.client
 import ssl
 import urllib.parse
@@ -33,6 +34,12 @@ def context(ca: pathlib.Path, cert: pathlib.Path, key: pathlib.Path) -> ssl.SSLC
     return result
 
 
+@functools.lru_cache(2)
+def _cached_context(tls: TLSFiles, _contents: tuple[bytes, ...]) -> ssl.SSLContext:
+    """Return the same context while the files keep their contents. Loading them is slow."""
+    return context(tls.ca, tls.cert, tls.key)
+
+
 def get(endpoint: str, path: str, tls: TLSFiles, timeout: float) -> str:
     """Return the text of a page. Proxy variables are ignored.
 
@@ -40,11 +47,12 @@ def get(endpoint: str, path: str, tls: TLSFiles, timeout: float) -> str:
         OSError: the TLS files are unusable, the request failed, or the status is not 200.
     """
     url = urllib.parse.urlsplit(endpoint)
+    contents = tuple(file.read_bytes() for file in (tls.ca, tls.cert, tls.key))
     connection = http.client.HTTPSConnection(
         url.hostname or "",
         url.port or 2379,
         timeout=timeout,
-        context=context(tls.ca, tls.cert, tls.key),
+        context=_cached_context(tls, contents),
     )
     try:
         connection.request("GET", path)

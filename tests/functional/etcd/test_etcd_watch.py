@@ -75,7 +75,7 @@ def test_losing_and_regaining_a_machine_each_trigger_a_hook(cluster, tmp_path):
     watched.poll()
     watched.poll()
     assert triggered == []
-    seen = monitor.probe_members(config_of(watched))
+    seen = probe(watched)
     assert seen.responds == {node.name: True for node in cluster.nodes}
     assert (seen.voters, seen.responding_voters, seen.quorum_margin, seen.unreachable) == (
         3,
@@ -87,7 +87,7 @@ def test_losing_and_regaining_a_machine_each_trigger_a_hook(cluster, tmp_path):
     process.send_signal(signal.SIGSTOP)
     try:
         poll_until(watched, triggered)
-        seen = monitor.probe_members(config_of(watched))
+        seen = probe(watched)
         assert seen.unreachable == (cluster.nodes[1].name,)
         assert (seen.voters, seen.responding_voters, seen.quorum_margin) == (3, 2, 0)
     finally:
@@ -102,7 +102,7 @@ def test_member_that_never_started_is_not_reported_unreachable(cluster, tmp_path
     for _ in range(4):
         watched.poll()
     assert triggered == []
-    seen = monitor.probe_members(config_of(watched))
+    seen = probe(watched)
     assert seen.responds == {cluster.nodes[0].name: True}
     assert (seen.voters, seen.quorum_margin, seen.unreachable) == (1, 0, ())
 
@@ -113,6 +113,12 @@ def test_leader_triggers_repeated_hooks_while_member_is_unreachable(cluster, tmp
     cluster.nodes[1].stop()
     poll_until(watched, triggered)
     poll_until(watched, triggered)
+
+
+def probe(watched):
+    config = config_of(watched)
+    with monitor.Client([config.local], config.tls, 3) as client:
+        return monitor.probe_members(client)
 
 
 def config_of(watched: ClusterMonitor) -> keeper_files.Config:

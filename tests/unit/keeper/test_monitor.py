@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import types
 
 import pytest
@@ -159,7 +158,7 @@ def test_quorum_margin_counts_spare_voters(voters, answering, margin):
 
 
 @pytest.mark.parametrize("hidden", [False, True])
-def test_learner_and_hidden_member_are_not_reported_as_missing(monkeypatch, hidden):
+def test_learner_and_hidden_member_are_not_reported_as_missing(hidden):
     """Otherwise an alert would send the operator to a healthy machine."""
     members = tuple(
         Member(number, f"etcd-{number}", (), (f"https://{number}:2379",), learner=number > 3)
@@ -167,12 +166,12 @@ def test_learner_and_hidden_member_are_not_reported_as_missing(monkeypatch, hidd
     )
     status = types.SimpleNamespace(member_id=1, errors=(), leader=1)
     online = types.SimpleNamespace(
+        endpoints=("https://1:2379",),
         status=lambda _: status,
         is_defragmenting=lambda member: hidden and member.id == 3,
         members=lambda **_: types.SimpleNamespace(members=members),
         statuses=lambda *_: (types.SimpleNamespace(status=types.SimpleNamespace(member_id=2)),),
     )
-    monkeypatch.setattr(monitor, "Client", lambda *_: contextlib.nullcontext(online))
-    seen = monitor.probe_members(keeper_config.build())
+    seen = monitor.probe_members(online)
     assert seen.responds == {"etcd-1": True, "etcd-2": True, "etcd-3": hidden}
     assert seen.quorum_margin == int(hidden) and "etcd-3" in seen.unreachable

@@ -25,6 +25,13 @@ def test_slow_disk_is_named():
     assert found.startswith(f"{DISK} is too slow")
 
 
+@pytest.mark.parametrize("on_storage", [False, True])
+def test_add_storage_is_advised_only_without_a_volume(on_storage):
+    found = machine_check.Measurements(DISK, [50.0], "", {}, on_storage=on_storage)
+    (problem,) = machine_check.list_problems(found, 100, 1000, "etcd")
+    assert ("add-storage" in problem) is not on_storage
+
+
 def test_failed_measurements_are_problems():
     disk, peer = problems((), (), "no space")
     assert "no space" in disk and peer.startswith("etcd/1")
