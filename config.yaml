@@ -76,7 +76,8 @@ options:
     default: false
     description: |
       Whether auto-defrag applies to a cluster of one member, where it interrupts all requests.
-      Two members with over 32 MiB in use need this too, because neither can be stopped.
+      Two members with over 32 MiB in use need this too, because neither can restart to hide from
+      clients.
   max-request-bytes:
     type: int
     default: 1572864

@@ -92,7 +92,8 @@ class Run:
             traceback.print_exc()
             self.failed.append(benchmark.name)
         self.figures += measured
-        if self.store and measured:
+        wanted = self.store != results.FILE or benchmark.name in page.PUBLISHED
+        if self.store and measured and wanted and benchmark.name not in self.failed:
             sized = isinstance(benchmark, SharedBenchmark) and self.sizes != DEFAULT_SIZES
             option = f" --sizes={','.join(map(str, self.sizes))}" if sized else ""
             command = f'make bench BENCH="{benchmark.name}{option}"'

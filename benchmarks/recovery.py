@@ -1,4 +1,15 @@
-"""Recovery from a loss of quorum and from a loss of all disks, until the first write."""
+"""Recovery from a loss of quorum and from a loss of all disks, until the first write.
+
+`recover` takes longer than `--force-new-cluster` because it leaves the old data untouched. It
+starts etcd on a copy, takes a snapshot, and restores that with a higher revision. The largest cost
+is proving that there is no quorum: the leader, and then the surviving unit, each wait long enough
+for an election. Four hooks run one after the other, and a connection to the lost machines must
+time out before clients are let in.
+
+Recovery from total loss starts its 60 seconds only when a hook has noticed the loss. After that
+wait, every unit must report that it still sees no quorum, which takes another round of hooks. The
+units then download the backup.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Joining a cluster that no charm manages, compared with the same steps by hand."""
+"""Joining a cluster that no charm manages, compared with the same steps by hand.
+
+A takeover adds a few hooks to the work by hand, which is a verified snapshot and one learner's
+join. That cost is fixed, so it matters only for a small database.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Undeleting 200,000 keys that one request deleted, on one local member with the archiver."""
+"""Undeleting 200,000 keys that one request deleted, on one local member with the archiver.
+
+`undelete` from the archive first rebuilds the earlier data and starts a temporary etcd on it. It
+needs neither step while the cluster still has that revision.
+"""
 
 from __future__ import annotations
 

@@ -20,6 +20,13 @@ if TYPE_CHECKING:
 
 DOCS = ROOT / "docs"
 PAGE = "reference/performance.md"
+_CLIENTS = ("clients-small", "clients-medium", "busy-hour", "defrag", "idle-keepers")
+PUBLISHED = (
+    *_CLIENTS,
+    *("many-keys", "backup-restore", "verified-backup", "verify"),
+    *("keeper-memory", "remote-traffic", "restore", "restore-s3"),
+)
+"""The benchmarks that help to choose or size a cluster. The others only print their figures."""
 _SIZING = (50_000, 500_000, 2_000_000)  # numbers of keys
 # The disk space needed, as a multiple of the database size: 1 for the database, 2 for taking a
 # backup, and 2 for verifying a backup.
@@ -41,20 +48,19 @@ _HEAD = ["Figure", "Result", "Baseline", "Ratio"]
 _INTRODUCTION = """\
 This page says [what clients see](#what-clients-see) during the charm's work, [how long a restore
 takes](#how-long-a-restore-takes), and [how large a machine must be](#sizing). All members share
-two slow cores and one disk in these [measurements](#method). The figures of the benchmarks
-`verified-backup` and `keeper-memory` are from this release. Those of `clients`, `many-keys`,
-`restore`, `restore-s3`, `scaling` and `update-status` are from 1.1, and the others from 1.0.
+two slow cores and one disk in these [measurements](#method). The figures of `many-keys`,
+`restore` and `restore-s3` are from release 1.1, and those of `remote-traffic` from 1.0.
 """
 _METHOD = """\
 `make bench` compares the charm with the same work done by hand, in the same run. It records a
 time here only if the machine was idle when the run began. `make bench BENCH=list` prints all
-benchmarks, including any that have no figure here.
+benchmarks, including those that only print their figures.
 
 All members, the clients and the S3 server run in containers on one host, and share its cores and
 its disk. Ratios therefore carry over to other hardware better than times do.
 The figures for 50,000 and
-500,000 keys and those of `remote-traffic` are medians of three runs. The other restore and
-recovery figures each come from a single run, on values of 512 KiB, so expect them to vary.
+500,000 keys and those of `remote-traffic` are medians of three runs. The other restore
+figures each come from a single run, on values of 512 KiB, so expect them to vary.
 
 A backup by hand is `etcdctl snapshot save`, `zstd -1` and `rclone copy`. A client makes 20 writes
 per second during each backup of 500,000 keys. A verification by hand downloads that backup,
@@ -65,23 +71,25 @@ rclone, sampled ten times a second. It leaves out the page cache, and the `etcdu
 etcd of a verification. In `keeper-memory`, the archive is off and values have 16 bytes.
 """
 _CLIENT_NOTES = """\
-The members hold the 500,000 keys described under [Sizing](#sizing), with backups and the archive
-on. The client is etcd's Go client, with all endpoints and default settings. Each second it starts
-ten writes and ten linearizable reads, without waiting or retrying. It also holds a watch, and a
-lease with a TTL of 5 s. Each row is a single run, before which the databases are read into the
-page cache or evicted from it.
-A bold figure misses its goal: it is above the figure in parentheses, or
-above 0 if there is none. [Routine work](../explanation/routine-work.md) explains the design.
+The small and medium sizes are those of etcd's hardware guide. Small is 100 MB, 200 requests a
+second and 100 watchers. Medium is 500 MB, 1,000 requests a second and 500 watchers. A fifth of the
+requests are writes of 1 KiB, and the others are linearizable reads. If otherwise idle members do
+not serve that within 0.1 s (p99), the benchmark halves the reads until they do, and keeps the
+writes. Backups and the archive are on. Large is 500,000 keys, 200 writes and 10 reads a second,
+and 100 watchers, without backups. The data is described under [Sizing](#sizing).
 
-"Snapshot" is the slowest request during `etcdctl snapshot save`. The scheduled backup has the rate
-limits of `backup-interval=10m`, which are higher than the default ones. A restart by hand is
-`systemctl restart` on each member, and is also the baseline of the upgrade. A defragmentation by
-hand is `etcdctl defrag --cluster`. A real kube-apiserver renews a Lease every 2 s during the
-charm's work on three members. The write throughput is measured with backups and the archive off.
+The client is etcd's Go client, with all endpoints and default settings. It starts requests at a
+fixed rate, and does not retry. Of its writes, 80% go to the watched keys, and 2% have a lease of
+10 s. It keeps ten leases of 5 s alive, and compacts every five minutes as Kubernetes does. Each
+row is a single run.
 
-The benchmark takes over two hours. The recorded run is partial: it measured restarts, changes of
-members and the single member only with the database out of the cache. The cached snapshot by hand
-caused an election, so that baseline is high.
+No request may fail, except one that is in flight when work on the members changes the raft leader.
+Such a request began before the client saw a new raft term, and failed at most 2 s before that. A
+bold figure misses this goal. [Routine work](../explanation/routine-work.md) explains the design.
+
+The backup has the rate limits of `backup-interval=10m`. The busy hour has that interval, a
+Prometheus with the charm's alerts, and no operator. After 15 minutes, 90% of the keys are deleted.
+The figure for idle keepers is the median of ten alternating pairs of 10 s, with 16 writers.
 """
 _SIZING_NOTES = """\
 The data is like that of a Kubernetes cluster: objects of 1 to 4 KiB in 100 namespaces, of which
@@ -101,10 +109,6 @@ etcd also keeps its latest writes in memory as the raft log, however small the d
 typical write, and double it for Go's garbage collector. Writes of 100 kB need about 1 GB.
 """
 _CAUSES = """\
-**The slowest request during a backup and its verification** can exceed that during a snapshot by
-hand. The slow requests coincide with the steps that write or delete gigabytes on etcd's disk. The
-row also lasts several times as long as the snapshot, so it has more chances of a slow request.
-
 **An idle keeper** uses about 2% of a core, mostly for the TLS connections of its checks, and etcd
 pays for the other end of each. Every check connects again, so that it finds the faults that a new
 client would meet. Here three keepers compete with three busy members for two cores. That
@@ -128,19 +132,6 @@ must end its hook to publish the confirmation, and every unit must run a hook to
 the price of a rollback that loses no write. Both figures also include an election, whose random
 delay can outweigh that cost for a small database.
 
-**`recover` takes longer than `--force-new-cluster`** because it leaves the old data untouched. It
-starts etcd on a copy, takes a snapshot, and restores that with a higher revision. The largest
-cost is proving that there is no quorum: the leader, and then the surviving unit, each wait long
-enough for an election. Four hooks run one after the other, and a connection to the lost machines
-must time out before clients are let in.
-
-**Recovery from total loss** starts its 60 seconds only when a hook has noticed the loss. After
-that wait, every unit must report that it still sees no quorum, which takes another round of hooks.
-The units then download the backup.
-
-**A takeover** adds a few hooks to the work by hand, which is a verified snapshot and one learner's
-join. That cost is fixed, so it matters only for a small database.
-
 **A new unit** is measured until it is a voter. Nearly all of that time is etcd's transfer of the
 database. The member serves clients once it has also loaded the database.
 If the transfer takes over 20 seconds, the hook stops waiting and the member is
@@ -148,9 +139,6 @@ promoted after it has loaded. Expect more than the extrapolated time in that cas
 
 **`undelete` of Kubernetes objects** uses one transaction for each object, because a Kubernetes
 watch can miss objects that share a revision. Other keys are written in batches.
-
-**`undelete` from the archive** first rebuilds the earlier data and starts a temporary etcd on it.
-It needs neither step while the cluster still has that revision.
 """
 
 
@@ -170,7 +158,7 @@ def render(recorded: Sequence[Result]) -> dict[str, str]:
         for name, (title, labels) in _PLOTS.items()
         if (series := list(_plot_series(recorded, labels)))
     }
-    others = [result for result in recorded if result.benchmark != "clients"]
+    others = [result for result in recorded if result.benchmark not in _CLIENTS]
     blocks = [
         "<!-- Generated by `make bench` from benchmarks/results.json. Do not edit. -->",
         "# Performance",
@@ -254,12 +242,13 @@ def estimate(measured: Sequence[Figure], size: int) -> str:
 
 
 def _client_tables(recorded: Sequence[Result]) -> Iterator[str]:
-    run = [result for result in recorded if result.benchmark == "clients"]
+    run = [result for name in _CLIENTS for result in recorded if result.benchmark == name]
     if not run:
         yield "`make bench BENCH=clients` has not been recorded yet."
         return
     measured = [result.figure for result in run]
-    yield _wrap(f"`{run[0].command}`, on {run[0].hardware}, {run[0].date}:")
+    hosts = "; ".join(dict.fromkeys(f"{result.hardware}, {result.date}" for result in run))
+    yield _wrap(f'`make bench BENCH="clients busy-hour"`, on {hosts}:')
     yield _table(client_table.HEAD, client_table.to_rows(measured))
     yield _table(_HEAD, [_row(each) for each in measured if not client_table.is_cell(each)])
 

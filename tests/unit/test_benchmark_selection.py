@@ -19,6 +19,12 @@ def test_names_and_letters_select_each_benchmark_once(cli):
     assert [each.name for each in selected] == ["restore", "add-unit"]
 
 
+def test_clients_selects_its_parts(cli):
+    selected = {each.name for each in cli.select(["clients"])}
+    assert selected == {"clients-small", "clients-medium", "defrag", "idle-keepers"}
+    assert selected < set(cli.page.PUBLISHED) < {each.name for each in cli.BENCHMARKS}
+
+
 def test_released_names_and_letters_are_accepted(cli):
     names = (
         "deploy update-status restore add-unit write-gaps hook-count backup restore-s3 total-loss "
