@@ -61,6 +61,7 @@ def measure_everyday() -> Iterator[Figure]:
 
 def _count_when_healthy(cluster: Cluster) -> int:
     deployment.await_healthy_status(cluster, 3)
+    cluster.wait_healthy(3)  # This also waits until the agents are idle.
     time.sleep(_LAST_TIMER)
     return _count_hooks(cluster)
 
