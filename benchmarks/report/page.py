@@ -73,9 +73,9 @@ etcd of a verification. In `keeper-memory`, the archive is off and values have 1
 _CLIENT_NOTES = """\
 The small and medium sizes are those of etcd's hardware guide. Small is 100 MB, 200 requests a
 second and 100 watchers. Medium is 500 MB, 1,000 requests a second and 500 watchers. A fifth of the
-requests are writes of 1 KiB, and the others are linearizable reads. If otherwise idle members do
-not serve that within 0.1 s (p99), the benchmark halves the reads until they do, and keeps the
-writes. Backups and the archive are on. Large is 500,000 keys, 200 writes and 10 reads a second,
+requests are writes of 1 KiB, and the others are linearizable reads. If that alone takes over 70% of
+the host's CPU time, the benchmark keeps the writes, and halves the reads up to three times.
+Backups and the archive are on. Large is 500,000 keys, 200 writes and 10 reads a second,
 and 100 watchers, without backups. The data is described under [Sizing](#sizing).
 
 The client is etcd's Go client, with all endpoints and default settings. It starts requests at a

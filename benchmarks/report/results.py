@@ -12,6 +12,7 @@ import time
 from typing import TYPE_CHECKING
 
 from benchmarks import ROOT
+from benchmarks.support import process_usage
 from benchmarks.support.figures import GROWTH, Figure
 
 if TYPE_CHECKING:
@@ -81,12 +82,6 @@ def describe_hardware() -> str:
 
 def is_machine_quiet() -> bool:
     """Return whether other programs use almost no CPU time now."""
-    before = _busy_seconds()
+    before = process_usage.host_cpu_seconds()
     time.sleep(_QUIET_SAMPLE)
-    return (_busy_seconds() - before) / _QUIET_SAMPLE <= _MAX_BUSY_CORES
-
-
-def _busy_seconds() -> float:
-    fields = pathlib.Path("/proc/stat").read_text().split()[1:9]
-    user, nice, system, _idle, _iowait, irq, softirq, steal = map(int, fields)
-    return (user + nice + system + irq + softirq + steal) / os.sysconf("SC_CLK_TCK")
+    return (process_usage.host_cpu_seconds() - before) / _QUIET_SAMPLE <= _MAX_BUSY_CORES

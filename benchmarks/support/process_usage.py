@@ -113,6 +113,13 @@ class PeakMemory(threading.Thread):
         self.join()
 
 
+def host_cpu_seconds() -> float:
+    """Return the time for which the host's cores have been busy since its boot."""
+    fields = pathlib.Path("/proc/stat").read_text().split()[1:9]
+    user, nice, system, _idle, _iowait, irq, softirq, steal = map(int, fields)
+    return (user + nice + system + irq + softirq + steal) / os.sysconf("SC_CLK_TCK")
+
+
 def _stat(pid: int) -> list[str]:
     """Return the fields of /proc/PID/stat that follow the program's name."""
     return pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
