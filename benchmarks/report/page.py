@@ -73,8 +73,7 @@ etcd of a verification. In `keeper-memory`, the archive is off and values have 1
 _CLIENT_NOTES = """\
 The small and medium sizes are those of etcd's hardware guide. Small is 100 MB, 200 requests a
 second and 100 watchers. Medium is 500 MB, 1,000 requests a second and 500 watchers. A fifth of the
-requests are writes of 1 KiB, and the others are linearizable reads. If that alone takes over 70% of
-the host's CPU time, the benchmark keeps the writes, and halves the reads up to three times.
+requests are writes of 1 KiB, and the others are linearizable reads.
 Backups and the archive are on. Large is 500,000 keys, 200 writes and 10 reads a second,
 and 100 watchers, without backups. The data is described under [Sizing](#sizing).
 
@@ -89,6 +88,8 @@ bold figure misses this goal. [Routine work](../explanation/routine-work.md) exp
 
 The backup has the rate limits of `backup-interval=10m`. The busy hour has that interval, a
 Prometheus with the charm's alerts, and no operator. After 15 minutes, 90% of the keys are deleted.
+The medium load alone nearly saturates this host, so the busy hour keeps the writes and lowers the
+reads, as its figures show.
 The figure for idle keepers is the median of ten alternating pairs of 10 s, with 16 writers.
 """
 _SIZING_NOTES = """\

@@ -126,10 +126,11 @@ def ensure_trigger_units(unit: str, charm_dir: pathlib.Path) -> bool:
         f"ExecStopPost=-+/bin/sh -c '{_START_ETCD_IF_HOOK_FAILED}'\nTimeoutStopSec=120\n"
         f"{sandbox.unit_settings(juju)}"
     )
+    condition = shlex.join(processes.with_clean_environment(["sh", "-c", render_condition()]))
     # If the trigger file is created again while the hook runs, systemd runs another hook.
     units[WAKE_UNIT] = (
         f"{head}[Unit]\nDescription=Run a requested hook of {unit}\nStartLimitIntervalSec=0\n\n"
-        f"[Service]\nExecCondition=/bin/sh -c '{render_condition()}'\n{run}"
+        f"[Service]\nExecCondition={condition}\n{run}"
         f"{sandbox.unit_settings([*juju, str(files.MEMORY)])}"
     )
     units[WAKE_PATH_UNIT] = (

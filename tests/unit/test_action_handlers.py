@@ -101,7 +101,7 @@ def test_leader_command_keeps_the_parameters(context: testing.Context, params: d
     given = {**params, "target": ""}
     with pytest.raises(testing.ActionFailed) as caught:
         context.run(context.on.action("restore", params=given), state(leader=False))
-    assert caught.value.message.endswith(f"juju run etcd/leader restore {typed}")
+    assert caught.value.message.endswith(f"juju run etcd/leader restore {typed} --wait=1h")
     read = [word.partition("=") for word in shlex.split(typed)]
     assert {name: yaml.safe_load(value) for name, _, value in read} == params
 
@@ -116,7 +116,7 @@ def test_undelete_command_keeps_the_prefix(
     given = {"prefix": prefix, "revision": 5, "confirm": False}
     context.run(context.on.action("undelete", params=given), state())
     assert context.action_results is not None
-    pairs = [word.partition("=") for word in shlex.split(context.action_results["run"])[4:]]
+    pairs = [word.partition("=") for word in shlex.split(context.action_results["run"])[4:-1]]
     read = {name: yaml.safe_load(value) for name, _, value in pairs}
     assert read == {**given, "confirm": True}
 

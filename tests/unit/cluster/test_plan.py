@@ -1129,7 +1129,7 @@ class TestQuorumLost:
         disk = Disk(token="one", broken="its database is corrupt")
         v = view(disk=disk, etcd=silent(STOPPED), timers=(("silent:1", 1.0),))
         v = dataclasses.replace(v, units=(unit(0), unit(1, broken=not usable, no_quorum=True)))
-        order = "recover" if usable else "restore time=latest dry-run=true"
+        order = "recover" if usable else "restore time=latest dry-run=true --wait=1h"
         assert planner.plan(v).state is planner.State.CORRUPT
         assert planner.plan(v).message.endswith(f"`juju run etcd/leader {order}`")
 
@@ -1151,7 +1151,9 @@ class TestQuorumLost:
         own = unit(0, token="old", started=False, last_started=0, failure=failure)
         v = fresh(units=(own,), planned=1, disk=disk)
         assert planner.plan(v).state is planner.State.NOT_RECOVERED
-        assert planner.plan(v).message.endswith("etcd/leader restore time=latest dry-run=true`")
+        assert planner.plan(v).message.endswith(
+            "etcd/leader restore time=latest dry-run=true --wait=1h`"
+        )
         proposal = record(0, token="two", source=generation_model.Source.BACKUP, confirmed=False)
         assert do(dataclasses.replace(v, proposal=proposal)) == ["Prepare"]
         disk = dataclasses.replace(disk, prepared=("two",))
@@ -1593,7 +1595,7 @@ def test_nospace_status_lists_commands_in_order() -> None:
     full = etcd(0, 0, 1, 2, alarms=(Alarm(101, "NOSPACE"),))
     assert "`" not in planner.plan(view(etcd=full)).message, "the charm recovers by itself"
     told = planner.plan(view(etcd=full, policy=view_model.Policy(recover_nospace=False))).message
-    named = re.findall(r"`juju run etcd/leader ([a-z-]+)`", told)
+    named = re.findall(r"`juju run etcd/leader ([a-z-]+)", told)
     assert named == ["compact", "defrag", "alarm-disarm"]
 
 

@@ -109,7 +109,7 @@ TEXTS = """
     db is a standby, which switches to a new etcd release by itself
 - recover restore:
     db is a standby, and only its primary runs a cluster. If the primary is lost, `juju run
-    db/leader promote` previews a promotion
+    db/leader promote --wait=1h` previews a promotion
 - reinstate:
     db has not been replaced by a standby. Run this on the primary that a promotion has stopped
 - take-over:
@@ -279,7 +279,7 @@ def test_refusal_advises_only_a_preview_that_runs(stage):
         for action in sorted(ACTIONS):
             text = table.describe_refusal(action, Mode(stage, operations), "db")
             assert "finish-take-over" not in text
-            for advised in re.findall(r"`juju run db/leader ([^`]+)`", text):
+            for advised in re.findall(r"`juju run db/leader ([^`]+?)(?: --wait=1h)?`", text):
                 assert "confirm" in charm_context.ACTIONS[advised]["params"]
                 assert not table.describe_refusal(advised, Mode(stage), "db", preview=True)
 
@@ -290,7 +290,7 @@ def test_command_for_the_leader_drops_force(monkeypatch):
     context, params = charm_context.context(), {"confirm": True, "force": True}
     with pytest.raises(testing.ActionFailed) as failed:
         context.run(context.on.action("promote", params=params), charm_context.state())
-    assert failed.value.message.endswith("juju run etcd/leader promote confirm=true")
+    assert failed.value.message.endswith("juju run etcd/leader promote confirm=true --wait=1h")
 
 
 def find_files(words):
@@ -315,6 +315,8 @@ def test_no_message_overrides_a_safeguard(words):
 
 def test_only_the_preview_of_an_action_offers_its_confirmation():
     assert find_files("confirm=true") == {
+        "values/juju_run.py",  # It only looks for the parameter.
+        "commands/backups/undelete_action.py",
         "commands/members/upgrade.py",
         "commands/recovery/follow_disks.py",
         "commands/recovery/recover.py",

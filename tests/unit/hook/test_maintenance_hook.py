@@ -101,7 +101,7 @@ def test_no_quota_advice_while_a_member_is_dead(amend):
 def test_status_suggests_defrag_on_unit_of_stuck_member(amend):
     """Only that unit checks the member's free disk space."""
     status = amend(Report(State.STALLED, True, awaited="db-2"), DEGRADED)
-    assert "`juju run db/2 defrag`" in status.message
+    assert "`juju run db/2 defrag --wait=1h`" in status.message
 
 
 def test_stale_report_is_ignored(amend):

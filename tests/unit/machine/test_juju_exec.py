@@ -36,7 +36,7 @@ def test_timeout_warns_that_request_may_still_run(tmp_path, monkeypatch):
 
 
 def test_failure_of_juju_exec_names_the_controller(tmp_path, monkeypatch):
-    monkeypatch.setattr(juju_exec, "_command", lambda *_: ["false"])
+    monkeypatch.setattr(juju_exec, "_command", lambda *_: ["false", "etcd/0"])
     with pytest.raises(errors.ToolError, match="controller"):
         juju_exec.run_hook("etcd/0", tmp_path, {})
 

@@ -247,9 +247,14 @@ def test_rotation_reissues_once_new_ca_is_trusted(unit):
     assert not unit.revoked
 
 
+def test_voter_is_listed_before_its_databag_arrives(unit):
+    unit.members = members()
+    assert unit.hook()[12]["connection_string"].endswith(",https://x:2379")
+
+
 def test_cross_model_client_gets_public_address(unit):
     """The server certificate must cover the address first. Local clients are not affected."""
-    unit.members = members()
+    unit.members = members()[:2]
     unit.relations[13] = testing.Relation(
         "db",
         id=13,

@@ -50,6 +50,7 @@ def run_hook(juju, monkeypatch, tmp_path):
                 unit=unit,
                 peers=Peers(charm),
                 mode=Mode(),
+                state=types.SimpleNamespace(me=types.SimpleNamespace(started=False)),
                 admin_tls=lambda: types.SimpleNamespace(ca=tmp_path / "ca.pem"),
             )
             found = act(node)

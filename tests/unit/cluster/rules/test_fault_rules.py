@@ -117,7 +117,7 @@ def test_status_for_alarm_without_member_id_suggests_a_fix(voters):
     """Without a majority the charm cannot repair it, so the status must say what can."""
     found = plan.plan(view(etcd=etcd(0, *voters, alarms=(Alarm(0, "CORRUPT"),))))
     assert found.state is plan.State.DIFFERENT
-    assert "`juju run etcd/leader restore time=latest dry-run=true`" in found.message
+    assert "`juju run etcd/leader restore time=latest dry-run=true --wait=1h`" in found.message
 
 
 @pytest.mark.usefixtures("untraced")

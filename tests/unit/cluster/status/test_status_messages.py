@@ -44,7 +44,7 @@ from unit.cluster.upgrade.test_rollout import cluster, in_phase
 
 RUN = "juju run etcd/leader"
 RESTORE = f"{RUN} restore time=latest"
-PREVIEW = f"{RESTORE} dry-run=true"
+PREVIEW = f"{RESTORE} dry-run=true --wait=1h"
 TIMED_OUT = {"timers": (("silent:1", 0.0),)}
 ATTACHED = fresh(disk=Disk(token="old", facts=DiskFacts(1, 5, 5)))
 ONE_DOWN = etcd(0, 0, 1, member(2, healthy=False))
@@ -109,7 +109,7 @@ TYPICAL: dict[State, tuple[View, list[str]]] = {
             role_record=RoleRecord("folder"),
             timers=(("confirm:1", -1e6),),
         ),
-        [f"{RUN} promote"],
+        [f"{RUN} promote --wait=1h"],
     ),
     State.STANDBY: (view(generation=None, disk=Disk(), policy=Policy(standby=True)), []),
     State.STUCK: (
@@ -119,7 +119,7 @@ TYPICAL: dict[State, tuple[View, list[str]]] = {
     State.CONFLICT: (changed(ATTACHED, 1, token="other"), [f"{RUN} recover unit=UNIT"]),
     State.DATA_LOST: (
         view(etcd=silent(STOPPED), disk=Disk(), units=(emptied(0),), **TIMED_OUT),
-        ["juju storage", RESTORE],
+        ["juju storage", f"{RESTORE} --wait=1h"],
     ),
     State.TAKEOVER: (during(REMOVING), []),
     State.TAKEOVER_BLOCKED: (awaiting_takeover(), [f"{RUN} take-over"]),

@@ -505,7 +505,7 @@ def test_unprivileged_trigger_uses_path_unit(commands, monkeypatch):
     assert not (commands / "systemd-run.calls").exists()
     assert f"PathExists={juju_exec.WAKE}" in (units / "etcd-wake.path").read_text().splitlines()
     service = (units / "etcd-wake.service").read_text().splitlines()
-    removes = service.index(f"ExecCondition=/bin/sh -c '{juju_exec.render_condition()}'")
+    removes = next(n for n, line in enumerate(service) if juju_exec.render_condition() in line)
     runs = next(n for n, line in enumerate(service) if line.startswith("ExecStart="))
     assert removes < runs, "a file that comes while it runs is met afterwards"
     assert "StartLimitIntervalSec=0" in service, "systemd would give the path up"

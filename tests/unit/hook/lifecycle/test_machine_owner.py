@@ -218,7 +218,7 @@ def test_orphaned_data_gets_working_advice(machine: Machine, second: machine_own
     assert f"mv {machine.root} {machine.record.parent} {machine.at}/aside/" in said
     moved = f"{machine.at}/aside/etcd/current/etcd/member/snap/db"
     assert f"copy {moved} to /root/found.db" in said
-    assert "restore path=/root/found.db allow-missing-hash=true dry-run=true`" in said
+    assert "restore path=/root/found.db allow-missing-hash=true dry-run=true --wait=1h`" in said
     assert machine.all() == before
     command = said.partition("`sudo ")[2].partition("`")[0]
     subprocess.run(shlex.split(command), check=True, timeout=20)
