@@ -91,15 +91,20 @@ def _fault_tests() -> list[str]:
 _UNIT = ["tests/years", "tests/unit", "minijuju/tests/unit"]
 _NOT_QUICK = (
     "proof",
+    "backup/remote/test_rclone_timeouts.py",
     "cluster/test_histories.py",
+    "cluster/test_liveness.py",
     "cluster/status/test_reasons.py",
     "commands/test_action_states.py",
     "hook/context/test_config_rollout.py",
     "keeper/backups/test_scheduler.py",
+    "machine/test_processes.py",
+    "relations/test_keyring.py",
     "relations/test_external_ca_migration.py",
     "relations/test_old_ca.py",
     "test_all_suites.py",
     "test_fuzz_targets.py",
+    "values/test_released_parsers.py",
 )
 """The parts of tests/unit that `make quick` leaves to `make test`, because they take longest."""
 _CONFORMANCE = "minijuju/tests/conformance"
