@@ -24,6 +24,7 @@ from etcd.storage.bbolt import FormatError
 from etcd.storage.snapshot_hash import SnapshotHasher
 from machine import files, untrusted
 from machine.untrusted import InputError
+from values import juju_run
 
 if TYPE_CHECKING:
     import pathlib
@@ -33,8 +34,9 @@ _CHUNK = 1024 * 1024
 SLOW_DISK = queries.DISK_READ_RATE  # the disk speed that timeouts assume, in bytes per second
 _INCOMPLETE_DATABASE = (
     "{path} has no trailing hash, and is not a complete etcd database. The file is damaged, "
-    "or was copied while etcd was writing. Nothing was changed. Restore a snapshot instead (`juju "
-    "run etcd/leader snapshot` takes one), or a copy that was made while etcd was stopped"
+    "or was copied while etcd was writing. Nothing was changed. Restore a snapshot instead ("
+    f"{juju_run.quoted('etcd', 'snapshot')} takes one), or a copy that was made while "
+    "etcd was stopped"
 )
 
 
