@@ -16,7 +16,7 @@ import everyday
 import prometheus
 
 from benchmarks.report import client_table
-from benchmarks.support import go_client, process_usage, shared_cluster, workloads
+from benchmarks.support import go_client, process_usage, resident, shared_cluster, workloads
 from benchmarks.support.figures import MIB, Benchmark, Figure, log
 
 if TYPE_CHECKING:
@@ -42,7 +42,11 @@ _SIZE = "etcd_mvcc_db_total_size_in_bytes"
 def measure() -> Iterator[Figure]:
     """Run the load with the archive, a backup every ten minutes, and one mass deletion."""
     go_client.build()
-    with shared_cluster.deploy(()) as shared, tempfile.TemporaryDirectory() as folder:
+    with (
+        shared_cluster.deploy(()) as shared,
+        resident.databases(),
+        tempfile.TemporaryDirectory() as folder,
+    ):
         cluster = shared.cluster
         workloads.fill(shared, workloads.MEDIUM.keys)
         load = _fit_reads(shared, workloads.MEDIUM.load)

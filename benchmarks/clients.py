@@ -7,7 +7,14 @@ import time
 from typing import TYPE_CHECKING
 
 from benchmarks.report import client_table
-from benchmarks.support import go_client, member_changes, routine_work, shared_cluster, workloads
+from benchmarks.support import (
+    go_client,
+    member_changes,
+    resident,
+    routine_work,
+    shared_cluster,
+    workloads,
+)
 from benchmarks.support.figures import Benchmark, Figure, log
 
 if TYPE_CHECKING:
@@ -32,7 +39,7 @@ _WORK: tuple[tuple[str, Callable[[SharedCluster], object], bool], ...] = (
 def measure(workload: workloads.Workload) -> Iterator[Figure]:
     """Run each kind of work in turn, while one client keeps running."""
     go_client.build()
-    with shared_cluster.deploy(()) as shared:
+    with shared_cluster.deploy(()) as shared, resident.databases():
         workloads.fill(shared, workload.keys)
         workloads.enable_backups(shared, "24h")
         with go_client.running(workload.load, shared.cluster.endpoints(), shared.tls) as client:

@@ -8,7 +8,7 @@ from cluster_under_test import eventually
 
 from benchmarks import many_keys
 from benchmarks.report import client_table
-from benchmarks.support import go_client, shared_cluster, workloads
+from benchmarks.support import go_client, resident, shared_cluster, workloads
 from benchmarks.support.figures import MIB, Benchmark, Figure
 from etcd.client.api import Client
 
@@ -23,7 +23,7 @@ _TIMEOUT = 1800.0  # seconds for all members to be defragmented
 def measure() -> Iterator[Figure]:
     """Lower the threshold for automatic defragmentation, and wait until every file has shrunk."""
     go_client.build()
-    with shared_cluster.deploy(()) as shared:
+    with shared_cluster.deploy(()) as shared, resident.databases():
         cluster, urls = shared.cluster, shared.cluster.endpoints()
         workloads.fill(shared, many_keys.KEYS[-1])
         workloads.delete_namespaces(shared, _DELETED)

@@ -75,7 +75,9 @@ The small and medium sizes are those of etcd's hardware guide. Small is 100 MB, 
 second and 100 watchers. Medium is 500 MB, 1,000 requests a second and 500 watchers. A fifth of the
 requests are writes of 1 KiB, and the others are linearizable reads.
 Backups and the archive are on. Large is 500,000 keys, 200 writes and 10 reads a second,
-and 100 watchers, without backups. The data is described under [Sizing](#sizing).
+and 100 watchers, without backups. The data is described under [Sizing](#sizing). The databases
+are locked into memory, because this host evicts idle pages. Without that, each of the client's own
+compactions stalls a medium cluster for up to a minute and a half.
 
 The client is etcd's Go client, with all endpoints and default settings. It starts requests at a
 fixed rate, and does not retry. Of its writes, 80% go to the watched keys, and 2% have a lease of
@@ -101,7 +103,9 @@ The disk space is calculated, not measured. It holds the database, and the [free
 space](limits.md#disk-space) for a backup and a verification at the same time, which also covers a
 restore. Add the size of the database for each earlier restore whose replaced data you keep.
 
-The memory of etcd includes the pages of its database file. Leave another 1.5 GiB for the keeper
+The memory of etcd includes the pages of its database file. Keep all of them in memory, because a
+compaction reads every key while it blocks writes.
+Leave another 1.5 GiB for the keeper
 and the temporary etcd of a verification. The time for a new unit starts when its machine has the
 packages. The `undelete` finds the objects in the cluster's own history.
 

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from backup.catalog.manifest import Manifest
 
 _FILE = "compared.db"
-_TIMEOUT = 7200.0  # seconds, including the snapshot. Each member's copy has a shorter timeout.
+_TIMEOUT = 7200.0  # seconds, including the snapshot. Each member's copy also has a timeout.
 _STOP_TIMEOUT = 5.0  # seconds
 
 

@@ -13,7 +13,6 @@ import functools
 from typing import TYPE_CHECKING
 
 import errors
-from cluster.analysis import queries
 from etcd.changelog import kv_hash
 from etcd.client import snapshot_pace, snapshot_stream
 from etcd.client.comparison import HashKV
@@ -31,6 +30,9 @@ if TYPE_CHECKING:
 READ_RATE = 32 << 20
 """Bytes per second from each member. A member cannot reuse its free pages during a snapshot."""
 _TIMEOUT = 60.0  # seconds, in addition to the time to read the databases
+# Bytes per second from all members together that the timeout assumes. The keeper has a low
+# priority, so a busy etcd limits it far more than a slow disk does.
+_SLOW_RATE = 2 << 20
 _CHUNK = 64 << 10  # bytes
 
 
@@ -57,7 +59,7 @@ class Staged:
 
 def estimate_timeout(members: Sequence[Member]) -> float:
     """Return the seconds that copying these members may take on slow machines."""
-    return _TIMEOUT + 2 * sum(member.size for member in members) / queries.DISK_READ_RATE
+    return _TIMEOUT + sum(member.size for member in members) / _SLOW_RATE
 
 
 def hash_copies(

@@ -24,6 +24,7 @@ from cluster.model import versions
 from cluster.model.generation import RemoteBackup
 from cluster.model.mode import Role
 from cluster.modes import table
+from etcd.release import install
 from etcd.server import service
 from hook.backups import snapshot_sharing
 from hook.certificates import operator_clients
@@ -389,6 +390,7 @@ class Backups:
         continues = settings.recover_total_loss and settings.cluster_name
         if self._chosen.state is selection.State.OFF and not continues:
             return None, ""  # Nothing suggests that there ever were backups.
+        install.await_install()  # rclone may still be on its way.
         try:
             listing = self._listing()
             secondary.check_visible(listing, self.remote(), self.secondary_remote())

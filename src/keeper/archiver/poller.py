@@ -16,9 +16,9 @@ from etcd.client.api import Client
 
 log = logging.getLogger("etcd-archiver")
 
-# If the watch is more than this many seconds behind, sending the missed changes costs etcd more
-# than sending a snapshot.
-_MAX_LAG = 30.0
+# Seconds of lag after which the watch counts as stuck. The limits on revisions and bytes protect
+# etcd, so this one can leave time for a mass deletion on a machine that has little CPU to spare.
+_MAX_LAG = 300.0
 POLL_INTERVAL = 1.0  # seconds between linearizable reads
 # Seconds between reads of the auth revision from the metrics page, which etcd 3.4 requires.
 _SCRAPE_INTERVAL = 5.0
@@ -123,11 +123,11 @@ class Poller:
         return readings
 
     def is_lagging(self, received: int, since: int) -> bool:
-        """Return whether the watch still lacks a revision that was polled over 30 seconds ago.
+        """Return whether the watch still lacks a revision that was polled over `_MAX_LAG` ago.
 
         Args:
             received: the last revision that the watch has delivered.
-            since: when the watch started, in Unix nanoseconds. The 30 seconds are counted from
+            since: when the watch started, in Unix nanoseconds. The lag is counted from
                 this time at the earliest.
         """
         with self._lock:

@@ -66,7 +66,7 @@ def test_backup_without_a_recorded_hash_is_compared_with_the_members(tmp_path, m
     request |= {"endpoints": (), "directory": "", "manifest": manifest.to_json()}
     worker._work({**request, "limits": dataclasses.asdict(Limits())}, lambda _: None)
     assert compared == [("here", 10)]
-    assert worker.copy_hashes.estimate_timeout([manifest]) > 400
+    assert worker.copy_hashes.estimate_timeout([manifest]) > 8192 / 3  # MiB/s on a busy host
 
 
 @pytest.mark.skipif(not processes._AUTOGROUP.exists(), reason="this kernel weighs no sessions")

@@ -93,6 +93,7 @@ def archiving(store: Any, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatc
     config = keeper_config.build(archive_interval=1.0)
     made = Archiver(config, tmp_path / "spool", (10, 1.0, 3, 8, False), lambda _: None)
     minute = time.time_ns() - 60 * 10**9
+    monkeypatch.setattr(archiver_process.poller, "_MAX_LAG", 30.0)
     made._poller._samples.append(RevisionReading(minute, 12, minute))
     return made
 

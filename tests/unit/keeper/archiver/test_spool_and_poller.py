@@ -215,3 +215,10 @@ def test_segment_has_auth_readings_from_its_start_and_end():
         (6, 2),
     ]
     assert second == first[1:]
+
+
+@pytest.mark.parametrize(("seconds", "stuck"), [(120, False), (600, True)])
+def test_watch_has_minutes_to_catch_up(seconds, stuck):
+    polled, then = Poller(None), poller.time.time_ns() - seconds * 10**9
+    polled._samples.append(poller.RevisionReading(then, 12, then))
+    assert polled.is_lagging(received=10, since=0) is stuck
