@@ -29,6 +29,7 @@ EXTERNAL_CALLERS = {
     "handle_error": "socketserver",
     "log_message": "http.server",
     "verify_request": "socketserver",
+    "emit": "the logging module",
     "get_prefix": "the clients of the tests and benchmarks",
 }
 """Names that are used only from outside the Python code in src/, each with its caller."""

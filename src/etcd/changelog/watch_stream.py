@@ -97,7 +97,9 @@ class WatchStream:
                         self.waited = 0.0
         except TimeoutError as error:
             raise self._error("DEADLINE_EXCEEDED", "") from error
-        except (OSError, h2.exceptions.H2Error) as error:
+        except h2.exceptions.H2Error as error:  # h2 rejects data that follows a member's GOAWAY.
+            raise self._error("UNAVAILABLE", "the connection was closed") from error
+        except OSError as error:
             raise self._error("UNAVAILABLE", str(error)) from error
 
     def request_response_at(self, then: float) -> None:
