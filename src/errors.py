@@ -47,6 +47,10 @@ class UnhealthyError(RefusedError):
     """etcd rejected a membership change: a member is down, or has been connected for under 5 s."""
 
 
+class TooManyLearnersError(RefusedError):
+    """etcd accepts no further learner until the current learner is promoted or removed."""
+
+
 class NotInSyncError(RefusedError):
     """A learner is not yet in sync with the leader."""
 

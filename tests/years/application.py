@@ -217,6 +217,7 @@ class Application:
         """Replace everything through which a hook would reach the real machine or etcd."""
         client = types.SimpleNamespace(
             auth_enabled=lambda: self.users.enabled,
+            members=lambda: types.SimpleNamespace(members=None),  # The units' reports count.
             status=lambda: types.SimpleNamespace(endpoint=""),
         )
         fakes = (

@@ -20,7 +20,7 @@ _REJECTIONS: tuple[tuple[str, type[errors.RefusedError], str], ...] = (
      "etcd rejected the membership change: too few started members would remain for quorum"),
     ("in sync with leader", errors.NotInSyncError,
      "the learner is not yet in sync with the leader"),
-    ("too many learner", errors.RefusedError, "the cluster already has a learner"),
+    ("too many learner", errors.TooManyLearnersError, "the cluster already has a learner"),
     ("Peer URLs already exists", errors.RefusedError,
      "another member is already registered with this peer URL"),
     ("member not found", errors.NoSuchMemberError, "the cluster has no such member"),

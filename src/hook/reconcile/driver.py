@@ -15,7 +15,7 @@ from cluster import loop
 from cluster.model import steps
 from cluster.model.view import Failure, View
 from cluster.plan import SLOW, Plan, State
-from cluster.status import narration, repairs
+from cluster.status import messages, narration, repairs
 from etcd.release import install
 from etcd.server.first_start import StartError
 from hook.backups import restore
@@ -31,6 +31,14 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 _STARTS = (steps.Bootstrap, steps.Join, steps.Start)
+# The status for each of etcd's refusals that is part of an ordinary join.
+_ORDINARY_WAITS: dict[tuple[type[steps.Step], type[Exception]], str] = {
+    (steps.AddLearner, errors.TooManyLearnersError): "Waiting for another unit to join first",
+    (steps.AddLearner, errors.UnhealthyError): (
+        "Waiting to join until all members have been connected for 5 s"
+    ),
+    (steps.Promote, errors.NotInSyncError): messages.CATCHING_UP,
+}
 
 
 def boundary(_when: str, _step: steps.Step) -> None:
@@ -133,6 +141,9 @@ class Reconciler:
             with progress_status.reporting(self._unit), stop_guard.guard(node, step, view):
                 self._executor.do(step)
         except (errors.EtcdError, OSError) as error:
+            if waiting := _ORDINARY_WAITS.get((type(step), type(error))):
+                log.info("%s", waiting)
+                return waiting
             log.warning("Step %s failed: %s", type(step).__name__, error)
             if node.root.inspect_disk().token is None:
                 if isinstance(error, StartError):

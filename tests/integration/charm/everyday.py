@@ -40,11 +40,12 @@ def check_calm(cluster: Cluster) -> None:
     statuses, log = read_statuses(cluster), read_log(cluster)
     print(*map(" ".join, [*dict.fromkeys(statuses), *log]), sep="\n")
     assert statuses and any("Starting etcd" in message for *_, message in log)
-    assert [
+    alarming = [
         (unit, kind, message)
         for unit, kind, message in dict.fromkeys([*statuses, *log])
         if kind not in ("active", "maintenance", "waiting", "INFO")
         or SUGGESTS_FAULT.search(message)
         or DUMP.search(message)
         or len(message) > LONGEST_LINE
-    ] == []
+    ]
+    assert not alarming, alarming

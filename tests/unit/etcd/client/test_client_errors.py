@@ -33,7 +33,7 @@ URL = "https://198.18.0.10:2379"
         (
             "FAILED_PRECONDITION",
             "etcdserver: too many learner members in cluster",
-            errors.RefusedError,
+            errors.TooManyLearnersError,
         ),
         ("NOT_FOUND", "etcdserver: member not found", errors.NoSuchMemberError),
         ("UNAVAILABLE", "etcdserver: rpc not supported for learner", errors.LearnerError),
