@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
-import os
 import pathlib
 import re
 import tempfile
@@ -30,10 +28,6 @@ _RUN = "busy hour"
 _MINUTES = 60
 _DELETE_AT = 15  # minutes
 _DELETED = 90  # percent of the keys
-_TRIAL = 8.0  # seconds for which a read rate is tried
-# The most of the host's CPU time that a load may take. Above that, requests queue for the cores
-# that the members share with the client, the S3 server and the backups, and alerts rightly fire.
-_MAX_BUSY = 0.7
 _FLAT = 1.1  # the most growth of the keepers' memory
 _TRUE_STATUS = re.compile(r"Healthy with 3 known peers$|.*etcd-\d is being defragmented")
 _SIZE = "etcd_mvcc_db_total_size_in_bytes"
@@ -49,9 +43,8 @@ def measure() -> Iterator[Figure]:
     ):
         cluster = shared.cluster
         workloads.fill(shared, workloads.MEDIUM.keys)
-        load = _fit_reads(shared, workloads.MEDIUM.load)
-        wanted = workloads.MEDIUM.load.reads
-        yield Figure(f"Reads per second, {_RUN}", load.reads, wanted, None, "reads", "wanted")
+        load = workloads.fit_reads(shared, workloads.MEDIUM.load)
+        yield client_table.read_rate_figure(_RUN, load, workloads.MEDIUM.load)
         cluster.juju.model_config({"update-status-hook-interval": "5m"})
         workloads.enable_backups(shared, "10m")
         began, memory = time.time(), list[float]()
@@ -71,20 +64,6 @@ def measure() -> Iterator[Figure]:
             f"False statuses, {_RUN}", _count_false(cluster, began), "statuses"
         )
         yield client_table.gap_figure(_RUN, workloads.count_archive_gaps(shared))
-
-
-def _fit_reads(shared: SharedCluster, load: go_client.Load) -> go_client.Load:
-    """Return `load`, with its reads halved up to three times until it fits this host."""
-    while True:
-        with go_client.running(load, shared.cluster.endpoints(), shared.tls) as client:
-            before = process_usage.host_cpu_seconds()
-            report = client.observe(lambda: time.sleep(_TRIAL))
-            cores = (process_usage.host_cpu_seconds() - before) / report.seconds
-        log(f"The load takes {cores:.2f} cores")
-        if cores <= _MAX_BUSY * (os.cpu_count() or 1) or load.reads <= load.writes // 2:
-            return load
-        load = dataclasses.replace(load, reads=load.reads // 2)
-        log(f"Lowering the reads to {load.reads} per second")
 
 
 def _sample_hour(shared: SharedCluster, server: prometheus.Prometheus) -> Iterator[float]:

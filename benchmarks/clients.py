@@ -41,8 +41,10 @@ def measure(workload: workloads.Workload) -> Iterator[Figure]:
     go_client.build()
     with shared_cluster.deploy(()) as shared, resident.databases():
         workloads.fill(shared, workload.keys)
+        load = workloads.fit_reads(shared, workload.load)
+        yield client_table.read_rate_figure(workload.name, load, workload.load)
         workloads.enable_backups(shared, "24h")
-        with go_client.running(workload.load, shared.cluster.endpoints(), shared.tls) as client:
+        with go_client.running(load, shared.cluster.endpoints(), shared.tls) as client:
             for name, work, moves_leader in _WORK:
                 log(name)
                 report = client.observe(functools.partial(work, shared))

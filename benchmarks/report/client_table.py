@@ -9,7 +9,7 @@ from benchmarks.support.figures import Figure, format_amount
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from benchmarks.support.go_client import Report
+    from benchmarks.support.go_client import Load, Report
 
 _SEPARATOR = " / "  # between the cluster size, the work and the column in a figure's name
 HEAD = [
@@ -37,6 +37,11 @@ def row_figures(size: str, work: str, report: Report, moves_leader: bool) -> Ite
             if must_be_zero
             else Figure(name, value, unit=unit)
         )
+
+
+def read_rate_figure(run: str, used: Load, wanted: Load) -> Figure:
+    """Return the figure that shows whether a run had to lower its reads."""
+    return Figure(f"Reads per second, {run}", used.reads, wanted.reads, None, "reads", "wanted")
 
 
 def gap_figure(run: str, gaps: int) -> Figure:

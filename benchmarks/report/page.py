@@ -79,6 +79,11 @@ and 100 watchers, without backups. The data is described under [Sizing](#sizing)
 are locked into memory, because this host evicts idle pages. Without that, each of the client's own
 compactions stalls a medium cluster for up to a minute and a half.
 
+If a load alone takes over 70% of the host's CPU time, the benchmark keeps its writes, and halves
+its reads up to three times. Leave such headroom, because two members carry the load while the
+third is away. The whole medium load takes 88% here. With it, `defrag` failed about 2,700 of
+150,000 requests, and the client lost 27 leases or events.
+
 The client is etcd's Go client, with all endpoints and default settings. It starts requests at a
 fixed rate, and does not retry. Of its writes, 80% go to the watched keys, and 2% have a lease of
 10 s. It keeps ten leases of 5 s alive, and compacts every five minutes as Kubernetes does. Each
@@ -90,8 +95,6 @@ bold figure misses this goal. [Routine work](../explanation/routine-work.md) exp
 
 The backup has the rate limits of `backup-interval=10m`. The busy hour has that interval, a
 Prometheus with the charm's alerts, and no operator. After 15 minutes, 90% of the keys are deleted.
-The medium load alone nearly saturates this host, so the busy hour keeps the writes and lowers the
-reads, as its figures show.
 The figure for idle keepers is the median of ten alternating pairs of 10 s, with 16 writers.
 """
 _SIZING_NOTES = """\

@@ -5,17 +5,23 @@ from __future__ import annotations
 import dataclasses
 import json
 import os
+import time
 from typing import TYPE_CHECKING
 
 from cluster_under_test import eventually
 
-from benchmarks.support import deployment, kubernetes_data
+from benchmarks.support import deployment, go_client, kubernetes_data, process_usage
 from benchmarks.support.figures import log
 from benchmarks.support.go_client import Load
 from etcd.client.api import Client
 
 if TYPE_CHECKING:
     from benchmarks.support.shared_cluster import SharedCluster
+
+_TRIAL = 8.0  # seconds for which a read rate is tried
+# The most of the host's CPU time that a load may take. Above that, requests queue for the cores
+# that the members share with the client, the S3 server and the work that is being measured.
+_MAX_BUSY = 0.7
 
 
 @dataclasses.dataclass(frozen=True)
@@ -45,6 +51,20 @@ def delete_namespaces(shared: SharedCluster, count: int) -> None:
     with Client(shared.cluster.endpoints(), shared.tls, timeout=120) as client:
         for number in range(count):
             kubernetes_data.delete_namespace(client, number)
+
+
+def fit_reads(shared: SharedCluster, load: Load) -> Load:
+    """Return `load`, with its reads halved up to three times until it fits this host."""
+    while True:
+        with go_client.running(load, shared.cluster.endpoints(), shared.tls) as client:
+            before = process_usage.host_cpu_seconds()
+            report = client.observe(lambda: time.sleep(_TRIAL))
+            cores = (process_usage.host_cpu_seconds() - before) / report.seconds
+        log(f"The load takes {cores:.2f} cores")
+        if cores <= _MAX_BUSY * (os.cpu_count() or 1) or load.reads <= load.writes // 2:
+            return load
+        load = dataclasses.replace(load, reads=load.reads // 2)
+        log(f"Lowering the reads to {load.reads} per second")
 
 
 def enable_backups(shared: SharedCluster, interval: str) -> None:
