@@ -117,11 +117,9 @@ etcd also keeps its latest writes in memory as the raft log, however small the d
 typical write, and double it for Go's garbage collector. Writes of 100 kB need about 1 GB.
 """
 _CAUSES = """\
-**An idle keeper** uses about 2% of a core, mostly for the TLS connections of its checks, and etcd
-pays for the other end of each. Every check connects again, so that it finds the faults that a new
-client would meet. Here three keepers compete with three busy members for two cores. That
-explains only part of the measured difference, and the rounds with stopped keepers alone vary by
-15% either way.
+**An idle keeper** spends most of its CPU time on the TLS connections of its checks, and etcd pays
+for the other end of each. The checks connect again regularly, so that they find the faults that a
+new client would meet. Here three keepers compete with three busy members for two cores.
 
 **`create-backup` takes longer than by hand** because it also reads a second member and hashes both
 copies. That runs during the compression and the upload, but here it competes for the same two
@@ -259,6 +257,8 @@ def _client_tables(recorded: Sequence[Result]) -> Iterator[str]:
     yield _wrap(f'`make bench BENCH="clients busy-hour"`, on {hosts}:')
     yield _table(client_table.HEAD, client_table.to_rows(measured))
     yield _table(_HEAD, [_row(each) for each in measured if not client_table.is_cell(each)])
+    if missing := [f"`{name}`" for name in _CLIENTS if all(r.benchmark != name for r in run)]:
+        yield _wrap(f"Not recorded yet: {', '.join(missing)}.")
 
 
 def _figure_tables(recorded: Sequence[Result]) -> Iterator[str]:
