@@ -68,7 +68,7 @@ def render(rows: Iterable[Row]) -> str:
 
 
 def read(root: pathlib.Path) -> dict[str, Row]:
-    """Return the committed rows of the suites that have finished, by suite."""
+    """Return the rows of the committed file, by suite."""
     text = (root / FILE).read_text() if (root / FILE).exists() else ""
     return {
         suite: Row(

@@ -100,7 +100,8 @@ def run(charm: Charm, node: Node, recover: str | None = None) -> UnitStatus:
     `recover` is the unit whose disk the operator has chosen to recover from.
     """
     fast_path.invalidate()
-    if node.event is not None and not node.in_removal_hook:  # A removal hook often fails.
+    # A removal hook may fail on purpose, and then needs the requested hook to publish its writes.
+    if node.event is not None and not node.in_removal_hook:
         juju_exec.clear_requests()
     if LoadBalancer(node, charm.haproxy).drain_for_removal():
         return UnitStatus("leaving", "maintenance", "Leaving the load balancer")

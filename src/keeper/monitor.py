@@ -174,14 +174,14 @@ def probe_members(client: Client) -> Reachability:
     urls = [m.client_urls[0] for m in others]
     probes = client.statuses(urls, _PROBE_TIMEOUT)
     answered = {own.member_id} | {p.status.member_id for p in probes if p.status}
-    silent = [m for m in others if m.id not in answered]
-    answered |= {m.id for m in silent if own.leader and client.is_defragmenting(m)}
+    unreachable = [m for m in others if m.id not in answered]
+    answered |= {m.id for m in unreachable if own.leader and client.is_defragmenting(m)}
     voters = [m for m in members if not m.learner]
     return Reachability(
         responds={
             _label(m): m.id in answered for m in members if m.id in answered or not m.learner
         },
-        unreachable=tuple(sorted(map(_label, silent))),
+        unreachable=tuple(sorted(map(_label, unreachable))),
         voters=len(voters),
         responding_voters=sum(m.id in answered for m in voters),
         local_errors=tuple(sorted(own.errors)),

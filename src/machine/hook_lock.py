@@ -10,7 +10,7 @@ import fcntl
 import os
 
 FILE = "/run/etcd-charm/hook.lock"
-_GAP = 0.5  # seconds between two hooks within which Juju counts as working through its events
+_GAP = 0.5  # seconds without a hook after which Juju is assumed to have no queued event
 
 
 def hold() -> None:

@@ -1,6 +1,7 @@
 """Builds the `juju run` commands that messages and results advise.
 
-`tests/unit/test_documented_commands.py` checks each call of these functions against actions.yaml.
+`tests/unit/test_documented_commands.py` checks the calls with a literal action against
+actions.yaml.
 """
 
 from __future__ import annotations

@@ -390,7 +390,7 @@ class Backups:
         continues = settings.recover_total_loss and settings.cluster_name
         if self._chosen.state is selection.State.OFF and not continues:
             return None, ""  # Nothing suggests that there ever were backups.
-        install.await_install()  # rclone may still be on its way.
+        install.await_install()  # rclone is installed in the background.
         try:
             listing = self._listing()
             secondary.check_visible(listing, self.remote(), self.secondary_remote())

@@ -1594,8 +1594,8 @@ def test_nospace_status_lists_commands_in_order() -> None:
     """If the alarm is only disarmed, the next write arms it again."""
     full = etcd(0, 0, 1, 2, alarms=(Alarm(101, "NOSPACE"),))
     assert "`" not in planner.plan(view(etcd=full)).message, "the charm recovers by itself"
-    told = planner.plan(view(etcd=full, policy=view_model.Policy(recover_nospace=False))).message
-    named = re.findall(r"`juju run etcd/leader ([a-z-]+)", told)
+    text = planner.plan(view(etcd=full, policy=view_model.Policy(recover_nospace=False))).message
+    named = re.findall(r"`juju run etcd/leader ([a-z-]+)", text)
     assert named == ["compact", "defrag", "alarm-disarm"]
 
 
