@@ -38,6 +38,7 @@ const (
 	coldKeys      = 5000
 	heldLeases    = 10
 	leaseTTL      = 5                // seconds
+	lateRenewal   = 4 * time.Second  // from the previous renewal; it is logged
 	eventWait     = 60 * time.Second // for the last events to arrive
 	termWait      = 2 * time.Second  // from a failure until a response shows the new raft term
 	compactionGap = 5 * time.Minute
@@ -204,8 +205,14 @@ func (a *application) holdLease() {
 		}
 		renewals, err := a.client.KeepAlive(context.Background(), lease.ID)
 		check(err)
+		renewed := time.Now()
 		for range renewals {
+			if gap := time.Since(renewed); gap > lateRenewal {
+				log.Printf("A lease was renewed only after %.1f s", gap.Seconds())
+			}
+			renewed = time.Now()
 		}
+		log.Printf("Lost a lease %.1f s after its last renewal", time.Since(renewed).Seconds())
 		a.lostLeases.Add(1)
 	}
 }
@@ -214,8 +221,14 @@ func (a *application) holdLease() {
 // countLateWatchers finds that.
 func (a *application) watch(number int, revision, version int64) {
 	for response := range a.client.Watch(context.Background(), hotKey(number), clientv3.WithRev(revision+1)) {
+		if err := response.Err(); err != nil {
+			log.Printf("Lost a watch: %v", err)
+		}
 		for _, event := range response.Events {
-			a.lostEvents.Add(max(event.Kv.Version-version-1, 0))
+			if skipped := event.Kv.Version - version - 1; skipped > 0 {
+				log.Printf("Lost %d events before revision %d", skipped, event.Kv.ModRevision)
+				a.lostEvents.Add(skipped)
+			}
 			version = event.Kv.Version
 			a.locked(func() { a.watched[number] = event.Kv.ModRevision })
 		}
@@ -325,6 +338,7 @@ func check(err error) {
 
 func main() {
 	flag.Parse()
+	log.SetFlags(log.Ltime)
 	debug.SetGCPercent(800) // This program shares its cores with the members.
 	time.AfterFunc(maxRun, func() { log.Fatal("the client has run for too long") })
 	files := transport.TLSInfo{TrustedCAFile: flag.Arg(0), CertFile: flag.Arg(1), KeyFile: flag.Arg(2)}
