@@ -449,9 +449,10 @@ recover:
   description: Rebuild a cluster that has lost quorum, from one unit's data.
   x-help: |
     Rebuild the cluster from one unit's data after a majority of the members is permanently lost.
-    Run it on the leader. First remove the lost units with juju remove-unit --force, or the recovery
-    waits for them. Without confirm=true, the action only shows what would be lost and which members
-    can be reached. Make sure that the others are powered off: a running majority accepts writes
+    Run it on the leader. Without confirm=true, the action only shows what would be lost and which
+    members can be reached. Read that before you remove any unit, because you may still need its
+    disk. Then remove the lost units with juju remove-unit --force, or the recovery waits for them.
+    Make sure that the lost machines are powered off: a running majority accepts writes
     until it contacts the new cluster, and those writes are lost. Writes after any damage in the
     unit's write-ahead log may be lost too. If no unit has the data, or to go back in time, use
     restore. If Juju's records are older than etcd's data, as after a restore of the controller,

@@ -183,11 +183,11 @@ class Status:
             return "Backups are off"
         if self.write_denial:
             return f"Backups are not taken: {self.write_denial}"
-        if not self.newest and self.role == "candidate" and self.elected_member:
-            return (
-                f"{self.elected_member} is elected to take the backups. This unit has not seen "
-                "a backup on the remote yet"
-            )
+        referral = ""  # Only the elected unit knows the errors of backups and of the archive.
+        if self.role == "candidate" and self.elected_member:
+            referral = f"; {self.elected_member} takes the backups. Run health there for details"
+        if not self.newest and referral:
+            return f"This unit has not seen a backup on the remote yet{referral}"
         if not self.newest:
             return "No backup yet" + (f": {self.error}" if self.error else "")
         text = f"Newest backup {_age(now, self.newest_at)} old"
@@ -198,7 +198,7 @@ class Status:
         text += f"; newest verified backup: {verified}"
         if self.uncompared:
             text += " (only restored, not compared with the cluster)"
-        return "; ".join([text, self._describe_risk(now), *self._remarks(now)])
+        return "; ".join([text, self._describe_risk(now), *self._remarks(now)]) + referral
 
     def _describe_risk(self, now: float) -> str:
         """Say which writes can be lost. The schedule limits that only while backups succeed."""

@@ -186,8 +186,8 @@ REASONS: Mapping[str, Reason] = {
         "It waits for the missing voters. It recovers automatically only if `recover-quorum-loss` "
         "is on and the missing units were removed from Juju.",
         "Start the machines, or fix the network. Only if machines are permanently lost, run `juju "
-        "remove-unit --force UNIT` for each, then `juju run etcd/leader recover`. A recovery can "
-        "lose the newest writes.",
+        "run etcd/leader recover`, which only shows a preview. Read it before you remove any "
+        "unit. A recovery can lose the newest writes.",
     ),
     "recovering": Reason(
         "maintenance",

@@ -92,9 +92,14 @@ def test_unresponsive_keeper_is_not_reported_as_off(
 def test_missing_backup_is_mentioned():
     assert keeper_files.Status().summary(NOW) == "Backups are off"
     assert changed(newest="", error="full").summary(NOW) == "No backup yet: full"
-    assert changed(newest="", role="candidate", elected_member="etcd-1").summary(NOW) == (
-        "etcd-1 is elected to take the backups. This unit has not seen a backup on the remote yet"
-    )
+
+
+@pytest.mark.parametrize("newest", ["", "a-backup"])
+@pytest.mark.parametrize("role", ["holder", "candidate"])
+def test_summary_refers_to_the_elected_member(newest, role):
+    summary = changed(newest=newest, role=role, elected_member="etcd-1").summary(NOW)
+    assert ("etcd-1" in summary) is (role == "candidate")
+    assert ("No backup yet" in summary) is (role == "holder" and not newest)
 
 
 def test_config_round_trips_without_secrets(tmp_path):
