@@ -576,3 +576,17 @@ def test_lasting_failure_of_local_snapshots_triggers_a_hook_and_a_note(tmp_path,
         fields["local_stuck"] = stuck
         keeper.step()
     assert notes == [f"{reporting.NO_SNAPSHOTS}: no space", ""]
+
+
+@pytest.mark.parametrize("minutes", [5, 10])
+def test_slow_backups_of_another_unit_are_not_reported_as_late(unit, minutes):
+    """A backup is dated at its start, but appears on the remote only at its end."""
+    config = keeper_config.build(folder=unit.folder, interval=60.0 * minutes)
+    (unit.folder / "config").write_text(config.to_json())
+    unit.etcd.held = False
+    for minute in range(1, 5 * minutes):
+        unit.etcd.written += 1
+        assert unit.advance(60).problem_message(unit.now) == ""
+        if minute % minutes == 1:  # just after a regular listing
+            memory_store.add(unit.store, 180 / 86400, unit.etcd.written)
+    assert unit.advance(180 * minutes).problem_message(unit.now), "the backups have stopped"
