@@ -48,9 +48,6 @@ if TYPE_CHECKING:
 _SNAPSHOT_TIMEOUT = 3600.0  # seconds for the whole stream
 _MIN_DOWNLOAD_RATE = 1e5  # bytes per second; the slowest download that the timeouts allow for
 _GRACE = 60.0  # seconds that a child process may exceed its timeout before it is killed
-# Make malloc return freed memory to the kernel at once. With gRPC's threads, this cuts the child's
-# peak memory by a fifth.
-_MALLOC_SETTINGS = {"MALLOC_ARENA_MAX": "1", "MALLOC_TRIM_THRESHOLD_": "131072"}
 _NICE = 9  # added to the keeper's niceness for background verifications
 # The result key which marks an error after which the backup may still be good. It must not
 # change: during a refresh, a keeper of the earlier charm revision can start the new worker.
@@ -242,7 +239,7 @@ def _child(
         stdin=processes.PIPE,
         stdout=processes.PIPE,
         stderr=None,
-        environment=_MALLOC_SETTINGS,
+        environment=processes.MALLOC_SETTINGS,
         session=True,
     )
     assert process.stdin and process.stdout  # noqa: S101

@@ -154,6 +154,7 @@ def unit_text(
     stop = f"systemctl stop --no-block {service.UNIT}"
     clean = f"systemctl start --no-block {ORPHANED_UNIT}"
     orphaned = f"{shell_test_absent(home)} && sleep {_REMOVAL_GRACE} && {shell_test_absent(home)}"
+    keeper = processes.charm_python(charm_dir, "keeper.service", **processes.MALLOC_SETTINGS)
     check = shlex.join(processes.charm_python(charm_dir, "keeper.standby.primary"))
     order = f"Before={service.UNIT}\n" if has_standby else ""
     first = f"ExecStartPre=-timeout {PROMOTION_CHECK_TIMEOUT} {check}\n" if has_standby else ""
@@ -169,7 +170,7 @@ ConditionPathExists={keeper_files.CONFIG}
 ConditionPathExists={charm_dir}/src/keeper/service.py
 {order}
 [Service]
-{first}ExecStart={shlex.join(processes.charm_python(charm_dir, "keeper.service"))}
+{first}ExecStart={shlex.join(keeper)}
 SyslogIdentifier=etcd-keeper
 # However the keeper exits, stop etcd if the Juju unit was removed: no hook will do it.
 ExecStopPost=-/bin/sh -c 'if {orphaned}; then {stop}; {clean}; fi'

@@ -30,8 +30,9 @@ from machine.waiting import Backoff
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
+    from cluster.model.view import Member
     from etcd.client.responses import EndpointStatus
 
 
@@ -50,6 +51,7 @@ HASH_INTERVALS = (600.0, 86400.0)  # least and most seconds between two comparis
 HASH_BUDGET = 50_000
 """The bytes of database that add one second to that interval. This bounds the average traffic."""
 _HASH_RETRY = 60.0  # seconds until a comparison that did not confirm the data is first repeated
+_DEFRAG_GAP = 60.0  # seconds after a member's defragmentation in which the next one may start
 _GRACE = 600.0  # least seconds from when a comparison is due until it is overdue
 
 
@@ -202,7 +204,9 @@ class DataWatchdog:
             here = online.status(config.local)
             if fault_reports.read(fault_reports.DATA).member_id != here.member_id:
                 fault_reports.write(fault_reports.DATA, fault_reports.Report())
-            comparison = online.observe(here).comparison
+            found = online.observe(here)
+            self._give_way_to_defrag(found.members, was_serving)
+            comparison = found.comparison
             if comparison is None or here.member_id not in comparison.revisions:
                 return
             if not was_serving:  # A member that fell far behind has received a whole database.
@@ -222,6 +226,12 @@ class DataWatchdog:
         if fault is not None:
             fault_reports.write(fault_reports.DATA, fault_reports.Report(fault, here.member_id))
         self._report(config, comparison, here)
+
+    def _give_way_to_defrag(self, members: Iterable[Member], was_serving: bool) -> None:
+        """Postpone routine comparisons, whose snapshots would burden the members that serve."""
+        was_hidden = not was_serving and hiding.was_used()
+        if was_hidden or any(member.defragmenting for member in members):
+            self._not_before = max(self._not_before, time.monotonic() + _DEFRAG_GAP)
 
     def _copy_check_due(self, root: DataRoot, comparison: Comparison) -> bool:
         """Return whether to compare an unchecked copy now, which takes every voter."""

@@ -26,6 +26,8 @@ import errors
 if TYPE_CHECKING:
     from collections.abc import Generator, Mapping, Sequence
 
+MALLOC_SETTINGS = {"MALLOC_ARENA_MAX": "1", "MALLOC_TRIM_THRESHOLD_": "131072"}
+"""Make malloc return freed memory to the kernel, instead of keeping a pool for each thread."""
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """The directories that are searched for programs. Only root can write to them."""
 PROXIES = ("HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
@@ -80,14 +82,16 @@ def python(
     return [program, "-I", str(sources / "launch.py"), module, *arguments]
 
 
-def charm_python(charm_dir: pathlib.Path, module: str, *arguments: str) -> list[str]:
+def charm_python(
+    charm_dir: pathlib.Path, module: str, *arguments: str, **variables: str
+) -> list[str]:
     """Return a command that runs a charm module with the charm's Python and a clean environment.
 
     The command is meant for a systemd service or an operator.
     """
     program = str(charm_dir / "venv" / "bin" / "python")
     return with_clean_environment(
-        python(module, *arguments, program=program, sources=charm_dir / "src")
+        python(module, *arguments, program=program, sources=charm_dir / "src"), **variables
     )
 
 

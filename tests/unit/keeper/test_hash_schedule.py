@@ -109,6 +109,19 @@ def test_copy_is_checked_only_when_all_voters_are_equal(tmp_path, now, monkeypat
     assert not root.is_unchecked_copy()
 
 
+@pytest.mark.parametrize("hidden", ["own", "other", None])
+def test_comparison_waits_for_a_round_of_defragmentations(tmp_path, now, hidden):
+    dog = start_keeper(tmp_path)
+    now[0] += watchdog.choose_hash_interval(SIZE)
+    hiding.LINK.touch()
+    other = dataclasses.replace(MEMBERS.voters[1], defragmenting=hidden == "other")
+    dog._give_way_to_defrag([other], was_serving=hidden != "own")
+    for due in (hidden is None, True):
+        now[0] += 40
+        dog._give_way_to_defrag(MEMBERS.voters, was_serving=True)
+        assert dog._hash_due(MEMBERS, 0) is due
+
+
 def test_wrong_clock_postpones_nothing(tmp_path, now):
     dog = start_keeper(tmp_path)
     share_backup(now[0])

@@ -114,6 +114,7 @@ def test_unit_runs_keeper_from_charm(tmp_path):
     text = systemd_unit.unit_text(tmp_path, 1 << 30, "/var/lib/etcd/backup")
     python = f"{tmp_path}/venv/bin/python"
     assert f" {python} -I {tmp_path}/src/launch.py keeper.service\n" in text
+    assert " MALLOC_ARENA_MAX=1 " in text.partition("ExecStart=")[2].partition("\n")[0]
     assert "Restart=always" in text
     assert f"RestartPreventExitStatus={systemd_unit.ORPHANED_EXIT_CODE} 203" in text
 
