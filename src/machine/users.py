@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import grp
 import os
 import pwd
@@ -16,6 +17,7 @@ import errors
 from machine import processes
 
 if TYPE_CHECKING:
+    import ctypes
     import pathlib
     from collections.abc import Generator
 
@@ -81,15 +83,21 @@ def reading_as_owner(folder: pathlib.Path) -> Generator[None]:
     if os.access(folder, os.R_OK) or not folder.exists():
         yield
         return
-    import ctypes
-
-    libc, owner = ctypes.CDLL(None), folder.stat()
+    libc, owner = _load_libc(), folder.stat()
     gid, uid = libc.setfsgid(owner.st_gid), libc.setfsuid(owner.st_uid)
     try:
         yield
     finally:
         libc.setfsuid(uid)
         libc.setfsgid(gid)
+
+
+@functools.cache
+def _load_libc() -> ctypes.CDLL:
+    """Return the C library. Each load creates a class, which stays until a full collection."""
+    import ctypes
+
+    return ctypes.CDLL(None)
 
 
 def find_access_problem(name: str, folder: pathlib.Path) -> str:

@@ -140,6 +140,7 @@ class ArchiverSupervisor:
             processes.python("keeper.archiver"),
             stdin=processes.PIPE,
             stderr=None,
+            environment=processes.MALLOC_SETTINGS,
             session=True,
         )
         self._started_at = time.monotonic()

@@ -1,7 +1,7 @@
 """Defragment this unit's member while it is hidden from clients (`etcd.server.hiding`).
 
-The member keeps voting and storing the raft log meanwhile, so the write rate does not matter. A
-stopped member would fall behind, and the leader would send it a whole, fragmented database.
+The member keeps voting and storing the raft log during its copy, so it falls behind only during
+its restart. A member that is far behind gets a whole, fragmented database from the leader.
 """
 
 from __future__ import annotations
