@@ -96,6 +96,12 @@ bold figure misses this goal. [Routine work](../explanation/routine-work.md) exp
 The backup has the rate limits of `backup-interval=10m`. The busy hour has that interval, a
 Prometheus with the charm's alerts, and no operator. After 15 minutes, 90% of the keys are deleted.
 The figure for idle keepers is the median of ten alternating pairs of 10 s, with 16 writers.
+Single pairs range from 0.8 to 1.1 times the throughput, so that figure is only approximate.
+The recorded hour ran without the fixes for its false statuses and its growth in memory.
+
+The large cluster misses the goal for leases. The disk that all members share delays writes by up
+to two seconds during a copy. etcd renews a client's leases one after the other, and each renewal
+waits for the raft leader to apply its log, so ten renewals can outlast a lease of 5 s.
 """
 _SIZING_NOTES = """\
 The data is like that of a Kubernetes cluster: objects of 1 to 4 KiB in 100 namespaces, of which
