@@ -99,8 +99,8 @@ The figure for idle keepers is the median of ten alternating pairs of 10 s, with
 Single pairs range from 0.8 to 1.1 times the throughput, so that figure is only approximate.
 The recorded hour ran without the fixes for its false statuses and its growth in memory.
 
-The large cluster misses the goal for leases. The disk that all members share delays writes by up
-to two seconds during a copy. etcd renews a client's leases one after the other, and each renewal
+The large cluster misses the goal for leases. Writes to the serving members took up to two seconds
+during a copy, probably because all members share one disk. etcd renews a client's leases one after the other, and each renewal
 waits for the raft leader to apply its log, so ten renewals can outlast a lease of 5 s.
 """
 _SIZING_NOTES = """\
