@@ -100,8 +100,9 @@ Single pairs range from 0.8 to 1.1 times the throughput, so that figure is only 
 The recorded hour ran without the fixes for its false statuses and its growth in memory.
 
 The large cluster misses the goal for leases. Writes to the serving members took up to two seconds
-during a copy, probably because all members share one disk. etcd renews a client's leases one after the other, and each renewal
-waits for the raft leader to apply its log, so ten renewals can outlast a lease of 5 s.
+during a copy, probably because all members share one disk. etcd renews a client's leases one after
+the other, and each renewal waits for the raft leader to apply its log, so ten renewals
+can outlast a lease of 5 s.
 """
 _SIZING_NOTES = """\
 The data is like that of a Kubernetes cluster: objects of 1 to 4 KiB in 100 namespaces, of which

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import os
 import pathlib
 import subprocess
@@ -20,6 +21,19 @@ if TYPE_CHECKING:
     from cluster_under_test import Cluster
 
 ROOT = pathlib.Path(__file__).parents[3]
+
+
+@pytest.fixture(scope="module", autouse=True)
+def share_host(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Give the host's cores and disk to a file that is marked `alone`."""
+    alone, folder = request.node.get_closest_marker("alone"), ROOT / "build"
+    folder.mkdir(exist_ok=True)
+    with (folder / "host.lock").open("w") as host:
+        # While such a file waits, this second lock keeps further files from starting.
+        with (folder / "host-queue.lock").open("w") as queue:
+            fcntl.flock(queue, fcntl.LOCK_EX)
+            fcntl.flock(host, fcntl.LOCK_EX if alone else fcntl.LOCK_SH)
+        yield
 
 
 @pytest.fixture(scope="session")

@@ -17,6 +17,7 @@ from etcd.client import metrics, snapshot_stream
 from etcd.client.api import Client
 from etcd.server import hiding
 
+pytestmark = pytest.mark.alone  # Another cluster's load makes the client lose its leases.
 MIB = 1 << 20
 LIVE, GARBAGE = 48, 100  # MiB
 SIGNAL_KEEPER = "systemctl kill --kill-whom=main etcd-keeper -s"
