@@ -38,7 +38,7 @@ const (
 	coldKeys      = 5000
 	heldLeases    = 10
 	leaseTTL      = 5                // seconds
-	lateRenewal   = 4 * time.Second  // from the previous renewal; it is logged
+	lateRenewal   = 4 * time.Second  // a longer gap between two renewals is logged
 	eventWait     = 60 * time.Second // for the last events to arrive
 	termWait      = 2 * time.Second  // from a failure until a response shows the new raft term
 	compactionGap = 5 * time.Minute

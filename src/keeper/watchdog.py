@@ -51,7 +51,8 @@ HASH_INTERVALS = (600.0, 86400.0)  # least and most seconds between two comparis
 HASH_BUDGET = 50_000
 """The bytes of database that add one second to that interval. This bounds the average traffic."""
 _HASH_RETRY = 60.0  # seconds until a comparison that did not confirm the data is first repeated
-_DEFRAG_GAP = 60.0  # seconds after a member's defragmentation in which the next one may start
+# Seconds that a comparison waits after a defragmentation, because the next member's may follow.
+_WAIT_AFTER_DEFRAG = 60.0
 _GRACE = 600.0  # least seconds from when a comparison is due until it is overdue
 
 
@@ -229,9 +230,10 @@ class DataWatchdog:
 
     def _give_way_to_defrag(self, members: Iterable[Member], was_serving: bool) -> None:
         """Postpone routine comparisons, whose snapshots would burden the members that serve."""
+        # This task cannot reach its own member while that is hidden, so it finds out afterwards.
         was_hidden = not was_serving and hiding.was_used()
         if was_hidden or any(member.defragmenting for member in members):
-            self._not_before = max(self._not_before, time.monotonic() + _DEFRAG_GAP)
+            self._not_before = max(self._not_before, time.monotonic() + _WAIT_AFTER_DEFRAG)
 
     def _copy_check_due(self, root: DataRoot, comparison: Comparison) -> bool:
         """Return whether to compare an unchecked copy now, which takes every voter."""

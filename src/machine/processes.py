@@ -87,7 +87,8 @@ def charm_python(
 ) -> list[str]:
     """Return a command that runs a charm module with the charm's Python and a clean environment.
 
-    The command is meant for a systemd service or an operator.
+    The command is meant for a systemd service or an operator. `variables` are added to its
+    environment.
     """
     program = str(charm_dir / "venv" / "bin" / "python")
     return with_clean_environment(

@@ -94,7 +94,7 @@ def reading_as_owner(folder: pathlib.Path) -> Generator[None]:
 
 @functools.cache
 def _load_libc() -> ctypes.CDLL:
-    """Return the C library. Each load creates a class, which stays until a full collection."""
+    """Return the C library. Loading it for each call would slowly grow the keeper's memory."""
     import ctypes
 
     return ctypes.CDLL(None)

@@ -344,7 +344,8 @@ class BackupScheduler:
         elif not held and not (self.status.newest and self.status.verified_id):
             wait = _LIST[0] if self.status.newest else _LIST[0] / 4
         elif not held and 0 < 2 * config.interval <= now - self.status.covered_at(now):
-            wait = _LIST[0]  # An old listing must not make the next backup seem late.
+            # The status is about to call the backup late, so look for one that was stored since.
+            wait = _LIST[0]
         if self._listed and now - self._listed < wait and not force:
             return
         # Remove the work directories that killed actions left behind.
