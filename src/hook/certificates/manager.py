@@ -85,12 +85,25 @@ def revoke_departed_units(node: ObservedNode) -> bool:
         revoked |= issued.pop(unit)
     in_use = {serial for serials in issued.values() for serial in serials}
     revoked = {serial: until for serial, until in revoked.items() if serial not in in_use}
-    cluster.set_issued({u: revocation.to_text(s) for u, s in sorted(issued.items()) if s})
+    if gone or not all(goals.values()) or not _awaits_restored_units(node):
+        cluster.set_issued({u: revocation.to_text(s) for u, s in sorted(issued.items()) if s})
     cluster.set_revoked(revocation.to_text(revocation.latest(revoked, now=now)))
     leaving = {unit for unit in issued if not goals.get(unit)}
     if leaving - cluster.joined():
         node.schedule_reconcile_exactly(_DEPARTURE_POLL)
     return bool(leaving)
+
+
+def _awaits_restored_units(node: ObservedNode) -> bool:
+    """Return whether a unit has yet to report the peer certificate that it got in a restore.
+
+    Each write to the application databag runs a hook on every unit, so the leader records those
+    certificates together. A periodic hook does not wait, because the unit may be dead.
+    """
+    record = node.peers.generation()
+    if node.is_periodic or record is None or not record.detail.previous_token:
+        return False
+    return any(unit.token == record.detail.previous_token for unit in node.peers.units())
 
 
 class Keyring:

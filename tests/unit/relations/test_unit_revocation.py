@@ -11,7 +11,8 @@ import pytest
 from cryptography import x509
 from ops import testing
 
-from cluster.model.view import Member
+from cluster.model.generation import Generation, RemoteBackup, Source
+from cluster.model.view import Member, Unit
 from hook.certificates import manager as certificate_manager
 from hook.certificates.manager import Keyring
 from relations import certificates
@@ -30,15 +31,16 @@ class Application:
     """A fake of what the leader sees: Juju's units, their databags and etcd's members."""
 
     def __init__(self) -> None:
-        self.units = {"etcd/0": True, "etcd/1": True, "etcd/2": True}
+        self.goal_state = {"etcd/0": True, "etcd/1": True, "etcd/2": True}
         self.published = {"etcd/0": text("a0"), "etcd/1": text("b0"), "etcd/2": text("c0")}
         self.members: list[str] | None = ["etcd-0", "etcd-1", "etcd-2"]
         self.others = frozenset({"etcd/1", "etcd/2"})
+        self.tokens = dict.fromkeys(self.goal_state, "new")
         self._issued: dict[str, str] = {}
         self._revoked = ""
         self.scheduled = 0
 
-    def revoke(self) -> set[str]:
+    def revoke(self, *, periodic: bool = False) -> set[str]:
         """Run the leader's check, and return the revoked serial numbers."""
         seen = None
         if self.members is not None:
@@ -46,6 +48,7 @@ class Application:
         node = types.SimpleNamespace(
             members=seen,
             peers=self,
+            is_periodic=periodic,
             schedule_reconcile_exactly=self.schedule_reconcile_exactly,
         )
         self.waits = certificate_manager.revoke_departed_units(node)  # type: ignore[arg-type]
@@ -54,14 +57,20 @@ class Application:
     def schedule_reconcile_exactly(self, _: float) -> None:
         self.scheduled += 1
 
+    def generation(self) -> Generation:
+        return Generation(2, "new", Source.BACKUP, (), RemoteBackup(previous_token="old"))
+
+    def units(self) -> list[Unit]:
+        return [Unit(name, token=self.tokens[name]) for name in self.goal_state]
+
     def goals(self) -> dict[str, bool]:
-        return self.units
+        return self.goal_state
 
     def joined(self) -> frozenset[str]:
         return self.others
 
     def certificates(self) -> dict[str, str]:
-        return {unit: self.published.get(unit, "") for unit in self.units}
+        return {unit: self.published.get(unit, "") for unit in self.goal_state}
 
     def issued(self) -> dict[str, str]:
         return self._issued
@@ -86,15 +95,46 @@ def application() -> Application:
 def test_all_certificates_of_removed_unit_are_revoked(application: Application):
     application.published["etcd/2"] = text("c1", "c2")
     assert application.revoke() == set()
-    del application.units["etcd/2"]
+    del application.goal_state["etcd/2"]
     application.members = ["etcd-0", "etcd-1"]
     assert application.revoke() == {"c0", "c1", "c2"}
     assert not application.waits
     assert application.revoke() == {"c0", "c1", "c2"}
 
 
+@pytest.fixture
+def restored(application: Application) -> Application:
+    """A restored cluster in which etcd/2 has not reported its new data and certificate yet."""
+    application.published["etcd/1"] = text("b1")
+    application.tokens["etcd/2"] = "old"
+    application.revoke()
+    return application
+
+
+def test_certificates_of_a_restore_are_recorded_together(restored: Application):
+    assert restored.issued()["etcd/1"] == text("b0")
+    restored.published["etcd/2"], restored.tokens["etcd/2"] = text("c1"), "new"
+    restored.revoke()
+    assert restored.issued()["etcd/1"] == text("b0", "b1")
+    assert restored.issued()["etcd/2"] == text("c0", "c1")
+
+
+def test_periodic_hook_does_not_wait_for_a_dead_unit(restored: Application):
+    restored.revoke(periodic=True)
+    assert restored.issued()["etcd/1"] == text("b0", "b1")
+
+
+def test_unit_that_leaves_during_a_restore_is_revoked(restored: Application):
+    restored.goal_state["etcd/1"] = False
+    restored.revoke()
+    del restored.goal_state["etcd/1"]
+    restored.members = ["etcd-0", "etcd-2"]
+    assert restored.revoke() == {"b0", "b1"}
+    assert "etcd/1" not in restored.issued()
+
+
 def test_departing_unit_is_not_revoked_yet(application: Application):
-    application.units["etcd/2"] = False
+    application.goal_state["etcd/2"] = False
     application.members = ["etcd-0", "etcd-1"]
     assert application.revoke() == set(), "the unit needs its certificates to leave the cluster"
     assert application.waits
@@ -108,7 +148,7 @@ def test_departing_unit_is_not_revoked_yet(application: Application):
     "members", [None, ["etcd-0", "etcd-1", "etcd-2"], ["etcd-0", "etcd-1", ""]], ids=str
 )
 def test_revocation_waits_for_member_removal(application: Application, members):
-    del application.units["etcd/2"]
+    del application.goal_state["etcd/2"]
     application.members = members
     assert application.revoke() == set()
     application.members = ["etcd-0", "etcd-1"]
@@ -118,7 +158,7 @@ def test_revocation_waits_for_member_removal(application: Application, members):
 def test_serials_of_other_units_are_not_revoked(application: Application):
     application.published["etcd/2"] = text("c0", "a0", "b0")
     application.revoke()
-    del application.units["etcd/2"]
+    del application.goal_state["etcd/2"]
     application.members = ["etcd-0", "etcd-1"]
     assert application.revoke() == {"c0"}
 
@@ -126,7 +166,7 @@ def test_serials_of_other_units_are_not_revoked(application: Application):
 def test_long_expired_serial_is_removed_from_the_list(
     application: Application, monkeypatch: pytest.MonkeyPatch
 ):
-    del application.units["etcd/2"]
+    del application.goal_state["etcd/2"]
     application.members = ["etcd-0", "etcd-1"]
     assert application.revoke() == {"c0"}
     monkeypatch.setattr(time, "time", lambda: LATER + 1.0)
