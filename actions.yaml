@@ -463,7 +463,8 @@ recover:
       default: ""
       x-allow-empty: true
       description: |
-        The unit whose data is used, such as etcd/0. The default is the newest data.
+        The unit whose data is used, such as etcd/0. The default is the unit with the newest
+        usable data, among those whose machines are up.
     confirm:
       type: boolean
       default: false

@@ -247,11 +247,11 @@ def _check_copies(view: View) -> Status | None:
         wording.join_names([wording.member_label(m) for m in each]) for each in (differing, copies)
     )
     unit = queries.unit_of(view, differing[0])
-    save = juju_run.quoted(unit.name if unit else "UNIT", "snapshot")
+    name = unit.name if unit else "UNIT"
     return State.DIFFERENT, (
         f"The data of {names} differs, but may be right: {unchecked} only copied another member. "
-        f"Save it with {save}. Then "
-        "restore that file to keep this version, or remove that unit to keep the other"
+        f"Save it with {juju_run.quoted(name, 'snapshot')}. Then "
+        f"restore that file to keep this version, or remove {name} to keep the other"
     )
 
 

@@ -241,9 +241,9 @@ REASONS: Mapping[str, Reason] = {
         ),
         "Members hold different data, and it is not known yet which of them is wrong. If etcd "
         "noticed it, a CORRUPT alarm blocks writes.",
-        "If a majority agrees, it replaces the member that differs, keeps that member's old data "
-        "and disarms the alarm. A member that only copied another does not count. "
-        "Otherwise it changes nothing.",
+        "If a majority agrees, the charm replaces the member that differs, keeps that member's "
+        "old data and disarms the alarm. Otherwise it changes nothing. A member that only copied "
+        "another does not count towards the majority.",
         "Start any member that is down. If there is still no majority, compare the members with "
         "`juju run etcd/leader health`. Then run `juju remove-unit UNIT` for the unit with the "
         "wrong data, or `juju run etcd/leader restore time=latest dry-run=true --wait=1h`.",
