@@ -26,18 +26,24 @@ done
 
 
 @pytest.fixture
-def slow(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch):
-    """Return a remote whose rclone runs for longer than the request timeout."""
-    monkeypatch.setattr(remote_process, "REQUEST_TIMEOUT", 0.25)
+def scripted(tmp_path: pathlib.Path):
+    """Return a function that makes a remote whose rclone is the given script."""
     (tmp_path / "got").mkdir()
 
-    def made(work: str) -> rclone.Remote:
+    def made(script: str) -> rclone.Remote:
         program = tmp_path / "rclone"
-        program.write_text(SLOW.format(work=work))
+        program.write_text(script)
         program.chmod(0o755)
         return rclone.Remote(remote_settings.from_config(str(tmp_path), ""), program)
 
     return made
+
+
+@pytest.fixture
+def slow(scripted, monkeypatch: pytest.MonkeyPatch):
+    """Return a function that makes a remote whose rclone outlasts the request timeout."""
+    monkeypatch.setattr(remote_process, "REQUEST_TIMEOUT", 0.25)
+    return lambda work: scripted(SLOW.format(work=work))
 
 
 def test_get_all_waits_while_bytes_arrive(slow, tmp_path):
@@ -76,17 +82,20 @@ def test_get_all_times_out_without_progress(slow, tmp_path):
         ("ExpiredToken: The provided token has expired", error_map.Kind.CREDENTIALS),
     ],
 )
-def test_mirror_fails_if_new_objects_are_unreadable(slow, tmp_path, stderr, kind):
+def test_mirror_fails_if_new_objects_are_unreadable(scripted, tmp_path, stderr, kind):
     """Otherwise the newest backup would silently be missing, and an older one restored."""
     (tmp_path / "got" / "a.json").write_text("read before")
+    remote = scripted(f"#!/bin/sh\necho '{stderr}' >&2; exit 1")
     with pytest.raises(RemoteError) as refused:
-        slow(f"echo '{stderr}' >&2; exit 1").mirror("*.json", tmp_path / "got", 1000)
+        remote.mirror("*.json", tmp_path / "got", 1000)
     assert refused.value.kind is kind
 
 
-def test_mirror_skips_one_forbidden_object(slow, tmp_path):
+def test_mirror_skips_one_forbidden_object(scripted, tmp_path):
     (tmp_path / "got" / "a.json").write_text("read before")
-    slow("echo 'AccessDenied: b.json' >&2; exit 1").mirror("*.json", tmp_path / "got", 1000)
+    remote = scripted("#!/bin/sh\necho 'AccessDenied: b.json' >&2; exit 1")
+    remote.mirror("*.json", tmp_path / "got", 1000)
+    assert (tmp_path / "got" / "a.json").read_text() == "read before"
 
 
 @pytest.mark.parametrize("progresses", [True, False])
