@@ -91,6 +91,8 @@ class _Runs:
             goal = _GOALS.get(name)
             unit, against = _UNITS.get(name, "s"), _AGAINST.get(name, "by hand")
             yield Figure(name, self.median(name), baseline, goal, unit, against, keys=self.keys)
+        if figures.VERIFICATION not in self._values:
+            return
         scope = "any of these" if figures.BACKUP in self._values else "a verification"
         name = f"Peak memory of the charm in {scope}"
         yield Figure(name, self._memory, _MEMORY_LIMIT, 1, "MiB", "limit", keys=self.keys)
@@ -232,6 +234,12 @@ BENCHMARKS = (
         functools.partial(
             measure, KEYS, _measure_reads, _measure_backups, _measure_restores, _measure_joins
         ),
+    ),
+    Benchmark(
+        "usage-undelete",
+        "only usage and undelete of many-keys, on 500,000 keys",
+        functools.partial(measure, KEYS[-1:], _measure_reads),
+        partial=True,
     ),
     Benchmark(
         "backup-restore",

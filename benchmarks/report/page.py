@@ -23,7 +23,7 @@ PAGE = "reference/performance.md"
 _CLIENTS = ("clients-small", "clients-medium", "busy-hour", "defrag", "idle-keepers")
 PUBLISHED = (
     *_CLIENTS,
-    *("many-keys", "backup-restore", "verified-backup", "verify"),
+    *("many-keys", "usage-undelete", "backup-restore", "verified-backup", "verify"),
     *("keeper-memory", "remote-traffic", "restore", "restore-s3"),
 )
 """The benchmarks that help to choose or size a cluster. The others only print their figures."""
@@ -48,8 +48,8 @@ _HEAD = ["Figure", "Result", "Baseline", "Ratio"]
 _INTRODUCTION = """\
 This page says [what clients see](#what-clients-see) during the charm's work, [how long a restore
 takes](#how-long-a-restore-takes), and [how large a machine must be](#sizing). All members share
-two slow cores and one disk in these [measurements](#method). The figures of `many-keys`,
-`restore` and `restore-s3` are from release 1.1, and those of `remote-traffic` from 1.0.
+two cores and one disk in these [measurements](#method). There are two hosts, and the one with the
+Xeon processor is about half as fast.
 """
 _METHOD = """\
 `make bench` compares the charm with the same work done by hand, in the same run. It records a
@@ -81,8 +81,9 @@ compactions stalls a medium cluster for up to a minute and a half.
 
 If a load alone takes over 70% of the host's CPU time, the benchmark keeps its writes, and halves
 its reads up to three times. Leave such headroom, because two members carry the load while the
-third is away. The whole medium load takes 88% here. With it, `defrag` failed about 2,700 of
-150,000 requests, and the client lost 27 leases or events.
+third is away. The whole medium load takes 45% of the faster host, and 88% of the slower. There,
+`defrag` under that load failed about 2,700 of 150,000 requests, and the client lost 27 leases or
+events.
 
 The client is etcd's Go client, with all endpoints and default settings. It starts requests at a
 fixed rate, and does not retry. Of its writes, 80% go to the watched keys, and 2% have a lease of
@@ -97,12 +98,11 @@ The backup has the rate limits of `backup-interval=10m`. The busy hour has that 
 Prometheus with the charm's alerts, and no operator. After 15 minutes, 90% of the keys are deleted.
 The figure for idle keepers is the median of ten alternating pairs of 10 s, with 16 writers.
 Single pairs range from 0.8 to 1.1 times the throughput, so that figure is only approximate.
-The recorded hour ran without the fixes for its false statuses and its growth in memory.
 
-The large cluster misses the goal for leases. Writes to the serving members took up to two seconds
-during a copy, probably because all members share one disk. etcd renews a client's leases one after
-the other, and each renewal waits for the raft leader to apply its log, so ten renewals
-can outlast a lease of 5 s.
+Short leases need a fast disk. On the slower host, the large defragmentation delayed writes by up to
+two seconds, probably because all members share one disk, and the client lost 9 leases. etcd renews
+a client's leases one after the other, and each renewal waits for the raft leader to apply its log,
+so ten renewals can outlast a lease of 5 s.
 """
 _SIZING_NOTES = """\
 The data is like that of a Kubernetes cluster: objects of 1 to 4 KiB in 100 namespaces, of which
@@ -138,6 +138,11 @@ report, the switch to the new data, and the opening to clients. Most of a hook's
 importing the charm, `ops` and gRPC. For a large file, the action also copies and verifies it, and
 each unit checks every page of its own copy. In return, no unit copies its download again as
 `etcdutl` does.
+
+Every change of a databag also runs a hook on each other unit. With three units, `make bench
+BENCH=everyday-hooks` counts 39 hooks in a restore. About ten of them come after it, and announce
+the first local snapshots of the new data. A deployment takes 33 to 36, of which Juju runs 27 for
+any charm.
 
 **Clients can wait longer than by hand** because they are let in only after the restore is
 confirmed. The units do not stop at the same instant. Once all members have started, the leader
@@ -259,11 +264,14 @@ def _client_tables(recorded: Sequence[Result]) -> Iterator[str]:
     if not run:
         yield "`make bench BENCH=clients` has not been recorded yet."
         return
-    measured = [result.figure for result in run]
-    hosts = "; ".join(dict.fromkeys(f"{result.hardware}, {result.date}" for result in run))
-    yield _wrap(f'`make bench BENCH="clients busy-hour"`, on {hosts}:')
-    yield _table(client_table.HEAD, client_table.to_rows(measured))
-    yield _table(_HEAD, [_row(each) for each in measured if not client_table.is_cell(each)])
+    for host in dict.fromkeys((result.hardware, result.date) for result in run):
+        group = [result for result in run if (result.hardware, result.date) == host]
+        names = " ".join(dict.fromkeys(result.benchmark for result in group))
+        measured = [result.figure for result in group]
+        yield _wrap(f'`make bench BENCH="{names}"`, on {", ".join(host)}:')
+        if rows := client_table.to_rows(measured):
+            yield _table(client_table.HEAD, rows)
+        yield _table(_HEAD, [_row(each) for each in measured if not client_table.is_cell(each)])
     if missing := [f"`{name}`" for name in _CLIENTS if all(r.benchmark != name for r in run)]:
         yield _wrap(f"Not recorded yet: {', '.join(missing)}.")
 
