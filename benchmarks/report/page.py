@@ -49,7 +49,8 @@ _INTRODUCTION = """\
 This page says [what clients see](#what-clients-see) during the charm's work, [how long a restore
 takes](#how-long-a-restore-takes), and [how large a machine must be](#sizing). All members share
 two cores and one disk in these [measurements](#method). They come from two hosts,
-of which the one with the Xeon processor is the slower.
+of which the one with the Xeon processor is the slower. The [figures](#figures) name the host of
+each run.
 """
 _METHOD = """\
 `make bench` compares the charm with the same work done by hand, in the same run. It records a
