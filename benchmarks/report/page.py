@@ -100,10 +100,10 @@ Prometheus with the charm's alerts, and no operator. After 15 minutes, 90% of th
 The figure for idle keepers is the median of ten alternating pairs of 10 s, with 16 writers.
 Single pairs range from 0.8 to 1.1 times the throughput, so that figure is only approximate.
 
-Short leases need a fast disk. On the slower host, the large defragmentation delayed writes by up to
-two seconds, probably because all members share one disk, and the client lost 9 leases. etcd renews
-a client's leases one after the other, and each renewal waits for the raft leader to apply its log,
-so ten renewals can outlast a lease of 5 s.
+Short leases need a fast disk. On the slower host, the large defragmentation delayed writes by up
+to two seconds, probably because all members share one disk, and the client lost 9 leases. etcd
+renews a client's leases one after the other, and each renewal waits for the raft leader to apply
+its log, so ten renewals can outlast a lease of 5 s.
 """
 _SIZING_NOTES = """\
 The data is like that of a Kubernetes cluster: objects of 1 to 4 KiB in 100 namespaces, of which

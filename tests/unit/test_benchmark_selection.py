@@ -36,6 +36,7 @@ def test_released_names_and_letters_are_accepted(cli):
 def test_no_name_selects_every_benchmark_once(cli):
     assert {each.name for each in set(cli.BENCHMARKS) - set(cli.select([]))} == {
         "backup-restore",
+        "usage-undelete",
         "verified-backup",
         "verify",
     }
