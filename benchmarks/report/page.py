@@ -82,9 +82,9 @@ compactions stalls a medium cluster for up to a minute and a half.
 
 If a load alone takes over 70% of the host's CPU time, the benchmark keeps its writes, and halves
 its reads up to three times. Leave such headroom, because two members carry the load while the
-third is away. The whole medium load takes 45% of the faster host, and 88% of the slower. There,
-`defrag` under that load failed about 2,700 of 150,000 requests, and the client lost 27 leases or
-events.
+third is away. The whole medium load takes 45% of the faster host, and 88% of the slower.
+On the slower host, `defrag` under that load failed about 2,700 of 150,000 requests, and the client
+lost 27 leases or events.
 
 The client is etcd's Go client, with all endpoints and default settings. It starts requests at a
 fixed rate, and does not retry. Of its writes, 80% go to the watched keys, and 2% have a lease of

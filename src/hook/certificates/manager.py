@@ -85,7 +85,8 @@ def revoke_departed_units(node: ObservedNode) -> bool:
         revoked |= issued.pop(unit)
     in_use = {serial for serials in issued.values() for serial in serials}
     revoked = {serial: until for serial, until in revoked.items() if serial not in in_use}
-    if gone or not all(goals.values()) or not _awaits_restored_units(node):
+    removal_under_way = bool(gone) or not all(goals.values())
+    if removal_under_way or not _awaits_restored_units(node):
         cluster.set_issued({u: revocation.to_text(s) for u, s in sorted(issued.items()) if s})
     cluster.set_revoked(revocation.to_text(revocation.latest(revoked, now=now)))
     leaving = {unit for unit in issued if not goals.get(unit)}
