@@ -98,7 +98,8 @@ def fingerprint(juju: jubilant.Juju, machine: str) -> str:
         "find /etc/etcd /usr/local/bin /etc/systemd/system /var/lib/etcd-charm -type f "
         "-exec sha256sum {} + | sort; readlink /etc/etcd/tls/*; "
         "systemctl show -P MainPID etcd etcd-keeper; systemctl is-enabled etcd etcd-keeper; "
-        "ls /var/lib/etcd; dpkg-query -l 'etcd*' rclone zstd | sort"
+        # The keeper creates these two folders when it takes its first local snapshot.
+        "ls -I backup -I local-snapshots /var/lib/etcd; dpkg-query -l 'etcd*' rclone zstd | sort"
     )
     return run_on(juju, machine, look)
 

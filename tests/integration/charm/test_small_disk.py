@@ -64,7 +64,8 @@ def test_overwrites_of_twice_the_free_space_need_no_operator(cluster, tmp_path):
             found = client.get(key)
             assert found.mod_revision >= revision and found.value == value
             assert found.version >= WRITES // len(keys)
-    assert len(cluster.hashes()) == 1
+    # The members are defragmented once the writes stop, and each closes its client port meanwhile.
+    assert len(eventually(cluster.hashes)) == 1
     crashes = cluster.everywhere("journalctl -u etcd | grep -c 'no space left' || true")
     assert {count.strip() for count in crashes.values()} == {"0"}
 
