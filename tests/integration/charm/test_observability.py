@@ -14,13 +14,15 @@ from cluster_under_test import Cluster, eventually
 UNITS = 3
 OBSERVER = pathlib.Path(__file__).parents[2] / "charms" / "observer"
 NOT_EXPORTED = {
+    "etcd_charm_data_check_problem",
     "etcd_charm_deadline_days",
     "etcd_standby_export_outdated",
     "etcd_standby_interval_seconds",
     "etcd_standby_lag_seconds",
     "etcd_standby_problem",
 }
-"""The alerts' metrics that exist only once an expiry is announced, or only on a standby."""
+"""The alerts' metrics that exist only with an overdue check, an announced expiry, or a standby."""
+KEEP_DOWN = "/run/systemd/system/etcd.service.d/keep-down.conf"
 
 
 @pytest.fixture(scope="module")
@@ -129,14 +131,20 @@ def test_defrag_rejected_with_member_down(
     cluster: Cluster,
 ):
     units = sorted(cluster.units())
-    cluster.shell(units[2], "systemctl stop etcd")
+    # The charm would start a member that was only stopped, as soon as its peers noticed.
+    cluster.shell(
+        units[2],
+        f"mkdir -p $(dirname {KEEP_DOWN}) && "
+        f"printf '[Unit]\\nConditionPathExists=/nonexistent\\n' > {KEEP_DOWN} && "
+        "systemctl daemon-reload && systemctl stop etcd",
+    )
     try:
         message = cluster.refusal("defrag", units[0])
         assert "Nothing was defragmented" in message
         assert "\n" not in message
         assert scrape(cluster, units[2])["etcd_charm_member_up"] == 0
     finally:
-        cluster.shell(units[2], "systemctl start etcd")
+        cluster.shell(units[2], f"rm {KEEP_DOWN}; systemctl daemon-reload; systemctl start etcd")
     cluster.wait_healthy(UNITS)
 
 
