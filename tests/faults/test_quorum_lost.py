@@ -99,7 +99,8 @@ def test_recovery_retries_after_full_disk(cluster: Cluster, tmp_path: pathlib.Pa
         cluster.lose_all_but(survivor)
         load.stop()
     with chaos(cluster.juju, "fill-disk", machine, undo="free-disk"):
-        words = cluster.says(survivor, "Recovery from the newest data", timeout=400)
-        assert "unchanged" in words
+        words = cluster.says(survivor, "recovery was cancelled and changed nothing", timeout=400)
+        assert "the disk is full" in words
+        assert "juju run" not in words  # Freeing space is enough, and a restore would lose writes.
         assert cluster.shell(survivor, "ls /var/lib/etcd/prepared") == ""
     cluster.check(1, load, timeout=600)
