@@ -80,7 +80,8 @@ def _describe_commit(old: Generation, new: Generation) -> tuple[str, str, str] |
         if new.source is Source.NEW and old.source is Source.NEW:
             return "member", "bootstrapped the cluster again", "too few initial members were left"
     elif isinstance(detail, Survivor) and not detail.by_operator:
-        return "recovery", f"recovered the cluster from the data of {detail.unit}", ""
+        summary = f"recovered the cluster from the data of {detail.unit}"
+        return "recovery", summary, "the old members could not form a quorum"
     elif isinstance(detail, RemoteBackup) and detail.automatic:
         return "recovery", f"recovered the cluster from backup {detail.id}", "no unit had data"
     return None

@@ -74,6 +74,12 @@ def test_commit_is_recorded_as_repair_only_if_automatic(
     assert kind(view(), steps.Commit(committed)) == expected
 
 
+def test_recovery_from_survivor_names_its_cause():
+    committed = record(0, source=Source.SURVIVOR, detail=Survivor(unit="etcd/0"), confirmed=True)
+    found = repairs.from_step(view(), steps.Commit(committed))
+    assert found and "quorum" in found.cause
+
+
 def test_total_loss_recovery_is_recorded():
     lost = fresh(policy=Policy(recover_total_loss=True), newest_backup=RemoteBackup(id="b"))
     (step,) = planner.decide(lost)
