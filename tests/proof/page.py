@@ -104,7 +104,7 @@ def _markdown(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
 
 def write(docs: pathlib.Path, rows: Sequence[Row], titles: Mapping[str, str]) -> None:
     """Write `proof.md` and its plot `proof.svg`. `titles` describes each case, by its name."""
-    clear = sum(row.verdict == "clear" for row in rows)
+    faulty = sum(bool(row.findings) for row in rows) or "none"
     minutes = sum(row.seconds for row in rows) / 60
     pairs = [row for row in rows if row.label.fault]
     cases = [
@@ -127,8 +127,8 @@ def write(docs: pathlib.Path, rows: Sequence[Row], titles: Mapping[str, str]) ->
         "  that can use every member.\n\n"
         "The times depend on load, because all machines, clients and parallel runs share one\n"
         "host. For speed, see [Performance](reference/performance.md).\n\n"
-        f"{len(rows)} runs took {minutes:.0f} minutes in total, and {clear} of them were clear."
-        "\n\n"
+        f"{len(rows)} runs took {minutes:.0f} minutes in total, and {faulty} of them found an "
+        "error.\n\n"
         "![Longest gap of each run, seconds](proof.svg)\n\n"
         "## Scenarios\n\n"
         f"{_markdown(('scenario', *HEAD[3:]), scenarios)}\n"

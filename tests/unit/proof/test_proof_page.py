@@ -47,7 +47,7 @@ def test_table_shows_each_verdict_once():
 def test_page_has_every_row_and_the_plot(tmp_path: pathlib.Path):
     page.write(tmp_path, [FINE, BAD], {"split-brain": "A majority returns"})
     text = (tmp_path / "proof.md").read_text()
-    assert "2 runs took 3 minutes in total, and 1 of them were clear." in text
+    assert "2 runs took 3 minutes in total, and 1 of them found an error." in text
     assert "proof.svg" in text
     assert "| A majority returns | split, deaf | never | 9 of 10 | 66.0 s |" in text
     assert "split-brain" not in text + (tmp_path / "proof.svg").read_text()
