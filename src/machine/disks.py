@@ -51,7 +51,9 @@ def explain(error: Exception) -> str:
         return str(error)
     path = pathlib.Path(str(error.filename or ""))
     if not path.is_absolute():  # The operation used a descriptor.
-        return f"a disk failed: {error.strerror}. See `df -h`, `df -i` and `journalctl -k`"
+        if error.errno in (errno.ENOSPC, errno.EDQUOT):
+            return "a disk is full. Find it with `df -h` and `df -i`, and free up space"
+        return f"a disk failed: {error.strerror}. See `journalctl -k`"
     if error.errno == errno.EROFS:
         return _describe_read_only(path)
     disk = procfs.describe_disk(path)

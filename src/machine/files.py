@@ -97,8 +97,10 @@ def write(path: pathlib.Path, content: str | bytes, mode: int = 0o644) -> bool:
             os.fsync(descriptor)
             os.fchmod(descriptor, mode)
         rename(temporary, path)
-    except BaseException:
+    except BaseException as error:
         temporary.unlink(missing_ok=True)
+        if isinstance(error, OSError) and error.filename is None:
+            error.filename = str(path)  # An operation on a descriptor reports no path.
         raise
     return True
 

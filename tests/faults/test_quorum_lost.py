@@ -95,10 +95,12 @@ def test_two_unit_cluster_recovers_from_survivor(cluster: Cluster, tmp_path: pat
 def test_recovery_retries_after_full_disk(cluster: Cluster, tmp_path: pathlib.Path):
     survivor = cluster.raft_leader()
     machine = cluster.units()[survivor].machine
+    dead = [unit for unit in cluster.units() if unit != survivor]
     with cluster.writing(tmp_path) as load:
-        cluster.lose_all_but(survivor)
+        cluster.kill(*dead)
         load.stop()
     with chaos(cluster.juju, "fill-disk", machine, undo="free-disk"):
+        cluster.remove_dead(*dead)  # The hooks for the departures must run on the full disk.
         words = cluster.says(survivor, "recovery was cancelled and changed nothing", timeout=400)
         assert "the disk is full" in words
         assert "juju run" not in words  # Freeing space is enough, and a restore would lose writes.

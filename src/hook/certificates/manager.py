@@ -201,7 +201,10 @@ class Keyring:
                 "uris": self._generation_uris(),
                 "sources": self._peers.source_addresses(),
             }
-            files.write(self._checked, json.dumps(recorded))
+            try:
+                files.write(self._checked, json.dumps(recorded))
+            except OSError:  # The record only saves time, so a full disk must not stop the hook.
+                files.remove(self._checked)
         return status
 
     def stage_generation(self) -> None:

@@ -8,7 +8,7 @@ import types
 
 import pytest
 
-from machine import disks, users
+from machine import disks, files, procfs, users
 
 
 @pytest.mark.parametrize(
@@ -28,6 +28,24 @@ def test_error_is_explained(tmp_path, monkeypatch, number, blocks, inodes, cause
     )
     monkeypatch.setattr(os, "statvfs", lambda _: state)
     assert cause in disks.explain(OSError(number, "original text", str(tmp_path)))
+
+
+@pytest.mark.parametrize(
+    ("number", "cause"),
+    [(errno.ENOSPC, "is full"), (errno.EDQUOT, "is full"), (errno.EIO, "failed")],
+)
+def test_error_without_a_path_is_explained(number, cause):
+    assert cause in disks.explain(OSError(number, "original text"))
+
+
+def test_failed_write_names_its_disk(tmp_path, monkeypatch):
+    def fail(_):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(os, "fsync", fail)
+    with pytest.raises(OSError, match="No space") as raised:
+        files.write(tmp_path / "record", "text")
+    assert procfs.describe_disk(tmp_path) in disks.explain(raised.value)
 
 
 def test_missing_folder_on_a_good_disk_is_no_problem(tmp_path):

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
+import errno
 import functools
 import json
+import os
 import pathlib
 import time
 
@@ -346,6 +348,19 @@ def test_keyring_is_rechecked_after_the_interval(unit, monkeypatch):
     monkeypatch.setattr(certificate_manager.time, "time", lambda: later)
     unit.ensure()
     assert unit.fresh  # The new check was recorded.
+
+
+def test_recheck_succeeds_on_a_full_disk(unit, monkeypatch):
+    def fail(_):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    unit.ensure()
+    with monkeypatch.context() as full:
+        full.setattr(os, "fsync", fail)
+        assert unit.ensure(ended=5.0).ready
+        assert not unit.fresh
+    unit.ensure()
+    assert not unit.was_fresh  # The record from before the unrecorded check is gone.
 
 
 @pytest.mark.parametrize(("later", "was_fresh"), [(1500, True), (3000, False)])
