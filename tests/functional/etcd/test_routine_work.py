@@ -122,7 +122,7 @@ def test_backlog_is_limited_by_bytes(cluster):
     client = cluster.bootstrap(1).client(timeout=30)
     count = (blocking.SMALL_DATABASE >> 20) + 4
     revisions = [client.put("key", bytes(1 << 20)) for _ in range(count)]
-    client.delete("key")  # A deletion makes etcd commit at once.
+    client.snapshot(cluster.folder / "db")  # A snapshot makes etcd commit its pending writes.
     (cluster.folder / "current").mkdir()
     (cluster.folder / "current/etcd").symlink_to(cluster.nodes[0].data_dir)
     assert backlog.is_too_large(cluster.folder, revisions[0])
