@@ -6,7 +6,6 @@ import logging
 import math
 import threading
 import time
-from typing import NamedTuple
 
 import errors
 from etcd.changelog import auth
@@ -24,13 +23,6 @@ POLL_INTERVAL = 1.0  # seconds between linearizable reads
 _SCRAPE_INTERVAL = 5.0
 _MAX_SAMPLES = 1000  # polled revisions in a segment's header, at most
 _MAX_READINGS = 1000  # auth readings in a segment's header, at most
-
-
-class HeaderData(NamedTuple):
-    """Polled facts for one segment. `etcd.changelog.segment.Header` describes the fields."""
-
-    revision_readings: tuple[RevisionReading, ...]
-    hashes: tuple[responses.HashKV, ...]
 
 
 class Poller:
@@ -134,11 +126,16 @@ class Poller:
             missed = next((m for m in self._samples if m.revision > received), None)
         return missed is not None and time.time_ns() - max(missed.ended, since) > _MAX_LAG * 1e9
 
-    def take_header_data(self, received: int) -> HeaderData:
-        """Remove and return the polled data for a segment that ends at revision `received`."""
+    def take_revisions(self, received: int) -> tuple[RevisionReading, ...]:
+        """Remove and return the readings for a segment that ends at revision `received`."""
         with self._lock:
-            revision_readings = tuple(m for m in self._samples if m.revision <= received)
+            readings = tuple(m for m in self._samples if m.revision <= received)
             self._samples = [m for m in self._samples if m.revision > received]
+        return readings[:: len(readings) // _MAX_SAMPLES + 1]
+
+    def take_hashes(self, received: int) -> tuple[responses.HashKV, ...]:
+        """Remove and return the hashes for a segment that ends at revision `received`."""
+        with self._lock:
             hashes = tuple(h for h in self._hashes if h.revision <= received)
             self._hashes = [h for h in self._hashes if h.revision > received]
-        return HeaderData(revision_readings[:: len(revision_readings) // _MAX_SAMPLES + 1], hashes)
+        return hashes

@@ -396,7 +396,6 @@ class Archiver:
             self._poller.read_auth(self._client, writer.last)
         self._check_auth()
         self._header_due = False
-        polled = self._poller.take_header_data(writer.last)
         header = segment.Header(
             cluster_id=self._here.cluster_id,
             member_id=self._here.member_id,
@@ -404,19 +403,21 @@ class Archiver:
             generation=self._stamp.generation,
             token=self._stamp.token,
             previous=self._previous,
-            revision_readings=polled.revision_readings,
-            hashes=polled.hashes,
+            revision_readings=self._poller.take_revisions(writer.last),
             auth_revision=self._poller.auth.revision if self._poller.auth else 0,
             auth=self._poller.take_auth(writer.last),
         )
-        if writer.size:  # A replay skips empty segments, so it would not find TTLs there.
+        if (
+            writer.size
+        ):  # A replay skips empty segments, so it would not find hashes or TTLs there.
+            header = dataclasses.replace(header, hashes=self._poller.take_hashes(writer.last))
             if self._stopping.is_set() or not self._leases.is_behind:
                 self._leases.wait()
             header = self._leases.move_to(header)
         header, sha256 = writer.finish(header)
         seen = header.ended / 1e9 - _BATCH_DELAY  # later changes may still be unread
-        if polled.revision_readings:
-            seen = max(seen, polled.revision_readings[-1].began / 1e9)
+        if header.revision_readings:
+            seen = max(seen, header.revision_readings[-1].began / 1e9)
         until = max(seen, self._until)
         name = archive.Segment(
             header.cluster_id, header.first, header.last, self._until, until, sha256[:32]

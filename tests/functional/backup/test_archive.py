@@ -28,6 +28,7 @@ from backup.restore import fetch
 from backup.verify import VerificationError
 from commands.backups import backup_commands, undelete
 from etcd import proto
+from etcd.changelog import segment
 from etcd.offline import snapshot
 from etcd.server import temporary
 from etcd.server.temporary import Member
@@ -138,6 +139,18 @@ class Scene:
     def write(self, count: int) -> int:
         """Make this many writes, and return the newest revision."""
         return [self.online.put(f"/{number}", "x" * 100) for number in range(count)][-1]
+
+    def write_until_hashed(self, unit: Unit) -> int:
+        """Write until a stored segment holds the archiver's first hash. Return the revision."""
+        folder, deadline = self._folder / "hashed", time.monotonic() + waiting.TIMEOUT
+        folder.mkdir()
+        while time.monotonic() < deadline:
+            last = self.write(5)
+            unit.until(lambda status, last=last: status.stored >= last)
+            paths = self.own.archive().download(self.own.recovery_points().segments, folder)
+            if any(segment.read_header_at(path).hashes for path in paths):
+                return last
+        raise AssertionError("the archiver stored no hash")
 
     def restored(self, plan: RebuildPlan, ask: Callable[[Client], Any] | None = None) -> Any:
         """Rebuild a snapshot as a restoring unit does, and return its data or a query's result."""
@@ -373,9 +386,8 @@ def test_hash_check_rejects_tampered_segment(scene, tmp_path):
     unit, value = scene.units[0], b"an honest value"
     base = scene.back_up()
     scene.online.put("/written", value.decode())
-    last = scene.write(5)
     unit.begin(base)
-    unit.until(lambda s: s.stored >= last)
+    last = scene.write_until_hashed(unit)
     proven = unit.prove(scene.back_up())
     assert (
         proven.archive_verified_at

@@ -109,6 +109,16 @@ def test_segment_takes_generation_from_the_data_on_disk(archiving, tmp_path):
     assert (header.generation, header.token) == (2, "new")
 
 
+def test_hash_waits_for_a_segment_that_a_replay_reads(archiving):
+    hashed, start = responses.HashKV(99, -1, 10), archiving._choose_start()
+    archiving._poller.add_hash(hashed)
+    archiving._finish_segment(archiving._open_segment(start))
+    with pytest.raises(errors.UnreachableError):
+        archiving._watch(start, "here")
+    headers = map(segment.read_header_at, archiving._spool.folder.rglob("*.seg"))
+    assert {header.last: header.hashes for header in headers} == {10: (), 15: (hashed,)}
+
+
 def test_replaced_cluster_is_not_archived(archiving, monkeypatch):
     monkeypatch.setattr(Etcd, "cluster_id", 8)
     with pytest.raises(errors.UnreachableError):

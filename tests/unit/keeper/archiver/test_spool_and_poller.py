@@ -143,13 +143,11 @@ def test_segment_header_stays_small_after_outage():
     for _ in range(10_000):
         polling.poll()
     polling.add_hash(responses.HashKV(99, -1, 1))
-    revision_readings, (hashed,) = polling.take_header_data(9_000)
+    revision_readings, (hashed,) = polling.take_revisions(9_000), polling.take_hashes(9_000)
     assert hashed.revision == 1
     assert 300 < len(revision_readings) <= 1000
     assert revision_readings[0].revision < 100 and 8900 < revision_readings[-1].revision <= 9000
-    assert all(
-        reading.revision > 9000 for reading in polling.take_header_data(10_000).revision_readings
-    )
+    assert all(reading.revision > 9000 for reading in polling.take_revisions(10_000))
 
 
 @pytest.mark.parametrize(
