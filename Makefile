@@ -35,7 +35,7 @@ quick: setup ## Run ruff and the fast unit tests (about a minute)
 	@$(AS_OWNER) $(PYTHON) -m ruff format --quiet --check .
 	@$(AS_OWNER) $(PYTHON) scripts/suite.py run quick $(PYTEST)
 
-test: setup-tests ## Run the checks that every change must pass (about 13 minutes)
+test: setup-tests ## Run the checks that every change must pass (8 to 16 minutes)
 	@$(AS_TESTER) scripts/test
 
 test-all: machines ## Run every test suite, or continue a run that was stopped (hours)
