@@ -407,9 +407,8 @@ class Archiver:
             auth_revision=self._poller.auth.revision if self._poller.auth else 0,
             auth=self._poller.take_auth(writer.last),
         )
-        if (
-            writer.size
-        ):  # A replay skips empty segments, so it would not find hashes or TTLs there.
+        # A replay skips empty segments, so it would not find hashes or TTLs there.
+        if writer.size:
             header = dataclasses.replace(header, hashes=self._poller.take_hashes(writer.last))
             if self._stopping.is_set() or not self._leases.is_behind:
                 self._leases.wait()
