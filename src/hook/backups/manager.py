@@ -401,12 +401,14 @@ class Backups:
             why = listing.primary_error or listing.problems[-1]
             return None, f"the backups in {self.folder} cannot be checked: {why}"
         application = self._node.application
+        preview = juju_run.quoted(application, "restore time=latest dry-run=true")
         # Suggest starting an empty cluster only if the application has never had a cluster.
         other = _START_EMPTY if self._node.peers.generation() is None else ""
         if not listing.manifests and listing.unreadable:
             return None, (
-                f"the backups in {self.folder} cannot be checked: the manifest of "
-                f"{max(listing.unreadable)} cannot be read{other}"
+                f"the folder {self.folder} may hold your data, but its backups cannot be checked: "
+                f"the manifest of backup {max(listing.unreadable)} cannot be read. To see why, "
+                f"run {juju_run.quoted(application, 'list-backups')}{other}"
             )
         if not listing.manifests:
             return None, ""
@@ -414,15 +416,14 @@ class Backups:
             try:
                 return self._keep_auth(listing, self._latest_source(listing)), ""
             except (RemoteError, errors.ArchiveError) as error:
-                preview = juju_run.quoted(application, "restore time=latest dry-run=true")
                 return None, (
                     f"the newest data in the backup folder {self.folder} cannot be determined: "
                     f"{error}. To see what is left, run {preview}"
                 )
         proven = ", none verified by this application" if settings.recover_total_loss else ""
         return None, (
-            f"the folder {self.folder} has {len(listing.manifests)} backups{proven}. To restore "
-            f"the newest data, run {juju_run.quoted(application, 'restore time=latest')}{other}"
+            f"the folder {self.folder} has {len(listing.manifests)} backups{proven}. To preview "
+            f"a restore of the newest data, run {preview}{other}"
         )
 
     def _latest_source(self, listing: Listing) -> RemoteBackup:

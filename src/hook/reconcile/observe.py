@@ -72,7 +72,7 @@ class Observer:
             return view
         newest, blocker = self._backups.find_recovery_source()
         if newest and view.order_problem:
-            command = wording.action_command(view, "restore time=latest")
+            command = wording.action_command(view, "restore time=latest dry-run=true")
             newest, blocker = None, f"{view.order_problem}. If there is none, run {command}"
         return dataclasses.replace(
             view, now=time.time(), newest_backup=newest, bootstrap_blocker=blocker

@@ -240,7 +240,7 @@ def test_empty_cluster_is_suggested_only_before_first_bootstrap(tmp_path, monkey
     wanted = Settings(recover_total_loss=True, cluster_name="here")
     node = fake_unit.create(tmp_path, peers, settings=wanted)
     _, held = Backups(node, selection.OFF, "here").find_recovery_source()
-    assert "`juju run etcd/leader restore time=latest --wait=1h`" in held
+    assert "`juju run etcd/leader restore time=latest dry-run=true --wait=1h`" in held
     assert ("cluster-name" in held) is not founded
 
 
