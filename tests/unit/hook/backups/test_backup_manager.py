@@ -133,7 +133,7 @@ def test_unreadable_manifest_blocks_bootstrap(tmp_path, monkeypatch):
     made = memory_store.add(store, 1, 10)
     monkeypatch.setattr(memory_store.Store, "mirror", lambda *_: None)
     detail, held = Backups(node, selection.OFF, "here").find_recovery_source()
-    assert detail is None and f"the manifest of {made.id} cannot be read" in held
+    assert detail is None and f"the manifest of backup {made.id} cannot be read" in held
 
 
 def test_unreadable_newer_manifest_blocks_recovery(tmp_path, monkeypatch):
