@@ -665,11 +665,11 @@ create-backup:
 list-backups:
   description: List the backups, snapshots and times that can be restored.
   x-help: |
-    List the backups on the remote, with ID, time, revision, database size and backup size (in
-    bytes), etcd version and cluster ID. Also shows whether each backup is verified, signed by this
-    application, copied to backup-copy-remote, or pinned (protected from deletion). With the option
-    archive=true, the action also shows which times can be restored. Without a remote, it lists this
-    unit's local snapshots. All other local snapshots are in the result local-snapshots.
+    List the backups and all units' local snapshots, newest first, with where each one is and
+    whether it is verified. With the option archive=true, the action also shows which times can be
+    restored. With format=json, the result backups has every detail of the remote's backups, or
+    without a remote, of this unit's local snapshots. The result local-snapshots names all other
+    local snapshots.
   params:
     cluster-name:
       type: string

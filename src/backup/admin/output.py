@@ -1,4 +1,4 @@
-"""Tables, JSON records and action results that describe backups, wherever they are stored."""
+"""JSON records and action results that describe backups, wherever they are stored."""
 
 from __future__ import annotations
 
@@ -6,61 +6,11 @@ import datetime
 from typing import TYPE_CHECKING, Any
 
 from backup.catalog import manifest
-from etcd.admin import formatting
 
 if TYPE_CHECKING:
     from backup.catalog.listing import Listing
     from backup.catalog.manifest import Manifest
     from backup.verify import Verification
-
-_LOCAL_NOTE = "Local snapshots do not survive the loss of the machines"
-_UNCOMPARED_NOTE = (
-    "not compared: the backup was restored into a temporary etcd, but its data could not be "
-    "compared with the cluster's"
-)
-_UNSIGNED_NOTE = (
-    "not authentic: the backup's manifest has no valid signature from this application, so its "
-    "contents, including the verification time, cannot be trusted. Either an earlier charm "
-    "revision or another application wrote the manifest, or it was modified later. The restore "
-    "and verify-backup actions accept such a backup, but recover-total-loss does not use it"
-)
-
-
-def table(listing: Listing) -> str:
-    """Return a table of the backups, newest first, followed by the problems on the remote."""
-    rows = [_build_row(listing, each) for each in listing.manifests]
-    columns = [name for first in rows[:1] for name in first if any(row[name] for row in rows)]
-    cells = [[row[name] or "-" for name in columns] for row in rows]
-    lines = (
-        formatting.format_table(columns, cells) if rows else "no backups",
-        _LOCAL_NOTE if listing.local else "",
-        _UNSIGNED_NOTE if any(row["AUTHENTIC"] == "no" for row in rows) else "",
-        _UNCOMPARED_NOTE if any(row["COMPARED"] == "no" for row in rows) else "",
-        f"the folder belongs to {listing.owner.description}" if listing.owner else "",
-        *listing.problems,
-    )
-    return "\n".join(filter(None, lines))
-
-
-def _build_row(listing: Listing, backup: Manifest) -> dict[str, str]:
-    """Return a backup's cells by column. A column is left out if all of its cells are ""."""
-    local, words = listing.local.get(backup.id), {True: "yes", False: "no", None: ""}
-    return {
-        "ID": backup.id,
-        "TAKEN AT": manifest.format_time(listing.time_of(backup)),
-        "REVISION": str(backup.revision),
-        "DB SIZE": formatting.format_size(backup.database_size),
-        "LOCAL FILE": local.path if local else "",
-        "UNIT": local.unit if local else "",
-        "SIZE": "" if local else formatting.format_size(backup.size),
-        "ETCD": backup.etcd_version,
-        "CLUSTER": f"{backup.cluster_id:x}",
-        "PROVEN AT": manifest.format_time(backup.verified_at) if backup.verified_at else "-",
-        "AUTHENTIC": "" if local else words[backup.id in listing.authentic],
-        "COPY": listing.copy_state(backup.id),
-        "PINNED": listing.pins[backup.id].description if backup.id in listing.pins else "",
-        "COMPARED": words[backup.compared],
-    }
 
 
 def records(listing: Listing) -> list[dict[str, Any]]:

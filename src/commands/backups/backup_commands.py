@@ -9,10 +9,11 @@ import pathlib
 from typing import TYPE_CHECKING, Any
 
 import progress
-from backup.admin import diff, output, restore_target
+from backup.admin import backup_table, diff, output, restore_target
 from backup.admin.diff import DiffSummary
 from backup.admin.operations import BackupError
 from backup.catalog import manifest
+from backup.catalog.listing import Listing
 from backup.pitr.history import Change
 from backup.pitr.recovery_points import RecoveryPoints, Window
 from commands.framework import registry
@@ -24,6 +25,11 @@ from etcd.client.responses import KeyValue
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
+
+_NO_BACKUPS = (
+    "no backups. No unit has a local snapshot yet, and there is no remote for backups.\n"
+    "To add a remote, integrate s3-credentials with an S3 provider, or set backup-remote."
+)
 
 
 @registry.action("create-backup")
@@ -40,23 +46,28 @@ def backup_create(host: Host, take_over: bool, start_over: bool) -> CommandResul
 def backup_list(host: Host, cluster_name: str) -> CommandResult:
     """List the backups, local snapshots and points in time that can be restored."""
     backups = host.backups()
-    own, remaining = backups.local.read_own(), backups.local.read()
-    # Scripts read the main list, so it has either the remote's backups or this unit's snapshots.
-    if backups.is_local_only and own.manifests and not cluster_name:
-        found, remaining = RecoveryPoints(own), remaining.without(own.local)
+    local = Listing(()) if cluster_name else backups.local.read()
+    # The JSON list has either the remote's backups or this unit's snapshots, so that no script
+    # takes a local snapshot for a backup. The result `local-snapshots` has the other snapshots.
+    if backups.is_local_only and not cluster_name:
+        found = RecoveryPoints(backups.local.read_own())
+        table = backup_table.format_backups(local) if local.manifests else _NO_BACKUPS
     else:
         with backups.suggesting_snapshots(cluster_name):
             found = backups.recovery_points(cluster_name)
-    result = _list_result(host, found)
-    if cluster_name or not remaining.manifests:
+        table = backup_table.format_backups(found.listing, local)
+    result = _list_result(host, found, table)
+    others = local.without(found.listing.local)
+    if not others.manifests:
         return result
-    table = output.table(remaining)
-    if host.in_action:
-        return dataclasses.replace(result, results={**result.results, "local-snapshots": table})
-    return dataclasses.replace(result, text=f"{result.text}\n\n{table}")
+    return dataclasses.replace(
+        result,
+        results={**result.results, "local-snapshots": ", ".join(m.id for m in others.manifests)},
+        json_results={"local-snapshots": backup_table.format_local_files(others)},
+    )
 
 
-def _list_result(host: Host, found: RecoveryPoints) -> CommandResult:
+def _list_result(host: Host, found: RecoveryPoints, table: str) -> CommandResult:
     listing = found.listing
     summary = {
         "recoverable": [_window_record(each) for each in found.windows] if found.segments else [],
@@ -64,16 +75,17 @@ def _list_result(host: Host, found: RecoveryPoints) -> CommandResult:
         "owner": listing.owner.description if listing.owner else None,
         "problems": list(listing.problems),
     }
-    table, records = output.table(listing), _with_summary(output.records(listing), summary)
+    records = _with_summary(output.records(listing), summary)
     results = {"problems": "; ".join(listing.problems)} if listing.problems else {}
     if results and not records and not host.in_action:
         host.say(results["problems"])  # The JSON output has no record that could hold them.
-    if not found.segments:
-        return CommandResult(table, records, results, "backups")
-    results |= {"recoverable": found.summary, "gaps": "; ".join(found.gaps)}
-    return CommandResult(
-        "\n".join([found.summary, *found.gaps, table]), records, results, "backups"
-    )
+    notes = listing.problems
+    if found.segments:
+        results |= {"recoverable": found.summary, "gaps": "; ".join(found.gaps)}
+        notes = (found.summary, *found.gaps, *notes)
+    if not host.in_action:  # An action has these notes as results of their own.
+        table = "\n".join([table, *map(formatting.wrap, notes)])
+    return CommandResult(table, records, results, "backups")
 
 
 def _window_record(window: Window) -> dict[str, Any]:
@@ -187,10 +199,10 @@ def resolve_diff_paths(revision: int, time_text: str, path: str, save_to: str) -
             raise BackupError("Nothing to compare. Give a time, a revision, or a snapshot's path")
         return path, save_to
     if path and (save_to or pathlib.Path(path).exists()):
-        problem = "Give either path or save-to" if save_to else f"{path} already exists"
         raise BackupError(
-            f"{problem}. With a time or a revision, the path parameter is the file to write. To "
-            "compare the cluster with a snapshot, leave out the time and the revision"
+            "Give only one thing to compare the cluster with: the snapshot file in path, or a "
+            "time or revision. To write the differences to a new file, use save-to. Nothing was "
+            "changed"
         )
     return "", path or save_to
 

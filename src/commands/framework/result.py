@@ -24,6 +24,7 @@ class CommandResult:
         results: additional results of the action.
         output_key: the result key that holds the table or the JSON, or "" if the action has none.
         ok: False if the operation found a problem. `etcd-admin` then exits with code 1.
+        json_results: results that replace those in `results` with `format=json`.
     """
 
     text: str
@@ -31,10 +32,12 @@ class CommandResult:
     results: Mapping[str, Any] = dataclasses.field(default_factory=dict[str, Any])
     output_key: str = ""
     ok: bool = True
+    json_results: Mapping[str, Any] = dataclasses.field(default_factory=dict[str, Any])
 
     def as_results(self, form: str | None = None) -> dict[str, Any]:
         """Return the action's results. `form` is the action's `format` parameter."""
         text = formatting.to_json(self.data) if form == "json" else self.text
         if form == "json" and len(text) > _LONG_JSON:
             text = json.dumps(self.data, separators=(",", ":"), sort_keys=True)
-        return {**({self.output_key: text} if self.output_key else {}), **self.results}
+        output = {self.output_key: text} if self.output_key else {}
+        return {**output, **self.results, **(self.json_results if form == "json" else {})}

@@ -6,6 +6,7 @@ import contextlib
 import dataclasses
 import json
 import re
+import textwrap
 from typing import TYPE_CHECKING, Any
 
 import errors
@@ -18,6 +19,9 @@ from machine import untrusted
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
+
+WIDTH = 118
+"""The characters in a line of output. Juju indents a result by two more."""
 
 _KEY = re.compile(r"[a-z]([a-z0-9-]*[a-z0-9])?")
 """What Juju accepts as one part of an action's result key."""
@@ -172,6 +176,13 @@ def format_table(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
         return "|" + "|".join(padded) + "|"
 
     return "\n".join([rule, line(columns), rule, *(line(row) for row in rows), rule])
+
+
+def wrap(text: str) -> str:
+    """Break a paragraph into lines of `WIDTH`, without splitting an ID or a path."""
+    return textwrap.fill(
+        text, WIDTH, subsequent_indent="  ", break_long_words=False, break_on_hyphens=False
+    )
 
 
 def to_json(value: Any) -> str:

@@ -70,8 +70,6 @@ def test_merged_listing_has_each_backup_once():
     assert [found.copy_state(m.id) for m in found.manifests] == ["no", "yes", "only"]
     locked = dataclasses.replace(found, locked=frozenset({three.id}))
     assert [each["copy"] for each in output.records(locked)] == ["no", "yes", "locked"]
-    assert "| COPY " in output.table(found)
-    assert "| COPY " not in output.table(listed(one))
 
 
 def test_selecting_a_copy_needs_its_id_while_primary_is_down():

@@ -36,7 +36,7 @@ def test_backup_list_has_windows_gaps_and_problems(monkeypatch, tmp_path):
     )
     found = RecoveryPoints(listing, (segment,))
     monkeypatch.setattr(Operations, "recovery_points", lambda *_: found)
-    host = fake_host.create(backups=Operations(None, "here", None, tmp_path, None))
+    host = fake_host.create(backups=Operations(object(), "here", None, tmp_path, None))
     answer = backup_commands.backup_list(host, "")
     records = json.loads(answer.as_results("json")["backups"])
     assert [record["id"] for record in records] == [m.id for m in taken]
@@ -45,7 +45,7 @@ def test_backup_list_has_windows_gaps_and_problems(monkeypatch, tmp_path):
     ]
     assert windows == [(10, 20), (50, 50)]
     (gap,) = records[0]["gaps"]
-    assert gap in answer.text and records[0]["problems"] == ["a problem"]
+    assert gap in answer.results["gaps"] and records[0]["problems"] == ["a problem"]
 
 
 @pytest.mark.parametrize(("count", "truncated"), [(2, True), (3, False), (4, False)])

@@ -9,7 +9,7 @@ import types
 import pytest
 
 from backup import verify, worker
-from backup.admin import operations, output
+from backup.admin import backup_table, operations, output
 from backup.catalog import listing as backup_listing
 from backup.catalog import owner
 from backup.catalog.listing import Listing
@@ -90,11 +90,10 @@ def test_listing_shows_which_backups_are_authentic(ours):
     there += [lsjson.Entry(f"{m.id}.json", 500, NOW) for m in (one, other)]
     found = signed_manifests(one, keys=keys) | signed_manifests(other, keys=Keys().rotated(NOW))
     listing = backup_listing.build_listing(there, found, NOW, keys)
-    shown = output.table(listing)
+    shown = backup_table.format_backups(listing)
     (ours,) = (line for line in shown.splitlines() if one.id in line)
     (others,) = (line for line in shown.splitlines() if other.id in line)
-    assert "| yes " in ours and "| no " in others
-    assert "not authentic" in shown
+    assert "unsigned" not in ours and "| unsigned " in others
     assert [record["authentic"] for record in output.records(listing)] == [True, False]
 
 

@@ -1,0 +1,124 @@
+"""The table of `list-backups`: every backup and local snapshot, one to a line, newest first.
+
+It fits in 120 characters with revisions of nine digits. So a state has at most ten characters, and
+anything longer is a note below the table. The JSON output has the details (`output.records`).
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import heapq
+from typing import TYPE_CHECKING
+
+from backup.catalog import manifest
+from etcd.admin import formatting
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from backup.catalog.listing import Listing
+    from backup.catalog.manifest import Manifest
+
+_FIRST_COLUMNS = ("ID", "TAKEN AT", "REVISION", "DB SIZE")
+_LOCAL_NOTE = "Local snapshots do not survive the loss of the machines."
+# The explanation of each state that needs one. It is printed if a backup is in that state.
+_STATE_NOTES = {
+    "unsigned": (
+        "The backup has no valid signature from this application. Another application or an early "
+        "charm revision wrote it, or it was modified. The restore action accepts it, but "
+        "recover-total-loss does not."
+    ),
+    "uncompared": (
+        "The backup passed a test restore, but its data could not be compared with the cluster's."
+    ),
+}
+
+
+@dataclasses.dataclass(frozen=True)
+class _Row:
+    listing: Listing
+    backup: Manifest
+
+    @property
+    def taken_at(self) -> float:
+        return self.listing.time_of(self.backup)
+
+    @property
+    def first_cells(self) -> tuple[str, ...]:
+        return (
+            self.backup.id,
+            manifest.format_time(self.taken_at),
+            str(self.backup.revision),
+            formatting.format_size(self.backup.database_size),
+        )
+
+    @property
+    def place(self) -> str:
+        if location := self.listing.local.get(self.backup.id):
+            return f"{location.unit} disk"
+        if self.backup.id in self.listing.secondary_only:
+            return "2nd remote"
+        return "both remotes" if self.backup.id in (self.listing.copied or ()) else "remote"
+
+    @property
+    def state(self) -> str:
+        """The most important thing to know before restoring the backup, in one word."""
+        if not self.listing.local and self.backup.id not in self.listing.authentic:
+            return "unsigned"
+        if self.backup.verified_at is None:
+            return "unverified"
+        return "uncompared" if self.backup.compared is False else "verified"
+
+
+def format_backups(*listings: Listing) -> str:
+    """Return one table of the backups in all listings, followed by notes on them."""
+    rows = _merge_newest_first(listings)
+    cells = [(*row.first_cells, row.place, row.state) for row in rows]
+    table = formatting.format_table((*_FIRST_COLUMNS, "WHERE", "STATE"), cells)
+    states = {row.state for row in rows}
+    notes = [f"{state}: {note}" for state, note in _STATE_NOTES.items() if state in states]
+    for listing in listings:
+        notes += _describe_listing(listing)
+    return "\n".join([table if rows else "no backups", *map(formatting.wrap, notes)])
+
+
+def format_local_files(listing: Listing) -> str:
+    """Return a wide table of local snapshots with their files, for scripts."""
+    columns = (*_FIRST_COLUMNS, "LOCAL FILE", "UNIT", "ETCD", "CLUSTER", "PROVEN AT")
+    cells = [
+        (
+            *_Row(listing, each).first_cells,
+            listing.local[each.id].path,
+            listing.local[each.id].unit,
+            each.etcd_version,
+            f"{each.cluster_id:x}",
+            manifest.format_time(each.verified_at) if each.verified_at else "-",
+        )
+        for each in listing.manifests
+    ]
+    return formatting.format_table(columns, cells)
+
+
+def _merge_newest_first(listings: Iterable[Listing]) -> list[_Row]:
+    """Merge the backups by time, but keep the order within a remote's folder or a unit's disk.
+
+    That order decides which backup is `latest`, and is right even if a clock was wrong.
+    """
+    by_unit: dict[str, list[_Row]] = {}
+    for listing in listings:
+        for backup in listing.manifests:
+            location = listing.local.get(backup.id)
+            by_unit.setdefault(location.unit if location else "", []).append(_Row(listing, backup))
+    return list(heapq.merge(*by_unit.values(), key=lambda row: row.taken_at, reverse=True))
+
+
+def _describe_listing(listing: Listing) -> Iterator[str]:
+    for backup in listing.manifests:
+        if pin := listing.pins.get(backup.id):
+            yield f"{backup.id} is pinned: {pin.description}"
+    if listing.locked:
+        yield f"Expired copies that the second remote refuses to delete: {len(listing.locked)}."
+    if listing.owner:
+        yield f"The folder belongs to {listing.owner.description}."
+    if listing.local:
+        yield _LOCAL_NOTE
