@@ -161,7 +161,7 @@ class EtcdCharm(ops.CharmBase):
             return
         fast_path.invalidate()
         if isinstance(event, ops.RemoveEvent):
-            self._status = UnitStatus("", "maintenance", install.uninstall(self._identity()))
+            self._uninstall()
             return
         try:
             if isinstance(event, ops.InstallEvent):
@@ -177,6 +177,11 @@ class EtcdCharm(ops.CharmBase):
             self._status = unit_status.from_error(error)
             failures.schedule_retry(self, self.peers, event, error)
         self._status = failures.report_install_error(self._status)
+
+    def _uninstall(self) -> None:
+        message = install.uninstall(self._identity())
+        with contextlib.suppress(ops.ModelError):  # Juju may have deleted the unit meanwhile.
+            self.unit.status = ops.MaintenanceStatus(untrusted.printable(message))
 
     def _ignores(self, event: ops.EventBase) -> bool:
         """Return whether the event has nothing for the charm to act on."""

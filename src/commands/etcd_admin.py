@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any
 
 import errors
 import progress
-from backup.admin import latest
 from backup.admin.operations import BackupError
 from backup.restore import snapshot_file
 from cluster.analysis import queries
@@ -24,7 +23,7 @@ from commands.framework import admin_host, parameters, progress_bar, registry
 from commands.framework.admin_host import AdminHost
 from commands.framework.result import CommandResult
 from commands.members import cluster_commands, endpoints
-from commands.recovery import restore_wait
+from commands.recovery import restore_params, restore_wait
 from etcd.admin import formatting
 from etcd.datadir.root import DataRoot
 from etcd.server import service
@@ -192,24 +191,15 @@ def _expected_size(path: str | None, place: AdminConfig) -> int:
 
 
 def _confirm_restore(params: dict[str, Any], seconds: float) -> dict[str, Any]:
-    """Show what would be restored, and return parameters that restore exactly that.
-
-    A backup ID of `latest` or a relative time such as `10m` may select different data by the time
-    the operator has confirmed. So they are replaced by the exact backup ID or revision. A time of
-    `latest` stays, because a revision does not include later changes to users.
-    """
+    """Show what would be restored, and return parameters that restore exactly that."""
     planned = _ask_charm({**params, admin_command.PREVIEW_KEY: True}, seconds)
     kept = "deleted afterwards" if params["skip-backup"] else "kept on each unit"
     _confirm(
         f"This replaces all data on {planned['units']} with revision {planned['revision']}. The "
         f"current data is {kept}.\n- " + planned["message"].replace("; ", "\n- ")
     )
-    exact = {**params, admin_command.CONFIRMED_KEY: planned["fingerprint"]}
-    if params.get("backup-id"):
-        exact["backup-id"] = planned["backup-id"]
-    if not latest.is_named(params.get("time")) and exact.pop("time", ""):
-        exact["revision"] = int(planned["revision"])
-    return exact
+    exact = restore_params.pin_source(params, planned)
+    return {**exact, admin_command.CONFIRMED_KEY: planned["fingerprint"]}
 
 
 @registry.command("recover", "recover")

@@ -25,8 +25,8 @@ groups:
           runbook_url: docs/troubleshooting/alerts.md#etcdmembersilent
           summary: Member {{ $labels.member }} of {{ $labels.juju_application }} is unreachable
           description: >-
-            Start its machine, or fix the network to it. If the machine is permanently lost, run
-            `juju remove-unit --force UNIT`.
+            Start its machine, or fix the network to it. If the machine is lost for good, follow
+            `juju status`, which says whether its unit can be removed yet.
       - alert: EtcdMembersMissing
         expr: >-
           max by (juju_model, juju_model_uuid, juju_application)

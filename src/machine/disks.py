@@ -28,7 +28,7 @@ def find_problem(path: pathlib.Path) -> str:
     if has_space and found.f_files and found.f_favail < _MIN_INODES:
         return (
             f"the disk {procfs.describe_disk(path)} has no free inodes. Delete files that you do "
-            f"not need: `du --inodes -xd2 {files.mount_point(path)}` counts them"
+            f"not need: `sudo du --inodes -xd2 {files.mount_point(path)}` counts them"
         )
     return ""
 
@@ -69,7 +69,7 @@ def _describe_full(path: pathlib.Path) -> str:
 def _describe_read_only(path: pathlib.Path) -> str:
     return (
         f"the disk {procfs.describe_disk(path)} is read-only. If `journalctl -k` shows disk "
-        f"errors, repair it. Otherwise run `mount -o remount,rw {files.mount_point(path)}`"
+        f"errors, repair it. Otherwise run `sudo mount -o remount,rw {files.mount_point(path)}`"
     )
 
 

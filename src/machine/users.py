@@ -109,7 +109,7 @@ def find_access_problem(name: str, folder: pathlib.Path) -> str:
         user, folder = pwd.getpwnam(name), folder.resolve()
         for each in (*reversed(folder.parents), folder):
             if not _may_enter(user, each.stat()) and _ACL not in os.listxattr(each):
-                return f"the user {name} cannot enter {each}. Run `chmod a+x {each}`"
+                return f"the user {name} cannot enter {each}. Run `sudo chmod a+x {each}`"
     return ""
 
 

@@ -19,13 +19,16 @@ _REPLACEMENT = re.compile(
 )
 """Replacing the one member that is reported down loses nothing while the others take writes."""
 
+_IF_LOST = re.compile(r"lost for good, first preview a recovery with `juju run \S+ recover`")
+"""A unit that is cut off cannot know of a quorum. The preview changes nothing."""
+
 
 def advice(facts: Facts, bounds: Bounds) -> list[Finding]:
     """Find destructive advice that was given to a healthy cluster, or stayed after an outage."""
     found: list[Finding] = []
     healthy = _healthy_periods(facts, bounds)
     for at, until, who, text in _messages(facts):
-        if not _DESTRUCTIVE.search(_REPLACEMENT.sub("", text)):
+        if not _DESTRUCTIVE.search(_IF_LOST.sub("", _REPLACEMENT.sub("", text))):
             continue
         why = ""
         for begin, end in healthy:

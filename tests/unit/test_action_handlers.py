@@ -288,13 +288,19 @@ def test_recover_preview_names_units_that_have_not_reported():
     assert "run `juju remove-unit --force UNIT` first" in message, "one may be a survivor"
 
 
+def test_recover_without_data_advises_copying_the_whole_directory():
+    message = recover_preview.describe_missing_data("store", ["store/1"])
+    assert "/var/lib/etcd/current," in message and "allow-missing-hash" not in message
+    assert "`juju run store/leader restore path=FOLDER dry-run=true --wait=1h`" in message
+
+
 def test_recover_preview_advises_on_old_members():
     assert recover_preview.describe_other_members("etcd/0", [], []) == ""
     message = recover_preview.describe_other_members(
         "etcd/0", ["etcd/2 at c:2380"], ["etcd/1 at b:2380"]
     )
     assert "etcd/0 cannot reach etcd/1 at b:2380" in message
-    assert "`systemctl disable --now etcd-keeper etcd`" in message
+    assert "`sudo systemctl disable --now etcd-keeper etcd`" in message
     assert "etcd/2 at c:2380 can be reached" in message
 
 

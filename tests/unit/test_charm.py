@@ -9,6 +9,7 @@ import pathlib
 import types
 
 import charm_context
+import ops
 import pytest
 from charm_context import state
 from ops import testing
@@ -200,6 +201,21 @@ def test_error_during_removal_fails_hook(context, monkeypatch, juju, others, etc
     with failed if stays else contextlib.nullcontext():
         context.run(context.on.stop(), state())
     run(context, state())  # update-status never fails
+
+
+@pytest.mark.parametrize("deleted", [False, True])
+def test_remove_hook_survives_deletion_of_the_unit(context, monkeypatch, deleted):
+    def refuse(*_: object) -> None:
+        raise ops.ModelError('ERROR unit "etcd/0" not found')
+
+    def uninstall(_: object) -> str:
+        if deleted:
+            monkeypatch.setattr(ops.Unit, "status", property(fset=refuse))
+        return "Removed etcd/0"
+
+    monkeypatch.setattr(lifecycle_install, "uninstall", uninstall)
+    after = context.run(context.on.remove(), state())
+    assert (after.unit_status == testing.MaintenanceStatus("Removed etcd/0")) is not deleted
 
 
 @pytest.mark.parametrize("linked", [True, False])

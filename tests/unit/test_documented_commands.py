@@ -1,8 +1,13 @@
-"""Every `juju` command in the docs, the YAML files and the charm's messages is valid."""
+"""Every `juju` command in the docs, the YAML files and the charm's messages is valid.
+
+A command in a message or an alert must also be safe to paste.
+"""
 
 from __future__ import annotations
 
 import ast
+import collections
+import itertools
 import pathlib
 import re
 import shlex
@@ -50,12 +55,50 @@ def texts(tree: ast.Module) -> Iterator[str]:
 
 
 def built_commands(tree: ast.Module) -> Iterator[str]:
-    """Yield the commands that a module builds from a literal action and parameters."""
+    """Yield the commands that a module builds from literals, or from variables set to them."""
+    variables: dict[str, list[ast.expr]] = collections.defaultdict(list)
     for node in ast.walk(tree):
-        name = getattr(node, "func", None)
-        is_builder = isinstance(name, (ast.Name, ast.Attribute)) and ast.unparse(name) in BUILDERS
-        if is_builder and node.args and isinstance(node.args[-1], (ast.Constant, ast.JoinedStr)):
-            yield juju_run.command("etcd", next(texts(node.args[-1])))
+        if isinstance(node, ast.Assign):
+            variables[ast.unparse(node.targets[0])].append(node.value)
+
+    def literals(node: ast.expr, *, follow: bool = True) -> Iterator[str]:
+        if isinstance(node, (ast.Constant, ast.JoinedStr)):
+            yield from itertools.islice(texts(node), 1)
+        elif isinstance(node, ast.IfExp):
+            yield from (*literals(node.body), *literals(node.orelse))
+        elif isinstance(node, ast.Name) and follow:
+            for value in variables[node.id]:
+                yield from literals(value, follow=False)
+
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Call) and ast.unparse(node.func) in BUILDERS and node.args:
+            target = node.args[0].value if isinstance(node.args[0], ast.Constant) else VALUE
+            yield from (juju_run.command(target, each) for each in literals(node.args[-1]))
+
+
+def find_advice() -> Iterator[tuple[str, str]]:
+    """Yield each text in backticks in the alerts and the source, and each built command.
+
+    Each comes with the path of its file in `src/`.
+    """
+    alerts = re.sub(r"{{.*?}}", VALUE, (ROOT / "src/cos/alerts.yaml").read_text())
+    for found in re.findall(r"`([^`]*)`", re.sub(r"\s+", " ", alerts)):
+        yield "cos/alerts.yaml", found
+    for path, source in SOURCE.items():
+        if not re.search(r"juju_run|wording|(?m:^[^#]*[\"'].*`)", source):
+            continue
+        tree, name = ast.parse(source), str(path.relative_to(ROOT / "src"))
+        docstrings = {ast.unparse(n.value) for n in ast.walk(tree) if is_docstring(n)}
+        messages = (text for text in texts(tree) if repr(text) not in docstrings)
+        quoted = (found for text in messages for found in re.findall(r"`([^`]*)`", text))
+        yield from ((name, command) for command in (*built_commands(tree), *quoted))
+
+
+def is_docstring(node: ast.AST) -> bool:
+    return isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)
+
+
+ADVICE = sorted(set(find_advice()))
 
 
 def find_commands() -> Iterator[str]:
@@ -64,12 +107,7 @@ def find_commands() -> Iterator[str]:
         text = page.read_text().replace("\\\n", "")
         yield from re.findall(r"^ *\$? *(juju [a-z][^\n#]*)", text, re.MULTILINE)
         yield from re.findall(r"`(juju [a-z][^`]*)`", re.sub(r"\s+", " ", text))
-    alerts = re.sub(r"{{.*?}}", VALUE, (ROOT / "src/cos/alerts.yaml").read_text())
-    yield from re.findall(r"`(juju [a-z][^`]*)`", alerts)
-    for tree in (ast.parse(text) for text in SOURCE.values() if re.search("juju|wording", text)):
-        yield from built_commands(tree)
-        for text in texts(tree):
-            yield from re.findall(r"`(juju [a-z][^`]*)`", text)
+    yield from (command for _, command in ADVICE if re.match("juju [a-z]", command))
 
 
 def find_problem(command: str) -> str:
@@ -115,6 +153,70 @@ COMMANDS = sorted(set(find_commands()) - JUJU_2)
 @pytest.mark.parametrize("command", COMMANDS)
 def test_documented_command_is_valid(command: str):
     assert find_problem(command) == ""
+
+
+PREVIEWS = {
+    "commands/backups/undelete_action.py",
+    "commands/members/upgrade.py",
+    "commands/recovery/recover.py",
+    "commands/roles/reinstate.py",
+    "commands/roles/standby.py",
+    "commands/roles/takeover.py",
+    "commands/security/certificate_actions.py",
+}
+"""The modules whose preview prints the command that carries it out."""
+FINAL = {
+    "remove-unit --force": {
+        "cluster/analysis/wording.py",  # with quorum, for a unit without data, or after a preview
+        "cluster/status/reasons.py",
+        "commands/recovery/recover_preview.py",
+    },
+    "remove-application": {"cluster/status/reasons.py"},  # only if all data is lost
+    "leader compact": {"cluster/maintenance/messages.py"},  # only if the database is full
+    "delete-backup": set(),
+    "rm -r": {"hook/maintenance.py"},
+}
+"""Commands that cannot be undone and have no preview, and the modules that may advise each."""
+NEEDS_ROOT = re.compile(
+    r"(juju ssh \S+ )?(apt|apt-get|chmod|chown|du|mount|mv|rm|etcd-admin (?:defrag|restore)"
+    r"|systemctl (?:start|stop|restart|kill|enable|disable)) "
+)
+
+
+def find_hazard(module: str, command: str) -> str:
+    """Return why a message of `module` must not advise a command, or "" if it may."""
+    if re.search("force=true|--no-prompt|--yes|--destroy-storage", command):
+        return "it skips a safeguard"
+    is_restore = re.match(r"juju run \S+ restore\b", command) and "dry-run=true" not in command
+    if is_restore or ("confirm=true" in command and module not in PREVIEWS):
+        return "it is not the preview" if command.startswith("juju run") else ""
+    if any(words in command and module not in allowed for words, allowed in FINAL.items()):
+        return "it cannot be undone"
+    if re.match(r"juju .* etcd(/| |$)", command.partition(" -")[0]) and "reasons" not in module:
+        return "the application may have another name"
+    return "it needs sudo" if NEEDS_ROOT.match(command) else ""
+
+
+def test_advice_is_safe_and_works_as_typed():
+    assert len(ADVICE) > 200, "the search finds the advice"
+    hazards = {(*advice, find_hazard(*advice)) for advice in ADVICE}
+    assert sorted(each for each in hazards if each[2]) == []
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "juju run VALUE/leader restore time=latest --wait=1h",
+        "juju run VALUE/leader recover confirm=true",
+        "juju run VALUE/leader promote force=true --wait=1h",
+        "juju run etcd/leader snapshot --wait=1h",
+        "juju remove-unit --force UNIT",
+        "juju ssh VALUE systemctl restart etcd",
+        "apt install zstd",
+    ],
+)
+def test_hazardous_advice_is_detected(command: str):
+    assert find_hazard("cos/alerts.yaml", command)
 
 
 def test_only_one_module_builds_commands():

@@ -302,6 +302,12 @@ def test_command_error_includes_output(
     assert log.read_text() == "seen\n"
 
 
+def test_command_without_permission_is_a_command_error(tmp_path: pathlib.Path) -> None:
+    (tmp_path / "tool").write_text("")
+    with pytest.raises(system.CommandError, match="may not be run"):
+        system.run("tool", env={"PATH": str(tmp_path)})
+
+
 def test_removing_unit_deletes_only_its_own_directories(
     tmp_path: pathlib.Path,
 ) -> None:

@@ -138,7 +138,7 @@ def _pipe_through(
     if not path:
         raise RemoteError(
             error_map.Kind.TOOL,
-            f"{tool} is not installed on this unit. Run `apt install {tool}` to read backups",
+            f"{tool} is not installed on this unit. Run `sudo apt install {tool}` there",
         )
     with source.open("rb") as stdin:
         process = processes.start(

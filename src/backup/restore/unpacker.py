@@ -521,7 +521,8 @@ class _Zstd:
         program = processes.which("zstd")
         if program is None:
             raise UnpackError(
-                Reason.UNSUPPORTED, "zstd is not installed on this unit. Run `apt install zstd`"
+                Reason.UNSUPPORTED,
+                "zstd is not installed on this unit. Run `sudo apt install zstd` there",
             )
         self._process = processes.start(
             [str(program), "-q", "-d", "-c"], stdin=processes.PIPE, stdout=processes.PIPE

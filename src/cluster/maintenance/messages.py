@@ -65,8 +65,9 @@ def _describe_obstacle(report: Report, application: str) -> str:
             f"unit, or run {juju_run.quoted(generation.unit_name(report.awaited), 'defrag')}"
         )
     return (
-        "Old revisions are kept until they are backed up. Fix the backups, or discard the old "
-        f"revisions with {juju_run.quoted(application, 'compact')}"
+        "The charm cannot free space, because the old revisions are not archived yet. To see why, "
+        f"run {juju_run.quoted(application, 'health')}. If you can do without those points in "
+        f"time, discard them for good with {juju_run.quoted(application, 'compact')}"
     )
 
 

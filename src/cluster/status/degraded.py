@@ -143,7 +143,7 @@ def _unit_problems(view: View) -> Iterator[str]:
 
 
 def _on_other_generation(view: View, members: list[Unit]) -> tuple[list[str], list[str]]:
-    """Return the units that do not report the current cluster's data, as two lists of names.
+    """Return the units that report another generation's data, as two lists of names.
 
     The first list has units whose member is healthy, so only their databag is out of date. The
     second list has all other such units.
@@ -152,11 +152,10 @@ def _on_other_generation(view: View, members: list[Unit]) -> tuple[list[str], li
     unreported: list[str] = []
     other: list[str] = []
     for unit in members:
-        if queries.has_committed_data(view, unit):
-            continue
+        if queries.has_committed_data(view, unit) or queries.token_of(view, unit) is None:
+            continue  # A unit without data is joining, and the state of its member says so.
         healthy = queries.is_healthy(view, unit.name)
-        if not healthy or queries.token_of(view, unit) is not None:  # otherwise it has just joined
-            (unreported if healthy and here else other).append(unit.name)
+        (unreported if healthy and here else other).append(unit.name)
     return unreported, other
 
 

@@ -33,7 +33,6 @@ from values import juju_run
 CATCHING_UP = "Catching up as a learner"
 """The status of a learner. The hook appends the bytes received and the time left."""
 _PREVIEW_RESTORE = "restore time=latest dry-run=true"
-"""The restore to advise while members have data, which may be newer than the backups."""
 _PASSES = 6
 """How many times a recovery reads or writes the survivor's database."""
 
@@ -231,9 +230,19 @@ def _check_full_disks(view: View) -> Status | None:
     if not (full and no_quorum and queries.quorum_timed_out(view)) or view.etcd.failure:
         return None
     return State.QUORUM_LOST, (
-        f"No quorum. The disk is full on {wording.join_names(full)}. Free up space there. Remove "
-        "any unit whose machine is lost for good"
+        f"No quorum. The disk is full on {wording.join_names(full)}. Free up space there. "
+        f"{_lost_machine_advice(view)}"
     )
+
+
+def _lost_machine_advice(view: View) -> str:
+    """Return what to do without quorum if a machine does not come back.
+
+    Removing its unit needs `--force` and cannot be undone. The preview says whether that unit's
+    data is needed, and when to remove it.
+    """
+    recover = wording.action_command(view, "recover")
+    return f"If a machine is lost for good, first preview a recovery with {recover}"
 
 
 def _check_copies(view: View) -> Status | None:
@@ -301,8 +310,10 @@ def _check_gate(view: View) -> Status | None:
     """Report why this unit must not start the committed generation's data that it has."""
     verdict, where = data_gate.judge(view), view.disk.fenced.where
     if verdict is Verdict.AWAIT_ORDER:
-        waiting = _waiting_until(view, data_gate.ORDER_WAIT - view.elapsed(data_gate.ORDER_TIMER))
-        return State.AWAITING_REMOTE, f"{waiting} to start etcd, because {view.order_problem}"
+        until = _time_in(view, data_gate.ORDER_WAIT - view.elapsed(data_gate.ORDER_TIMER))
+        return State.AWAITING_REMOTE, (
+            f"Waiting until {until} to start etcd, because {view.order_problem}"
+        )
     if verdict is not Verdict.FENCED:
         return None
     place = f"at {where.removeprefix('https://')}" if where else "elsewhere"
@@ -382,28 +393,39 @@ def _describe_preparation(view: View, proposal: Generation) -> str:
     headline = f"Preparing the restore: {total - len(late)} of {total} units ready"
     if len(late) in (0, total):
         return headline
-    waiting = _waiting_until(view, restore.prepare_time_left(view, proposal))
-    return f"{headline}. {waiting} for {wording.join_names(late)}"
+    slow = view.elapsed(restore.proposal_timer_key(proposal)) > view.policy.quorum_wait
+    deadline = _deadline(view, restore.prepare_time_left(view, proposal)) if slow else ""
+    return f"{headline}. Waiting for {wording.join_names(late)}{deadline}"
 
 
-def _waiting_until(view: View, seconds: float) -> str:
-    return f"Waiting until {wording.format_time(view.now + seconds, '%H:%M:%S')}"
+def _deadline(view: View, seconds: float) -> str:
+    """Return the end of a sentence about a wait that times out in `seconds`.
+
+    Use it only for a slow wait. Otherwise the timeout would be taken for the expected duration.
+    """
+    return f", at most until {_time_in(view, seconds)}"
+
+
+def _time_in(view: View, seconds: float) -> str:
+    return wording.format_time(view.now + seconds, "%H:%M:%S")
 
 
 def _describe_confirm_wait(view: View, generation: Generation) -> str:
-    """Return the units that a new cluster waits for before it lets clients in, and the deadline.
+    """Return the units that a new cluster waits for before it lets clients in.
 
     A lost machine never reports that it has stopped, so the message says how to remove its unit.
     """
     waited = view.elapsed(queries.confirm_timer_key(generation))
-    waiting = _waiting_until(view, queries.confirm_timeout(generation, view.policy) - waited)
-    if view.old_members_serving:
-        return f"{waiting} for {', '.join(view.old_members_serving)} to stop serving the old data"
-    slow, old = waited > view.policy.quorum_wait, restore.units_on_old_data(view)
+    slow = waited > view.policy.quorum_wait
+    left = queries.confirm_timeout(generation, view.policy) - waited
+    deadline = _deadline(view, left) if slow else ""
+    if serving := ", ".join(view.old_members_serving):
+        return f"Waiting for {serving} to stop serving the old data{deadline}"
+    old = restore.units_on_old_data(view)
     if old and slow and view.etcd.members is None:
         return (
-            f"{waiting} for {wording.join_names(old)} to stop serving the old data. If a machine "
-            f"is permanently lost, run {wording.force_remove(old)}"
+            f"Waiting for {wording.join_names(old)} to stop serving the old data{deadline}. If a "
+            f"machine is permanently lost, run {wording.force_remove(old)}"
         )
     late = [
         u.name
@@ -413,7 +435,7 @@ def _describe_confirm_wait(view: View, generation: Generation) -> str:
         and (view.etcd.members is not None or not queries.has_committed_data(view, u))
     ]
     advice = "Check the machine and its Juju agent" if slow else ""
-    return _sentences(f"{waiting} for {wording.join_names(late)}", advice) if late else ""
+    return _sentences(f"Waiting for {wording.join_names(late)}{deadline}", advice) if late else ""
 
 
 def _describe_survivor_preparation(view: View, proposal: Generation) -> str:
@@ -455,10 +477,10 @@ def _check_losses(view: View) -> Status | None:
 
 def _describe_suspected_data_loss(view: View) -> str:
     """Return the message while no unit reports data, so `recover` has nothing to start from."""
-    headline = "No unit reports the cluster's data. Waiting for every unit to confirm that"
+    headline = "No unit has found the cluster's data so far. Waiting for all to check their disks"
     if view.policy.recover_total_loss and not view.mode.paused:
-        return f"{headline}, before restoring a backup"
-    return f"{headline}. If a data disk is left, reattach it"
+        return f"{headline}. If none has it, the charm restores a backup"
+    return f"{headline}. If `juju storage` lists a detached disk, attach it to a unit"
 
 
 def _describe_data_loss(view: View) -> Status:
@@ -471,8 +493,7 @@ def _describe_data_loss(view: View) -> Status:
         return State.DATA_LOST, f"{headline}, and {view.bootstrap_blocker}"
     return State.DATA_LOST, (
         f"{headline}. Reattach a data disk (see `juju storage`), or run "
-        f"{wording.action_command(view, 'restore time=latest')}. Without a disk or a backup, "
-        "redeploy"
+        f"{wording.action_command(view, _PREVIEW_RESTORE)}. Without a disk or a backup, redeploy"
     )
 
 
@@ -534,8 +555,8 @@ def _check_quorum(view: View) -> Status | None:
         return State.QUORUM_LOST, f"No quorum: all members have new addresses. {advice} {recover}"
     advice = _reconnect_advice(view)
     if not quorum_loss.no_unit_sees_quorum(view):
-        removal = "Remove any unit whose machine is lost for good" if advice else ""
-        return State.QUORUM_LOST, _sentences("No quorum", advice, removal)
+        if_lost = _lost_machine_advice(view) if advice else ""
+        return State.QUORUM_LOST, _sentences("No quorum", advice, if_lost)
     if quorum_loss.disks_form_quorum(view) and advice:
         return State.QUORUM_LOST, f"No quorum. {advice}. As a last resort, run {recover}"
     return (
@@ -585,7 +606,8 @@ def _check_consistency(view: View) -> Status | None:
         return None
     return State.DIFFERENT, (
         "Members hold different data, so writes are blocked. If this persists, remove the unit "
-        f"with the wrong data, or run {wording.action_command(view, _PREVIEW_RESTORE)}"
+        f"that differs in {wording.action_command(view, 'health')}, or run "
+        f"{wording.action_command(view, _PREVIEW_RESTORE)}"
     )
 
 

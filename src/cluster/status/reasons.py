@@ -158,8 +158,8 @@ REASONS: Mapping[str, Reason] = {
         "An operator or `recover-total-loss` has started a restore.",
         "It prepares the data on every unit, stops the old cluster and starts the new one. It "
         "lets clients in when the new cluster is healthy. If a unit has not started the new "
-        "cluster by the deadline in the message, the restore continues without that unit if the "
-        "others have quorum, and is rolled back otherwise.",
+        "cluster by the deadline, which the message shows after a minute, the restore continues "
+        "without that unit if the others have quorum, and is rolled back otherwise.",
         "Start the machine and the Juju agent of the unit that the message names. If the machine "
         "is lost, run `juju remove-unit --force UNIT`.",
     ),
@@ -180,7 +180,7 @@ REASONS: Mapping[str, Reason] = {
             "Large packets are lost between this unit and …",
             "The restored cluster has no quorum…, and there is no old data to roll back to. …",
             "A majority of members was removed, so quorum is lost. …",
-            "No unit reports the cluster's data. Waiting for every unit to confirm that…",
+            "No unit has found the cluster's data so far. …",
         ),
         "A majority of the voters is gone or unreachable, so the cluster accepts no writes.",
         "It waits for the missing voters. It recovers automatically only if `recover-quorum-loss` "
@@ -257,8 +257,8 @@ REASONS: Mapping[str, Reason] = {
         "It restarts etcd again once an hour has passed since the first of those restarts, and "
         "the other members have quorum without this member.",
         "Start any member that is down. Check journald, the disk and the network of the machine: "
-        "`juju ssh UNIT journalctl -u etcd`. To restart etcd now, run `juju exec --unit UNIT -- "
-        "systemctl kill -s KILL etcd`.",
+        "`juju ssh UNIT sudo journalctl -u etcd`. To restart etcd now, run "
+        "`juju exec --unit UNIT -- systemctl kill -s KILL etcd`.",
     ),
     "clock": Reason(
         "blocked",
@@ -274,7 +274,7 @@ REASONS: Mapping[str, Reason] = {
         "read-only, or a port is in use. Or etcd was stopped while the charm is paused.",
         "It keeps trying to start etcd, unless it is paused.",
         "Fix the cause that the message names. For details, run "
-        "`juju ssh UNIT journalctl -u etcd`.",
+        "`juju ssh UNIT sudo journalctl -u etcd`.",
     ),
     "fenced": Reason(
         "waiting",
@@ -365,8 +365,9 @@ REASONS: Mapping[str, Reason] = {
         "Every unit has reported that it has none of the cluster's data.",
         "It starts nothing until the operator chooses what to restore.",
         "If `juju storage` lists a disk with the data, run `juju attach-storage UNIT DISK`. "
-        "Otherwise run `juju run etcd/leader restore time=latest --wait=1h`. If there is no "
-        "backup, run `juju remove-application etcd` and deploy again for an empty cluster.",
+        "Otherwise run `juju run etcd/leader restore time=latest dry-run=true --wait=1h`, and "
+        "then the command that it prints. If there is no backup, run "
+        "`juju remove-application etcd` and deploy again for an empty cluster.",
     ),
     "takeover-blocked": Reason(
         "blocked",
@@ -463,7 +464,7 @@ REASONS: Mapping[str, Reason] = {
         "has been stuck for an hour. The message names the task and its error.",
         "etcd keeps serving. The keeper retries, and the status clears when the task succeeds.",
         "Read `journalctl -u etcd-keeper` on the unit, and fix the cause. If the task is stuck, "
-        "run `systemctl restart etcd-keeper` there.",
+        "run `sudo systemctl restart etcd-keeper` there.",
     ),
     "packages": Reason(
         "blocked",

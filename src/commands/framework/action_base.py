@@ -143,10 +143,7 @@ class ActionHost:
         what would be overridden.
         """
         if not self.charm.peers.is_leader():
-            known = parameters.schemas(self.action)
-            given = {
-                k: v for k, v in self.params.items() if k in known and v != known[k].get("default")
-            }
+            given = parameters.without_defaults(self.action, self.params)
             given.pop("force", None)
             action = " ".join((self.action, *format_params(given)))
             command = juju_run.command(self.charm.app.name, action)

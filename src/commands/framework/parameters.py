@@ -82,6 +82,12 @@ def read(declared: Mapping[str, Schema], given: Mapping[str, Any]) -> dict[str, 
     return values
 
 
+def without_defaults(action: str, values: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the parameters that a command must name to run `action` with these values."""
+    known = schemas(action)
+    return {k: v for k, v in values.items() if k in known and v != known[k].get("default")}
+
+
 def as_keywords(declared: Mapping[str, Schema], values: Mapping[str, Any]) -> dict[str, Any]:
     """Return parameters as the keyword arguments of a command's function.
 

@@ -42,7 +42,7 @@ def _recover(host: ActionHost, unit: str, confirm: bool) -> dict[str, Any]:
         if u.name not in disks and committed and u.token == committed.token
     ]
     if not disks:
-        raise RefusedError(recover_preview.describe_missing_data(unreported))
+        raise RefusedError(recover_preview.describe_missing_data(node.application, unreported))
     # These are the units on whose data etcd cannot start.
     broken = {u.name for u in current if u.broken}
     # A unit's report stays in its databag after its machine has died.

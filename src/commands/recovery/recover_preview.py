@@ -12,6 +12,7 @@ from hook.backups import fencing
 from hook.context.unit import Node
 from keeper import fencing as keeper_fencing
 from keeper.fencing import KnownPeers
+from values import juju_run
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -76,7 +77,7 @@ def describe_other_members(unit: str, reached: Sequence[str], unreachable: Seque
     if unreachable:
         sentences.append(
             f"{unit} cannot reach {', '.join(unreachable)}. Make sure that these machines are "
-            "off, or run `systemctl disable --now etcd-keeper etcd` on each of them. If a "
+            "off, or run `sudo systemctl disable --now etcd-keeper etcd` on each of them. If a "
             "majority of the old members is still running, they keep accepting writes until they "
             "can reach the recovered cluster. Those writes will be lost"
         )
@@ -104,24 +105,24 @@ def describe_down(units: Sequence[str]) -> str:
     )
 
 
-def describe_missing_data(others: Sequence[str]) -> str:
+def describe_missing_data(application: str, others: Sequence[str]) -> str:
     """Return why there is no data to recover from, and what to do.
 
-    Args:
-        others: the units that have the cluster's data, but are being removed or have not reported
-            the state of that data.
+    `others` are the units that have the cluster's data, but are being removed or have not reported
+    the state of that data.
     """
     if not others:
         return (
             "No unit has reported data to recover from. Wait until all units have checked their "
             "disks, then follow the advice in juju status"
         )
+    preview = juju_run.quoted(application, "restore path=FOLDER dry-run=true")
     return (
         f"There is no data to recover from. The cluster's data may be on {', '.join(others)}, "
         "where etcd may still be running. Start that machine, or fix the network to it. If quorum "
-        "does not return, copy `member/snap/db` from the data directory there, and change nothing "
-        "else on that machine. Then run the restore action on the copy, with `path=` and "
-        "`allow-missing-hash=true`"
+        "does not return, stop etcd there, and copy its whole data directory, by default "
+        f"{service.DATA_ROOT}/current, to a folder on this machine. The database file alone lacks "
+        f"the last writes. Then preview a restore of the copy with {preview}"
     )
 
 

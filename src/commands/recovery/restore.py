@@ -15,9 +15,9 @@ from backup.pitr import auth_history
 from backup.restore import firewall, peer_transfer
 from cluster.model.generation import RemoteBackup, SharedFile, UnitSnapshot
 from cluster.modes import table
-from commands.framework import registry
+from commands.framework import parameters, registry
 from commands.framework.action_base import ActionHost, CharmInterface, RefusedError
-from commands.recovery import restore_source
+from commands.recovery import restore_params, restore_source
 from commands.recovery.restore_source import Source
 from etcd.offline import snapshot
 from etcd.storage import bbolt
@@ -26,6 +26,8 @@ from hook.backups import restore
 from hook.lifecycle import admin_command
 from hook.reconcile import fast_path
 from hook.standby import orders
+from values import juju_run
+from values.action_params import format_params
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -70,7 +72,13 @@ _UNSIGNED = (
 def restore_cluster(host: ActionHost, **_: Any) -> dict[str, str]:
     """Replace all data with a backup, a point in time or a file."""
     host.require_leader()
-    return run(host.charm, host.params)
+    params = host.params
+    results = run(host.charm, params)
+    if params["dry-run"]:
+        given = parameters.without_defaults(host.action, {**params, "dry-run": False})
+        action = " ".join(("restore", *format_params(restore_params.pin_source(given, results))))
+        results["run"] = juju_run.command(host.application, action)
+    return results
 
 
 def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:

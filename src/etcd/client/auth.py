@@ -52,16 +52,17 @@ def apply_changes(client: Client, changes: Iterable[Change], passwords: Mapping[
         errors.EtcdError: etcd rejected a change or does not respond.
     """
     for change in changes:
-        log.info(
-            "Changing etcd's access control: %s %s", change.operation.value, _describe(change)
-        )
+        log.info("Changing etcd's access control: %s", _describe(change))
         method, request = _request(change, passwords.get(change.user) or new_password())
         client.transport.call(f"Auth/{method}", request)
 
 
 def _describe(change: Change) -> str:
+    """Return a change for the log. Each name has a label, so that none reads as a password."""
     key = repr(change.permission.key) if change.permission else ""
-    return " ".join(filter(None, (change.user, change.role, key)))
+    names = {"user": change.user, "role": change.role, "key": key}
+    details = ", ".join(f"{label}={name}" for label, name in names.items() if name)
+    return f"{change.operation.value} ({details})" if details else change.operation.value
 
 
 def _request(change: Change, new: str) -> tuple[str, proto.Message]:

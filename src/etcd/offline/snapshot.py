@@ -24,7 +24,6 @@ from etcd.storage.bbolt import FormatError
 from etcd.storage.snapshot_hash import SnapshotHasher
 from machine import files, untrusted
 from machine.untrusted import InputError
-from values import juju_run
 
 if TYPE_CHECKING:
     import pathlib
@@ -34,9 +33,8 @@ _CHUNK = 1024 * 1024
 SLOW_DISK = queries.DISK_READ_RATE  # the disk speed that timeouts assume, in bytes per second
 _INCOMPLETE_DATABASE = (
     "{path} has no trailing hash, and is not a complete etcd database. The file is damaged, "
-    "or was copied while etcd was writing. Nothing was changed. Restore a snapshot instead ("
-    f"{juju_run.quoted('etcd', 'snapshot')} takes one), or a copy that was made while "
-    "etcd was stopped"
+    "or was copied while etcd was writing. Nothing was changed. Restore a snapshot instead, or "
+    "a copy of the whole data directory that was made while etcd was stopped"
 )
 
 
@@ -126,7 +124,8 @@ def verify(
     if not hashed and not allow_missing_hash:
         raise errors.BadHashError(
             f"{path} has no trailing hash, which every etcd snapshot ends with. The file is "
-            "either truncated or a copy of a member's database file. To restore it anyway, add "
+            "either truncated or a copy of a member's database file, which lacks the last writes. "
+            "If you can, give that member's whole data directory. To restore the file anyway, add "
             "`allow-missing-hash=true`"
         )
     return SnapshotInfo(path, size, digest.result(), facts.revision, hashed, facts.extra_state)

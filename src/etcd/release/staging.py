@@ -356,7 +356,7 @@ def _working_directory() -> Generator[pathlib.Path]:
     parent = service.INSTALLED.parent
     if disks.forbids_programs(parent):
         raise errors.InstallError(
-            f"Cannot install etcd in {parent}, which is mounted with noexec. Run `mount -o "
+            f"Cannot install etcd in {parent}, which is mounted with noexec. Run `sudo mount -o "
             f"remount,exec {files.mount_point(parent)}`, and change /etc/fstab to match"
         )
     try:

@@ -100,7 +100,8 @@ def _restart(timeout: float) -> None:
     _touch(_RESTART)
     if not wait_until(lambda: not _RESTART.exists(), _REACTION_TIMEOUT, 0.1):
         _RESTART.unlink(missing_ok=True)  # A late restart could cost quorum.
-        raise errors.ToolError(f"systemd did not start {UNIT}. Run `systemctl start {PATH_UNIT}`")
+        command = f"sudo systemctl start {PATH_UNIT}"
+        raise errors.ToolError(f"systemd did not start {UNIT}. Run `{command}`")
     if not wait_until(lambda: not _RESTARTING.exists(), timeout):
         raise errors.ToolError(
             f"etcd is not ready after {timeout:.0f} s. See `journalctl -u etcd`"

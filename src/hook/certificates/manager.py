@@ -205,6 +205,9 @@ class Keyring:
                 files.write(self._checked, json.dumps(recorded))
             except OSError:  # The record only saves time, so a full disk must not stop the hook.
                 files.remove(self._checked)
+        if status.ready and status.message and self._peers.dying:
+            # Juju removes a leaving unit's relations first. Advice about them would mislead.
+            return CertificateStatus(True)
         return status
 
     def stage_generation(self) -> None:

@@ -38,7 +38,7 @@ ASIDE = pathlib.Path("/var/lib/etcd-before")
 """Where the status suggests moving an existing etcd's files."""
 # Where the status suggests copying an existing etcd's database. The path is on the leader's
 # machine, because the `restore` action reads only local files.
-_COPY = "/root/found.db"
+_COPY = "/root/found"
 _CONFIGS = (etcd_config.CONFIG, etcd_config.CLOSED_CONFIG, keeper_files.CONFIG)
 _CLEANUP_TIMEOUT = 900.0  # seconds; the clean-up waits for an installation and for etcd to stop
 _SKELETON = (".bash_logout", ".bashrc", ".profile")
@@ -174,13 +174,13 @@ def _existing_etcd_message(me: Owner, found: Owner | None, existing: tuple[str, 
     database = next((p for p in _files(service.DATA_ROOT) if p.name == "db"), None)
     restore_advice = ""
     if database is not None:
-        moved = aside / database.relative_to(service.DATA_ROOT.parent)
-        preview = juju_run.quoted(
-            me.application, f"restore path={_COPY} allow-missing-hash=true dry-run=true"
-        )
+        # The last writes are only in the write-ahead log, which is next to the folder `snap`.
+        data = database.parent.parent if database.parent.name == "snap" else database.parent
+        moved = aside / data.relative_to(service.DATA_ROOT.parent)
+        preview = juju_run.quoted(me.application, f"restore path={_COPY} dry-run=true")
         restore_advice = (
-            f". To keep using its data, wait until the new cluster is healthy, copy {moved} to "
-            f"{_COPY} on the leader's machine, and preview the restore with {preview}"
+            f". To keep using its data, wait until the new cluster is healthy, copy the folder "
+            f"{moved} to {_COPY} on the leader's machine, and preview the restore with {preview}"
         )
     return (
         f"This machine already has an etcd {whose} ({', '.join(existing)}). Nothing was changed. "

@@ -264,6 +264,6 @@ def test_password_is_in_no_log_or_result(site: Site):
         "databags": site.juju.cli("show-unit", *site.units()),
         **site.everywhere("journalctl --no-pager --output=cat; cat /var/log/juju/*.log"),
     }
-    assert "add user with password patroni" in texts["debug-log"]
+    assert "add user with password (user=patroni)" in texts["debug-log"]
     assert [name for name, text in texts.items() if password in text] == []
     assert site.failed_hooks() == []

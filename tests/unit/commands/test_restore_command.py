@@ -25,7 +25,7 @@ from cluster.model.view import Unit
 from commands import etcd_admin
 from commands.backups import backup_commands
 from commands.framework import admin_host
-from commands.framework.action_base import RefusedError
+from commands.framework.action_base import ActionHost, RefusedError
 from commands.members import cluster_commands
 from commands.recovery import restore, restore_wait
 from etcd.offline import snapshot
@@ -119,6 +119,25 @@ def test_dry_run_fails_if_only_the_peer_port_is_open(charm, monkeypatch, machine
         with pytest.raises(RefusedError, match="20000 to 29999"):
             run(charm, {"dry-run": True})
     assert ("warning" in run(charm, {})) is machine_is_up
+
+
+@pytest.mark.parametrize(
+    ("params", "exact"),
+    [
+        ({"time": "latest"}, "time=latest"),
+        ({"time": "10m", "cluster-name": "old"}, "cluster-name=old revision=7"),
+        ({"backup-id": "latest"}, f"backup-id={BACKUP_ID}"),
+    ],
+)
+def test_dry_run_prints_the_command_that_restores_the_same_data(charm, params, exact):
+    charm.app, charm.peers.is_leader = types.SimpleNamespace(name="store"), lambda: True
+    results = restore.restore_cluster(
+        ActionHost(charm, "restore", {**params, "dry-run": True}, print)
+    )
+    assert results["run"].replace("'", "").replace('"', "") == (
+        f"juju run store/leader restore {exact} --wait=1h"
+    )
+    assert charm.peers.proposal() is None
 
 
 def test_two_sources_are_rejected(charm):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import pwd
 import types
 
 import pytest
@@ -52,8 +53,14 @@ def test_missing_folder_on_a_good_disk_is_no_problem(tmp_path):
     assert disks.find_problem(tmp_path / "not" / "yet") == ""
 
 
-def test_closed_folder_is_named(tmp_path):
+def test_closed_folder_is_named(tmp_path, monkeypatch):
+    """The users are made up, because whoever runs the test may be `nobody` or have no name."""
     tmp_path.chmod(0o700)
-    assert "`chmod a+x /" in users.find_access_problem("nobody", tmp_path)
-    assert users.find_access_problem(tmp_path.owner(), tmp_path) == ""
+    known = {
+        name: types.SimpleNamespace(pw_name=name, pw_uid=os.getuid() + step, pw_gid=os.getgid())
+        for step, name in enumerate(("owner", "stranger"))
+    }
+    monkeypatch.setattr(pwd, "getpwnam", known.__getitem__)
+    assert "`sudo chmod a+x /" in users.find_access_problem("stranger", tmp_path)
+    assert users.find_access_problem("owner", tmp_path) == ""
     assert users.find_access_problem("no-such-user", tmp_path) == ""

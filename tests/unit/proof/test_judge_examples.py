@@ -490,6 +490,24 @@ def test_advice_may_replace_only_the_member_that_is_down(unit: str, bad: bool) -
     assert verdicts(*given, ended=200.0) == ({Verdict.ADVICE} if bad else set())
 
 
+@pytest.mark.parametrize(("params", "bad"), [("", False), (" confirm=true", True)])
+def test_unit_that_is_cut_off_may_advise_only_a_preview(params: str, bad: bool) -> None:
+    given: list[records.Record] = []
+    prev = None
+    for revision in range(2, 200):
+        given.append(put(float(revision), revision, f"v{revision}", prev))
+        prev = kv(f"v{revision}", revision, version=revision - 1, created=2)
+    advice = (
+        "No quorum. If a machine is lost for good, first preview a recovery with "
+        f"`juju run etcd/leader recover{params}`"
+    )
+    given += [
+        records.Status(100.0, "etcd/0", "blocked", advice),
+        records.Status(101.0, "etcd/0", "active", "Healthy with 3 known peers"),
+    ]
+    assert verdicts(*given, ended=200.0) == ({Verdict.ADVICE} if bad else set())
+
+
 def test_figures_ignore_clients_pinned_to_one_member() -> None:
     given = [
         *BEFORE,

@@ -508,3 +508,14 @@ def test_leader_announces_unused_ca_in_the_hook_that_stops_using_it(units):
     units.leader = 2
     units.relate(None)
     assert "is no longer used" in units.round()[2].message
+
+
+@pytest.mark.parametrize("ca_removed", [True, False], ids=["unused CA", "pending request"])
+def test_leaving_unit_gives_no_advice_on_certificates(units, juju, ca_removed):
+    if ca_removed:
+        trusted_provider(units)
+    units.relate(None if ca_removed else Provider("one"))
+    units.round()
+    assert units.hook(0).message
+    juju.goals["etcd/0"] = "dying"
+    assert units.hook(0) == CertificateStatus(True)

@@ -105,6 +105,8 @@ def run(
             )
         except FileNotFoundError:
             raise CommandError(words, "is not installed", "") from None
+        except PermissionError:  # also if the command is missing and PATH has a closed folder
+            raise CommandError(words, "is not installed, or may not be run", "") from None
         except subprocess.TimeoutExpired:
             raise CommandError(words, f"timed out after {timeout:g} s", _tail(log)) from None
     if done.returncode not in accept:

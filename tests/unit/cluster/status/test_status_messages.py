@@ -81,7 +81,10 @@ TYPICAL: dict[State, tuple[View, list[str]]] = {
         ["juju add-unit etcd"],
     ),
     State.CORRUPT: (view(etcd=etcd(0, member(0, corrupt=True), 1)), [PREVIEW]),
-    State.DIFFERENT: (view(etcd=etcd(0, 0, 1, alarms=(Alarm(0, "CORRUPT"),))), [PREVIEW]),
+    State.DIFFERENT: (
+        view(etcd=etcd(0, 0, 1, alarms=(Alarm(0, "CORRUPT"),))),
+        [f"{RUN} health", PREVIEW],
+    ),
     State.CLOCK: (view(etcd=silent(clock_skewed=True), **TIMED_OUT), []),
     State.DOWN: (view(etcd=silent(Service.FAILED, failure="the disk is full")), []),
     State.HUNG: (
@@ -119,7 +122,7 @@ TYPICAL: dict[State, tuple[View, list[str]]] = {
     State.CONFLICT: (changed(ATTACHED, 1, token="other"), [f"{RUN} recover unit=UNIT"]),
     State.DATA_LOST: (
         view(etcd=silent(STOPPED), disk=Disk(), units=(emptied(0),), **TIMED_OUT),
-        ["juju storage", f"{RESTORE} --wait=1h"],
+        ["juju storage", PREVIEW],
     ),
     State.TAKEOVER: (during(REMOVING), []),
     State.TAKEOVER_BLOCKED: (awaiting_takeover(), [f"{RUN} take-over"]),
@@ -166,22 +169,24 @@ def without_status(port: PeerPort, **values):
 
 @pytest.mark.parametrize(
     ("seen", "waited", "deadline"),
-    [(silent(held=True), 20, "02:51:20 UTC"), (ONE_DOWN, 100, "02:50:00 UTC")],
+    [(silent(held=True), 20, []), (ONE_DOWN, 100, ["02:50:00 UTC"])],
 )
-def test_restore_status_names_late_unit_and_deadline(seen, waited: int, deadline: str):
+def test_restore_status_names_deadline_only_of_a_slow_wait(seen, waited: int, deadline: list):
     timers = (("confirm:2", 10_000.0 - waited),)
     waiting = view(generation=RESTORED, disk=Disk("two"), etcd=seen, timers=timers)
     state, message = messages.describe(changed(waiting, 1, token="two"))
     assert state is State.RESTORING
     assert re.findall(r"etcd/\d", message) == ["etcd/2"]
-    assert deadline in message
+    assert re.findall(r"[\d:]+ UTC", message) == deadline
 
 
 def test_preparation_status_names_late_unit_and_deadline():
     timers = (("proposal:two", 9_900.0), ("ready:two", 9_910.0))
     waiting = view(proposal=RESTORED, disk=Disk("one", prepared=("two",)), timers=timers)
     _, message = messages.describe(changed(waiting, 1, prepared="two"))
-    assert message.endswith("until 03:45:00 UTC for etcd/2")
+    assert message.endswith("for etcd/2, at most until 03:45:00 UTC")
+    early = dataclasses.replace(waiting, timers=(("proposal:two", 9_990.0),))
+    assert messages.describe(changed(early, 1, prepared="two"))[1].endswith("for etcd/2")
 
 
 @pytest.mark.parametrize(
@@ -255,13 +260,44 @@ def test_full_disk_is_named_in_every_state_of_the_service(service, broken):
     assert state is State.DOWN and disk.full in message and RUN not in message
 
 
-def test_full_disk_of_another_unit_replaces_the_advice_to_recover():
+def test_full_disk_of_another_unit_comes_before_the_advice_to_recover():
     units = tuple(unit(number, no_quorum=True) for number in range(3))
     lost = view(etcd=silent(), units=units, **TIMED_OUT)
     assert f"{RUN} recover" in messages.describe(lost)[1]
     state, message = messages.describe(changed(lost, 1, disk_full=True))
-    assert state is State.QUORUM_LOST and "full on etcd/1" in message and RUN not in message
+    assert state is State.QUORUM_LOST and "full on etcd/1" in message
+    assert message.index("Free up space") < message.index("lost for good") < message.index(RUN)
 
 
 def test_member_that_serves_on_a_full_disk_is_not_down():
     assert messages.describe(view(disk=Disk("one", full="full")))[0] is State.HEALTHY
+
+
+@pytest.mark.parametrize(
+    "other",
+    [{}, {"started": False}, {"no_quorum": True}, {"disk_full": True}, {"fault": Fault.HUNG}],
+    ids=str,
+)
+@pytest.mark.parametrize("size", [2, 3, 5])
+def test_status_without_quorum_advises_the_preview_and_no_removal(size: int, other: dict):
+    units = (unit(0), *(unit(number, **other) for number in range(1, size)))
+    lost = view(etcd=silent(), units=units, generation=record(*range(size)), **TIMED_OUT)
+    state, message = messages.describe(lost)
+    assert state is State.QUORUM_LOST
+    assert re.findall(r"`(.*?)`", message) == [f"{RUN} recover"]
+    assert "remove" not in message.lower()
+
+
+def test_joining_unit_is_not_reported_as_having_old_data():
+    joining = changed(
+        view(etcd=etcd(0, 0, 1, member(2, learner=True, healthy=False))), 2, token=None
+    )
+    assert messages.describe(joining) == (State.DEGRADED, "etcd-2 is catching up as a learner")
+    assert "not switched" in messages.describe(changed(joining, 2, token="older"))[1]
+
+
+def test_status_explains_wait_for_reports_of_data():
+    new = view(etcd=silent(STOPPED), disk=Disk(), units=(emptied(3),))
+    state, message = messages.describe(new)
+    assert state is State.QUORUM_LOST
+    assert re.findall(r"`(.*?)`", message) == ["juju storage"]

@@ -216,13 +216,13 @@ def test_orphaned_data_gets_working_advice(machine: Machine, second: machine_own
     said = refusal(second)
     assert "etcd/0 in model first" in said
     assert f"mv {machine.root} {machine.record.parent} {machine.at}/aside/" in said
-    moved = f"{machine.at}/aside/etcd/current/etcd/member/snap/db"
-    assert f"copy {moved} to /root/found.db" in said
-    assert "restore path=/root/found.db allow-missing-hash=true dry-run=true --wait=1h`" in said
+    moved = f"{machine.at}/aside/etcd/current/etcd/member"
+    assert f"copy the folder {moved} to /root/found " in said
+    assert "restore path=/root/found dry-run=true --wait=1h`" in said
     assert machine.all() == before
     command = said.partition("`sudo ")[2].partition("`")[0]
     subprocess.run(shlex.split(command), check=True, timeout=20)
-    assert pathlib.Path(moved).read_text() == "data"
+    assert pathlib.Path(moved, "snap/db").read_text() == "data"
     assert machine_owner.claim(second, new)
 
 
@@ -232,7 +232,7 @@ def test_packaged_etcd_is_left_alone(machine: Machine):
     before = machine.all()
     said = refusal(FIRST)
     assert "systemctl disable --now etcd.service && mkdir -m 700" in said
-    assert "aside/etcd/default/member/snap/db" in said
+    assert "aside/etcd/default/member to" in said
     assert machine.all() == before
     machine.runs = False
     assert "systemctl" not in refusal(FIRST)
