@@ -59,6 +59,11 @@ ROTATION = codec.Codec(
 """The stored form of a rotation record, in the secret and in the databag."""
 SKEW = datetime.timedelta(hours=24)
 """Certificates are backdated by this much, because the clocks of machines differ."""
+CA_SKEW = datetime.timedelta(days=90)
+"""A new CA is backdated by this much, in case the leader's clock is ahead.
+
+Once that clock is corrected, a unit replaces its certificates. Nothing replaces a CA.
+"""
 
 
 class KeyType(enum.Enum):
@@ -254,7 +259,7 @@ class CA:
             (_key_usage(authority=True), True),
             (x509.SubjectKeyIdentifier.from_public_key(key.public_key()), False),
         ]
-        period = (now - SKEW, now + datetime.timedelta(days=days))
+        period = (now - CA_SKEW, now + datetime.timedelta(days=days))
         cert = build_certificate(name, name, key.public_key(), period, extensions, key)
         return cls(cert, key_pem(key))
 

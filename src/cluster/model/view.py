@@ -303,6 +303,7 @@ class Member:
         stalled: it reports its status and knows a leader, but served no read in time.
         diverged: its data differs from that of a majority of the voters.
         peer_port: checked only for a voter that did not report its status.
+        clock_ahead: its certificate is not valid yet. Checked only if `peer_port` is open.
         defragmenting: it is not healthy, because its keeper has taken it away from clients.
     """
 
@@ -321,6 +322,7 @@ class Member:
     stalled: bool = False
     diverged: bool = False
     peer_port: PeerPort = PeerPort.UNREACHABLE
+    clock_ahead: bool = False
     defragmenting: bool = False
 
 
@@ -402,6 +404,7 @@ class Etcd:
         local_id: member ID of the local etcd, None if it does not respond.
         stale: the local etcd must restart to pick up a change of configuration or trusted CAs.
         clock_skewed: the other members' certificates are not valid by this machine's clock.
+        ca_valid_from: when the cluster's CAs become valid, if that is in the future. Otherwise 0.
         failure: why the local etcd exited although its data is usable, "" if it did not.
         installed: the etcd version installed on this unit, "" if unknown.
         fault: what the keeper reports about the local member.
@@ -422,6 +425,7 @@ class Etcd:
     stale: bool = False
     alarms: tuple[Alarm, ...] = ()
     clock_skewed: bool = False
+    ca_valid_from: float = 0.0
     failure: str = ""
     installed: str = ""
     fault: Fault = Fault.NONE

@@ -92,6 +92,8 @@ def _describe_unreachable(view: View, member: Member) -> str:
 def _describe_on_running_machine(view: View, member: Member, unit: Unit) -> str:
     """Return why a member serves no clients although its machine responds."""
     name = generation.member_name(unit.name)
+    if member.clock_ahead:
+        return f"The certificate of {name} is not valid yet. Correct the clock of {unit.name}"
     if view.restart_lock.is_held_by(unit):
         return f"{name} is restarting"
     if not queries.has_started(member):

@@ -175,11 +175,17 @@ def _check_lifecycle(view: View) -> Status | None:
 
 
 def _check_clock(view: View) -> Status | None:
+    if start := view.etcd.ca_valid_from:
+        return State.CLOCK, (
+            f"The CAs are not valid at this machine's time, {wording.format_time(view.now)}. "
+            "Correct the clock. If it is right, a clock was ahead at deployment, and etcd cannot "
+            f"serve until {wording.format_time(start)}. The data is unchanged"
+        )
     if not view.etcd.clock_skewed or not queries.quorum_timed_out(view):
         return None
     return State.CLOCK, (
         "Peer certificates are not valid at this machine's time, "
-        f"{wording.format_time(view.now)}. Correct the clock. The data is unchanged"
+        f"{wording.format_time(view.now)}. Correct the clocks. The data is unchanged"
     )
 
 
@@ -630,7 +636,9 @@ def _check_joining(view: View) -> Status | None:
 
 def _describe_cluster(view: View) -> Status:
     """Report a cluster with quorum. It is healthy if units, members and voters all match."""
-    starting = [wording.member_label(m) for m in queries.voters(view) if not m.healthy]
+    starting = [
+        wording.member_label(m) for m in queries.voters(view) if not (m.healthy or m.clock_ahead)
+    ]
     if starting and quorum_loss.never_served(view) and not queries.is_confirm_overdue(view):
         return State.BOOTSTRAPPING, (
             f"Bootstrapping the cluster. Waiting for {wording.join_names(starting)} to start"

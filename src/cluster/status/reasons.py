@@ -94,6 +94,7 @@ REASONS: Mapping[str, Reason] = {
             "… is stopped, or a firewall rejects its peer port. …",
             "… is hung or still loading its data. …",
             "… is starting, or its client port is blocked. …",
+            "The certificate of … is not valid yet. …",
             "… not joined yet",
             "Waiting for … to confirm the switch to the running cluster",
             "… not switched to the running cluster yet",
@@ -262,10 +263,15 @@ REASONS: Mapping[str, Reason] = {
     ),
     "clock": Reason(
         "blocked",
-        ("Peer certificates are not valid at this machine's time, …",),
-        "This machine's clock is wrong, or the clocks of all the other machines are wrong.",
-        "It changes nothing.",
-        "Set the clock: `juju ssh UNIT sudo timedatectl set-ntp true`.",
+        (
+            "Peer certificates are not valid at this machine's time, …",
+            "The CAs are not valid at this machine's time, …",
+        ),
+        "This machine's clock is wrong, or the clocks of all the other machines are wrong. Or the "
+        "leader's clock was far ahead when it created the CAs.",
+        "It leaves the data as it is, and replaces a unit's certificates once its clock is right.",
+        "Set the clock: `juju ssh UNIT sudo timedatectl set-ntp true`. If the CAs are still not "
+        "valid, see [Certificate errors](../troubleshooting/index.md#certificate-errors).",
     ),
     "down": Reason(
         "blocked",

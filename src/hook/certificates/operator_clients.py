@@ -113,7 +113,7 @@ def certificate_states(node: Node) -> list[tuple[IssuedCertificate, str]]:
     revoked = revoked_serials(node)
     ours = inventory.details(authorities.client.copies)
     trusted_cas = {rotation_record.short_fingerprint(each.fingerprint) for each in ours}
-    first = min(each.not_before for each in ours) + ca.SKEW.total_seconds()
+    created = min(each.not_after for each in ours) - ca.CA_DAYS * certificate.DAY
     standby = node.mode.stage is Stage.STANDBY  # It issues from its primary's CA.
 
     def state(cert: IssuedCertificate) -> str:
@@ -121,7 +121,7 @@ def certificate_states(node: Node) -> list[tuple[IssuedCertificate, str]]:
             return "revoked"
         # Records from before the charm could rotate CAs do not name the signing CA. For such a
         # record, the date of issue decides whether the certificate's CA is still trusted.
-        current = cert.signer in trusted_cas if cert.signer else cert.issued_at >= first
+        current = cert.signer in trusted_cas if cert.signer else cert.issued_at >= created
         return "believed" if current or standby else "replaced"
 
     return [(cert, state(cert)) for cert in issued_certificates(node)]

@@ -93,6 +93,7 @@ class Observer:
         # joined could be mistaken for a member whose unit was removed.
         node.peers.refresh_units()
         etcd = packet_loss.add_findings(node, etcd)
+        etcd = clock_skew.add_findings(node.certificates, etcd)
         failure = _diagnose_failure(node, etcd) if etcd.service is Service.FAILED else None
         if failure is not None and not failure.blames_data:
             etcd = dataclasses.replace(etcd, failure=failure.message)

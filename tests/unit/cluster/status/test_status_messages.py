@@ -269,6 +269,22 @@ def test_full_disk_of_another_unit_comes_before_the_advice_to_recover():
     assert message.index("Free up space") < message.index("lost for good") < message.index(RUN)
 
 
+def test_future_ca_is_reported_at_once_as_a_clock_problem():
+    alone = view(etcd=silent(ca_valid_from=2 * 86400.0), units=(unit(0),))
+    for each in (alone, dataclasses.replace(alone, **TIMED_OUT)):
+        state, message = messages.describe(each)
+        assert state is State.CLOCK and "1970-01-03 00:00 UTC" in message and RUN not in message
+
+
+@pytest.mark.parametrize("confirmed", [True, False])
+def test_member_with_a_future_certificate_is_told_to_correct_its_clock(confirmed: bool):
+    ahead = without_status(PeerPort.OPEN, clock_ahead=True)
+    state, message = messages.describe(
+        view(etcd=ahead, generation=record(0, 1, 2, confirmed=confirmed))
+    )
+    assert state is State.DEGRADED and message.endswith("the clock of etcd/2")
+
+
 def test_member_that_serves_on_a_full_disk_is_not_down():
     assert messages.describe(view(disk=Disk("one", full="full")))[0] is State.HEALTHY
 
