@@ -77,7 +77,7 @@ options:
     description: |
       Whether auto-defrag applies to a cluster of one member, where it interrupts all requests.
       Two members with over 32 MiB in use need this too, because neither can restart to hide from
-      clients.
+      clients. So does such a member on a machine where nftables does not work.
   max-request-bytes:
     type: int
     default: 1572864

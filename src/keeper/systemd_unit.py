@@ -34,8 +34,11 @@ _BASE_MEMORY = 384 << 20
 def install(charm_dir: pathlib.Path) -> None:
     """Install the keeper's systemd unit file before the keeper is configured.
 
-    Later hooks then need not wait for systemd to reload its unit files.
+    Later hooks then need not wait for systemd to reload its unit files. The unit of a configured
+    keeper is left to `ensure`, which also restarts the keeper if the unit has changed.
     """
+    if keeper_files.CONFIG.exists():
+        return
     workdir = str(service.DATA_ROOT / "backup")
     systemd.ensure_services({UNIT: unit_text(charm_dir, keeper_files.Config.memory, workdir)})
 
@@ -212,12 +215,16 @@ def _sandbox(workdir: str, remotes: list[Settings], metrics_port: int) -> str:
     """
     folders = tuple(dict.fromkeys(folder for each in remotes for folder in each.local_folders))
     read = [path for each in remotes for path in each.local_files]
-    caps = ["CAP_SETUID", "CAP_SETGID", "CAP_KILL"]  # to run and stop children as another user
+    caps = ["CAP_NET_ADMIN"]  # to hide the member with a firewall rule
+    caps += ["CAP_SETUID", "CAP_SETGID", "CAP_KILL"]  # to run and stop children as another user
     if folders or read:
         caps.append("CAP_DAC_OVERRIDE" if folders else "CAP_DAC_READ_SEARCH")
     if 0 < metrics_port < _FIRST_UNPRIVILEGED_PORT:
         caps.append("CAP_NET_BIND_SERVICE")
-    changes = {"CapabilityBoundingSet": " ".join(caps)}
+    changes = {
+        "CapabilityBoundingSet": " ".join(caps),
+        "RestrictAddressFamilies": f"{sandbox.STRICT['RestrictAddressFamilies']} AF_NETLINK",
+    }
     if any(path.startswith(_HOMES) for path in (*folders, *read)):
         changes["ProtectHome"] = "read-only"
     writable = [str(pathlib.Path(workdir).parent), *map(_nearest_existing, folders)]

@@ -25,8 +25,7 @@ _OPTIONS: Mapping[str, object] = {
     "tls_terminate": False,
     # A dead member is noticed after three failed checks, which take at most six seconds.
     "check": {"interval": 1, "rise": 2, "fall": 3},
-    # A member that is hidden for a defragmentation passes the checks, and has no connections. If
-    # it is still listed, `leastconn` would send every new connection to it.
+    # `leastconn` would send every new connection to a member that has just restarted.
     "load_balancing": {"algorithm": "roundrobin"},
     # Until the checks notice a dead member, retry its connections on another member.
     "retry": {"count": 3, "redispatch": True},

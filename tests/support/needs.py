@@ -22,6 +22,11 @@ def _can_mount() -> bool:
     return subprocess.run(command, capture_output=True, timeout=60).returncode == 0
 
 
+def _can_make_container() -> bool:
+    command = ["sh", "-c", "unshare --user --map-root-user --net ip link add type veth"]
+    return subprocess.run(command, capture_output=True, timeout=60).returncode == 0
+
+
 def _has_capability(number: int) -> bool:
     status = pathlib.Path("/proc/self/status")
     words = status.read_text().split() if status.exists() else ["CapEff:", "0"]
@@ -31,6 +36,7 @@ def _has_capability(number: int) -> bool:
 _CHECKS = {
     "root": lambda: os.geteuid() == 0,
     "permission to mount": _can_mount,
+    "user namespaces": _can_make_container,
     "CAP_SYS_PTRACE": lambda: _has_capability(19),
     "CAP_SYS_NICE": lambda: _has_capability(23),
     "easy-rsa": pathlib.Path("/usr/share/easy-rsa/easyrsa").exists,

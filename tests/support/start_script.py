@@ -6,7 +6,7 @@ import pathlib
 import subprocess
 
 from etcd.server import config as etcd_config
-from etcd.server import hiding, hold, service
+from etcd.server import hold, service
 
 
 def redirect(monkeypatch, folder: pathlib.Path) -> None:
@@ -15,7 +15,6 @@ def redirect(monkeypatch, folder: pathlib.Path) -> None:
         (service, ("STARTED", "UNCHECKED_CONFIG")),
         (etcd_config, ("LISTENING",)),
         (hold, ("REQUEST", "CONFIG", "CRL_LINK")),
-        (hiding, ("WANTED", "CONFIG", "LINK")),
     ):
         for name in names:
             monkeypatch.setattr(module, name, folder / getattr(module, name).name)

@@ -1,4 +1,4 @@
-"""Query a member on its peer port. This works while clients are blocked."""
+"""Send requests to a member on its peer port. This works while clients are blocked."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ import urllib.parse
 from typing import TYPE_CHECKING, Any, cast
 
 from cluster.model.view import PeerPort
+from etcd import proto
 from etcd.client import https
 from tls.generation_uri import GenerationId
 
@@ -24,6 +25,7 @@ _REMOVAL_TIMEOUT = 3.0  # seconds
 _ECHO_TIMEOUT = 3.0  # seconds
 _ECHO_BYTES = 48 << 10  # Go starts with small TLS records. This many bytes fill jumbo frames too.
 _SMALL_SEGMENT = 536  # bytes; every network must carry TCP segments of this size
+_TRANSFER_TIMEOUT = 3.0  # seconds
 _MAX_RESPONSE = 1 << 20  # bytes
 
 
@@ -122,11 +124,7 @@ def has_removed(
     Only the request for a raft stream reveals a removal (etcd, rafthttp/http.go). This request
     names no recipient, so etcd never opens the stream.
     """
-    headers = {
-        "X-Etcd-Cluster-ID": f"{status.cluster_id:x}",
-        "X-Server-Version": status.version,
-        "X-Min-Cluster-Version": "3.0.0",
-    }
+    headers = _raft_headers(status)
     try:
         with contextlib.closing(_connect(peer_url, tls, _REMOVAL_TIMEOUT)) as connection:
             connection.request("GET", f"/raft/stream/message/{member_id:x}", headers=headers)
@@ -134,6 +132,35 @@ def has_removed(
     except (OSError, ValueError, http.client.HTTPException):
         return None
     return {410: True, 404: False}.get(code)
+
+
+def request_leader_transfer(
+    peer_url: str, leader: EndpointStatus, successor: int, tls: TLSFiles
+) -> None:
+    """Ask the raft leader at `peer_url` to hand over. The caller must check whether it does.
+
+    This sends the raft message with which a follower would ask. It works while the leader's
+    database is locked. The client port's `MoveLeader` does not, because it reads the caller's
+    roles from that database. `tls` is this unit's peer certificate.
+    """
+    # A raft message starts with the numbers `type`, `to` and `from`. `proto` lacks that message,
+    # but a hard state is three numbers with the same encoding.
+    kind = proto.RaftMessageType.MsgTransferLeader
+    message = proto.RaftHardState(term=kind, vote=leader.member_id, commit=successor)
+    with (
+        contextlib.suppress(OSError, ValueError, http.client.HTTPException),
+        contextlib.closing(_connect(peer_url, tls, _TRANSFER_TIMEOUT)) as connection,
+    ):
+        connection.request("POST", "/raft", message.SerializeToString(), _raft_headers(leader))
+        connection.getresponse()
+
+
+def _raft_headers(status: EndpointStatus) -> dict[str, str]:
+    return {
+        "X-Etcd-Cluster-ID": f"{status.cluster_id:x}",
+        "X-Server-Version": status.version,
+        "X-Min-Cluster-Version": "3.0.0",
+    }
 
 
 def _connect(peer_url: str, tls: TLSFiles, timeout: float) -> http.client.HTTPSConnection:

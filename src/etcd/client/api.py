@@ -51,6 +51,7 @@ class Client:
         tls: TLSFiles,
         timeout: float = 5.0,
         check: Callable[[str, float], None] | None = None,
+        dscp: int = 0,
     ) -> None:
         """Create a client. It connects on the first request.
 
@@ -60,8 +61,9 @@ class Client:
             timeout: seconds for a request, over all endpoints together.
             check: called with an endpoint and a timeout before a request first fails over to that
                 endpoint. It raises `errors.EtcdError` if the endpoint must not be used.
+            dscp: a mark on the packets of gRPC requests, by which a firewall can recognize them.
         """
-        self.transport = Transport(endpoints, tls, timeout, check)
+        self.transport = Transport(endpoints, tls, timeout, check, dscp)
         self.endpoints = self.transport.endpoints
         self.timeout = timeout
 

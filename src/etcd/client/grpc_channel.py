@@ -76,8 +76,10 @@ class Channel:
     client URL, and `grpc` the underlying `grpc.Channel`.
     """
 
-    def __init__(self, endpoint: str, tls: TLSFiles) -> None:
+    def __init__(self, endpoint: str, tls: TLSFiles, dscp: int = 0) -> None:
         """Read the TLS files. Later changes to them do not affect this channel.
+
+        `dscp` is the value of the DSCP field in the channel's IP packets.
 
         Raises:
             errors.UnreachableError: a file is empty or cannot be read.
@@ -95,7 +97,7 @@ class Channel:
                 ca_cert=str(tls.ca),
                 cert_cert=str(tls.cert),
                 cert_key=str(tls.key),
-                grpc_options=_OPTIONS,
+                grpc_options=(*_OPTIONS, ("grpc.dscp", dscp)) if dscp else _OPTIONS,
             )
         except OSError as error:
             raise errors.UnreachableError(

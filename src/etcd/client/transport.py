@@ -37,6 +37,7 @@ class Transport:
         tls: TLSFiles,
         timeout: float,
         check: Callable[[str, float], None] | None = None,
+        dscp: int = 0,
     ) -> None:
         if not endpoints:
             raise errors.UnreachableError("no etcd endpoint is known")
@@ -46,6 +47,7 @@ class Transport:
         self.preferred = self.endpoints[0]
         self.rejected: dict[str, errors.OtherClusterError] = {}
         self._check = check
+        self._dscp = dscp
         self._checked: set[str] = set()
         self._idle: dict[str, grpc_channel.Channel] = {}
         # The import can take seconds on a busy machine. It must not use up a request's timeout.
@@ -65,7 +67,9 @@ class Transport:
         same certificates. A new channel connects at once and reads the TLS files again.
         """
         endpoint = normalize_url(endpoint)
-        channel = self._idle.pop(endpoint, None) or grpc_channel.Channel(endpoint, self.tls)
+        channel = self._idle.pop(endpoint, None)
+        if channel is None:
+            channel = grpc_channel.Channel(endpoint, self.tls, self._dscp)
         reusable = True
         try:
             yield channel

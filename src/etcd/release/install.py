@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 import errors
 from etcd.release import staging
 from etcd.server import config as etcd_config
-from etcd.server import service
+from etcd.server import hiding, service
 from machine import apt, disks, files, libraries, processes, systemd, users
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ def install(release: pathlib.Path | None, waits: int = apt.LOCK_TIMEOUT) -> bool
     try:
         users.ensure_user(processes.WORKER, _NO_HOME)
         install_etcd(release, waits)
-        _install_packages(*_TOOLS, waits=waits)
+        _install_tools(waits)
     except (errors.EtcdError, OSError) as error:
         record_failure(disks.explain(error))
         return False
@@ -136,6 +136,14 @@ def install_problem() -> str:
     if _BEGUN.exists():
         return "The installation of etcd was interrupted. The charm will retry"
     return ""
+
+
+def _install_tools(waits: int) -> None:
+    """Install the tools. nftables is optional: a defragmentation says if it is missing."""
+    try:
+        _install_packages(*_TOOLS, hiding.PACKAGE, waits=waits)
+    except errors.InstallError:
+        _install_packages(*_TOOLS, waits=0)  # The first attempt has already waited for apt.
 
 
 def _install_packages(*names: str, waits: int = apt.LOCK_TIMEOUT) -> bool:

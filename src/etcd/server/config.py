@@ -240,12 +240,14 @@ def listening_urls() -> frozenset[str]:
     return frozenset(url for urls in _places(LISTENING).values() for url in urls)
 
 
-def client_port() -> int | None:
-    """Return the client port of the running etcd, or else the port for its next start.
+def client_urls() -> tuple[str, ...]:
+    """Return the client listen URLs of the running etcd, or else those for its next start."""
+    return (_places(LISTENING) or _places(CONFIG)).get("client", ())
 
-    Return None if etcd is not configured yet.
-    """
-    urls = (_places(LISTENING) or _places(CONFIG)).get("client", ())
+
+def client_port() -> int | None:
+    """Return the port of `client_urls`, or None if etcd is not configured yet."""
+    urls = client_urls()
     found = _PLACE.fullmatch(urls[-1]) if urls else None
     return int(found[1]) if found else None
 

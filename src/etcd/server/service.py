@@ -18,7 +18,7 @@ from cluster.model.view import Service
 from etcd.datadir import inspection, stamp
 from etcd.datadir.root import DataRoot
 from etcd.server import config as etcd_config
-from etcd.server import hiding, hold
+from etcd.server import hold
 from machine import files, libraries, processes, systemd
 from machine.waiting import wait_until
 
@@ -114,7 +114,6 @@ def render_start_script() -> str:
         environment="' '".join(variables),  # The template has the outer quotes.
         etcd=etcd_config,
         hold=hold,
-        hiding=hiding,
         closed=inspection.CLOSED_MARKER,
         peer_ca=peer_ca,
         client_ca=client_ca,

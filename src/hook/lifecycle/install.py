@@ -16,9 +16,9 @@ import errors
 from backup import keeper_files
 from cluster.model import versions
 from etcd.release import install, staging
-from etcd.server import hiding, service
+from etcd.server import service
 from hook.context import local_state
-from hook.lifecycle import machine_owner, removal
+from hook.lifecycle import machine_owner, old_hiding, removal
 from keeper import systemd_unit
 from machine import apt, files, juju_exec, libraries, systemd
 from relations.peer import relation
@@ -173,12 +173,12 @@ def uninstall(me: machine_owner.Owner) -> str:
 def _install_services(charm: ops.CharmBase) -> None:
     _install_watchers(charm)
     systemd_unit.install(charm.charm_dir)
+    old_hiding.remove()
 
 
 def _install_watchers(charm: ops.CharmBase) -> None:
-    """Install the systemd units that trigger hooks, defragment, and clean up after a removal."""
+    """Install the systemd units that trigger hooks, and that clean up after a removal."""
     juju_exec.ensure_trigger_units(charm.unit.name, charm.charm_dir)
-    hiding.ensure_units()
     removal.ensure_services(charm.charm_dir.parent, charm.unit.name)
 
 

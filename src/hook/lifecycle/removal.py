@@ -23,7 +23,7 @@ from backup.restore import peer_transfer
 from etcd.release import install, staging
 from etcd.server import config as etcd_config
 from etcd.server import hiding, service
-from hook.lifecycle import admin_command, machine_owner
+from hook.lifecycle import admin_command, machine_owner, old_hiding
 from keeper import systemd_unit
 from machine import files, juju_exec, libraries, processes, sandbox, systemd
 from tls import client_archive, store
@@ -35,9 +35,9 @@ log = logging.getLogger(__name__)
 
 RETAINED_DIR = pathlib.Path("/var/lib/etcd-removed")
 """Holds the data of removed units. Only root can read it."""
-_RUNNING = (systemd_unit.UNIT, juju_exec.WAKE_PATH_UNIT, hiding.PATH_UNIT, service.UNIT)
+_RUNNING = (systemd_unit.UNIT, juju_exec.WAKE_PATH_UNIT, old_hiding.PATH_UNIT, service.UNIT)
 _ENABLED = (*_RUNNING, systemd_unit.ORPHANED_UNIT, systemd_unit.ORPHANED_PATH_UNIT)
-_UNITS = (*_ENABLED, juju_exec.FAILED_UNIT, juju_exec.WAKE_UNIT, hiding.UNIT)
+_UNITS = (*_ENABLED, juju_exec.FAILED_UNIT, juju_exec.WAKE_UNIT, old_hiding.UNIT)
 _WANTS = systemd.SYSTEM_UNITS / "multi-user.target.wants"
 _COMMAND_TIMEOUT = 150.0  # seconds; etcd transfers leadership before it stops
 _INSTALL_TIMEOUT = 600  # seconds to wait for a running installation
@@ -88,6 +88,7 @@ def cleanup_commands() -> Iterator[list[str]]:
     yield ["systemctl", "disable", "--now", systemd_unit.ORPHANED_PATH_UNIT]
     served = (peer_transfer.SHARE_UNIT, peer_transfer.RELEASE_UNIT)
     yield ["systemctl", "stop", *served, juju_exec.WAKE_UNIT, "etcd-wake-*.timer"]
+    yield ["nft", "delete", "table", *hiding.TABLE.split()]
     alias = [
         "-maxdepth",
         "1",

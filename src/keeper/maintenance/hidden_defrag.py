@@ -19,17 +19,18 @@ import errors
 from cluster.analysis import absence
 from cluster.maintenance import policy
 from cluster.maintenance.model import Defragment, Situation, State
-from etcd import proto
-from etcd.admin import compact_defrag, lease_locks
+from etcd.admin import compact_defrag, lease_locks, peer_port
 from etcd.admin.defrag_request import Stage
 from etcd.client.api import Client
 from etcd.faults import fault_reports
+from etcd.server import config as etcd_config
 from etcd.server import hiding
 from machine.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from cluster.model.view import Member
     from tls.pem_files import TLSFiles
 
 log = logging.getLogger("etcd-keeper")
@@ -38,6 +39,7 @@ _OUTAGE_LIMIT = 8.0  # seconds without a working leader after which the copy is 
 _PROBE_TIMEOUT = 3.0  # seconds
 _INTERVAL = 0.5  # seconds between probes
 _CAUGHT_UP = 1.0  # seconds within which a member that has caught up serves a linearizable read
+_RESUME_CATCH_UP = 30.0  # seconds that a member gets to catch up after an interrupted run
 _OBSTACLES = {
     State.NO_DISK_SPACE: (Stage.FAILED, "its disk has no room for a second copy of the database"),
     State.DEGRADED: (Stage.FAILED, "another member is not ready"),
@@ -56,6 +58,8 @@ def serve_request(
     decision = policy.decide_requested(now, paused=paused)
     if not isinstance(decision.step, Defragment):
         return _OBSTACLES[decision.state]
+    if obstacle := hiding.find_obstacle():
+        return Stage.DECLINED, obstacle
     try:
         if decision.step.successor:
             client.move_leader(decision.step.successor)
@@ -84,34 +88,50 @@ def defragment(
                 raise AbandonedError("another member is restarting, or an alarm is active")
         began = time.monotonic()
         _check_spare(client, before.member_id)
-        with (
-            hiding.hidden(timeout),
-            Client([url], hiding.trust_hidden(client.transport.tls)) as own,
-        ):
+        with hiding.hidden(), Client([url], client.transport.tls, dscp=hiding.DSCP) as own:
+            hiding.restart(timeout)
             trigger_hook()
             _await_catch_up(own, timeout)
-            others = _check_spare(client, before.member_id)
-            _Copy(own, others, client.transport.tls).run(timeout)
+            member, others = _check_spare(client, before.member_id)
+            _Copy(own, member.peer_urls[0], others).run(timeout)
             _await_catch_up(own, timeout)
         after = compact_defrag.await_reads(client, url)
     return before.db_size, after, time.monotonic() - began
 
 
-def _check_spare(client: Client, member_id: int) -> list[str]:
-    """Raise unless the cluster can spare this unit's member. Return the others' client URLs."""
+def resume_hiding(url: str, tls: TLSFiles) -> None:
+    """Keep the member hidden until the end of a copy that an earlier keeper process started.
+
+    Call this when the keeper starts. `url` is this unit's.
+    """
+    if not hiding.find_abandoned_rule():
+        return
+    log.info("The member is still hidden. It returns when any defragmentation has ended")
+    timeout = compact_defrag.estimate_timeout(etcd_config.quota())
+    with (
+        hiding.hidden(),
+        Client([url], tls, _RESUME_CATCH_UP, dscp=hiding.DSCP) as own,
+        contextlib.suppress(errors.EtcdError),
+    ):
+        own.status(url, timeout)  # This waits for a copy, but fails at once if etcd is down.
+        own.health(url)
+
+
+def _check_spare(client: Client, member_id: int) -> tuple[Member, list[str]]:
+    """Raise unless the cluster can spare this unit's member. Return it and the others' URLs."""
     found = client.observe()
     others = [member for member in found.members if member.id != member_id]
     if own := found.by_id(member_id):
         own = dataclasses.replace(own, defragmenting=False)
         if absence.may_be_away([own, *others], own, absence.Absence.DEFRAG):
-            return [member.client_urls[0] for member in others]
+            return own, [member.client_urls[0] for member in others]
     raise AbandonedError("another member is not ready")
 
 
 def _await_catch_up(own: Client, timeout: float) -> None:
     def has_caught_up() -> bool:
-        if not hiding.is_active():
-            raise errors.EtcdError("etcd did not stay hidden. See `journalctl -u etcd`")
+        if not hiding.was_used():
+            raise errors.EtcdError("etcd has stopped. See `journalctl -u etcd`")
         with contextlib.suppress(errors.EtcdError):
             return own.health() < _CAUGHT_UP
         return False
@@ -128,16 +148,17 @@ class _Copy:
     leadership, and is killed if the cluster stops serving. etcd cannot cancel a copy otherwise.
     """
 
-    def __init__(self, own: Client, others: list[str], tls: TLSFiles) -> None:
-        self._own, self._others, self._tls = own, others, tls
-        self._member_id, self._pid = own.status().member_id, fault_reports.ready_pid()
+    def __init__(self, own: Client, peer_url: str, others: list[str]) -> None:
+        self._own, self._peer_url, self._others = own, peer_url, others
+        self._status, self._pid = own.status(), fault_reports.ready_pid()
         self._served_at = time.monotonic()
         self._killed = False
 
     def run(self, timeout: float) -> None:
+        tls = self._own.transport.tls
         with (
-            Client(self._others, self._tls, _PROBE_TIMEOUT) as for_watch,
-            Client(self._others, self._tls, _PROBE_TIMEOUT) as for_resign,
+            Client(self._others, tls, _PROBE_TIMEOUT) as for_watch,
+            Client(self._others, tls, _PROBE_TIMEOUT) as for_resign,
             background.repeating("defrag-quorum", lambda: self._watch(for_watch), _INTERVAL),
             background.repeating("defrag-leader", lambda: self._resign(for_resign), _INTERVAL),
         ):
@@ -162,8 +183,9 @@ class _Copy:
 
     def _resign(self, others: Client) -> None:
         with contextlib.suppress(errors.EtcdError):
-            if (other := others.status()).leader == self._member_id:
-                # `Client.move_leader` needs the member's status, which waits for the copy.
-                with Client(self._own.endpoints, self._own.transport.tls, _PROBE_TIMEOUT) as own:
-                    request = proto.MoveLeaderRequest(targetID=other.member_id)
-                    own.transport.call("Maintenance/MoveLeader", request)
+            if (other := others.status()).leader == self._status.member_id:
+                log.info("Moving raft leadership to member %x", other.member_id)
+                tls = etcd_config.tls_files("peer")
+                peer_port.request_leader_transfer(
+                    self._peer_url, self._status, other.member_id, tls
+                )

@@ -32,7 +32,7 @@ from etcd.client.api import Client
 from etcd.datadir import space
 from etcd.datadir.root import DataRoot
 from etcd.server import config as etcd_config
-from etcd.server import service
+from etcd.server import hiding, service
 from keeper.maintenance import excess_history, hidden_defrag, store, survey
 from keeper.maintenance.contents import ContentsScanner
 from machine import untrusted
@@ -78,6 +78,20 @@ class Paths:
     lock: pathlib.Path = create.LOCK
 
 
+def _can_hide(*, may_block: bool) -> bool:
+    """Return whether this machine can hide its member.
+
+    Raises:
+        errors.ToolError: it cannot, and the operator has not allowed clients to wait instead.
+    """
+    if not (obstacle := hiding.find_obstacle()):
+        return True
+    if not may_block:
+        raise errors.ToolError(f"{obstacle}, so clients would have to wait for this member")
+    log.warning("Clients wait while this member is defragmented, because %s", obstacle)
+    return False
+
+
 class Maintainer:
     """Maintains this unit's member.
 
@@ -102,6 +116,7 @@ class Maintainer:
         self._excess = excess_history.ExcessHistory()
         self._measured: tuple[float, int] | None = None  # a monotonic time, and the bytes in use
         self._in_burst = False  # the disk has no space for a planned defragmentation just now
+        self._first_poll = True
         self._sizes_stale = True
         self._compactions = 0
         self._scanner = ContentsScanner()
@@ -121,6 +136,9 @@ class Maintainer:
         except ValueError:
             return _INTERVAL
         try:
+            if self._first_poll:
+                self._first_poll = False
+                hidden_defrag.resume_hiding(config.local, config.tls)
             with Client([config.local, *config.endpoints], config.tls) as client:
                 here = client.status(config.local)
                 if self._serve_request(client, config, instructions, here):
@@ -379,13 +397,14 @@ class Maintainer:
         )
         self._publish(Decision(State.DEFRAGMENTING), full=now.full, in_use=now.own.in_use)
         try:
+            hidden = step.hidden and _can_hide(may_block=now.options.single_member)
             if step.successor:
                 # Under NOSPACE, continue even if the leadership transfer fails: pausing the leader
                 # is better than leaving the cluster full.
                 with contextlib.suppress(*((errors.EtcdError,) if now.full else ())):
                     client.move_leader(step.successor)
                     log.info("Moved raft leadership to member %x", step.successor)
-            if step.hidden:
+            if hidden:
                 before, after, seconds = hidden_defrag.defragment(client, url, self._trigger_hook)
             else:
                 before, after, seconds = compact_defrag.defragment_endpoint(

@@ -14,13 +14,14 @@ import pytest
 
 import errors
 from backup import create
-from cluster.maintenance import policy
+from cluster.maintenance import blocking, policy
 from cluster.maintenance.model import Hold, Options, State
 from cluster.model.view import Alarm
 from etcd.admin import compact_defrag, lease_locks, membership
-from etcd.server import temporary
+from etcd.server import hiding, temporary
 from keeper.maintenance import store
 from keeper.maintenance.maintainer import Maintainer, Paths
+from machine import processes
 from support import keeper_config, waiting
 
 if TYPE_CHECKING:
@@ -381,6 +382,22 @@ def test_dead_member_postpones_defrag(start):
     site.instruct(EAGER)
     site.until_state(State.DEGRADED)
     assert min(site.sizes()) > 4 * MIB
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("may_block", [False, True])
+def test_member_that_cannot_hide_blocks_clients_only_if_allowed(start, monkeypatch, may_block):
+    site = start(3, quota=LARGE_QUOTA)
+    site.fragment()
+    monkeypatch.setattr(blocking, "SMALL_DATABASE", 0)
+    monkeypatch.setattr(processes, "which", lambda _: None)
+    site.instruct(dataclasses.replace(EAGER, single_member=may_block))
+    if may_block:
+        site.until(lambda: max(site.sizes()) < MIB)
+    else:
+        reports = [each.paths.report for each in site.keepers]
+        site.until(lambda: any(hiding.PACKAGE in store.read_report(r).error for r in reports))
+        assert min(site.sizes()) > 4 * MIB
 
 
 def test_single_member_is_defragmented_only_if_option_allows_it(start):

@@ -1,4 +1,7 @@
-"""A real member defragments while it is hidden. It starts through the real start script."""
+"""A real member is restarted through the real start script, and defragments.
+
+These tests leave the host's firewall alone. `test_hiding_rule.py` tests the rule.
+"""
 
 from __future__ import annotations
 
@@ -9,6 +12,7 @@ import shutil
 import signal
 import subprocess
 import time
+import types
 
 import pytest
 
@@ -19,8 +23,8 @@ from etcd.client.api import Client
 from etcd.faults import fault_reports
 from etcd.server import config as etcd_config
 from etcd.server import hiding, service, temporary
-from functional import signing
 from keeper.maintenance import hidden_defrag
+from machine import systemd
 from machine.waiting import wait_until
 from support import start_script, waiting
 
@@ -40,16 +44,13 @@ class Site:
         self.client.move_leader(self.client.status(self.leader.client_url).member_id)
         self.url = self.node.client_url
         self.id = self.client.status(self.url).member_id
-        peer = signing.Authority(cluster.folder / "peer-ca", "peer").issue("peer")
-        for name, tls in {"server": self.node.tls, "peer": peer, "founder": peer}.items():
-            (etcd_config.TLS / name).mkdir(parents=True)
-            for part in ("ca", "cert", "key"):
-                shutil.copy(getattr(tls, part), getattr(etcd_config.tls_files(name), part))
-        server = etcd_config.tls_files("server")
-        config = dataclasses.replace(self.node.config, server_tls=server, compare=False)
+        (etcd_config.TLS / "peer").mkdir(parents=True)
+        for part in ("ca", "cert", "key"):
+            shutil.copy(getattr(self.node.tls, part), getattr(etcd_config.tls_files("peer"), part))
+        config = dataclasses.replace(self.node.config, compare=False)
         etcd_config.CONFIG.write_text(etcd_config.render(config))
 
-    def restart(self, _timeout=0.0):
+    def restart(self):
         """Do systemd's part."""
         self.node.stop()
         config = start_script.prepare_start(self.cluster.folder)
@@ -58,6 +59,14 @@ class Site:
             process = subprocess.Popen(argv, stderr=log, env={})
         self.node.member = temporary.Member(self.node.config, process, self.node.log)
 
+    def run_tool(self, arguments, _timeout):
+        assert arguments == ["systemctl", "try-restart", service.UNIT]
+        self.restart()
+
+    def enable_auth(self):
+        for command in ("user add root:x", "user grant-role root root", "auth enable"):
+            self.cluster.etcdctl(*command.split())
+
     def defragment(self, on_hook=lambda: None):
         return hidden_defrag.defragment(self.cluster.client(), self.url, on_hook)
 
@@ -65,7 +74,7 @@ class Site:
     def copying(self):
         """Yield a defragmentation's future. An unread snapshot keeps it from finishing."""
         with concurrent.futures.ThreadPoolExecutor(1) as pool, contextlib.ExitStack() as stack:
-            self.own = own = Client([self.url], hiding.trust_hidden(self.cluster.tls))
+            self.own = own = Client([self.url], self.cluster.tls)
             self.cluster.clients.append(own)
 
             def open_snapshot():
@@ -91,14 +100,15 @@ def site(cluster, tmp_path, monkeypatch):
     monkeypatch.setattr(etcd_config, "TLS", tmp_path / "unit")
     start_script.redirect(monkeypatch, tmp_path)
     made = Site(cluster)
-    monkeypatch.setattr(hiding, "_restart", made.restart)
+    monkeypatch.setattr(hiding, "_run_nft", lambda *_: "elements")
+    monkeypatch.setattr(hiding, "processes", types.SimpleNamespace(check_output=made.run_tool))
+    monkeypatch.setattr(systemd, "service_pids", lambda _: [made.node.process.pid])
     monkeypatch.setattr(fault_reports, "ready_pid", lambda: made.node.process.pid)
     return made
 
 
 def test_hidden_member_votes_and_returns_without_a_restart(site):
-    for command in ("user add root:x", "user grant-role root root", "auth enable"):
-        site.cluster.etcdctl(*command.split())
+    site.enable_auth()
     with site.copying() as result:
         process = site.node.process
         assert site.client.observe().by_id(site.id).defragmenting
@@ -124,13 +134,29 @@ def test_copy_is_abandoned_if_the_cluster_stops_serving(site):
     site.cluster.await_healthy([site.leader, site.node])
 
 
-def test_hidden_member_hands_over_leadership(site):
+@pytest.mark.parametrize("auth", [False, True])
+def test_hidden_member_hands_over_leadership(site, auth):
+    if auth:
+        site.enable_auth()
     with site.copying() as result:
         term = site.client.status().raft_term
         with contextlib.suppress(subprocess.CalledProcessError):  # It may resign very quickly.
             site.cluster.etcdctl("move-leader", f"{site.id:x}")
         assert wait_until(lambda: site.client.status().raft_term >= term + 2, waiting.TIMEOUT)
+        assert site.node.process.poll() is None
     assert result.result()[1] < MIB
+
+
+def test_new_keeper_hides_the_member_until_its_copy_ends(site):
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        with site.copying():
+            resumed = pool.submit(hidden_defrag.resume_hiding, site.url, site.cluster.tls)
+            assert not wait_until(resumed.done, 3)
+        resumed.result(waiting.TIMEOUT)
+    site.node.stop()
+    began = time.monotonic()
+    hidden_defrag.resume_hiding(site.url, site.cluster.tls)
+    assert time.monotonic() - began < 5 and not hiding.is_active()
 
 
 def test_copy_does_not_start_if_another_member_fails_during_the_restart(site):

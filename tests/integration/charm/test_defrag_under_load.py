@@ -3,24 +3,21 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import os
 import time
 
+import long_copy
 import pytest
 from benchmarks.support import go_client
 from cluster_under_test import Cluster, eventually
 
 import errors
 from cluster.analysis import absence
-from etcd.client import metrics, snapshot_stream
 from etcd.client.api import Client
-from etcd.server import hiding
 
 pytestmark = pytest.mark.alone  # Another cluster's load makes the client lose its leases.
 MIB = 1 << 20
 LIVE, GARBAGE = 48, 100  # MiB
-SIGNAL_KEEPER = "systemctl kill --kill-whom=main etcd-keeper -s"
 METRICS = (
     "python3 -c 'import ssl, urllib.request as r; print(r.urlopen("
     '"https://127.0.0.1:2381/metrics", context=ssl._create_unverified_context()).read())\''
@@ -52,27 +49,6 @@ def logs(cluster):
         print(unit, cluster.shell(unit, "journalctl -u etcd-keeper -n 25 --no-pager", ok=False))
 
 
-@contextlib.contextmanager
-def long_copy(cluster: Cluster, unit: str, tls, start):
-    """Call `start`, and make the unit's copy last until the block ends, with an open snapshot."""
-    (url,) = cluster.endpoints(unit)
-    ca = tls.ca.with_name("peer-ca.pem")
-    ca.write_text(cluster.shell(unit, "cat /etc/etcd/tls/peer/ca.pem"))
-    hidden = f"until readlink {hiding.LINK} | grep -q peer; do sleep 0.1; done"
-    cluster.shell(unit, f"systemd-run timeout 600 sh -c '{hidden}; {SIGNAL_KEEPER} STOP'")
-    start()
-    with Client([url], dataclasses.replace(tls, ca=ca)) as own:
-        eventually(lambda: own.statuses()[0].status, timeout=300)
-        with (
-            own.transport.channel(url) as channel,
-            contextlib.closing(snapshot_stream.read(channel, 600, None)) as blobs,
-        ):
-            next(blobs)
-            cluster.shell(unit, f"{SIGNAL_KEEPER} CONT")
-            eventually(lambda: metrics.is_handling(own.metrics(url), "Defragment"))
-            yield
-
-
 def list_followers(cluster: Cluster) -> list[str]:
     return sorted(set(cluster.units()) - {cluster.raft_leader()})
 
@@ -98,9 +74,7 @@ def test_automatic_defrag_frees_space_unnoticed(cluster: Cluster, load, online):
         return all(probe.status and probe.status.db_size < limit for probe in online.statuses())
 
     def work() -> None:
-        with long_copy(
-            cluster, first, load.tls, lambda: cluster.juju.config(cluster.app, options)
-        ):
+        with long_copy.running(cluster, first, lambda: cluster.juju.config(cluster.app, options)):
             goal = online.revision() + absence.CATCH_UP + 1000
             eventually(lambda: online.revision() > goal)
             for unit in cluster.units():
@@ -119,8 +93,7 @@ def test_automatic_defrag_frees_space_unnoticed(cluster: Cluster, load, online):
 def test_cluster_serves_after_a_second_machine_dies(cluster: Cluster, load, online):
     unit, victim = list_followers(cluster)
     member = unit.replace("/", "-")
-    command = f"systemd-run etcd-admin defrag {member}"
-    with long_copy(cluster, unit, load.tls, lambda: cluster.shell(unit, command)):
+    with long_copy.running(cluster, unit):
         began = time.monotonic()
         cluster.kill(victim)
         message = cluster.says(unit, f"{victim.replace('/', '-')} is not responding")

@@ -34,7 +34,7 @@ def online(cluster, tmp_path_factory):
 def logs(cluster):
     """Print the services' logs, which pytest shows if the test fails."""
     yield
-    command = "journalctl -u etcd-keeper -u etcd-defrag -n 25 --no-pager"
+    command = "journalctl -u etcd-keeper -n 25 --no-pager"
     for unit, log in cluster.everywhere(command).items():
         print(unit, log, sep="\n")
 

@@ -19,7 +19,6 @@ OURS = (
     "/etc/systemd/system/etcd.service /etc/systemd/system/etcd-keeper.service "
     "/etc/systemd/system/etcd-failed.service /etc/systemd/system/etcd-orphaned.service "
     "/etc/systemd/system/etcd-orphaned.path "
-    "/etc/systemd/system/etcd-defrag.service /etc/systemd/system/etcd-defrag.path "
     "/etc/systemd/system/etcd-wake.service /etc/systemd/system/etcd-wake.path"
 )
 SECRET = f"ls -d {OURS} 2>/dev/null; grep -rlI 'PRIVATE KEY' /etc /run /usr/local /home || true"

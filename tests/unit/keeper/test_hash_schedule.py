@@ -33,7 +33,6 @@ def now(monkeypatch, tmp_path) -> list[float]:
     monkeypatch.setattr(time, "monotonic", lambda: clock[0])
     monkeypatch.setattr(fault_reports, "DATA", tmp_path / "divergence")
     monkeypatch.setattr(service, "UNCHECKED_CONFIG", tmp_path / "unchecked")
-    monkeypatch.setattr(hiding, "LINK", tmp_path / "presented")
     monkeypatch.setattr(check_reports, "FILE", tmp_path / "report")
     monkeypatch.setattr(keeper_files, "STATUS", tmp_path / "status")
     return clock
@@ -110,10 +109,10 @@ def test_copy_is_checked_only_when_all_voters_are_equal(tmp_path, now, monkeypat
 
 
 @pytest.mark.parametrize("hidden", ["own", "other", None])
-def test_comparison_waits_for_a_round_of_defragmentations(tmp_path, now, hidden):
+def test_comparison_waits_for_a_round_of_defragmentations(tmp_path, now, hidden, monkeypatch):
     dog = start_keeper(tmp_path)
     now[0] += watchdog.choose_hash_interval(SIZE)
-    hiding.LINK.touch()
+    monkeypatch.setattr(hiding, "was_used", lambda: True)
     other = dataclasses.replace(MEMBERS.voters[1], defragmenting=hidden == "other")
     dog._give_way_to_defrag([other], was_serving=hidden != "own")
     for due in (hidden is None, True):

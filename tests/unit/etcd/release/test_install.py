@@ -685,7 +685,8 @@ def test_etcd_installs_without_rclone(machine, monkeypatch):
 
     monkeypatch.setattr(apt, "install", put_in)
     assert not install.install(None)
-    assert asked == [("etcd-server", "etcd-client", "zstd"), ("rclone", "zstd")]
+    tools = ("rclone", "zstd")
+    assert asked == [("etcd-server", "etcd-client", "zstd"), (*tools, "nftables"), tools]
     assert service.version() == (3, 5, 16)
     assert install.install_problem() == "apt cannot install rclone"
     assert install.await_packages()

@@ -5,13 +5,11 @@ from __future__ import annotations
 import dataclasses
 import hashlib
 import json
-import os
 import pathlib
 import shlex
 import signal
 import ssl
 import subprocess
-import time
 
 import pytest
 import yaml
@@ -21,12 +19,11 @@ from cluster.model.view import Service
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.server import config as etcd_config
-from etcd.server import config_check, exit_reason, hiding, hold, service
+from etcd.server import config_check, exit_reason, hold, service
 from etcd.server.config import InitialClusterState
 from etcd.server.exit_reason import Failure, FailureKind
 from keeper import systemd_unit
 from machine import processes, systemd
-from machine.waiting import wait_until
 from support import start_script
 
 CONFIG = etcd_config.Config(
@@ -306,32 +303,6 @@ def test_start_deletes_an_interrupted_copy(machine):
     copy.with_name("db").touch()
     started(machine)
     assert [path.name for path in copy.parent.iterdir()] == ["db"]
-
-
-@pytest.mark.parametrize("offset", [-60, 60])
-def test_start_ignores_a_stale_request_to_hide(machine, offset):
-    prepare_copy(machine)
-    hiding.WANTED.touch()
-    os.utime(hiding.WANTED, (0, time.time() + offset))
-    assert started(machine) == str(etcd_config.CONFIG) and not hiding.was_used()
-
-
-@pytest.mark.slow
-def test_hidden_member_returns_after_its_copy_if_the_keeper_dies(machine):
-    copy = prepare_copy(machine)
-    hiding.WANTED.touch()
-    assert started(machine) == str(hiding.CONFIG) and not service.needs_restart()
-    copy.touch()
-    os.utime(hiding.WANTED, (0, 0))
-    assert not wait_until(lambda: not hiding.is_active(), 2)
-    copy.unlink()
-    assert wait_until(lambda: hiding.LINK.readlink() == etcd_config.TLS / "server", 20)
-
-
-def test_restore_blocks_clients_despite_a_request_to_hide(machine):
-    closed_root(machine)
-    hiding.WANTED.touch()
-    assert started(machine) == str(etcd_config.CLOSED_CONFIG) and not hiding.was_used()
 
 
 def test_etcd_gets_a_clean_environment(machine):

@@ -72,7 +72,7 @@ def machine(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     monkeypatch.setattr(install, "install", made.install)
     monkeypatch.setattr(install, "failed_recently", lambda: made.lately)
     monkeypatch.setattr(juju_exec, "ensure_trigger_units", lambda *_: True)
-    monkeypatch.setattr("etcd.server.hiding.ensure_units", lambda: None)
+    monkeypatch.setattr("hook.lifecycle.old_hiding.remove", lambda: None)
     monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
     return made
 
