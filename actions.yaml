@@ -61,9 +61,10 @@ restore:
       type: string
       x-allow-empty: [backup-id, time, revision]
       description: |
-        Absolute path on this unit of a snapshot, or of a copied data directory, whose write-ahead
-        log is then applied. It may be packed with gzip, zstd, xz, bzip2, tar or zip. Without path,
-        backup-id, time or revision, the charm restores the Juju resource named snapshot.
+        Path on this unit of a snapshot, or of a copied data directory, whose write-ahead log is
+        then applied. A relative path starts at /home/ubuntu, where juju scp puts files. The data
+        may be packed with gzip, zstd, xz, bzip2, tar or zip. Without path, backup-id, time or
+        revision, the charm restores the Juju resource named snapshot.
     backup-id:
       type: string
       x-allow-empty: [path, time, revision]

@@ -10,6 +10,7 @@ from __future__ import annotations
 import pathlib
 import shutil
 import subprocess
+import zipfile
 from typing import TYPE_CHECKING
 
 import pytest
@@ -39,14 +40,36 @@ def skewed(cluster: Cluster, tmp_path: pathlib.Path) -> Iterator[str]:
 
 def prepare(cluster: Cluster, unit: str, folder: pathlib.Path) -> bool:
     """Build the library and install it on the unit. Return False if there is no C compiler."""
-    compiler = shutil.which("cc")
-    if compiler is None:
+    if shutil.which("cc") is None:
         return False
-    source, library = pathlib.Path(__file__).with_name("clock.c"), folder / "clock.so"
-    subprocess.run([compiler, "-shared", "-fPIC", "-o", library, source], check=True, timeout=60)
-    cluster.juju.scp(str(library), f"{unit}:/tmp/clock.so")
+    cluster.juju.scp(str(build_library(folder)), f"{unit}:/tmp/clock.so")
     cluster.shell(unit, f"install -m 755 /tmp/clock.so {LIBRARY}")
     return True
+
+
+def build_library(folder: pathlib.Path) -> pathlib.Path:
+    source, library = pathlib.Path(__file__).with_name("clock.c"), folder / "clock.so"
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source], check=True, timeout=60)
+    return library
+
+
+def pack_ahead(charm: pathlib.Path, folder: pathlib.Path, days: int) -> pathlib.Path:
+    """Return a copy of the charm in which the leader's clock is ahead from the start."""
+    if shutil.which("cc") is None:
+        pytest.skip("needs a C compiler")
+    line = (
+        f"export LD_PRELOAD=$JUJU_CHARM_DIR/clock.so CLOCK_OFFSET={days * DAY}; "
+        '[ "$(is-leader --format=json)" = true ] || unset LD_PRELOAD\n'
+    )
+    target = folder / charm.name
+    with zipfile.ZipFile(charm) as source, zipfile.ZipFile(target, "w") as copy:
+        copy.write(build_library(folder), "clock.so")
+        for entry in source.infolist():
+            content = source.read(entry)
+            if entry.filename == "dispatch":
+                content = content.replace(b"\n", b"\n" + line.encode(), 1)
+            copy.writestr(entry, content, zipfile.ZIP_STORED)
+    return target
 
 
 def shift(cluster: Cluster, unit: str, days: int) -> None:
@@ -98,3 +121,27 @@ def test_cluster_recovers_from_clock_skew(
     cluster.check(3, load)
     assert {member["ID"] for member in cluster.members(cluster.leader())["members"]} == before
     assert "replaced the data" not in cluster.run("health", skewed).results["repairs"]
+
+
+def test_leader_that_is_days_ahead_at_deployment_is_named(juju_model, etcd_charm, tmp_path):
+    with juju_model() as juju:
+        juju.deploy(pack_ahead(etcd_charm, tmp_path, 3), "etcd", num_units=3)
+        new = Cluster(juju)
+        leader = eventually(lambda: next((n for n, u in new.units().items() if u.leader), ""), 600)
+        other = next(unit for unit in new.units() if unit != leader)
+        print(new.says(other, f"Correct the clock of {leader}", timeout=600), juju.cli("status"))
+        reset_clock(new, leader)
+        run_update_status(new, leader)
+        new.wait_healthy(3, timeout=400)
+        assert new.failed_hooks() == []
+
+
+def test_cas_that_are_not_valid_yet_are_named(juju_model, etcd_charm, tmp_path):
+    with juju_model() as juju:
+        juju.deploy(pack_ahead(etcd_charm, tmp_path, 100), "etcd")
+        new = Cluster(juju)
+        eventually(lambda: "etcd/0" in new.units())
+        new.says("etcd/0", "Bootstrapping", timeout=600)
+        reset_clock(new, "etcd/0")
+        run_update_status(new, "etcd/0")
+        assert "recover" not in new.says("etcd/0", "a clock was ahead at deployment")

@@ -67,6 +67,9 @@ class Store:
             if name.startswith(place)
         )
 
+    def list_folders(self, *_: object, **__: object) -> tuple[str, ...]:
+        return tuple(sorted({entry.name.rpartition("/")[0] for entry in self.list()}))
+
     def find(self, name: str) -> lsjson.Entry | None:
         return next((entry for entry in self.list() if entry.name == name), None)
 

@@ -62,11 +62,7 @@ def _choose_remote(backups: operations.Operations, cluster_name: str) -> Restore
             f"To use the secondary remote, give its last revision as revision=: {found.summary}"
         )
     if not listing.manifests:
-        raise BackupError(
-            f"there is no backup in the folder {cluster_name or backups.folder} of "
-            f"{backups.require_remote().location}. Nothing was changed. Check cluster-name, and "
-            "that any share is mounted"
-        )
+        raise BackupError(f"{backups.describe_empty(cluster_name)}. Nothing was changed")
     newest = (listing.signed or listing.manifests)[0]
     trusted = found.trusted_backups(newest.cluster_id)
     segments = found.timelines.get(newest.cluster_id, [])

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import errors
 from backup import create, keeper_files, schedule, secondary, verify, worker
+from backup.admin import folders
 from backup.catalog import listing as backup_listing
 from backup.catalog import pins, repository
 from backup.catalog.listing import Listing
@@ -105,6 +106,8 @@ class Operations:
         with self.suggesting_snapshots(cluster_name):
             if cluster_name or not self._is_local(wanted):
                 listing = self._read(cluster_name)
+                if not listing.manifests and not listing.primary_error:
+                    raise BackupError(self.describe_empty(cluster_name))
             else:
                 own_only = backup_listing.is_alias(wanted)
                 listing = self.local.read_own() if own_only else self.local.read()
@@ -220,6 +223,9 @@ class Operations:
         for cluster_id in listing.reverted:
             segments = archive.without_fork(segments, cluster_id)
         found = RecoveryPoints(listing, segments)
+        if cluster_name and not listing.manifests and not listing.primary_error:
+            problems = (self.describe_empty(cluster_name), *listing.problems)
+            return RecoveryPoints(dataclasses.replace(listing, problems=problems), segments)
         if cluster_name:
             return found
         needed, _ = found.plan_pruning(found.retention_cutoff(self.archive_retention))
@@ -236,6 +242,11 @@ class Operations:
         copies = listing.without({m.id for m in listing.manifests} - (listing.copied or set()))
         listing = dataclasses.replace(listing, problems=problems, locked=self._undeleted(copies))
         return dataclasses.replace(found, listing=listing)
+
+    def describe_empty(self, cluster_name: str = "") -> str:
+        """Return the message for a cluster's folder that has no backup."""
+        folder = resolve_folder(self.folder, cluster_name)
+        return folders.describe_empty(self.require_remote(), folder)
 
     def archive(self, cluster_name: str = "", secondary_only: bool = False) -> archive.Archive:
         """Return a cluster's change archive.
@@ -439,8 +450,9 @@ def resolve_folder(own: str, cluster_name: str) -> str:
     Raises:
         BackupError: `cluster_name` is invalid.
     """
+    name = cluster_name.strip().strip("/") or cluster_name
     try:
-        return repository.folder(cluster_name=cluster_name) if cluster_name else own
+        return repository.folder(cluster_name=name) if name else own
     except ValueError as error:
         raise BackupError(str(error)) from error
 

@@ -275,6 +275,8 @@ def open_history(
 ) -> Generator[HistoryReader]:
     """Yield a reader of the archive of this cluster, or of `cluster_name`."""
     found, place = backups.recovery_points(cluster_name), backups.archive(cluster_name)
+    if cluster_name and not (found.listing.manifests or found.segments):
+        raise operations.BackupError("; ".join(found.listing.problems))
     with create.work_directory(backups.workdir) as folder:
         yield HistoryReader(found, place, folder)
 

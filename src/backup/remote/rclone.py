@@ -370,6 +370,12 @@ class Remote(Process):
             if count or not error.folder_absent:
                 raise
 
+    def list_folders(self, depth: int, skipped: str) -> tuple[str, ...]:
+        """Return the subfolders down to `depth` levels. Those named `skipped` are not entered."""
+        command = ["lsf", "--dirs-only", "--recursive", "--max-depth", str(depth)]
+        listed = self._run([*command, "--exclude", f"{skipped}/**", self._path("")])
+        return tuple(line.rstrip("/") for line in listed.decode(errors="replace").splitlines())
+
     def _list(self, source: Sequence[str]) -> tuple[lsjson.Entry, ...]:
         try:
             raw = self._run(

@@ -8,12 +8,13 @@ import hashlib
 import itertools
 import re
 
-from backup.remote import error_map, paths, variables
+from backup.remote import config_text, error_map, paths, variables
 from backup.remote.error_map import RemoteError
 from machine import codec, untrusted
 from machine.untrusted import InputError
 
 _MAX_CONFIG = 1_000_000  # characters; the most that a Juju secret can hold
+_MAX_LISTED = 5  # sections that a message names
 _AWS_ARCHIVE_CLASSES = ("GLACIER", "DEEP_ARCHIVE")
 _ENCRYPTIONS = ("AES256", "aws:kms")  # values of x-amz-server-side-encryption
 _KMS_KEY = re.compile(r"[A-Za-z0-9:/_.+=@-]{1,2048}")
@@ -79,13 +80,21 @@ class Settings:
         return self._remotes.get(self.path.partition(":")[0], {}).get("type", "")
 
     @property
+    def remote_names(self) -> list[str]:
+        """The name of the remote in `path`, followed by those that it wraps, as `crypt` does."""
+        remotes, name = self._remotes, self.path.partition(":")[0]
+        names: list[str] = []
+        while name in remotes and name not in names:
+            names.append(name)
+            name = remotes[name].get("remote", "").partition(":")[0]
+        return names
+
+    @property
     def store_options(self) -> dict[str, str]:
         """The options of the remote that holds the objects, behind any wrapper like `crypt`."""
-        unvisited, path = self._remotes, self.path
-        while options := unvisited.pop(path.partition(":")[0], None):
-            if not (path := options.get("remote", "")):
-                return options
-        return {}
+        names = self.remote_names
+        options = self._remotes[names[-1]] if names else {}
+        return {} if options.get("remote") else options
 
     @property
     def uses_google_s3(self) -> bool:
@@ -285,12 +294,17 @@ def from_config(path: str, config: str, bandwidth: str = "", environment: str = 
     Raises:
         RemoteError: of kind CONFIG.
     """
-    return Settings(
-        config=config.removeprefix("\ufeff").replace("\r\n", "\n"),
+    config = config.removeprefix("\ufeff").replace("\r\n", "\n")
+    settings = Settings(
+        config=config_text.correct(config) if len(config) <= _MAX_CONFIG else config,
         path=path.strip(),
         bandwidth=bandwidth.strip(),
         environment=variables.parse(environment),
     )
+    for name in settings.remote_names:
+        if problem := config_text.find_problem(settings.config, name):
+            raise RemoteError(error_map.Kind.CONFIG, problem)
+    return settings
 
 
 def _problem(settings: Settings) -> str:
@@ -327,7 +341,11 @@ def _path_problem(path: str, config: str) -> str:
     if parsed is None:
         return "rclone-config is not an rclone configuration: it has no [section] with options"
     if name not in remotes:
-        return f"backup-remote uses the remote {name}, but rclone-config has no section [{name}]"
+        known = ", ".join(f"[{each[:40]}]" for each in list(remotes)[:_MAX_LISTED])
+        problem = (
+            f"backup-remote uses the remote {name}, but rclone-config has no section [{name}]"
+        )
+        return f"{problem}. It has {known}" if known else problem
     if remotes[name] in paths.BUCKET_TYPES and not below.strip("/"):
         return f"backup-remote {path!r} has no bucket. Write {name}:BUCKET or {name}:BUCKET/FOLDER"
     return ""

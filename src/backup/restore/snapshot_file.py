@@ -11,33 +11,37 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import hashlib
+import itertools
 import json
 import logging
 import os
+import pathlib
 import stat
 import subprocess
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import errors
 import progress
 from backup.remote.error_map import RemoteError
-from backup.restore import fetch, unpacker
+from backup.restore import fetch, unpacker, wrong_file
 from backup.restore.unpacker import Reason, UnpackError
 from cluster.analysis import queries
 from etcd.offline import salvage, snapshot
 from etcd.offline.snapshot import SnapshotInfo
+from etcd.storage import bbolt, snapshot_hash
 from etcd.storage.wal_tail import Problem, Tail
 from machine import files, processes, untrusted
 from machine.untrusted import InputError
-
-if TYPE_CHECKING:
-    import pathlib
+from values import unit_paths
 
 log = logging.getLogger(__name__)
 
 _MAX_CANDIDATES = 100  # databases and archives in a folder
 _MAX_FOLDER_DEPTH = 32
 _BASE_TIMEOUT = 120.0  # seconds
+_CHUNK = 1 << 20
+_MAX_EXAMINED = 1000  # entries of a folder in which to look for files to suggest
 
 
 @dataclasses.dataclass(frozen=True)
@@ -46,7 +50,7 @@ class Copy:
 
     Attributes:
         unpacked: whether the database had to be extracted, because the input was a compressed
-            file, an archive or a folder.
+            file, an archive or a folder, or had extra bytes.
         archived: the input was an archive or a folder.
         name: the database's name in that archive or folder.
     """
@@ -64,7 +68,7 @@ class VerifiedFile:
     Attributes:
         fingerprint: a value that is the same each time that this input is read. `info.sha256` is
             not, if a temporary etcd has applied a write-ahead log.
-        note: what the write-ahead log added, for the operator, or "".
+        note: what the write-ahead log added or what was ignored, for the operator, or "".
         warning: which writes are lost because that log is incomplete, or "".
     """
 
@@ -89,6 +93,7 @@ def verify(
     """
     folder = copy.path.with_name(unpacker.LOGS)
     salvage.take_newest_database(copy.path, folder.glob("*.snap.db"))
+    extra = _cut_extra_bytes(copy.path)
     info = snapshot.verify(
         copy.path,
         allow_missing_hash=allow_missing_hash or copy.archived,
@@ -96,6 +101,9 @@ def verify(
         awaited=awaited,
     )
     logs = files.list_directory(folder, ".wal")
+    if extra and not logs:
+        note = f"{extra} extra bytes after the snapshot's hash are ignored"
+        return VerifiedFile(dataclasses.replace(copy, unpacked=True), info, info.sha256, note)
     if not logs and (info.hashed or not f"/{copy.name}".endswith("/snap/db")):
         return VerifiedFile(copy, info, info.sha256)
     tail = salvage.read_tail(copy.path, logs)
@@ -114,6 +122,27 @@ def verify(
         log.warning("Reading %s: %s", copy.name, warning)
     note = _describe_tail(tail, info.revision, result.revision) if logs else ""
     return VerifiedFile(copy, result, f"{info.sha256}+{len(tail.requests)}", note, warning)
+
+
+def _cut_extra_bytes(path: pathlib.Path) -> int:
+    """Remove anything that follows a snapshot's matching hash. Return the number of bytes."""
+    try:
+        with bbolt.File(path) as database:
+            size = database.meta.size
+    except (bbolt.FormatError, OSError):
+        return 0  # `snapshot.verify` explains it.
+    extra = path.stat().st_size - size - snapshot_hash.TRAILER
+    with path.open("r+b") as file:
+        trailer = os.pread(file.fileno(), snapshot_hash.TRAILER, size)
+        if extra <= 0 or not any(trailer):  # A member's database file continues with zeros.
+            return 0
+        digest = hashlib.sha256()
+        while block := file.read(min(_CHUNK, size - file.tell())):
+            digest.update(block)
+        if digest.digest() != trailer:
+            return 0
+        file.truncate(size + snapshot_hash.TRAILER)
+    return extra
 
 
 def _describe_tail(tail: Tail, before: int, after: int) -> str:
@@ -145,22 +174,54 @@ def _describe_loss(tail: Tail, revision: int) -> str:
 
 def is_packed(path: pathlib.Path) -> bool:
     """Return whether `path` is a folder, an archive or a compressed file."""
-    if path.is_dir():
-        return True
+    return path.is_dir() or unpacker.detect_format(_read_head(path)) not in ("", "bolt")
+
+
+def _read_head(path: pathlib.Path) -> bytes:
+    """Return the first bytes of a regular file, or nothing if it cannot be read."""
     with contextlib.suppress(OSError), open(path, "rb", opener=files.regular_file_opener) as file:
-        return unpacker.detect_format(file.read(unpacker.HEAD_BYTES)) not in ("", "bolt")
-    return False
+        return file.read(unpacker.HEAD_BYTES)
+    return b""
 
 
-def copy_database(path: pathlib.Path, directory: pathlib.Path, max_size: int = 0) -> Copy:
+def _check_input(path: pathlib.Path, unit: str) -> None:
+    """Raise `errors.SnapshotError` if `path` is missing, or is known to be something else."""
+    if not os.path.lexists(path):
+        found = _find_restorable(path)
+        choices = f"Choose one of {unpacker.list_names(found)}, or copy" if found else "Copy"
+        raise errors.SnapshotError(
+            f"there is no file {path} on {unit or 'this unit'}. Nothing was changed. {choices} "
+            f"the file there with `juju scp FILE {unit or 'UNIT'}:`"
+        )
+    head = _read_head(path)
+    if not unpacker.detect_format(head) and (what := wrong_file.describe(head)):
+        raise errors.SnapshotError(f"{path} {what}. Nothing was changed")
+
+
+def _find_restorable(missing: pathlib.Path) -> list[str]:
+    """Return the databases and archives that `missing` may have meant, the likeliest first."""
+    home = pathlib.Path(unit_paths.HOME)
+    found: list[pathlib.Path] = []
+    for folder in {missing.parent, home, home / "etcd-snapshots"}:
+        with contextlib.suppress(OSError):
+            entries = itertools.islice(folder.iterdir(), _MAX_EXAMINED)
+            found += (each for each in entries if unpacker.detect_format(_read_head(each)))
+    found.sort(key=lambda each: (each.name == missing.name, each.name), reverse=True)
+    return [str(each) for each in found]
+
+
+def copy_database(
+    path: pathlib.Path, directory: pathlib.Path, max_size: int = 0, unit: str = ""
+) -> Copy:
     """Copy or unpack the database at `path` into `directory`, which the caller removes.
 
     `directory` must be private, and is created if necessary. A database of more than `max_size`
-    bytes is not unpacked; 0 means no limit.
+    bytes is not unpacked; 0 means no limit. `unit` is this unit's name, for messages.
 
     Raises:
         errors.SnapshotError: the input cannot be read, or does not hold exactly one database.
     """
+    _check_input(path, unit)
     try:
         if is_packed(path):
             return _unpack(path, directory, max_size)

@@ -39,6 +39,7 @@ from typing import IO, TYPE_CHECKING, Any, cast
 
 import background
 import errors
+from backup.restore import wrong_file
 from etcd.storage import bbolt
 from etcd.storage.bbolt import FormatError
 from machine import processes, untrusted
@@ -269,6 +270,7 @@ class _Search:
         self._entries = 0
         self._archived = False
         self._other_files: list[str] = []
+        self._explanation = ""  # for the first of those files that `wrong_file` recognises
         self._skipped_links = False
         self._has_wal = False
         self._logs: dict[str, pathlib.Path] = {}  # extracted logs, by member folder in the input
@@ -299,7 +301,8 @@ class _Search:
             seen = f". It holds only {list_names(names)}" if names else ""
             links = " (links are not followed)" if self._skipped_links else ""
             raise UnpackError(
-                Reason.NO_DATABASE, f"{self._label} holds no etcd database{seen}{links}"
+                Reason.NO_DATABASE,
+                f"{self._label} holds no etcd database{seen}{links}{self._explanation}",
             )
         for member, folder in self._logs.items():
             if self.databases[0] == f"{member}snap/db":
@@ -320,6 +323,8 @@ class _Search:
                 self._take_log(reader, log[1] or "", name, depth)
             elif not kind or _LEFTOVER.fullmatch(name):
                 self._other_files.append(name)
+                if not self._explanation and (what := wrong_file.describe(reader.peek())):
+                    self._explanation = f". {list_names([name or 'Its content'])} {what}"
             elif kind == "bolt":
                 self._take_database(reader, name, depth)
             elif kind == "tar":

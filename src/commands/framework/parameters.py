@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias, cast
 import yaml
 
 import errors
-from values import choices
+from values import choices, unit_paths
 from values.invalid import InvalidValueError, quote
 
 if TYPE_CHECKING:
@@ -27,6 +27,12 @@ if TYPE_CHECKING:
 Schema: TypeAlias = "Mapping[str, Any]"
 
 _ACTIONS = pathlib.Path(__file__).resolve().parents[3] / "actions.yaml"
+# A relative path for output is left to be rejected: it probably means the operator's own machine.
+_PATH_READERS = {
+    "path": unit_paths.from_home,
+    "target": unit_paths.expand_home,
+    "save-to": unit_paths.expand_home,
+}
 
 
 class ParameterError(errors.Error):
@@ -118,6 +124,8 @@ def _convert(name: str, value: Any, schema: Schema) -> Any:
             raise ParameterError(f"Invalid {name} {quote(value)}. {error}") from error
     if "array" in types(schema):
         return _as_list(value)
+    if name in _PATH_READERS:
+        return _PATH_READERS[name](str(value))
     return str(value) if "string" in types(schema) else value
 
 

@@ -104,6 +104,13 @@ def verify(
                 f"{file.meta.size}"
             )
         hashed = snapshot_hash.has_trailer(size)
+        extra = size - file.meta.size - snapshot_hash.TRAILER
+        if not hashed and size % snapshot_hash.BLOCK and extra > 0:
+            raise errors.SnapshotError(
+                f"{path} is damaged: it is {extra} bytes too long for a snapshot, and has no "
+                "valid hash. A terminal or a transfer in text mode may have changed it. Copy the "
+                "original again with juju scp"
+            )
         if not hashed and size % snapshot_hash.BLOCK:
             raise errors.SnapshotError(
                 f"{path} is truncated: the SHA-256 at its end is incomplete"

@@ -252,7 +252,7 @@ def verified_file(
 
 def _copy_database(node: Node, path: pathlib.Path, folder: pathlib.Path) -> snapshot_file.Copy:
     try:
-        return snapshot_file.copy_database(path, folder, node.settings.quota_bytes)
+        return snapshot_file.copy_database(path, folder, node.settings.quota_bytes, node.unit)
     except unpacker.UnpackError as error:
         if error.reason is unpacker.Reason.TOO_LARGE:
             check_quota(node, error.size)  # raises if the quota, not the disk, is the limit

@@ -177,3 +177,18 @@ def test_function_takes_the_declared_parameters(name):
     fewest = parameters.read(schemas, with_required(action, {}) if action else {})
     for given in (fewest, dict.fromkeys(schemas)):
         inspect.signature(function).bind("host", **parameters.as_keywords(schemas, given))
+
+
+@pytest.mark.parametrize(
+    ("name", "typed", "meant"),
+    [
+        ("path", "backup.db", "/home/ubuntu/backup.db"),
+        ("path", "./old/backup.db", "/home/ubuntu/old/backup.db"),
+        ("path", "~/backup.db", "/home/ubuntu/backup.db"),
+        ("path", "/root/backup.db", "/root/backup.db"),
+        ("target", "~ubuntu/kept", "/home/ubuntu/kept"),
+        ("target", "kept", "kept"),
+    ],
+)
+def test_path_is_read_as_juju_scp_does(name: str, typed: str, meant: str):
+    assert parameters.read(parameters.schemas("restore"), {name: typed})[name] == meant

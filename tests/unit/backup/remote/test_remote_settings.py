@@ -130,7 +130,7 @@ def test_other_variables_are_rejected(line):
 def test_secret_key_is_not_mistaken_for_a_path():
     """rclone would then run as root. One S3 secret key in 64 starts with a slash."""
     related = remote_settings.from_s3(s3(secret_key="/bPxRfi", region="/etc/shadow"))
-    config = "[s3]\ntype = s3\nsecret_access_key = /bPxRfi\n"
+    config = "[s3]\ntype = s3\naccess_key_id = a\nsecret_access_key = /bPxRfi\n"
     named = remote_settings.from_config("s3:b", config, environment="AWS_SECRET_ACCESS_KEY=/b")
     assert (related.local_files, named.local_files) == ((), ())
     config = "[box]\ntype = sftp\nkey_file = /root/.ssh/id\n"

@@ -1,0 +1,115 @@
+"""Correct the slips in an rclone configuration whose meaning is certain, and name the others.
+
+rclone ignores an option that it does not know, and takes ordinary quotes as part of a value. Both
+end in an error from the store that does not mention the configuration. A line that needs no
+correction stays as it is. No message quotes a value, which may be a secret.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import difflib
+import re
+
+_SECTION = re.compile(r"\[(.*)\]")
+_OPTION = re.compile(r"(?:export\s+)?([\w-]+)\s*[=:]\s*(.*)")
+_QUOTED = re.compile(r"""(?:"([^"]*)"|'([^']*)'|\u201c([^"]*)\u201d)[,;]?(?:\s+[#;].*)?""")
+_COMMENT = re.compile(r"\s[#;].*")
+_KEYS = ("access_key_id", "secret_access_key")
+_PUBLIC = ("type", "provider", "endpoint", "region", "env_auth")
+"""Options whose value has no spaces, so that a comment after it can be told apart."""
+_UNQUOTED = (*_PUBLIC, *_KEYS, "session_token", "account", "host", "url", "remote")
+"""Options whose value never starts and ends with a quote."""
+_S3_NAMES = {
+    "access_key_id": ("aws_access_key_id", "access_key"),
+    "secret_access_key": ("aws_secret_access_key", "secret_key"),
+    "session_token": ("aws_session_token",),
+    "endpoint": ("endpoint_url", "aws_endpoint_url"),
+    "region": ("aws_region", "aws_default_region", "region_name"),
+}
+"""rclone's options for S3, and their names in AWS's tools, s3cmd and the s3 relation."""
+_SIMILAR = 0.85  # `sts_endpoint`, a real option, is 0.8 like `endpoint`
+
+
+@dataclasses.dataclass
+class _Option:
+    line: int
+    name: str
+    value: str
+
+
+def correct(text: str) -> str:
+    """Return a configuration without stray quotes, comments, indents and other tools' names."""
+    lines = [line.strip() for line in text.split("\n")]
+    for options in _read_sections(lines).values():
+        for option in options:
+            if option.name.lower() == "type":
+                option.name = "type"
+        _clean_values(options)
+        if _values(options).get("type") == "s3":
+            _rename_for_s3(options)
+            _clean_values(options)
+        for option in options:
+            name, _, value = lines[option.line].partition("=")
+            if (name.strip(), value.strip()) != (option.name, option.value):
+                lines[option.line] = f"{option.name} = {option.value}"
+    return "\n".join(lines)
+
+
+def find_problem(text: str, remote: str) -> str:
+    """Return why a section of a corrected configuration cannot work, or "" if it may."""
+    options = _read_sections(text.split("\n")).get(remote)
+    if options is None:
+        return ""
+    values, where = _values(options), f"the section [{remote}] of rclone-config"
+    if not values.get("type"):
+        return f"{where} has no type. Add a line such as `type = s3`"
+    if values["type"] != "s3":
+        return ""
+    keys = () if _uses_environment(values) else _KEYS
+    for missing in (name for name in (*keys, "endpoint") if not values.get(name)):
+        for name in values.keys() - {missing, *_S3_NAMES[missing]}:
+            if difflib.get_close_matches(name, (missing, *_S3_NAMES[missing]), 1, _SIMILAR):
+                return f"{where} has the unknown option {name}. Write {missing}"
+        if missing in keys and any(map(values.get, keys)):
+            return f"{where} has no {missing}. Give both access_key_id and secret_access_key"
+    return ""
+
+
+def _read_sections(lines: list[str]) -> dict[str, list[_Option]]:
+    sections: dict[str, list[_Option]] = {}
+    options: list[_Option] = []
+    for number, line in enumerate(lines):
+        if heading := _SECTION.fullmatch(line):
+            options = sections.setdefault(heading[1].strip(), [])
+        elif option := _OPTION.fullmatch(line):
+            options.append(_Option(number, option[1], option[2]))
+    return sections
+
+
+def _values(options: list[_Option]) -> dict[str, str]:
+    return {option.name: option.value for option in options}
+
+
+def _uses_environment(values: dict[str, str]) -> bool:
+    return values.get("env_auth", "").lower() in ("true", "t", "1")
+
+
+def _clean_values(options: list[_Option]) -> None:
+    for option in options:
+        if option.name in _UNQUOTED and (quoted := _QUOTED.fullmatch(option.value)):
+            option.value = "".join(filter(None, quoted.groups()))
+        elif option.name in _PUBLIC:
+            option.value = _COMMENT.sub("", option.value).strip()
+
+
+def _rename_for_s3(options: list[_Option]) -> None:
+    """Give options rclone's names, unless that could change a configuration that works."""
+    values = _values(options)
+    for name, others in _S3_NAMES.items():
+        is_credential = name not in _PUBLIC
+        if values.get(name) or (is_credential and _uses_environment(values)):
+            continue
+        for option in options:
+            if option.name.lower().replace("-", "_") in (name, *others):
+                option.name = name
