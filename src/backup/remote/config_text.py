@@ -18,12 +18,15 @@ _COMMENT = re.compile(r"\s[#;].*")
 _KEYS = ("access_key_id", "secret_access_key")
 _PUBLIC = ("type", "provider", "endpoint", "region", "env_auth")
 """Options whose value has no spaces, so that a comment after it can be told apart."""
-_UNQUOTED = (*_PUBLIC, *_KEYS, "session_token", "account", "host", "url", "remote")
-"""Options whose value never starts and ends with a quote."""
+_REQUIRED = ("type", "account", "host", "url", "remote", "password")
+"""Options without which their backend fails, so that correcting the name cannot break it."""
+_UNQUOTED = (*_PUBLIC, *_REQUIRED, *_KEYS, "session_token", "pass", "password2")
+"""Options whose value never starts and ends with a quote. rclone stores passwords in base64."""
 _S3_NAMES = {
     "access_key_id": ("aws_access_key_id", "access_key"),
     "secret_access_key": ("aws_secret_access_key", "secret_key"),
     "session_token": ("aws_session_token",),
+    "env_auth": (),
     "endpoint": ("endpoint_url", "aws_endpoint_url"),
     "region": ("aws_region", "aws_default_region", "region_name"),
 }
@@ -42,9 +45,10 @@ def correct(text: str) -> str:
     """Return a configuration without stray quotes, comments, indents and other tools' names."""
     lines = [line.strip() for line in text.split("\n")]
     for options in _read_sections(lines).values():
+        missing = set(_REQUIRED) - _values(options).keys()
         for option in options:
-            if option.name.lower() == "type":
-                option.name = "type"
+            if option.name.lower() in missing:
+                option.name = option.name.lower()
         _clean_values(options)
         if _values(options).get("type") == "s3":
             _rename_for_s3(options)
@@ -101,6 +105,8 @@ def _clean_values(options: list[_Option]) -> None:
             option.value = "".join(filter(None, quoted.groups()))
         elif option.name in _PUBLIC:
             option.value = _COMMENT.sub("", option.value).strip()
+        if option.name == "type":
+            option.value = option.value.lower()
 
 
 def _rename_for_s3(options: list[_Option]) -> None:

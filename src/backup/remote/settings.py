@@ -294,7 +294,7 @@ def from_config(path: str, config: str, bandwidth: str = "", environment: str = 
     Raises:
         RemoteError: of kind CONFIG.
     """
-    config = config.removeprefix("\ufeff").replace("\r\n", "\n")
+    config = re.sub(r"\r\n?", "\n", config.removeprefix("\ufeff"))
     settings = Settings(
         config=config_text.correct(config) if len(config) <= _MAX_CONFIG else config,
         path=path.strip(),

@@ -28,7 +28,8 @@ def read(config: str, path: str = "store:bucket") -> str:
         ("= KEY", "= \u201cKEY\u201d"),
         ("= se/cr+et=", "= 'se/cr+et='  # from the console"),
         ("type = s3", 'Type = "s3"'),
-        ("type = s3", "type: s3"),
+        ("type = s3", "type: S3"),
+        ("\n", "\r"),
         ("region = eu", "  region = eu ; Ireland"),
         ("region = eu", "AWS_DEFAULT_REGION=eu"),
         ("access_key_id = KEY", 'export AWS_ACCESS_KEY_ID="KEY"'),
@@ -76,3 +77,13 @@ def test_uncertain_slip_is_named(right: str, typed: str, named: str):
         with pytest.raises(RemoteError, match=named) as caught:
             read(config, path)
         assert "se/cr+et" not in str(caught.value)
+
+
+def test_correction_never_changes_the_key_of_a_crypt_remote():
+    """rclone ignores `PASSWORD2`, so existing backups were encrypted without it."""
+    safe = RIGHT + "[safe]\ntype = crypt\nremote = store:bucket\n{}\nPASSWORD2 = salt\n"
+    assert read(safe.format('PASSWORD = "abc"'), "safe:") == safe.format("password = abc")
+
+
+def test_request_for_a_cloud_role_is_read_in_any_spelling():
+    assert read("[store]\ntype = s3\nENV-AUTH = true\n").endswith("\nenv_auth = true\n")
