@@ -19,7 +19,7 @@ LAYERS = {
     " > machine > progress > background > values > errors",
     "commands": "actions, etcd_admin > classic, diagnostics, roles, security"
     " > backups, members, recovery > framework",
-    "hook": "run, failures, process > maintenance > reconcile, unit_status"
+    "hook": "run, failures, process > advisories, maintenance > reconcile, unit_status"
     " > standby > access > backups > certificates, lifecycle > context",
     "keeper": "service > exporter > metrics > *",
     "backup": "admin, standby > continuity, create > comparison, source > worker > verify"

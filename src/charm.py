@@ -20,8 +20,8 @@ import ops
 
 from etcd.datadir import root as data_root
 from etcd.datadir.root import DataRoot
-from etcd.server import host, service
-from hook import failures, run, unit_status
+from etcd.server import service
+from hook import advisories, failures, run, unit_status
 from hook.backups.manager import Backups
 from hook.certificates import operator_clients
 from hook.context import config_rollout, deployment
@@ -205,7 +205,9 @@ class EtcdCharm(ops.CharmBase):
         """Run the quick periodic checks; return whether the unit is healthy and unchanged."""
         install.restart_outdated_keeper()
         if message := fast_path.status_if_unchanged():
-            self._status = UnitStatus("healthy", "active", message)
+            self._status = UnitStatus(
+                "healthy", "active", message, unit_status.read_saved().advisories
+            )
         return bool(message)
 
     def _reconcile(self, event: ops.EventBase) -> None:
@@ -236,10 +238,9 @@ class EtcdCharm(ops.CharmBase):
 
     def _on_collect_unit_status(self, event: ops.CollectStatusEvent) -> None:
         if (current := self._status) is not None:
-            note = host.find_problem() or host.describe_low_space(self.unit.name)
-            current = current.with_note(note)
-            event.add_status(ops.StatusBase.from_name(current.status, current.printable))
-            current.save_reason()
+            message = current.render(self.unit.name, advisories.check_machine(self.unit.name))
+            event.add_status(ops.StatusBase.from_name(current.status, message))
+            current.save()
 
     def _on_pre_commit(self, _: ops.EventBase) -> None:
         self.peers.check_leadership()  # This must be the last step of every hook and action.

@@ -46,6 +46,7 @@ DEADLINES = CONFIG.with_name("deadlines.json")  # `tls.deadline`
 # The instructions are separate from `CONFIG`, because a change to that file restarts the archiver.
 MAINTENANCE_INSTRUCTIONS = CONFIG.with_name("maintenance.json")
 REASON = files.MEMORY / "reason"  # the reason key of this unit's status
+UNIT_STATUS = files.MEMORY / "status.json"  # `hook.unit_status.UnitStatus`, for `health`
 # Exists on the Juju leader while the peer relation records that authentication is enabled.
 AUTH_RECORDED = files.MEMORY / "auth-recorded"
 
@@ -54,6 +55,7 @@ STATUS = keeper_status.FILE  # `Status`
 ARCHIVE_STATUS = STATUS.with_name("archive.json")  # `backup.archiver_status.Status`
 STANDBY_STATUS = STATUS.with_name("standby.json")  # `backup.standby.status.Status`
 MAINTENANCE_REPORT = STATUS.with_name("maintenance.json")
+CRASHES = STATUS.with_name("crashes.json")  # `etcd.faults.crashes`
 TIMELINE = STATUS.with_name("revisions.json")  # when the cluster reached each sampled revision
 # Its mtime is when a comparison of hashes last confirmed this member's data, and it holds the
 # machine's boot ID of that time.

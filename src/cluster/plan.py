@@ -16,6 +16,7 @@ from cluster.analysis import data_gate, queries
 from cluster.analysis.data_gate import Verdict
 from cluster.ca import rotation
 from cluster.model import generation
+from cluster.model.advisory import Advisory
 from cluster.model.mode import Mode, Stage
 from cluster.model.steps import ScheduleReconcile, Steps
 from cluster.model.takeover_record import Phase
@@ -44,7 +45,7 @@ from cluster.rules import (
     rolling_restart,
     stalls,
 )
-from cluster.status import degraded, messages
+from cluster.status import advisories, degraded, messages
 from cluster.takeover import rules as takeover
 from cluster.upgrade import direct_switch, release_transfer, rollout
 
@@ -93,6 +94,7 @@ class Plan:
         timers: keys of the timers that should be running. The caller keeps these in `View.timers`,
             starts those that are new, and drops all others.
         withheld: what this unit would do if the charm were not paused.
+        advisories: what needs attention in a healthy cluster.
     """
 
     steps: Steps
@@ -100,6 +102,7 @@ class Plan:
     message: str
     timers: tuple[str, ...] = ()
     withheld: tuple[str, ...] = ()
+    advisories: tuple[Advisory, ...] = ()
 
     @property
     def status(self) -> str:
@@ -195,7 +198,8 @@ def plan(view: View) -> Plan:
     withheld = pause.list_withheld(view, _rules) if view.mode.paused else ()
     if not steps and not view.dying and _needs_polling(view, state):
         steps = (ScheduleReconcile(SLOW),) if withheld else _schedule_poll(view, state)
-    return Plan(steps, state, message, keys, withheld)
+    advice = advisories.list_advisories(view) if state is State.HEALTHY else ()
+    return Plan(steps, state, message, keys, withheld, advice)
 
 
 def _needs_polling(view: View, state: State) -> bool:

@@ -48,7 +48,6 @@ def add_results(host: ActionHost, result: CommandResult) -> CommandResult:
             channel = str(host.charm.model.config.get(classic_options.CHANNEL, ""))
             if advice := _describe_channel(channel.strip(), results.get("version", "")):
                 results["channel-advice"] = advice
-                results["summary"] += f"\n{advice}"
         case "alarm-list":
             results["output"] = "\n".join(
                 f"memberID:{int(each['member'], 16)} alarm:{each['alarm']}" for each in result.data

@@ -2,19 +2,14 @@
 
 from __future__ import annotations
 
-import contextlib
-import dataclasses
-import shlex
 from typing import TYPE_CHECKING
 
-import errors
 from backup import keeper_files
 from cluster.maintenance import holds, messages
 from cluster.maintenance.model import State
 from hook.unit_status import UnitStatus
 from keeper import mode_file
 from keeper.maintenance import store
-from machine import files
 
 if TYPE_CHECKING:
     from hook.context.settings import Settings
@@ -49,29 +44,11 @@ def list_withheld(settings: Settings) -> tuple[str, ...]:
     return ("defragment this member",) if settings.auto_defrag else ()
 
 
-def describe_retained(node: Node) -> str:
-    """Return a note if copies of replaced data crowd the disk, or ""."""
-    with contextlib.suppress(OSError, errors.EtcdError):
-        root, kept = node.root, node.root.list_retained()
-        if len(kept) > 1 and files.used_bytes(root.kept_dir) > files.free_bytes(root.path):
-            return (
-                f"{len(kept)} copies of replaced data take more space than is free. If you do not "
-                f"need the oldest, run `juju exec --unit {node.unit} -- rm -r "
-                f"{shlex.quote(str(kept[-1].path))}`"
-            )
-    return ""
-
-
 def amend_status(node: ObservedNode, status: UnitStatus) -> UnitStatus:
-    """Return `status`, amended if automatic maintenance has a problem that needs the operator."""
+    """Return `status`, or a blocked one if the database is full and maintenance has stopped."""
     report = store.read_report(keeper_files.MAINTENANCE_REPORT)
-    if not messages.needs_operator(report):
+    if not (report.full and messages.needs_operator(report)):
         return status
-    if not report.full:
-        if status.status != "active":
-            return status
-        note = messages.describe_skipped_defrag(report)
-        return dataclasses.replace(status, message=f"{status.message}; {note}")
     etcd = node.seen.etcd
     if status.reason != "degraded" or not any(alarm.kind == "NOSPACE" for alarm in etcd.alarms):
         return status

@@ -33,11 +33,13 @@ import errors
 from backup import keeper_files
 from backup.standby.status import Status as StandbyStatus
 from cluster import pause
+from cluster.model import advisory
+from cluster.model.advisory import Advisory, Topic
 from cluster.plan import Plan, State
 from cluster.status import messages
 from etcd.datadir.root import DataRoot
 from etcd.release import install
-from hook import maintenance, unit_status
+from hook import advisories, maintenance, unit_status
 from hook.access import manager as access_manager
 from hook.access import record as access_record
 from hook.backups import fencing
@@ -58,8 +60,7 @@ from hook.reconcile.load_balancer import LoadBalancer
 from hook.reconcile.observe import Observer
 from hook.standby import unit as standby_unit
 from hook.unit_status import UnitStatus
-from keeper import disk_watch, reporting
-from machine import juju_exec, procfs
+from machine import juju_exec
 from relations import liveness
 
 if TYPE_CHECKING:
@@ -216,15 +217,17 @@ class Clients:
         problem: what the operator must fix.
         notice: what the charm is waiting for, or "".
         busy: the next `update-status` must run in full.
-        deadline: the announcement of an expiry that needs the operator, or "".
+        expiries: the advisories on certificates and CAs that need the operator.
         relations: the IDs of the relations to other applications.
+        endpoints: the names of the endpoints that have a relation.
     """
 
     problem: Problem | None
     notice: str
     busy: bool
-    deadline: str = ""
+    expiries: tuple[Advisory, ...] = ()
     relations: tuple[int, ...] = ()
+    endpoints: tuple[str, ...] = ()
 
 
 def serve_clients(
@@ -257,9 +260,12 @@ def serve_clients(
     # Juju does not repeat an action or a hook that the charm triggered. If this one is killed, the
     # next `update-status` must publish the changes.
     unsaved = changed and (node.event is None or node.is_periodic)
-    deadline = deadlines.announce(node, charm.certificates, access_record.read_record(node.peers))
+    expiries = deadlines.announce(node, charm.certificates, access_record.read_record(node.peers))
     busy = bool(leaving or access.notice or unsaved)
-    return Clients(access.problem, notice, busy, deadline, liveness.live_ids(charm.model))
+    live = liveness.live_ids(charm.model)
+    relations = charm.model.relations
+    endpoints = tuple(name for name in relations if any(r.id in live for r in relations[name]))
+    return Clients(access.problem, notice, busy, expiries, live, endpoints)
 
 
 def configure_tools(charm: Charm, node: ObservedNode) -> Problem | None:
@@ -304,25 +310,23 @@ def report_status(
         withdrawn = node.peers.state().get("withdrawn", "")
         failure = messages.describe_last_failure(plan.state, withdrawn, node.peers.generation())
     plan = dataclasses.replace(plan, message=join_progress.add_to_message(node, plan.message))
-    notice = failure or clients.notice or node.settings.notice
-    if plan.state is State.HEALTHY and node.peers.old_cas()[0]:
-        notice = notice or "still trusting the old cluster's CA"
-    if procfs.is_in_memory(node.root.path):
-        notice = "; ".join(filter(None, (notice, "data is in memory, so a reboot erases it")))
-    if plan.state is State.HEALTHY:
-        notice = notice or maintenance.describe_retained(node)
-        notice = "; ".join(filter(None, (notice, reporting.local_snapshot_note())))
-    status = unit_status.choose_status(plan, certs, problem, notice)
-    if clients.deadline:
-        status = dataclasses.replace(status, message=f"{status.message}; {clients.deadline}")
-    if slow_disk := disk_watch.status_note(node.unit, node.root.path):
-        status = dataclasses.replace(status, message=f"{status.message}; {slow_disk}")
-    busy = certs.message or plan.steps or plan.timers or failure or clients.busy or slow_disk
+    found = [
+        *plan.advisories,
+        *clients.expiries,
+        Advisory(Topic.CLIENT_CHANGE, clients.notice),
+        Advisory(Topic.CERTIFICATE_CHANGE, certs.message),
+        Advisory(Topic.FAILED_RESTORE, failure, "Fix the cause before you try again"),
+        *advisories.check_unit(node, clients.endpoints),
+        *(advisories.check_healthy_unit(node) if plan.state is State.HEALTHY else ()),
+    ]
+    status = unit_status.choose_status(plan, certs, problem)
+    busy = certs.message or plan.steps or plan.timers or failure or clients.busy
     busy = busy or node.peers.rotations()  # No event announces a rotation's deadlines.
     if status.status == "active" and not busy and node.runs("record_idle"):
         upgrade.clean_up(node)
         fast_path.record_idle_state(node, status.message, clients.relations)
-    return maintenance.amend_status(node, status)
+    status = maintenance.amend_status(node, status)
+    return dataclasses.replace(status, advisories=advisory.rank(found))
 
 
 def describe_standby(plan: Plan) -> Plan:

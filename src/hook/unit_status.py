@@ -8,12 +8,16 @@ from typing import TYPE_CHECKING
 
 import errors
 from backup import keeper_files
+from cluster.model import advisory
+from cluster.model.advisory import Advisory
 from hook.context.settings import SettingsError
 from hook.lifecycle.machine_owner import ForeignEtcdError
-from machine import files, untrusted
+from machine import codec, files, untrusted
 from relations.peer.schema import PeerError
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from cluster.plan import Plan
     from hook.backups.manager import Problem
     from hook.certificates.manager import CertificateStatus
@@ -29,34 +33,48 @@ ERROR_REASONS: dict[type[Exception], str] = {
 
 @dataclasses.dataclass(frozen=True)
 class UnitStatus:
-    """A unit status.
+    """A unit status. This is a stored record.
 
-    `status` is `active`, `waiting`, `maintenance` or `blocked`. `reason` is the key in
-    `cluster.status.reasons`, for metrics and `health`, and may be empty.
+    Attributes:
+        reason: the key in `cluster.status.reasons`, for metrics and `health`. It may be empty.
+        status: `active`, `waiting`, `maintenance` or `blocked`.
+        advisories: those that only a full reconcile can find.
     """
 
-    reason: str
-    status: str
-    message: str
+    reason: str = ""
+    status: str = ""
+    message: str = ""
+    advisories: tuple[Advisory, ...] = ()
 
     @property
     def printable(self) -> str:
         """The message without control characters. It may quote untrusted text."""
         return untrusted.printable(self.message)
 
-    def with_note(self, note: str) -> UnitStatus:
-        """Return the status with a note at the end, unless the message already includes it."""
-        if note in self.message:
-            return self
-        return dataclasses.replace(self, message=f"{self.message}; {note}")
+    def render(self, unit: str, further: Iterable[Advisory] = ()) -> str:
+        """Return the text for `juju status`. `further` advisories are ranked with its own."""
+        found, active = (*self.advisories, *further), self.status == "active"
+        return untrusted.printable(
+            advisory.add_to_status(self.message, found, unit, active=active)
+        )
 
-    def save_reason(self) -> None:
-        """Save the reason key for the keeper and the actions, unless the disk is full."""
+    def save(self) -> None:
+        """Save the status for the keeper and the actions, unless the disk is full."""
         if self.reason in ("", ERROR_REASONS[ForeignEtcdError]):
-            return  # If another unit owns the machine, it owns this file too.
+            return  # If another unit owns the machine, it owns these files too.
         with contextlib.suppress(OSError):
             files.ensure_dir(keeper_files.REASON.parent)
             files.write(keeper_files.REASON, self.reason, 0o644)
+            files.write(keeper_files.UNIT_STATUS, _CODEC.to_json(self), 0o600)
+
+
+_TEXT = codec.Form(sanitize=True)
+_CODEC = codec.Codec(UnitStatus, {"message": _TEXT, "detail": _TEXT})
+
+
+def read_saved() -> UnitStatus:
+    """Return the status of this unit's last hook, or an empty one if there was none."""
+    return _CODEC.read_file(keeper_files.UNIT_STATUS)
 
 
 def from_error(error: Exception) -> UnitStatus:
@@ -65,17 +83,11 @@ def from_error(error: Exception) -> UnitStatus:
     return UnitStatus(reason, "blocked", str(error))
 
 
-def choose_status(
-    plan: Plan,
-    trusted: CertificateStatus,
-    problem: Problem | None,
-    notice: str,
-) -> UnitStatus:
-    """Return the status of a completed hook.
+def choose_status(plan: Plan, trusted: CertificateStatus, problem: Problem | None) -> UnitStatus:
+    """Return the status of a completed hook, without its advisories.
 
     Certificate problems come first, because they stop etcd from serving. Backup and option
-    problems are shown only if the unit would otherwise be active. `notice` is why the last
-    restore failed, another notice, or "".
+    problems are shown only if the unit would otherwise be active.
     """
     if not trusted.ready or trusted.blocked:
         return UnitStatus(
@@ -85,5 +97,4 @@ def choose_status(
         return UnitStatus(
             problem.reason, "waiting" if problem.waiting else "blocked", problem.message
         )
-    text = "; ".join(filter(None, [plan.message, notice, trusted.message]))
-    return UnitStatus(plan.state.value, plan.status, text)
+    return UnitStatus(plan.state.value, plan.status, plan.message)

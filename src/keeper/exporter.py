@@ -22,7 +22,7 @@ import background
 from backup import archiver_status, keeper_files
 from backup.standby.status import Status as StandbyStatus
 from cluster.model.mode import Role
-from etcd.faults import check_reports, fault_reports
+from etcd.faults import check_reports, crashes, fault_reports
 from etcd.server import config as etcd_config
 from etcd.server import hiding, service
 from keeper import metrics, mode_file
@@ -126,6 +126,7 @@ class Exporter:
             StandbyStatus.read() if mode.role is Role.STANDBY else None,
             deadline.read(self._config.with_name(keeper_files.DEADLINES.name)),
             check_reports.read(),
+            crashes.read(self._status.with_name(keeper_files.CRASHES.name)),
         )
 
     def tls_context(self) -> ssl.SSLContext:

@@ -18,13 +18,13 @@ from cluster.maintenance.model import Report
 from cluster.model import versions
 from cluster.model.view import Fault
 from etcd.client.api import Client
-from etcd.faults import check_reports
+from etcd.faults import check_reports, crashes
 from etcd.server import service
 from keeper.monitor import Reachability
 from tls import deadline
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator, Mapping
+    from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 
 _ETCD_TIMEOUT = 3.0  # seconds per request; a scrape's three requests fit in Prometheus's 10 s
@@ -83,6 +83,7 @@ def render(
     standby: StandbyStatus | None = None,
     deadlines: Iterable[deadline.Deadline] = (),
     check: check_reports.Report | None = None,
+    crashed: Iterable[crashes.Crash] = (),
 ) -> str:
     """Return the metrics page: the keeper's metrics, followed by etcd's.
 
@@ -103,6 +104,7 @@ def render(
         standby: the status of a standby unit, or None on any other unit.
         deadlines: the expiries that the last hook listed.
         check: the report on the periodic comparison of this unit's member.
+        crashed: the recorded crashes of this unit's etcd.
     """
     families = [
         _gauge("etcd_charm_member_up", "Whether this unit's etcd responds.", seen is not None),
@@ -125,6 +127,7 @@ def render(
             "task",
             {name: bool(problem) for name, problem in tasks.items()},
         ),
+        *_crashes(crashes.select_recent(crashed, now)),
     ]
     if reason:
         text = "Reason for the unit's Juju status; see docs/reference/statuses.md."
@@ -181,6 +184,14 @@ def _cluster(seen: EtcdMetrics) -> Iterator[str]:
         text = "Number of members on which an alarm is active."
         yield _labelled("etcd_charm_alarms", text, "alarm", seen.alarms)
     yield seen.text
+
+
+def _crashes(recent: Sequence[crashes.Crash]) -> Iterator[str]:
+    text = "How often this unit's etcd crashed in the last day."
+    yield _gauge("etcd_charm_crashes", text, len(recent))
+    text = "Unix time of the last of those crashes, with its cause. Absent if there was none."
+    last = {each.cause[:_MAX_ERROR_LENGTH]: each.at for each in recent[-1:]}
+    yield _labelled("etcd_charm_last_crash_timestamp_seconds", text, "cause", last)
 
 
 def _data_check(report: check_reports.Report, now: float) -> Iterator[str]:

@@ -14,7 +14,6 @@ from machine import codec, juju_exec
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-NO_SNAPSHOTS = "no local snapshot can be taken"
 _IDLE_WAIT = 60.0  # seconds after which `deliver` returns, so that its task does not look hung
 
 
@@ -71,12 +70,6 @@ def task_problem() -> str:
         f"etcd-keeper keeps failing at {', '.join(failing)}: {next(iter(failing.values()))}. "
         "Run `journalctl -u etcd-keeper` on this unit"
     )
-
-
-def local_snapshot_note() -> str:
-    """Return a note for a healthy unit's status if its local snapshots keep failing, or ""."""
-    status = keeper_files.Status.read(keeper_files.STATUS)
-    return f"{NO_SNAPSHOTS}: {status.local_error}" if status.local_stuck else ""
 
 
 def backup_problem(now: float) -> str:

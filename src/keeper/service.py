@@ -32,6 +32,7 @@ from etcd.admin import drain
 from etcd.client import grpc_channel
 from etcd.usage import trend
 from keeper import (
+    crash_watch,
     disk_watch,
     local_snapshots,
     mode_file,
@@ -108,6 +109,7 @@ def _start_tasks(
         ("metrics-port", exporter.apply_config, 5.0, 5.0),
         ("remote-metrics-port", remote_exporter.apply_config, 5.0, 5.0),
         ("disk-watch", disk_watch.DiskWatch(trigger).poll, disk_watch.INTERVAL, 60.0),
+        ("crash-watch", crash_watch.CrashWatch(trigger).poll, crash_watch.INTERVAL, 60.0),
         ("standby-archive", standby.follow_archive, 1.0, 30.0),
         ("standby-fencing", PrimaryLink(trigger).check, 1.0, 5.0),
         ("standby-fencing-copy", PrimaryLink(trigger, copy=True).check, 1.0, 5.0),

@@ -25,6 +25,15 @@ def boot_id() -> str:
     return (_PROC / "sys/kernel/random/boot_id").read_text().strip()
 
 
+def total_memory() -> int:
+    """Return the bytes of memory, or 0 if unknown. In LXD, this is the container's limit."""
+    with contextlib.suppress(OSError):
+        for line in (_PROC / "meminfo").read_text().splitlines():
+            if line.startswith("MemTotal:"):
+                return int(line.split()[1]) << 10
+    return 0
+
+
 def listening_sockets(pid: int) -> set[tuple[str, int]]:
     """Return the address and port of each TCP socket on which a process listens."""
     process = _PROC / str(pid)

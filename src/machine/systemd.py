@@ -88,6 +88,12 @@ def service_pids(name: str) -> list[int]:
     return []
 
 
+def memory_limits(name: str) -> list[int]:
+    """Return the limits, in bytes, of a service's control group and of those above it."""
+    found = (files.read_or_empty(g / "memory.max") for g in (SLICE / name, SLICE, SLICE.parent))
+    return [int(text) for text in found if text.strip().isdigit()]
+
+
 def systemctl(*arguments: str) -> None:
     """Run `systemctl`, and raise `errors.ToolError` if it fails."""
     processes.check_output(["systemctl", *arguments])

@@ -34,6 +34,8 @@ def _own_machine(
     monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     monkeypatch.setattr(keeper_files, "REASON", tmp_path_factory.getbasetemp() / "reason")
+    monkeypatch.setattr(keeper_files, "UNIT_STATUS", tmp_path_factory.getbasetemp() / "status")
+    keeper_files.UNIT_STATUS.unlink(missing_ok=True)
     monkeypatch.setattr(keeper_files, "DEADLINES", tmp_path_factory.getbasetemp() / "deadlines")
     keeper_files.DEADLINES.unlink(missing_ok=True)
     monkeypatch.setattr(keeper_files, "MODE", tmp_path_factory.getbasetemp() / "mode.json")

@@ -152,7 +152,8 @@ class Application:
             keys = node.peers.ensure_backup_keys(keeper_files.read_keys(keeper_files.KEYS))
             files.write(keeper_files.KEYS, keys.to_json(), 0o600)
             status = run.report_status(node, planned, certs.status, clients, clients.problem)
-            member.status = status.message
+            member.status = status.render(member.unit)
+            member.advisories = [each.message for each in status.advisories]
 
     @contextlib.contextmanager
     def unit(

@@ -60,6 +60,7 @@ class Member:
         self.loaded: dict[str, bytes] = {}
         self.starts = 0
         self.status = ""
+        self.advisories: list[str] = []
         self.timers: dict[str, float] = {}
 
     def read(self, name: str, part: str = "cert") -> bytes:

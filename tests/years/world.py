@@ -126,16 +126,15 @@ class World:
             raise type(error)(f"{type(each).__name__} in {when}: {error}") from error
 
     def announcements(self) -> list[str]:
-        """Return the text of each alert. The unit's status must show one, and count the rest."""
+        """Return the text of each alert. Each must also be an advisory of its unit."""
         found: list[str] = []
         for member in (member for app in self.applications for member in app.running):
             stored = deadline.read(member.folder / "DEADLINES")
             page = metrics.render(None, keeper_files.Status(), None, self.now, deadlines=stored)
             alerts = [(subject, fix.replace('\\"', '"')) for subject, fix in _ALERT.findall(page)]
-            if alerts:
-                assert any(all(part in member.status for part in each) for each in alerts)
-                assert len(alerts) == 1 or f"for {len(alerts) - 1} more" in member.status
-                assert all("`juju " in fix for _, fix in alerts)
+            for subject, fix in alerts:
+                assert any(subject in each and fix in each for each in member.advisories)
+                assert "`juju " in fix
             found += map(": ".join, alerts)
         return found
 

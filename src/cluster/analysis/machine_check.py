@@ -16,6 +16,8 @@ from cluster.analysis import wording
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
+    from cluster.model.advisory import Advisory
+
 FSYNC_GUIDANCE_MS = 10.0
 _MAX_ELECTION_MS = 50_000  # etcd's limit
 _STEP_MS = 50  # suggested intervals are multiples of this
@@ -35,6 +37,7 @@ class Measurements:
         client_port_blocked: the units whose client port does not respond.
         large_packets_lost: the units to or from which only small packets pass.
         on_storage: the data volume is Juju storage. A unit can have only one.
+        advisories: those on the memory and on etcd's crashes.
     """
 
     disk: str
@@ -46,6 +49,7 @@ class Measurements:
     client_port_blocked: Sequence[str] = ()
     large_packets_lost: Sequence[str] = ()
     on_storage: bool = False
+    advisories: Sequence[Advisory] = ()
 
 
 def percentile(times: Sequence[float], share: float) -> float:
@@ -59,6 +63,7 @@ def list_problems(
     """Return each problem with what to change, or an empty list if the machine is good enough."""
     return [
         *_disk_problems(found),
+        *(each.full_text for each in found.advisories),
         *_network_problems(found),
         *_timeout_problems(found, heartbeat_ms, election_ms, application),
     ]

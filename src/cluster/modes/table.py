@@ -83,6 +83,7 @@ TASKS = {
     "auth-watch": Task("Notices that authentication was enabled or disabled.", *_WITH_MEMBER),
     "size-recorder": Task("Measures the database for the forecast of `usage`.", *_WITH_MEMBER),
     "disk-watch": Task("Names a slow disk in the status.", *_WITH_MEMBER),
+    "crash-watch": Task("Records the crashes of etcd.", *_WITH_MEMBER),
     "fencing": Task("Stops this member if the cluster is restored without it.", *Stage),
     "metrics-port": Task("Starts `metrics`, which serves metrics on this machine.", *Stage),
     "remote-metrics-port": Task("Starts `remote-metrics`, which serves other machines.", *Stage),

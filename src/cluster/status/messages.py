@@ -15,18 +15,15 @@ from cluster.analysis import (
     queries,
     quorum_loss,
     wording,
-    zones,
 )
 from cluster.analysis.data_gate import Verdict
-from cluster.ca import rotation
-from cluster.model import versions
 from cluster.model import view as view_model
 from cluster.model.generation import Generation, Source, member_name
 from cluster.model.mode import Operation, Role, Stage
 from cluster.model.takeover_record import Phase
 from cluster.model.view import Fault, Service, View
 from cluster.rules import alarms, bootstrap, join, leave, restore, stalls
-from cluster.status import degraded, network, reasons, repairs, takeover
+from cluster.status import degraded, network, reasons, takeover
 from cluster.upgrade import direct_switch, rollout
 from values import juju_run
 
@@ -649,31 +646,7 @@ def _describe_cluster(view: View) -> Status:
         return State.TAKEOVER, takeover.describe_switch(view)
     if progress := rollout.describe_progress(view):
         return State.UPGRADING, progress
-    own = queries.own_member(view)
-    parts = [
-        f"Healthy with {len(view.etcd.members or ())} known peers",
-        repairs.status_note(view),
-        versions.outdated_warning(own.version) if own else "",
-        *_version_mismatches(view),
-        zones.warning(view.etcd.members or (), view.units),
-        *rotation.describe_progress(view),
-        *rollout.status_notes(view),
-    ]
-    return State.HEALTHY, "; ".join(filter(None, parts))
-
-
-def _version_mismatches(view: View) -> list[str]:
-    """Return notes on members that run a different etcd version than this unit has installed."""
-    installed = view.etcd.installed
-    running: dict[str, list[str]] = {}
-    for member in view.etcd.members or ():
-        if member.version and installed and member.version != installed:
-            running.setdefault(member.version, []).append(wording.member_label(member))
-    return [
-        f"{wording.join_names(names)} {'runs' if len(names) == 1 else 'run'} etcd {version}, but "
-        f"{view.me} has {installed} installed"
-        for version, names in sorted(running.items())
-    ]
+    return State.HEALTHY, f"Healthy with {len(view.etcd.members or ())} known peers"
 
 
 def _sentences(*parts: str) -> str:

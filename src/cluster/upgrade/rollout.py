@@ -19,6 +19,7 @@ import math
 
 from cluster.analysis import queries, wording
 from cluster.model import steps, upgrade_record, versions
+from cluster.model.advisory import Advisory, Topic
 from cluster.model.steps import Steps
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import Service, Unit, View
@@ -487,22 +488,29 @@ def describe_progress(view: View) -> str:
     return f"Rolling back to etcd {previous}{paused}: {record.reason}"
 
 
-def status_notes(view: View) -> list[str]:
-    """Return additions to a healthy status: another release, or why the last upgrade failed."""
+def list_advisories(view: View) -> list[Advisory]:
+    """Return why the last upgrade failed, or that another release is available."""
     record, route = current_record(view), preflight.route(view)
     if not route:
         return []
     tried = _was_tried(record, route[0])
     left = record is not None and any(unit.release == record.to for unit in view.units)
-    if record is not None and tried and record.phase is Phase.FAILED and not left:
-        return [f"etcd {upgrade_record.version_of(record.to)} was rolled back: {record.reason}"]
-    if record is not None and tried and record.reason:
+    if record is not None and tried and (record.phase is Phase.FAILED or record.reason):
+        undone = record.phase is Phase.FAILED and not left
+        outcome = "was rolled back" if undone else "runs on only some units"
+        retry = wording.action_command(view, new_record(view).action)
         return [
-            f"etcd {upgrade_record.version_of(record.to)} runs on only some units: {record.reason}"
+            Advisory(
+                Topic.FAILED_UPGRADE,
+                f"etcd {upgrade_record.version_of(record.to)} {outcome}: {record.reason}",
+                f"Fix the cause. To preview another attempt, run {retry}",
+            )
         ]
     version = upgrade_record.version_of(route[-1])
     if not preflight.staged_release(view):
         command = wording.action_command(view, "upgrade")
-        return [f"to move to the charm's etcd {version}, run {command}"]
-    command = wording.action_command(view, new_record(view).action)
-    return [f"etcd {version} is available but not in use yet. For details, run {command}"]
+        message = f"to move to the charm's etcd {version}, run {command}"
+    else:
+        command = wording.action_command(view, new_record(view).action)
+        message = f"etcd {version} is available but not in use yet. For details, run {command}"
+    return [Advisory(Topic.NEW_RELEASE, message)]

@@ -1,4 +1,4 @@
-"""The `check-machine` action: is this machine's disk and network good enough for etcd?"""
+"""The `check-machine` action: are this machine's disk, memory and network good enough for etcd?"""
 
 from __future__ import annotations
 
@@ -7,10 +7,12 @@ from typing import TYPE_CHECKING, Any
 
 from cluster.analysis import machine_check
 from cluster.analysis.machine_check import Measurements, percentile
-from cluster.model import generation
+from cluster.model import advisory, generation
+from cluster.model.advisory import Topic
 from commands.framework import registry
 from commands.framework.action_base import ActionHost, RefusedError
 from etcd.server import host as etcd_host
+from hook import advisories
 from hook.context.settings import OPTIONS
 from hook.reconcile import packet_loss
 from machine import latency, procfs
@@ -23,6 +25,7 @@ if TYPE_CHECKING:
     from hook.context.unit import Node
 
 MAX_SECONDS = 30
+_TOPICS = (Topic.LOW_MEMORY, Topic.CRASHES)
 
 
 @registry.action("check-machine")
@@ -48,6 +51,11 @@ def _check_machine(host: ActionHost, duration: str) -> dict[str, Any]:
         ],
         large_packets_lost=packet_loss.probe(reachable),
         on_storage=node.storage is not None,
+        advisories=[
+            each
+            for each in advisory.rank(advisories.check_machine(node.unit))
+            if each.topic in _TOPICS
+        ],
     )
     settings = node.settings
     problems = machine_check.list_problems(
@@ -64,6 +72,8 @@ def _check_machine(host: ActionHost, duration: str) -> dict[str, Any]:
         "summary": "\n".join([*verdict, *notes]),
         "disk": disk,
     }
+    if (memory := etcd_host.measure_memory()).total:
+        results["memory"] = memory.describe()
     if syncs:
         shares = {"median-ms": 0.5, "p99-ms": 0.99, "max-ms": 1.0}
         times = {key: f"{percentile(syncs, share):.2f}" for key, share in shares.items()}

@@ -3,35 +3,30 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import os
 import pathlib
 import shlex
 import time
 
 import errors
-from backup import archiver_status, create, keeper_files
+from backup import create, keeper_files
 from backup.catalog import manifest
 from backup.standby.status import Status as StandbyStatus
 from cluster.analysis import zones
 from cluster.model import generation
 from cluster.model.mode import Stage
 from cluster.model.view import Member
-from cluster.status import repairs
-from commands.backups import local_snapshots
 from commands.framework import registry
 from commands.framework.host import Host
 from commands.framework.result import CommandResult
-from commands.members import data_check, machine_advice
+from commands.members import health_report
 from etcd.admin import compact_defrag, drain, formatting, membership
-from etcd.admin import health as admin_health
 from etcd.datadir.root import DataRoot
 from etcd.server import config as etcd_config
 from etcd.server import service
 from hook.backups import restore
-from hook.context import repair_log
 from hook.standby import unit as standby_unit
-from tls import certificate, client_archive, inventory, store
+from tls import client_archive, inventory, store
 
 
 @registry.shared("health", "health")
@@ -46,29 +41,7 @@ def health(host: Host) -> CommandResult:
         text = "No member serves clients. See juju status"
         keys = {"healthy": "false", "reason": keeper_files.read_reason(), **extra}
         return CommandResult(text, keys, {**keys, "summary": text}, ok=False)
-    status = keeper_files.Status.read()
-    archived = archiver_status.Status.read().summary(
-        now, status.window_since, status.archive_verified_at
-    )
-    text = "; ".join(
-        filter(None, (keeper_files.unresponsive_message(now) or status.summary(now), archived))
-    )
-    days = {name: int((end - now) // certificate.DAY) for name, end in host.expiries().items()}
-    free = None
-    with contextlib.suppress(ValueError):  # the keeper is not configured yet
-        config = keeper_files.Config.read()
-        free = config.free_bytes
-        if local := local_snapshots.describe_health(config, status, now):
-            extra["local-snapshots"] = local
-    extra |= {"backups": text, "repairs": repairs.to_text(repair_log.read())}
-    with host.client() as client:
-        found = admin_health.check_health(client, host.config.quota, days, extra, free)
-        if overdue := data_check.describe_overdue(client, found, host.config.member, now):
-            found = dataclasses.replace(found, extra={**extra, "data-check": overdue})
-    found = machine_advice.add_to(found, host.config.member)
-    keys = {**found.to_results(), "reason": found.reason(keeper_files.read_reason())}
-    results = {**keys, "summary": found.to_text()}
-    return CommandResult(found.to_text(), keys, results, ok=found.healthy)
+    return health_report.build(host, extra, now)
 
 
 def _standby_health(now: float, extra: dict[str, str]) -> CommandResult:

@@ -20,6 +20,8 @@ from etcd.faults import consistency, fault_reports, stall
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
+    from cluster.analysis.memory import Memory
+
 
 HASH_LIMIT = 256 << 20
 """The size in bytes of the largest database that `check_health` hashes.
@@ -68,10 +70,9 @@ class Health:
             (`peer`) and the first CA to expire in each chain (`peer-authority`).
         cluster_version: the lowest minor version of any member, or "" if unknown.
         problem: a failure of the cluster as a whole, or "" if there is none.
-        extra: additional keys and values to report, in order.
         quorum: whether a quorum of members responded.
         comparison: the result of comparing the members' data, or None without a quorum.
-        host_problem: a fault of this unit's disk or permissions, with its remedy, or "".
+        memory: this unit's memory and database, or None if unknown.
         upgrade_remedy: how to upgrade an outdated etcd without attaching a release, or "".
     """
 
@@ -86,10 +87,9 @@ class Health:
     certificate_days: Mapping[str, int] = dataclasses.field(default_factory=dict[str, int])
     cluster_version: str = ""
     problem: str = ""
-    extra: Mapping[str, str] = dataclasses.field(default_factory=dict[str, str])
     quorum: bool = True
     comparison: Comparison | None = None
-    host_problem: str = ""
+    memory: Memory | None = None
     upgrade_remedy: str = ""
 
     @property
@@ -181,7 +181,8 @@ class Health:
         return min(versions, key=_version_key, default="")
 
     @property
-    def _version_advice(self) -> str:
+    def version_advice(self) -> str:
+        """Why and how to upgrade an outdated etcd, or ""."""
         return versions.upgrade_advice(self.version, self.upgrade_remedy)
 
     def member_name(self, member_id: int | None) -> str:
@@ -199,7 +200,7 @@ class Health:
         )
 
     def _version_lines(self) -> list[str]:
-        """Return the lines about mixed etcd versions and the cluster version."""
+        """Return the lines about mixed etcd versions, and a cluster version that lags."""
         running: dict[str, list[str]] = {}
         for status in self.statuses:
             running.setdefault(status.version, []).append(self.member_name(status.member_id))
@@ -208,28 +209,34 @@ class Health:
             each = sorted(running.items(), key=lambda item: _version_key(item[0]))
             listed = "; ".join(f"etcd {version} on {', '.join(names)}" for version, names in each)
             found.append(f"members run different versions: {listed}")
-        if self.cluster_version:
+        lower = filter(None, (self.cluster_version, self.storage_version))
+        if found or any(versions.minor_of(v) != versions.minor_of(self.version) for v in lower):
             storage = self.storage_version
             found.append(
-                f"cluster version {self.cluster_version}"
+                f"cluster version {self.cluster_version or 'unknown'}"
                 + (f", storage version {storage}" if storage else "")
             )
         return found
 
-    def _disk_lines(self) -> list[str]:
-        """Return the report's line about free disk space, or no line if that is unknown.
+    def _machine_lines(self) -> Iterator[str]:
+        """Yield the lines about this unit's memory and disk, if they are known."""
+        if self.memory and self.memory.total:
+            yield f"this unit has {self.memory.describe()}"
+        if self.free is not None:
+            largest = max((s.db_size for s in self.statuses), default=0)
+            line = f"this unit's data disk has {formatting.format_size(self.free)} free"
+            if Room(self.quota, largest, largest, self.free).is_limited_by_disk:
+                line += ", so it will run short before the database reaches its quota"
+            yield line
 
-        The line includes a warning if the disk allows a smaller database than the quota does.
-        """
-        if self.host_problem:
-            return [f"on this unit, {self.host_problem}"]
-        if self.free is None:
-            return []
-        largest = max((s.db_size for s in self.statuses), default=0)
-        line = f"this unit's data disk has {formatting.format_size(self.free)} free"
-        if Room(self.quota, largest, largest, self.free).is_limited_by_disk:
-            line += ", so it will run short before the database reaches its quota"
-        return [line]
+    def _certificate_lines(self) -> list[str]:
+        """Return a line for each certificate that has expired, or else for the next to expire."""
+        days = self.certificate_days
+        expired = [f"the {_describe_certificate(n)} has expired" for n in days if days[n] < 0]
+        if expired or not days:
+            return expired
+        name = min(days, key=days.__getitem__)
+        return [f"next to expire: the {_describe_certificate(name)}, in {days[name]} days"]
 
     def to_text(self) -> str:
         """Return the report as text, with the verdict in the first line."""
@@ -256,17 +263,9 @@ class Health:
             lines.append(
                 f"etcd {self.version}, largest database {size(largest.db_size)}{used}{quota}"
             )
-        lines += self._disk_lines()
-        lines += filter(None, [self._version_advice, *self._version_lines()])
+        lines += self._version_lines()
         lines += [f"alarm {a.kind} on {self.member_name(a.member_id)}" for a in self.alarms or ()]
-        lines += [
-            f"the {_describe_certificate(name)} "
-            + (f"expires in {days} days" if days >= 0 else "has expired")
-            for name, days in self.certificate_days.items()
-        ]
-        lines += [
-            f"{key}: {line}" for key, value in self.extra.items() for line in value.split("\n")
-        ]
+        lines += [*self._machine_lines(), *self._certificate_lines()]
         return "\n".join(lines)
 
     def to_results(self) -> dict[str, str]:
@@ -301,11 +300,13 @@ class Health:
                     found[f"endpoint.{label}.storage-version"] = status.storage_version
         for name, days in self.certificate_days.items():
             found[f"certificate-days.{name}"] = str(days)
-        if advice := self._version_advice:
+        if advice := self.version_advice:
             found["version-advice"] = advice
+        if self.memory and self.memory.total:
+            found["memory"] = str(self.memory.total)
         if self.cause:
             found["problem"] = self.cause
-        return found | dict(self.extra)
+        return found
 
     def _alarm_list(self) -> str:
         if self.alarms is None:
@@ -317,7 +318,6 @@ def check_health(
     client: Client,
     quota: int = 0,
     certificate_days: Mapping[str, int] | None = None,
-    extra: Mapping[str, str] | None = None,
     free: int | None = None,
 ) -> Health:
     """Check the whole cluster. Failed requests are reported in the result and never raised.
@@ -376,7 +376,6 @@ def check_health(
         certificate_days=dict(certificate_days or {}),
         cluster_version=version,
         problem=problem,
-        extra=dict(extra or {}),
         quorum=quorum,
         comparison=comparison,
     )

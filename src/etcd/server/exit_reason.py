@@ -89,6 +89,8 @@ _REASONS: tuple[tuple[str, FailureKind, str], ...] = (
     (r"cannot fetch cluster info from peer urls", FailureKind.OTHER,
      "it cannot connect to the peer port of any member. Check for a firewall"),
     (r"oom-kill|killed by the OOM killer", FailureKind.MEMORY, "the machine ran out of memory"),
+    (r"^fatal error: .*(?:out of memory|cannot allocate memory)", FailureKind.MEMORY,
+     "it ran out of memory"),
     (r"bind: address already in use", FailureKind.ADDRESS,
      "another program listens on etcd's port"),
     (r"cannot assign requested address", FailureKind.ADDRESS,

@@ -5,10 +5,11 @@ from __future__ import annotations
 import contextlib
 import pathlib
 
-from etcd.datadir import space
+from cluster.analysis.memory import Memory
+from etcd.datadir import inspection, space
 from etcd.datadir.root import DataRoot
 from etcd.server import config, service
-from machine import disks, processes, procfs, users
+from machine import disks, processes, procfs, systemd, users
 from values import juju_run
 
 
@@ -38,3 +39,19 @@ def describe_low_space(unit: str) -> str:
                 f"or see {juju_run.quoted(unit, 'usage')}"
             )
     return ""
+
+
+def data_root() -> pathlib.Path:
+    """Return the folder in which etcd has its data, or will have it."""
+    return service.configured_data_root() or service.DATA_ROOT
+
+
+def measure_memory() -> Memory:
+    """Return the memory that etcd may use, and the size of its database. This is cheap too."""
+    size = 0
+    with contextlib.suppress(OSError):  # Other checks report data that cannot be read.
+        if root := service.configured_data_root():
+            folder = DataRoot(root).etcd_dir
+            with users.reading_as_owner(folder):
+                size = inspection.database_size(folder)
+    return Memory(min([procfs.total_memory(), *systemd.memory_limits(service.UNIT)]), size)

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from backup import keeper_files
 from cluster.analysis import wording
+from cluster.model.advisory import Advisory, Topic
 from etcd.server import config as etcd_config
 from hook.certificates import db_clients, operator_clients
 from relations.peer.schema import PeerError
@@ -35,14 +36,14 @@ _MOVE_CLIENTS = (
 )
 
 
-def announce(node: Node, relation: Certificates, access: AccessRecord) -> str:
-    """Store the deadlines for the keeper's metrics, and return a note for the status, or "".
+def announce(node: Node, relation: Certificates, access: AccessRecord) -> tuple[Advisory, ...]:
+    """Store the deadlines for the keeper's metrics, and return those that are near.
 
     The keeper also gets the distant deadlines, so the alert fires even if no hook runs any more.
     """
     found = list(_of_unit(node, relation))
     if not found:
-        return ""  # The unit has no certificates yet.
+        return ()  # The unit has no certificates yet.
     try:
         found += _of_clients(node, relation, access) if node.peers.is_leader() else ()
     except PeerError:  # Juju's secrets are unavailable, so keep the previous list.
@@ -51,10 +52,7 @@ def announce(node: Node, relation: Certificates, access: AccessRecord) -> str:
         deadline.write(keeper_files.DEADLINES, found)
     now = time.time()
     near = deadline.announced(found, now)
-    notes = [each.describe(now) for each in near[:1]]
-    if len(near) > 1:
-        notes.append(f"for {len(near) - 1} more, run {juju_run.quoted(node.unit, 'certificates')}")
-    return "; ".join(notes)
+    return tuple(Advisory(Topic.EXPIRY, each.describe(now)) for each in near)
 
 
 def _of_unit(node: Node, relation: Certificates) -> Iterator[Deadline]:

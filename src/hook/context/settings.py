@@ -15,6 +15,7 @@ from backup import schedule
 from backup.catalog import repository
 from backup.remote import settings as remote_settings
 from cluster.maintenance.model import Options
+from cluster.model.advisory import Advisory, Topic
 from cluster.model.view import Policy
 from values import (
     addresses,
@@ -97,7 +98,7 @@ class Settings(EtcdOptions):
         authentication: whether etcd's authentication must be on or off, or None for no preference.
         raw: the options that these settings were parsed from, in canonical spelling.
         problem: why the options set in Juju are not in use, or "". It blocks the unit.
-        notice: advice on options that are in use, or "". It does not block the unit.
+        advisories: the values that would be rejected if they were not in use already.
         requested_fingerprint: the fingerprint of the options set in Juju.
         rejected: the settings that the operator asked for, if etcd cannot start with them.
     """
@@ -171,7 +172,7 @@ class Settings(EtcdOptions):
     client_urls: tuple[str, ...] = ()
     raw: Raw = dataclasses.field(default_factory=dict[str, Value], compare=False, repr=False)
     problem: str = dataclasses.field(default="", compare=False)
-    notice: str = dataclasses.field(default="", compare=False)
+    advisories: tuple[Advisory, ...] = dataclasses.field(default=(), compare=False)
     requested_fingerprint: str = dataclasses.field(default="", compare=False)
     rejected: Settings | None = dataclasses.field(default=None, compare=False, repr=False)
 
@@ -196,7 +197,6 @@ class Settings(EtcdOptions):
             standby=bool(raw.get("standby-of")),
             client_urls=client_urls,
             raw={key: value for key, value in raw.items() if key not in _NOT_RECORDED},
-            notice=_retention_notice(raw),
             requested_fingerprint=_fingerprint(raw),
         )
         _check_conflicts(settings, given)
@@ -269,16 +269,18 @@ def resolve(raw: Raw, agreed: Raw, refused: Mapping[str, str], application: str)
     Raises:
         SettingsError: the options are unusable, and there are no previous ones.
     """
-    raw, problems, notices = _require_units(raw, agreed, application)
+    raw, problems, slips = _require_units(raw, agreed, application)
     settings = _choose(raw, agreed, refused, application)
     return dataclasses.replace(
         settings,
         problem=settings.problem or next(iter(problems), ""),
-        notice="; ".join(filter(None, [*notices, settings.notice])),
+        advisories=(*slips, *settings.advisories),
     )
 
 
-def _require_units(raw: Raw, agreed: Raw, application: str) -> tuple[Raw, list[str], list[str]]:
+def _require_units(
+    raw: Raw, agreed: Raw, application: str
+) -> tuple[Raw, list[str], list[Advisory]]:
     """Reject bare numbers in the duration options that require a unit of time.
 
     A bare number means seconds, which is dangerous if the operator meant days. Such a value is
@@ -289,20 +291,19 @@ def _require_units(raw: Raw, agreed: Raw, application: str) -> tuple[Raw, list[s
     cluster.
 
     Returns:
-        The options to parse, the problems that block the unit, and the notices that do not.
+        The options to parse, the problems that block the unit, and the advisories that do not.
     """
     usable = dict(raw)
     problems: list[str] = []
-    notices: list[str] = []
+    slips: list[Advisory] = []
     for option in (OPTIONS[field] for field in _NEED_UNIT):
         key, number = option.name, durations.whole_number(option.text(raw))
         if not number or number >= durations.DAY:
             continue
         previous = option.text(agreed)
         if durations.whole_number(previous) == number:
-            notices.append(
-                f"{key}={number} means {number} seconds: add a unit of time, such as s or d"
-            )
+            message = f"{key}={number} means {number} seconds: add a unit of time, such as s or d"
+            slips.append(Advisory(Topic.SLIP, message))
             continue
         usable[key] = previous
         example = f"{number}d" if number <= 365 else f"{number}s"
@@ -310,7 +311,7 @@ def _require_units(raw: Raw, agreed: Raw, application: str) -> tuple[Raw, list[s
             f"{key}={number} needs a unit of time. Still using {previous}. Run, for example, "
             f"`juju config {application} {key}={example}`"
         )
-    return usable, problems, notices
+    return usable, problems, slips
 
 
 def _choose(raw: Raw, agreed: Raw, refused: Mapping[str, str], application: str) -> Settings:
@@ -347,16 +348,16 @@ def _choose(raw: Raw, agreed: Raw, refused: Mapping[str, str], application: str)
 def _check_extra_values(settings: Settings, agreed: Raw) -> Settings:
     """Raise SettingsError if `extra-settings` has an unusable value that is new.
 
-    A value that is already in use only gets a notice, so that a refresh neither blocks the cluster
-    nor restarts it.
+    A value that is already in use only gets an advisory, so that a refresh neither blocks the
+    cluster nor restarts it.
     """
     if not (problems := setting_values.list_problems(settings.extra)):
         return settings
     previous = _previous({}, agreed)
     if setting_values.list_problems(set(settings.extra) - set(previous.extra if previous else ())):
         raise SettingsError(f"Invalid extra-settings: {'. '.join(problems)}")
-    notices = [f"correct extra-settings: {'; '.join(problems)}", settings.notice]
-    return dataclasses.replace(settings, notice="; ".join(filter(None, notices)))
+    slip = Advisory(Topic.SLIP, f"correct extra-settings: {'; '.join(problems)}")
+    return dataclasses.replace(settings, advisories=(slip,))
 
 
 def _keep_agreed_spelling(settings: Settings, agreed: Raw) -> Settings:
@@ -412,20 +413,6 @@ def _canonical(raw: Raw) -> Raw:
                 option.text(raw), lambda text, normalize=normalize: normalize(text, result)
             )
     return result
-
-
-def _retention_notice(raw: Raw) -> str:
-    """Return a notice if the `age=` rule deletes backups that other rules would keep, or ""."""
-    retention = schedule.Retention.parse(OPTIONS["backup_retention"].text(raw))
-    backups = schedule.Schedule.parse(OPTIONS["backup_interval"].text(raw))
-    rules = retention.rules_overridden_by_age(backups.shortest_gap)
-    if not rules:
-        return ""
-    age = durations.format_seconds(retention.age)
-    return (
-        f"age={age} in backup-retention deletes backups that its rules {' '.join(rules)} would "
-        "keep"
-    )
 
 
 def _check_conflicts(settings: Settings, given: Raw) -> None:

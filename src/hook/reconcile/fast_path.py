@@ -58,7 +58,7 @@ class _IdleState:
     Attributes:
         at: when it was recorded, in seconds since the epoch.
         until: when the next full reconcile is due.
-        message: the message of the active status.
+        message: the message of the active status, without its advisories.
         place: how to reach etcd.
         looks: the result of `_summarize`.
         unit: this unit's name.
@@ -115,7 +115,7 @@ def reconcile_soon(node: Node) -> None:
 def status_if_unchanged() -> str:
     """Return the recorded status message, or "" if anything has changed since."""
     try:
-        flags = (keeper_files.AUTH_CHANGED, keeper_files.SLOW_DISK, keeper_files.SNAPSHOTS_CHANGED)
+        flags = (keeper_files.AUTH_CHANGED, keeper_files.SNAPSHOTS_CHANGED)
         if any(flag.exists() for flag in flags) or drain.has_requests():
             return ""
         idle, report = _CODEC.read_json(FILE.read_text()), maintenance_store.read_report()
@@ -125,9 +125,6 @@ def status_if_unchanged() -> str:
         place = idle.place
         now = time.time()
         trouble = reporting.backup_problem(now) or reporting.task_problem()
-        trouble = trouble or (
-            bool(reporting.local_snapshot_note()) != (reporting.NO_SNAPSHOTS in idle.message)
-        )
         if not idle.at <= now < idle.until or trouble or staging.package_changed():
             return ""
         if any(liveness.is_gone(each, idle.unit) for each in idle.relations):

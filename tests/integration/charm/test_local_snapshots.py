@@ -18,7 +18,7 @@ def test_every_unit_takes_a_private_snapshot(cluster: Cluster):
 
 def test_local_snapshots_are_not_remote_backups(cluster: Cluster):
     health = cluster.run("health").results
-    assert "Backups are off" in health["backups"]
+    assert health["backups"] == "No remote is configured"
     assert "do not survive" in health["local-snapshots"]
     assert "no remote" in cluster.refusal("create-backup")
 

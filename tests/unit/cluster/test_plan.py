@@ -172,7 +172,9 @@ def test_status_notes_mixed_versions() -> None:
     listed = etcd(0, member(0, **old), member(1, **old), member(2, **new), installed="3.6.18")
     plan = planner.plan(view(etcd=listed))
     assert plan.state is planner.State.HEALTHY
-    assert re.search(r"etcd-0 and etcd-1 .*3\.5\.37.*etcd/0 .*3\.6\.18", plan.message)
+    assert re.search(
+        r"etcd-0 and etcd-1 .*3\.5\.37.*etcd/0 .*3\.6\.18", plan.advisories[0].message
+    )
 
 
 def test_status_notes_outdated_version() -> None:
@@ -180,14 +182,14 @@ def test_status_notes_outdated_version() -> None:
     plan = planner.plan(view(etcd=etcd(0, *listed)))
     assert plan.state is planner.State.HEALTHY
     assert plan.status == "active"
-    assert re.fullmatch(r"Healthy with 3 known peers; .*3\.5\.16.*3\.5\.37.*", plan.message)
+    assert re.search(r"3\.5\.16.*3\.5\.37", plan.advisories[0].message)
 
 
 @pytest.mark.parametrize("installed", ["3.6.18", ""])
 def test_status_omits_matching_versions(installed: str) -> None:
     listed = [member(n, version="3.6.18") for n in range(2)]
     plan = planner.plan(view(etcd=etcd(0, *listed, member(2), installed=installed)))
-    assert plan.message == "Healthy with 3 known peers"
+    assert (plan.message, plan.advisories) == ("Healthy with 3 known peers", ())
 
 
 class TestBootstrap:

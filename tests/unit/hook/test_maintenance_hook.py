@@ -21,7 +21,7 @@ from cluster.model.rotation_record import Rotation
 from cluster.model.upgrade_record import Phase, Upgrade
 from cluster.model.view import Alarm, Disk, Etcd, Member, RestartLock, Unit
 from cluster.status import reasons
-from hook import maintenance
+from hook import advisories, maintenance
 from hook.context.settings import Settings, SettingsError
 from hook.context.unit import Observation
 from hook.unit_status import UnitStatus
@@ -115,8 +115,8 @@ def test_unit_is_not_blocked_during_rolling_restart(amend):
 
 
 def test_skipped_defrag_leaves_the_unit_active(amend):
-    status = amend(Report(State.NO_DISK_SPACE, in_use=36 << 20), HEALTHY, alarms=())
-    assert status.status == "active" and "100 MiB" in status.message
+    assert amend(Report(State.NO_DISK_SPACE, in_use=36 << 20), HEALTHY, alarms=()) == HEALTHY
+    assert "100 MiB" in HEALTHY.render("db/1", advisories.check_machine("db/1"))
     assert amend(Report(State.OUTSIDE_WINDOW), HEALTHY, alarms=()) == HEALTHY
 
 
@@ -205,4 +205,5 @@ def test_retained_data_is_noted_when_it_crowds_the_disk(
         (folder := node.root.kept_dir / str(number)).mkdir(parents=True)
         (folder / "db").write_bytes(b"x" * 10_000)
     monkeypatch.setattr(files, "free_bytes", lambda _: free)
-    assert maintenance.describe_retained(node).endswith("/kept/0`") is noted
+    found = advisories.check_healthy_unit(node)
+    assert [each.message.endswith("/kept/0`") for each in found] == [True] * noted

@@ -32,7 +32,7 @@ OPTIONS = Problem("etcd cannot start with it", reason="configuration")
     ("plan", "trust", "problem", "reason", "status", "sentence"),
     [
         (WELL, TRUST, None, "healthy", "active", "Healthy"),
-        (WELL, LATE, None, "healthy", "active", "Healthy; waiting for another certificate"),
+        (WELL, LATE, None, "healthy", "active", "Healthy"),
         (LOST, NONE, FAILS, "certificates", "waiting", "no certificate yet"),
         (WELL, WRONG, FAILS, "certificates", "blocked", "the certificate is another's"),
         (LOST, TRUST, FAILS, "quorum-lost", "blocked", "no quorum"),
@@ -42,19 +42,17 @@ OPTIONS = Problem("etcd cannot start with it", reason="configuration")
     ],
 )
 def test_most_serious_problem_wins(plan, trust, problem, reason, status, sentence):
-    assert unit_status.choose_status(plan, trust, problem, "") == UnitStatus(
-        reason, status, sentence
-    )
+    assert unit_status.choose_status(plan, trust, problem) == UnitStatus(reason, status, sentence)
     assert reason in reasons.REASONS
 
 
 def test_reason_key_is_saved_unless_machine_has_foreign_etcd():
-    unit_status.choose_status(LOST, TRUST, None, "").save_reason()
+    unit_status.choose_status(LOST, TRUST, None).save()
     assert keeper_files.read_reason() == "quorum-lost"
-    unit_status.from_error(ForeignEtcdError("another's")).save_reason()
-    UnitStatus("", "maintenance", "removed").save_reason()
+    unit_status.from_error(ForeignEtcdError("another's")).save()
+    UnitStatus("", "maintenance", "removed").save()
     assert keeper_files.read_reason() == "quorum-lost"
-    unit_status.from_error(errors.ToolError("no room")).save_reason()
+    unit_status.from_error(errors.ToolError("no room")).save()
     assert keeper_files.read_reason() == "machine-tool"
 
 

@@ -133,7 +133,7 @@ def test_bad_value_is_refused_unless_already_in_use(text):
 
     refreshed = settings.resolve(raw, raw, {}, "etcd")
     assert refreshed.raw["extra-settings"] == text
-    assert not refreshed.problem and name in refreshed.notice
+    assert not refreshed.problem and name in refreshed.advisories[0].message
     assert settings.resolve(raw | {"port": 0}, raw | {"port": 2379}, {}, "etcd").extra
 
 

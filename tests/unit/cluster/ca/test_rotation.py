@@ -133,7 +133,7 @@ def test_status_shows_stage_and_command():
     def said(record: Rotation, *finished: Stage) -> str:
         found = plan.plan(view(record, *finished))
         assert found.status == "active"
-        return found.message.partition("; ")[2]
+        return found.advisories[0].message
 
     trusting = said(at(PEER, Stage.FORGET), Stage.PRESENT, Stage.FORGET, Stage.PRESENT)
     assert "1 of 3" in trusting

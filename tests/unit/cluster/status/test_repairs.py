@@ -102,9 +102,8 @@ def test_release_rollback_is_recorded():
 )
 def test_status_notes_recently_replaced_data(of_kind: str, age: int, noted: bool):
     plan = planner.plan(view(now=1e6, repairs=(Repair(1_000_000 - age, of_kind, "did this"),)))
-    prefix, _, note = plan.message.partition("; ")
-    assert (plan.status, prefix) == ("active", "Healthy with 3 known peers")
-    assert note.startswith("did this") is noted
+    assert (plan.status, plan.message) == ("active", "Healthy with 3 known peers")
+    assert [each.message.startswith("did this") for each in plan.advisories] == [True] * noted
 
 
 @pytest.mark.usefixtures("untraced")

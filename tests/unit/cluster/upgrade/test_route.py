@@ -77,9 +77,9 @@ def test_refresh_starts_only_what_policy_allows(runs: str, offered: str, policy:
 
 
 def test_status_names_the_command_only_on_the_package():
-    assert "`juju run etcd/leader upgrade`" in planner.plan(cluster(EARLY)).message
-    assert "upgrade" not in planner.plan(cluster(EARLY, EARLY)).message
-    assert planner.plan(cluster("3.6.19-b", V36)).message == "Healthy with 3 known peers"
+    assert "`juju run etcd/leader upgrade`" in planner.plan(cluster(EARLY)).advisories[0].message
+    assert "upgrade" not in str(planner.plan(cluster(EARLY, EARLY)).advisories)
+    assert not planner.plan(cluster("3.6.19-b", V36)).advisories
 
 
 def after_first_upgrade(offered: str, data: str, **changes: object) -> tuple[steps.Step, ...]:

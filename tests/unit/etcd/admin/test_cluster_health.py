@@ -38,7 +38,7 @@ def test_healthy_text_and_results_agree():
     words, keys = HEALTHY.to_text(), HEALTHY.to_results()
     assert words.splitlines()[0] == "cluster is healthy"
     assert "3 voters, leader etcd-0, raft term 2, raft index 9" in words
-    assert "the server certificate expires in 300 days" in words
+    assert "the server certificate, in 300 days" in words
     assert keys["healthy"] == "true" and keys["members"] == "3" and keys["alarms"] == "none"
     assert keys["leader"] == "etcd-0" and keys["cluster-id"] == "7"
     assert keys["endpoint.etcd-1.health"] == "healthy"
@@ -103,7 +103,13 @@ def test_mixed_versions_are_listed():
 
 def test_single_version_is_not_listed():
     words = dataclasses.replace(HEALTHY, cluster_version="3.5.0").to_text()
-    assert "different versions" not in words and "cluster version 3.5.0\n" in words
+    assert "different versions" not in words and "cluster version" not in words
+
+
+def test_lagging_cluster_version_is_listed():
+    assert (
+        "cluster version 3.4.0" in dataclasses.replace(HEALTHY, cluster_version="3.4.0").to_text()
+    )
 
 
 @pytest.mark.parametrize(

@@ -133,20 +133,6 @@ def test_cron_schedule_sets_the_longest_gap_as_interval():
     assert (parsed.backup_cron, parsed.backup_interval) == ("0 6,12 * * *", 18 * 3600)
 
 
-def test_retention_age_that_overrides_a_rule_gives_a_notice():
-    raw = {**DEFAULTS, "backup-retention": "daily=7 monthly=12 age=90d"}
-    settings = charm_settings.resolve(raw, {}, {}, "etcd")
-    assert "monthly=12" in settings.notice
-    assert "daily" not in settings.notice
-    assert settings.problem == ""
-    assert charm_settings.resolve(DEFAULTS, {}, {}, "etcd").notice == ""
-
-
-def test_retention_age_notice_considers_cron_schedule():
-    raw = {**DEFAULTS, "backup-interval": "30 2 * * *", "backup-retention": "last=30 age=7d"}
-    assert "last=30" in charm_settings.resolve(raw, {}, {}, "etcd").notice
-
-
 NEED_UNIT = pytest.mark.parametrize(
     ("key", "number"), [("archive-retention", "7"), ("authority-overlap", "90")]
 )
@@ -177,14 +163,14 @@ def test_number_without_unit_already_in_use_does_not_block(key, number):
     raw = {**DEFAULTS, key: number}
     settings = charm_settings.resolve(raw, raw, {}, "etcd")
     assert (seconds_of(settings, key), settings.problem) == (int(number), "")
-    assert key in settings.notice
+    assert key in settings.advisories[0].message
 
 
 @pytest.mark.parametrize("key", ["archive-retention", "authority-overlap"])
 @pytest.mark.parametrize(("text", "seconds"), [("0", 0), ("90s", 90), ("604800", 604800)])
 def test_unambiguous_duration_needs_no_confirmation(key, text, seconds):
     settings = charm_settings.resolve({**DEFAULTS, key: text}, DEFAULTS, {}, "etcd")
-    assert (seconds_of(settings, key), settings.problem, settings.notice) == (seconds, "", "")
+    assert (seconds_of(settings, key), settings.problem, settings.advisories) == (seconds, "", ())
 
 
 @given(st.integers(1, 100_000), st.integers(1, 100_000))

@@ -15,12 +15,13 @@ from ops import testing
 import errors
 from backup import archiver_status, keeper_files
 from cluster.maintenance.model import Report
+from cluster.model.advisory import Advisory, Topic
 from cluster.model.view import Alarm, Etcd, Member, Service
 from etcd.datadir.root import DataRoot
 from etcd.release import install, staging
 from hook.context.unit import Observation
 from hook.reconcile import fast_path, observe
-from keeper import reporting
+from hook.unit_status import UnitStatus
 from machine import apt
 from tls import certificate, pem_files
 
@@ -172,14 +173,18 @@ def test_changed_local_snapshots_need_one_reconcile(unit, monkeypatch, tmp_path)
     assert fast_path.status_if_unchanged() == MESSAGE
 
 
-def test_note_on_local_snapshots_needs_reconcile_to_appear_and_to_clear(unit, monkeypatch):
+def test_idle_status_shows_current_and_saved_advisories(unit, monkeypatch):
+    def run_hook():
+        context = charm_context.context()
+        return context.run(context.on.update_status(), testing.State()).unit_status.message
+
+    saved = (Advisory(Topic.SLIP, "a slip"),)
+    UnitStatus("healthy", "active", MESSAGE, saved).save()
     status = keeper_files.Status(local_error="no room", local_stuck=True)
     monkeypatch.setattr(keeper_files.Status, "read", lambda *_: status)
-    assert fast_path.status_if_unchanged() == ""
-    fast_path.record_idle_state(unit.node, f"{MESSAGE}; {reporting.local_snapshot_note()}")
-    assert "no room" in fast_path.status_if_unchanged()
+    assert run_hook().endswith("no room; for 1 more, run `juju run etcd/0 health`")
     status = keeper_files.Status()
-    assert fast_path.status_if_unchanged() == ""
+    assert run_hook() == f"{MESSAGE}; a slip"
 
 
 def test_pending_data_move_is_not_idle(unit):

@@ -21,7 +21,6 @@ from backup.catalog.signing import Keys
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from backup.verify import InconclusiveError, Verification, VerificationError
-from keeper import reporting
 from keeper.backups import folder_guard, scheduler
 from keeper.backups.scheduler import BackupScheduler
 from machine import processes
@@ -567,7 +566,7 @@ def test_lasting_failure_of_local_snapshots_triggers_a_hook_and_a_note(tmp_path,
     (tmp_path / "config").write_text(keeper_config.build(folder=tmp_path, remote="").to_json())
     notes, fields = [], {"local_error": "no space"}
     keeper = BackupScheduler(
-        lambda: notes.append(reporting.local_snapshot_note()),
+        lambda: notes.append(keeper_files.Status.read(keeper_files.STATUS).local_stuck),
         tmp_path / "config",
         keeper_files.STATUS,
         local_status=lambda: fields,
@@ -575,7 +574,7 @@ def test_lasting_failure_of_local_snapshots_triggers_a_hook_and_a_note(tmp_path,
     for stuck in (False, True, True, False):
         fields["local_stuck"] = stuck
         keeper.step()
-    assert notes == [f"{reporting.NO_SNAPSHOTS}: no space", ""]
+    assert notes == [True, False]
 
 
 @pytest.mark.parametrize("minutes", [5, 10])

@@ -1,0 +1,46 @@
+"""Compares a machine's memory with its database.
+
+etcd maps its database file into memory. If the file does not fit, a compaction reads it from the
+disk while it blocks writes. docs/reference/performance.md has the measurements behind the numbers.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import NamedTuple
+
+from cluster.model.advisory import Advisory, Topic
+from values import juju_run
+
+_GIB = 1 << 30
+_PER_DATABASE_BYTE = 1.2  # the file's pages, and etcd's index of the keys
+_RESERVE = 1.5 * _GIB  # for the keeper and the temporary etcd of a verification
+
+
+class Memory(NamedTuple):
+    """The bytes of memory that etcd may use, and of this member's database. 0 means unknown."""
+
+    total: int = 0
+    database: int = 0
+
+    @property
+    def is_short(self) -> bool:
+        """Whether the database leaves too little. A small machine needs to spare only half."""
+        return 0 < self.total < self.database * _PER_DATABASE_BYTE + min(_RESERVE, self.total / 2)
+
+    def describe(self) -> str:
+        """Return both sizes, such as `2,048 MiB of memory for a database of 12 MiB`."""
+        database = math.ceil(self.database / (1 << 20))
+        return f"{self.total >> 20:,} MiB of memory for a database of {database:,} MiB"
+
+
+def describe_shortage(memory: Memory, unit: str) -> Advisory:
+    """Return the advisory on too little memory. Its message is "" if there is enough."""
+    if not memory.is_short:
+        return Advisory(Topic.LOW_MEMORY, "")
+    needed = math.ceil((memory.database * _PER_DATABASE_BYTE + _RESERVE) / _GIB)
+    return Advisory(
+        Topic.LOW_MEMORY,
+        f"only {memory.describe()}. Give the machine {needed} GiB",
+        f"Or make the database smaller: {juju_run.quoted(unit, 'usage')} shows what fills it",
+    )

@@ -1,0 +1,104 @@
+"""Advisories: what needs the operator's attention, without deciding a unit's status.
+
+`Topic` lists every kind of advisory, the most important first. The status shows the first advisory
+that applies, and `health` shows all of them.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+from typing import TYPE_CHECKING
+
+from values import juju_run
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+
+class Topic(enum.Enum):
+    """What an advisory is about, in order of importance. The values are stored.
+
+    A topic with a deadline comes before any that can last for months, which would hide it.
+    """
+
+    HOST_FAULT = "host-fault"
+    LOW_SPACE = "low-space"
+    CLIENT_CHANGE = "client-change"
+    ROTATION = "rotation"
+    CERTIFICATE_CHANGE = "certificate-change"
+    EXPIRY = "expiry"
+    FAILED_RESTORE = "failed-restore"
+    REPAIR = "repair"
+    FAILED_UPGRADE = "failed-upgrade"
+    SLOW_DISK = "slow-disk"
+    CRASHES = "crashes"
+    DATA_IN_MEMORY = "data-in-memory"
+    LOW_MEMORY = "low-memory"
+    NO_SNAPSHOTS = "no-snapshots"
+    SKIPPED_DEFRAG = "skipped-defrag"
+    RETAINED_DATA = "retained-data"
+    SLIP = "slip"
+    OLD_CA = "old-ca"
+    OUTDATED = "outdated"
+    NEW_RELEASE = "new-release"
+    MIXED_VERSIONS = "mixed-versions"
+    ZONES = "zones"
+    NO_EFFECT = "no-effect"
+    TWO_MEMBERS = "two-members"
+
+
+_RANKS = {topic: number for number, topic in enumerate(Topic)}
+_IN_EVERY_STATUS = (
+    Topic.HOST_FAULT,
+    Topic.LOW_SPACE,
+    Topic.CLIENT_CHANGE,
+    Topic.CERTIFICATE_CHANGE,
+    Topic.EXPIRY,
+    Topic.FAILED_RESTORE,
+    Topic.SLOW_DISK,
+    Topic.CRASHES,
+    Topic.DATA_IN_MEMORY,
+    Topic.LOW_MEMORY,
+)
+"""The topics that can explain an outage, or cannot wait for its end."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Advisory:
+    """One thing that needs attention. This is a stored record.
+
+    Attributes:
+        message: the text that follows a semicolon in the status. It ends with any short remedy.
+        detail: further sentences for `health`. They give the remedy if `message` does not.
+    """
+
+    topic: Topic
+    message: str
+    detail: str = ""
+
+    @property
+    def full_text(self) -> str:
+        """The message and the detail."""
+        return f"{self.message}. {self.detail}" if self.detail else self.message
+
+
+def rank(found: Iterable[Advisory]) -> tuple[Advisory, ...]:
+    """Return the advisories, the most important first. Those without a message are left out."""
+    return tuple(sorted((a for a in found if a.message), key=lambda a: _RANKS[a.topic]))
+
+
+def add_to_status(message: str, found: Iterable[Advisory], unit: str, *, active: bool) -> str:
+    """Return a status message with the first advisory, and the number of further ones."""
+    shown = [
+        each
+        for each in rank(found)
+        if (active or each.topic in _IN_EVERY_STATUS) and each.message not in message
+    ]
+    if not shown:
+        return message
+    first, health = shown[0], juju_run.quoted(unit, "health")
+    if len(shown) > 1:
+        return f"{message}; {first.message}; for {len(shown) - 1} more, run {health}"
+    needs_remedy = first.detail and "`" not in first.message
+    return f"{message}; {first.message}" + (f". See {health}" if needs_remedy else "")

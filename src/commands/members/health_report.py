@@ -1,0 +1,129 @@
+"""The report of `health`: the verdict, what to do, the advisories, and then the facts."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+from typing import TYPE_CHECKING
+
+from backup import archiver_status, keeper_files
+from cluster.model import advisory, generation, upgrade_record, versions
+from cluster.model.advisory import Advisory, Topic
+from cluster.status import repairs
+from commands.backups import local_snapshots
+from commands.framework.result import CommandResult
+from commands.members import data_check
+from etcd.admin import health as admin_health
+from etcd.release import staging
+from etcd.server import host as etcd_host
+from hook import advisories, unit_status
+from hook.context import repair_log
+from tls import certificate
+from values import juju_run
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+    from commands.framework.host import Host
+    from etcd.admin.health import Health
+    from hook.unit_status import UnitStatus
+
+_ORDINARY = {"role": "primary", "operations": "none", "repairs": "none"}
+"""The results that the summary leaves out."""
+_NO_REMOTE = "No remote is configured"
+
+
+def build(host: Host, mode_keys: Mapping[str, str], now: float) -> CommandResult:
+    """Check the cluster and this unit. `mode_keys` are the results that describe the mode."""
+    unit = generation.unit_name(host.config.member)
+    days = {name: int((end - now) // certificate.DAY) for name, end in host.expiries().items()}
+    config = None
+    with contextlib.suppress(ValueError):  # the keeper is not configured yet
+        config = keeper_files.Config.read()
+    extra = {**mode_keys, **_describe_backups(config, now)}
+    extra["repairs"] = repairs.to_text(repair_log.read())
+    with host.client() as client:
+        found = admin_health.check_health(
+            client, host.config.quota, days, config.free_bytes if config else None
+        )
+        if overdue := data_check.describe_overdue(client, found, host.config.member, now):
+            extra["data-check"] = overdue
+    remedy = describe_upgrade(found.version, host.application)
+    found = dataclasses.replace(found, upgrade_remedy=remedy, memory=etcd_host.measure_memory())
+    saved = unit_status.read_saved()
+    advice = [each.full_text for each in _list_advisories(found, saved, unit)]
+    verdict, *facts = found.to_text().split("\n")
+    lines = [verdict, *_list_next_steps(found, saved, unit)]
+    lines += [*(f"attention: {each}" for each in advice), *facts, *_describe_extra(extra)]
+    text = "\n".join(lines)
+    keys = {**found.to_results(), **extra, "reason": found.reason(keeper_files.read_reason())}
+    if advice:
+        keys["advisories"] = "\n".join(advice)
+    return CommandResult(text, keys, {**keys, "summary": text}, ok=found.healthy)
+
+
+def _describe_backups(config: keeper_files.Config | None, now: float) -> dict[str, str]:
+    status = keeper_files.Status.read()
+    text = keeper_files.unresponsive_message(now) or status.summary(now)
+    local = local_snapshots.describe_health(config, status, now) if config else ""
+    if config and local and config.off:
+        text = "Scheduled backups to the remote are off" if config.remote else _NO_REMOTE
+    archived = archiver_status.Status.read().summary(
+        now, status.window_since, status.archive_verified_at
+    )
+    found = {"backups": "; ".join(filter(None, (text, archived)))}
+    return found | ({"local-snapshots": local} if local else {})
+
+
+def _describe_extra(extra: Mapping[str, str]) -> Iterator[str]:
+    for key, value in extra.items():
+        # The line on local snapshots says that there is no remote.
+        if value not in (_ORDINARY.get(key), _NO_REMOTE):
+            yield from (f"{key}: {line}" for line in value.split("\n"))
+
+
+def _list_advisories(found: Health, saved: UnitStatus, unit: str) -> tuple[Advisory, ...]:
+    """Return the last hook's advisories, with those that can be checked now."""
+    # The advice on the version also covers the other members, and names the risk.
+    stored = [each for each in saved.advisories if each.topic is not Topic.OUTDATED]
+    outdated = Advisory(Topic.OUTDATED, found.version_advice)
+    return advisory.rank([*stored, outdated, *advisories.check_machine(unit)])
+
+
+def _list_next_steps(found: Health, saved: UnitStatus, unit: str) -> Iterator[str]:
+    """Yield what to type. The unit's status has the planner's advice, unless it is outdated."""
+    current = saved.reason == found.reason(saved.reason)
+    if current and saved.message and saved.status != "active":
+        yield f"status of {unit}: {saved.message}"
+        if "`" in saved.message:
+            return
+    if not found.healthy:
+        yield f"next step: {_suggest_command(found, unit)}"
+
+
+def _suggest_command(found: Health, unit: str) -> str:
+    """Return the next step for an unhealthy cluster. None of these commands changes anything."""
+    application = unit.partition("/")[0]
+    status = f"`juju status {application}`"
+    if not found.quorum:
+        return (
+            f"start the machines that are down, or fix the network. {status} shows them. If most "
+            f"are lost for good, preview a recovery with {juju_run.quoted(application, 'recover')}"
+        )
+    if any(alarm.kind == "NOSPACE" for alarm in found.alarms or ()):
+        return f"to see what fills the database, run {juju_run.quoted(unit, 'usage')}"
+    return f"run {status}. Each unit says what the charm is doing, or what you must do"
+
+
+def describe_upgrade(version: str, application: str) -> str:
+    """Return how to upgrade to a supported release that this machine already has, or ""."""
+    packaged = staging.follows_package()
+    release = staging.bundled()[-1] if packaged and staging.bundled() else staging.staged()
+    target = upgrade_record.version_of(release)
+    if not versions.is_later(target, version) or versions.outdated_warning(target):
+        return ""
+    command = juju_run.quoted(application, "upgrade")
+    advice = f"etcd {target} is available. To preview the upgrade, run {command}"
+    if packaged:
+        advice += ". If etcd-source is set to package, first set it to bundled"
+    return advice

@@ -1,0 +1,90 @@
+"""Gathers the advisories that a hook reads from this unit, its disk and the keeper's files.
+
+`cluster.model.advisory` puts them in order.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+import time
+from typing import TYPE_CHECKING
+
+import errors
+from backup import keeper_files
+from cluster.analysis import memory
+from cluster.maintenance import messages as maintenance_messages
+from cluster.model import generation
+from cluster.model.advisory import Advisory, Topic
+from etcd.faults import crashes
+from etcd.server import host
+from hook.context import option_advice
+from keeper import disk_watch
+from keeper.maintenance import store as maintenance_store
+from machine import files, procfs
+from values import juju_run
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator
+
+    from hook.context.unit import Node
+
+
+def check_machine(unit: str) -> Iterator[Advisory]:
+    """Yield the advisories that need neither Juju nor etcd. This is cheap enough for any hook."""
+    problem = host.find_problem()
+    yield Advisory(Topic.HOST_FAULT, problem)
+    yield Advisory(Topic.LOW_SPACE, "" if problem else host.describe_low_space(unit))
+    yield Advisory(Topic.SLOW_DISK, disk_watch.status_note(unit, host.data_root()))
+    yield crashes.describe(crashes.read(keeper_files.CRASHES), unit, time.time())
+    yield memory.describe_shortage(host.measure_memory(), unit)
+    status = keeper_files.Status.read(keeper_files.STATUS)
+    if status.local_stuck:
+        yield Advisory(
+            Topic.NO_SNAPSHOTS,
+            f"no local snapshot can be taken: {status.local_error}",
+            "The charm keeps trying, so fix the cause",
+        )
+    report = maintenance_store.read_report(keeper_files.MAINTENANCE_REPORT)
+    if maintenance_messages.needs_operator(report) and not report.full:
+        yield Advisory(
+            Topic.SKIPPED_DEFRAG,
+            maintenance_messages.describe_skipped_defrag(report),
+            f"To see what uses the space, run {juju_run.quoted(unit, 'usage')}",
+        )
+
+
+def check_unit(node: Node, related: Collection[str]) -> Iterator[Advisory]:
+    """Yield the advisories on the options and the data. `related` names the endpoints in use."""
+    record = node.peers.generation()
+    began_empty = record is not None and record.source is generation.Source.NEW
+    deployment = option_advice.Deployment(
+        node.application, related, node.peers.planned(), began_empty
+    )
+    yield from option_advice.list_advisories(node.settings, node.options, deployment)
+    if procfs.is_in_memory(node.root.path):
+        yield Advisory(
+            Topic.DATA_IN_MEMORY,
+            "data is in memory, so a reboot erases it",
+            "Add a unit whose data is on a disk, then remove this unit",
+        )
+
+
+def check_healthy_unit(node: Node) -> Iterator[Advisory]:
+    """Yield the advisories whose remedy is safe only while the cluster is healthy."""
+    if node.peers.old_cas()[0]:
+        command = juju_run.quoted(node.application, "finish-take-over drop-old-ca=true")
+        yield Advisory(
+            Topic.OLD_CA,
+            "still trusting the old cluster's CA",
+            f"Once every client has a certificate from this application, run {command}",
+        )
+    with contextlib.suppress(OSError, errors.EtcdError):
+        root, kept = node.root, node.root.list_retained()
+        if len(kept) > 1 and files.used_bytes(root.kept_dir) > files.free_bytes(root.path):
+            yield Advisory(
+                Topic.RETAINED_DATA,
+                f"{len(kept)} copies of replaced data take more space than is free. If you do not "
+                f"need the oldest, run `juju exec --unit {node.unit} -- rm -r "
+                f"{shlex.quote(str(kept[-1].path))}`",
+            )

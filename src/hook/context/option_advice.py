@@ -1,0 +1,185 @@
+"""Points out options that have no effect, and values that are probably slips. No I/O.
+
+Every value here is valid, and stays in use.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+import shlex
+from typing import TYPE_CHECKING
+
+from backup import schedule
+from cluster.analysis import wording
+from cluster.model.advisory import Advisory, Topic
+from hook.context.settings import OPTIONS, Settings
+from values import classic_options, durations
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator
+
+    from values.options import Raw
+
+_PLAUSIBLE_SECONDS = 300
+"""A schedule's bare number from here on, such as 3600, was probably meant as seconds."""
+_NEED_REMOTE = (
+    "archive",
+    "rclone-config",
+    "backup-interval",
+    "backup-retention",
+    "backup-bandwidth",
+    "backup-compact",
+    "cluster-name",
+    "recover-total-loss",
+)
+_DEFRAG = ("auto-defrag-window", "auto-defrag-free-percent", "auto-defrag-free-bytes")
+_SECRETS = ("rclone-config", "take-over-credentials", "standby-of")
+_Idle = tuple[tuple[str, ...], str]
+"""Some options, and why they have no effect. In the remedy, OPTIONS stands for their names."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Deployment:
+    """The facts, other than options, that decide whether an option has an effect.
+
+    Attributes:
+        related: the endpoints that have a relation.
+        planned: the number of units that are not being removed.
+        began_empty: the application has bootstrapped a new, empty cluster, and still runs it.
+    """
+
+    application: str
+    related: Collection[str] = ()
+    planned: int = 3
+    began_empty: bool = False
+
+
+def list_advisories(settings: Settings, given: Raw, deployment: Deployment) -> list[Advisory]:
+    """Return the advisories on the options in use. `given` is the output of `config-get`."""
+    return [
+        *settings.advisories,
+        *_check_schedule(settings, "backup_interval", deployment.application),
+        *_check_schedule(settings, "local_snapshot_interval", deployment.application),
+        *_check_retention(settings),
+        *_check_effects(settings, given, deployment),
+    ]
+
+
+def _check_schedule(settings: Settings, field: str, application: str) -> Iterator[Advisory]:
+    """Point out a schedule that is far more frequent than it looks."""
+    name, text = OPTIONS[field].name, OPTIONS[field].text(settings.raw)
+    number, (minute, *others) = durations.whole_number(text), text.split() or [""]
+    if number and number < _PLAUSIBLE_SECONDS:
+        meaning, exact = f"{number} seconds", f"{number}s"
+        guess, meant = "hours", f"{number}h"
+        if number % 15 == 0 and number % 24:
+            guess, meant = "minutes", f"{number}min"
+    elif months := re.fullmatch(r"([1-9]|1[0-2]) ?M", text):
+        meaning, exact = "minutes", f"{months[1]}min"
+        guess, meant = "months", f"{months[1]}mo"
+    elif minute == "*" and set(others) - {"*"}:
+        meaning, exact = "every minute at those times", " ".join(["0-59", *others])
+        meant = " ".join(["0", "0" if others[0] == "*" else others[0], *others[1:]])
+        guess = "once"
+    else:
+        return
+    yield Advisory(
+        Topic.SLIP,
+        f"{name}={shlex.quote(text)} means {meaning}. If you meant {guess}, run "
+        f"`juju config {application} {name}={shlex.quote(meant)}`",
+        f"Otherwise write it as {shlex.quote(exact)}",
+    )
+
+
+def _check_retention(settings: Settings) -> Iterator[Advisory]:
+    retention = schedule.Retention.parse(settings.backup_retention)
+    backups = schedule.Schedule(settings.backup_interval, settings.backup_cron)
+    if rules := retention.rules_overridden_by_age(backups.shortest_gap):
+        yield Advisory(
+            Topic.SLIP,
+            f"age={durations.format_seconds(retention.age)} in backup-retention deletes backups "
+            f"that its rules {' '.join(rules)} would keep",
+            "Raise the age, or lower those rules",
+        )
+
+
+def _check_effects(settings: Settings, given: Raw, deployment: Deployment) -> Iterator[Advisory]:
+    """Name each option that is set but has no effect, with the first reason that applies."""
+    unexplained = _list_set_options(settings, given)
+    inactive = (
+        *_list_idle_backups(settings, deployment),
+        *_list_idle_others(settings, deployment),
+    )
+    for names, reason in inactive:
+        if found := [name for name in names if name in unexplained]:
+            unexplained -= set(found)
+            verb = "has" if len(found) == 1 else "have"
+            message = f"{wording.join_names(found)} {verb} no effect {reason}"
+            yield Advisory(Topic.NO_EFFECT, message.replace("OPTIONS", ",".join(found)))
+
+
+def _list_set_options(settings: Settings, given: Raw) -> set[str]:
+    """Return the options that ask for something: they are neither at their default nor off."""
+    defaults = Settings()
+    found = {
+        option.name
+        for field, option in OPTIONS.items()
+        if getattr(settings, field) and getattr(settings, field) != getattr(defaults, field)
+    }
+    if str(given.get(classic_options.CHANNEL, "")).strip().lower() not in ("", "auto"):
+        found.add(classic_options.CHANNEL)
+    return found | {name for name in _SECRETS if given.get(name)}
+
+
+def _list_idle_backups(settings: Settings, deployment: Deployment) -> Iterator[_Idle]:
+    """Yield the options on backups that can have no effect now."""
+    config, related = f"juju config {deployment.application}", deployment.related
+    remote = bool(settings.backup_remote) or "s3-credentials" in related
+    if not remote:
+        yield _NEED_REMOTE, "without a remote. Set backup-remote, or integrate s3-credentials"
+    else:
+        yield ("local-snapshot-interval",), "while backups go to a remote. Use backup-interval"
+    if not (settings.backup_remote or settings.backup_copy_remote):
+        yield ("rclone-config",), "without backup-remote or backup-copy-remote. Set one of them"
+    if "s3-credentials" not in related:
+        yield (
+            ("s3-encryption", "s3-kms-key-id"),
+            "without the s3-credentials relation. With backup-remote, set "
+            "server_side_encryption in rclone-config",
+        )
+    if not settings.archive:
+        yield (
+            ("archive-interval", "archive-retention"),
+            f"on new changes, because the archive is off. Run `{config} archive=true`",
+        )
+    for name in ("backup-interval", "archive-interval"):
+        if not getattr(settings, name.replace("-", "_")):
+            yield ("archive",), f"while {name} is off. Run `{config} --reset {name}`"
+
+
+def _list_idle_others(settings: Settings, deployment: Deployment) -> Iterator[_Idle]:
+    """Yield the other options that can have no effect now."""
+    related, reset = (
+        deployment.related,
+        f"Run `juju config {deployment.application} --reset OPTIONS`",
+    )
+    if not settings.auto_defrag:
+        yield (*_DEFRAG, "auto-defrag-single-member"), f"while auto-defrag is false. {reset}"
+    if deployment.planned == 1 and not settings.defrag_single_member:
+        yield _DEFRAG, "on one member, unless you set auto-defrag-single-member"
+    if not (settings.maintenance.keep_seconds or settings.maintenance.keep_revisions):
+        yield ("auto-compaction-mode",), "until you set auto-compaction-retention"
+    if "certificates" not in related:
+        yield (
+            ("certificate-key-type", "trust-client-authority"),
+            "until you integrate a CA with the certificates endpoint",
+        )
+    if "etcd-client" not in related:
+        yield ("shared-prefixes",), "until you integrate an application with etcd-client"
+    if deployment.began_empty:
+        yield (
+            ("take-over", "take-over-credentials", "standby-of"),
+            f"on an application that has its own cluster. {reset}, and use a new application",
+        )
+    yield (classic_options.CHANNEL,), f"in this charm, where etcd-source selects etcd. {reset}"

@@ -1,0 +1,47 @@
+"""Records etcd's crashes for the status, `health` and the metrics."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from typing import TYPE_CHECKING
+
+from backup import keeper_files
+from etcd.faults import crashes
+from etcd.server import service
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+INTERVAL = 5.0  # seconds between polls
+
+
+class CrashWatch:
+    """Reads the journal whenever etcd has stopped or started, and writes `keeper_files.CRASHES`.
+
+    The file outlives a reboot, which the journal may not.
+    """
+
+    def __init__(self, trigger_hook: Callable[[], object]) -> None:
+        self._trigger_hook = trigger_hook
+        self._checked_start: int | None = None
+
+    def poll(self) -> None:
+        """Record new crashes, forget old ones, and trigger a hook if that changed anything."""
+        now, started = time.time(), _read_start_time()
+        stored = crashes.read(keeper_files.CRASHES)
+        recent = crashes.select_recent(stored, now)
+        if started != self._checked_start:
+            since = recent[-1].at if recent else now - crashes.PERIOD
+            recent = crashes.select_recent([*recent, *crashes.find(since)], now)
+        if tuple(recent) != stored:
+            keeper_files.write(keeper_files.CRASHES, crashes.to_json(recent))
+            self._trigger_hook()
+        self._checked_start = started
+
+
+def _read_start_time() -> int:
+    """Return a value that changes with each start of etcd, or 0 while it is stopped."""
+    with contextlib.suppress(OSError):
+        return service.STARTED.stat().st_mtime_ns
+    return 0
