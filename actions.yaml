@@ -5,19 +5,21 @@
 health:
   description: Report whether the cluster and its backups are healthy.
   x-help: |
-    Report the members, raft state, latency, alarms, database size, certificate expiry, backup age,
-    etcd versions and recent automatic repairs. The result key summary is for people, and the others
-    are for scripts. The key reason names the cause of the unit's status. The keys role, operations
-    and paused give the mode. For details, use member-list and endpoint-status.
+    Report the members, raft state, latency, alarms, database size, memory, certificate expiry,
+    backup age, etcd versions and recent automatic repairs. The result key summary is for people,
+    and the others are for scripts. The key advisories lists everything on this unit that needs
+    attention, with the remedies. The key reason names the cause of the unit's status. The keys
+    role, operations and paused give the mode. For details, use member-list and endpoint-status.
   additionalProperties: false
 
 check-machine:
-  description: Measure whether this unit's disk and network suit etcd.
+  description: Measure whether this unit's disk, memory and network suit etcd.
   x-help: |
     Measure fsync on this unit's data volume and the round trip to each other unit, and compare them
-    with etcd's guidance, heartbeat-interval and election-timeout. The action writes less than 5
-    MiB, is safe on a running member, and needs no cluster. Returns ok, summary (what to change),
-    disk, fsync and round-trip-ms.
+    with etcd's guidance, heartbeat-interval and election-timeout. Also compare the memory with the
+    database, and report recent crashes. The action writes less than 5 MiB, is safe on a running
+    member, and needs no cluster. Returns ok, summary (what to change), disk, memory, fsync and
+    round-trip-ms.
   params:
     duration:
       type: [string, integer]
@@ -190,9 +192,9 @@ package-client-credentials:
 certificates:
   description: List this unit's certificates and CAs.
   x-help: |
-    List this unit's certificates and the CAs that it knows, with subject, issuer, SANs, key usages,
-    expiry date, renewal date and purpose. For the certificates that were issued to clients, use
-    list-client-certificates.
+    List this unit's certificates and the CAs that it knows, with subject, issuer, key usages and
+    expiry date. The JSON also has the SANs, the renewal date and the purpose. For the certificates
+    that were issued to clients, use list-client-certificates.
   params:
     format:
       type: string
@@ -204,9 +206,10 @@ certificates:
 list-client-certificates:
   description: List the client certificates that actions have issued.
   x-help: |
-    List the unexpired client certificates that actions have issued, with serial number, common
-    name, dates, issuing unit and state. The state is "believed" (etcd accepts it), "revoked",
-    "replaced" (its CA was rotated), or "metrics-only".
+    List the client certificates that actions have issued, with serial number, common name, dates,
+    issuing unit and state. The state is "believed" (etcd accepts it), "revoked", "replaced" (its CA
+    was rotated), "metrics-only" or "expired". An expired certificate stays for 30 days, unless you
+    revoke it or issue another with its name.
   params:
     format:
       type: string

@@ -199,7 +199,8 @@ options:
     description: |
       When each unit saves a snapshot on its own data disk while there is no remote for backups: a
       duration, a cron expression or off, as for backup-interval. A unit keeps five, or fewer if
-      its disk is filling up. They do not survive the loss of the machines.
+      its disk is filling up. If you shorten the interval, the earlier ones also stay until they are
+      a week old. They do not survive the loss of the machines.
   s3-encryption:
     type: string
     default: ""

@@ -1,6 +1,6 @@
 """The backup schedule and the retention policy, as pure functions of times and settings.
 
-Backups to a remote and local snapshots follow the same rules. "Backup" here means either kind.
+Backups to a remote and local snapshots follow the same schedule. "Backup" here means either kind.
 All times are Unix times, and all durations are in seconds.
 """
 
@@ -318,10 +318,6 @@ class Retention:
         keep |= {point.id for point in newest_first[:1]}
         keep |= {point.id for point in [p for p in newest_first if p.verified][:1]}
         return frozenset(point.id for point in newest_first if point.id not in keep)
-
-
-LOCAL_RETENTION = Retention(last=5)
-"""The local snapshots that a unit keeps."""
 
 
 def _parse_count(name: str, text: str) -> int:

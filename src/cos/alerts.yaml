@@ -86,6 +86,16 @@ groups:
           runbook_url: docs/troubleshooting/alerts.md#etcdkeepertaskfailing
           summary: The background task {{ $labels.task }} keeps failing on {{ $labels.juju_unit }}
           description: Run `juju ssh {{ $labels.juju_unit }} sudo journalctl -u etcd-keeper` to see why.
+      - alert: EtcdCrashed
+        expr: >-
+          etcd_charm_crashes{%%juju_topology%%}
+          * ignoring (cause) group_left (cause) (etcd_charm_last_crash_timestamp_seconds{%%juju_topology%%} > bool 0)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdcrashed
+          summary: "etcd on {{ $labels.juju_unit }} crashed in the last day: {{ $labels.cause }}"
+          description: "Crashes in that time: {{ $value }}. Run `juju run {{ $labels.juju_unit }} health`."
       - alert: EtcdPaused
         expr: >-
           max by (juju_model, juju_model_uuid, juju_application)
@@ -342,7 +352,7 @@ groups:
         labels: {severity: warning}
         annotations:
           runbook_url: docs/troubleshooting/alerts.md#etcdexpiryneedsaction
-          summary: On {{ $labels.juju_unit }}, {{ $labels.subject }} expires in {{ $value | printf "%.1f" }} days
+          summary: On {{ $labels.juju_unit }}, {{ $labels.subject }} has {{ $value | printf "%.1f" }} days left
           description: "{{ $labels.remedy }}."
       - alert: EtcdCertificateEnds
         expr: >-

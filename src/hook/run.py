@@ -263,8 +263,8 @@ def serve_clients(
     expiries = deadlines.announce(node, charm.certificates, access_record.read_record(node.peers))
     busy = bool(leaving or access.notice or unsaved)
     live = liveness.live_ids(charm.model)
-    relations = charm.model.relations
-    endpoints = tuple(name for name in relations if any(r.id in live for r in relations[name]))
+    relations = charm.model.relations.items()
+    endpoints = tuple(name for name, found in relations if any(r.id in live for r in found))
     return Clients(access.problem, notice, busy, expiries, live, endpoints)
 
 

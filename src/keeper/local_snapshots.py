@@ -182,7 +182,7 @@ class LocalSnapshots:
         # The first snapshot after a restore replaces none, because the operator may be trying one
         # snapshot after another.
         if last:
-            _delete_expired(store, now)
+            store.delete_expired(now)
 
     def _due_at(self, config: Config, last: Manifest | None, seed: str, now: float) -> float:
         """Return the Unix time at which the snapshot after `last` is due."""
@@ -198,8 +198,7 @@ class LocalSnapshots:
                     self._first_data.poll(client, last, now)
             unsaved = self._first_data.unsaved_since(last)
             progress = dataclasses.replace(progress, taken_at=last.taken_at, first_data_at=unsaved)
-        wanted = schedule.Schedule(config.local_snapshot_interval, config.local_snapshot_cron)
-        return wanted.due_at(progress, seed, now)
+        return _read_schedule(config).due_at(progress, seed, now)
 
     def _must_wait(self, client: Client, status: EndpointStatus) -> bool:
         """Return whether another member, or an operation on the cluster, goes first."""
@@ -248,15 +247,12 @@ class LocalSnapshots:
             give_way()
             # Always compress: `backup.restore.fetch` relies on that.
             method = "zstd" if processes.which("zstd") else "gzip"
-            return store.add(*create.compress_snapshot(manifest, path, method))
+            gap = _read_schedule(config).shortest_gap
+            return store.add(*create.compress_snapshot(manifest, path, method), gap)
 
 
-def _delete_expired(store: LocalStore, now: float) -> None:
-    snapshots = store.read()
-    points = (schedule.Point(each.id, each.manifest.taken_at) for each in snapshots)
-    expired = schedule.LOCAL_RETENTION.select_expired(points, now)
-    if kept := [each for each in snapshots if each.id not in expired]:
-        store.delete_older_than(kept[-1])
+def _read_schedule(config: Config) -> schedule.Schedule:
+    return schedule.Schedule(config.local_snapshot_interval, config.local_snapshot_cron)
 
 
 def _delete_superseded(store: LocalStore) -> None:

@@ -165,17 +165,22 @@ def records(entries: Iterable[Entry], now: float) -> list[dict[str, Any]]:
     ]
 
 
-COLUMNS = ("NAME", "SUBJECT", "ISSUER", "USAGES", "ENDS", "DAYS", "RENEWED", "NEEDED BY", "SANS")
+COLUMNS = ("NAME", "SUBJECT", "ISSUER", "USAGES", "EXPIRES", "DAYS")
 
 
 def rows(entries: Iterable[Entry], now: float) -> list[list[str]]:
-    """Return the entries as table rows, in the order of `COLUMNS`."""
-    keys = ("name", "subject", "issuer", "usages", "ends", "days", "renewed", "needed-by", "sans")
-    joined = (
-        each | {"usages": " ".join(each["usages"]) or "any", "sans": " ".join(each["sans"])}
-        for each in records(entries, now)
-    )
-    return [[str(each[key]) or "-" for key in keys] for each in joined]
+    """Return the entries as table rows, in the order of `COLUMNS`. `records` has all fields."""
+    return [
+        [
+            each.name,
+            each.details.subject or "-",
+            each.details.issuer or "-",
+            " ".join(each.details.usages) or "any",
+            date(each.details.not_after).partition(" ")[0],
+            str(each.days(now)),
+        ]
+        for each in entries
+    ]
 
 
 def date(at: float) -> str:

@@ -13,6 +13,9 @@ from machine.untrusted import InputError
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+REMEMBERED = 30 * 86400
+"""Seconds for which a certificate stays in the lists after it has expired."""
+_KEY_TYPES = ("ec", "rsa")
 _SERIAL = re.compile(r"[0-9a-f]{1,40}")
 _UNIT = re.compile(r"[a-z][a-z0-9-]{0,62}/[0-9]{1,9}")
 _SIGNER = re.compile(r"[0-9a-f]{0,64}")
@@ -61,6 +64,7 @@ class IssuedCertificate:
         unit: the unit that issued it, such as `etcd/0`.
         signer: the short fingerprint of its CA, or "" if an earlier charm revision issued it.
         access: what the etcd user may do.
+        key_type: `ec` or `rsa`, or "" if an earlier charm revision issued it.
     """
 
     serial: str
@@ -70,6 +74,7 @@ class IssuedCertificate:
     unit: str
     signer: str = ""
     access: Access = FULL_ACCESS
+    key_type: str = ""
 
 
 def read(text: str) -> tuple[IssuedCertificate, ...]:
@@ -108,7 +113,8 @@ def _parse_entry(serial: str, entry: Any) -> IssuedCertificate | None:
     if not (_SERIAL.fullmatch(serial) and _SIGNER.fullmatch(signer) and _UNIT.fullmatch(unit)):
         return None
     name = untrusted.printable(name, _MAX_NAME_LENGTH)
-    return IssuedCertificate(serial, name, issued_at, expires_at, unit, signer, access)
+    key_type = next((each for each in optional[4:5] if each in _KEY_TYPES), "")
+    return IssuedCertificate(serial, name, issued_at, expires_at, unit, signer, access, key_type)
 
 
 def to_text(certificates: Iterable[IssuedCertificate]) -> str:
@@ -116,7 +122,8 @@ def to_text(certificates: Iterable[IssuedCertificate]) -> str:
     entries = {
         each.serial: [
             *(each.name, each.issued_at, each.expires_at, each.unit, each.signer),
-            *(each.access if each.access != FULL_ACCESS else ()),
+            *(each.access if each.access != FULL_ACCESS or each.key_type else ()),
+            *filter(None, [each.key_type]),
         ]
         for each in certificates
     }
@@ -126,11 +133,11 @@ def to_text(certificates: Iterable[IssuedCertificate]) -> str:
 def with_entry(
     known: Iterable[IssuedCertificate], new: IssuedCertificate
 ) -> tuple[IssuedCertificate, ...]:
-    """Return a unit's list of issued certificates with `new` added and expired entries removed.
+    """Return a unit's list of issued certificates with `new` added and old entries removed.
 
     A full list loses its oldest entry, which the leader has copied to the application's list.
     """
-    return (new, *latest(known, now=new.issued_at))[:_MAX_PER_UNIT]
+    return (new, *latest(known, now=new.issued_at - REMEMBERED))[:_MAX_PER_UNIT]
 
 
 def latest(
@@ -140,10 +147,10 @@ def latest(
 
     If there are more than `_MAX_ENTRIES`, keep the certificates that expire last.
 
-    An earlier charm revision drops `access` when it copies an entry. So if a certificate has two
-    entries, the entry with limited access is kept.
+    An earlier charm revision drops `access` or `key_type` when it copies an entry. So if a
+    certificate has two entries, the entry that still has them is kept.
     """
-    ordered = sorted(certificates, key=lambda each: each.access != FULL_ACCESS)
+    ordered = sorted(certificates, key=lambda each: (each.access != FULL_ACCESS, each.key_type))
     unique = {each.serial: each for each in ordered if each.expires_at > now}
     kept = sorted(unique.values(), key=lambda each: (-each.expires_at, each.serial))[:_MAX_ENTRIES]
     return tuple(sorted(kept, key=lambda each: (-each.issued_at, each.serial)))

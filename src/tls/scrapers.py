@@ -34,5 +34,12 @@ def read(bundle: str, revoked: Collection[str], now: float) -> dict[IssuedCertif
             issued_at = int(each.not_before + SKEW.total_seconds())
             if each.not_after > now and each.serial not in revoked:
                 record = each.serial, each.subject, issued_at, int(each.not_after)
-                found[IssuedCertificate(*record, unit="")] = pem
+                found[IssuedCertificate(*record, unit="", key_type=_key_type(pem))] = pem
     return found
+
+
+def _key_type(pem: bytes) -> str:
+    from cryptography.hazmat.primitives.asymmetric import rsa
+
+    key = certificate.load_all(pem, "the certificate")[0].public_key()
+    return (KeyType.RSA if isinstance(key, rsa.RSAPublicKey) else KeyType.EC).value

@@ -9,7 +9,9 @@ from backup.catalog import manifest
 from backup.local.store import LocalSnapshot, LocalStore
 
 
-def add(root: pathlib.Path, taken_at: float = 1.8e9, size: int = 100) -> LocalSnapshot:
+def add(
+    root: pathlib.Path, taken_at: float = 1.8e9, size: int = 100, interval: float = 3600
+) -> LocalSnapshot:
     """Add a snapshot whose file has `size` bytes."""
     name = manifest.new_id(taken_at, 1, 7)
     described = manifest.Manifest(
@@ -21,4 +23,4 @@ def add(root: pathlib.Path, taken_at: float = 1.8e9, size: int = 100) -> LocalSn
     with tempfile.TemporaryDirectory(dir=root) as folder:
         stored = pathlib.Path(folder, "packed")
         stored.write_bytes(bytes(size))
-        return LocalStore(root).add(described, stored)
+        return LocalStore(root).add(described, stored, interval)

@@ -174,7 +174,7 @@ FINAL = {
     "remove-application": {"cluster/status/reasons.py"},  # only if all data is lost
     "leader compact": {"cluster/maintenance/messages.py"},  # only if the database is full
     "delete-backup": set(),
-    "rm -r": {"hook/maintenance.py"},
+    "rm -r": {"hook/advisories.py"},
 }
 """Commands that cannot be undone and have no preview, and the modules that may advise each."""
 NEEDS_ROOT = re.compile(

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import types
+
 import pytest
 
-from hook.certificates import operator_clients
-from tls import certificate
+from commands.security import certificate_actions
+from hook.certificates import operator_clients, scraper_clients
+from tls import certificate, client_archive
 from years.clients import OLD_COPY, TarballClient
 from years.world import DAY, YEAR, World
 
@@ -35,7 +38,39 @@ def test_certificate_is_announced_until_revoked_despite_a_shared_name(world):
 
 def test_short_lived_certificate_is_announced_late(world):
     world.add(TarballClient("guest", 10))
-    assert [len(skip(world, days * DAY)) for days in (7, 2, 2)] == [0, 1, 0]
+    assert [len(skip(world, days * DAY)) for days in (7, 2)] == [0, 1]
+
+
+def list_states(world: World) -> list[str]:
+    with world.primary.unit() as (_, node):
+        result = certificate_actions._list_client_certificates(types.SimpleNamespace(node=node))
+    return [each["state"] for each in result.data]
+
+
+@pytest.mark.parametrize("metrics", [False, True])
+@pytest.mark.parametrize("ending", ["replace", "revoke", "wait"])
+def test_expired_certificate_stays_until_it_is_dealt_with(world, ending, metrics):
+    def issue(name: str, days: int):
+        with world.primary.unit() as (_, node):
+            if metrics:
+                return scraper_clients.issue(node, name, days, "rsa")[1]
+            return operator_clients.issue_certificate(node, name, days, "rsa")[1]
+
+    world.patch.setattr(client_archive, "write_tarball", lambda *_: None)
+    expired = issue("guest", 10)
+    skip(world, 11 * DAY)
+    issue("other", 365)
+    (announced,) = skip(world, 28 * DAY)
+    assert "key-type=rsa" in announced
+    assert f"guest (serial {expired.serial[:8]}) expired on" in world.primary.leader.status
+    assert list_states(world).count("expired") == 1
+    if ending == "replace":
+        issue("guest", 365)
+    elif ending == "revoke":
+        with world.primary.unit() as (_, node):
+            operator_clients.revoke_certificates(node, expired.serial, "")
+    assert not skip(world, 2 * DAY if ending == "wait" else 0)
+    assert "expired" not in list_states(world)
 
 
 @pytest.mark.slow

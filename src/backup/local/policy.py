@@ -7,13 +7,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from backup import schedule
 from cluster.maintenance import room
 from values import durations
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+COUNT = 5
+"""The number of snapshots that a unit keeps."""
+EARLIER_SCHEDULE_AGE = 7 * durations.DAY
+"""The age up to which snapshots survive a change to a shorter interval."""
 MAX_AGE_WITH_REMOTE = 7 * durations.DAY
 """The age at which a snapshot is deleted once a remote has a verified backup."""
 SHORTAGE_WAIT = 600.0
@@ -32,6 +35,24 @@ def may_start(position: int, members: int, now: float) -> bool:
     return slot % members == position and elapsed < _SLOT / 2
 
 
+def select_kept(snapshots: Sequence[tuple[float, float]]) -> list[int]:
+    """Return the positions of the snapshots to keep, given each one's age and interval.
+
+    `snapshots` are newest first. The newest `COUNT` stay. A shorter interval may be a slip, and
+    must not push out days of history in minutes. So up to `COUNT` snapshots of a longer interval
+    stay too, until they are a week old, or as old as that interval would have let them get.
+    """
+    shortest = min((interval for _, interval in snapshots[:COUNT]), default=0.0)
+    earlier = [
+        position
+        for position, (age, interval) in enumerate(snapshots[COUNT:], COUNT)
+        if interval > shortest and age < max(EARLIER_SCHEDULE_AGE, COUNT * interval)
+    ]
+    # After several changes, prefer the longest interval.
+    earlier.sort(key=lambda position: -snapshots[position][1])
+    return [*range(min(COUNT, len(snapshots))), *sorted(earlier[:COUNT])]
+
+
 def reserve(disk_size: int, database_size: int) -> int:
     """Return the free space that is left for etcd, a defragmentation, an upgrade or a restore."""
     return room.margin(disk_size) + room.restore_space(database_size)
@@ -42,7 +63,7 @@ def space_to_take(disk_size: int, database_size: int) -> tuple[int, int]:
 
     Snapshots that are too small to be deleted for space need only the smallest margin.
     """
-    small = schedule.LOCAL_RETENTION.last * database_size < _NEGLIGIBLE
+    small = COUNT * database_size < _NEGLIGIBLE
     margin = room.WAL_KEPT if small else room.margin(disk_size)
     return margin + room.restore_space(database_size) + database_size, margin
 

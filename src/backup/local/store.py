@@ -1,8 +1,8 @@
 """The folder of a unit's local snapshots.
 
 Each snapshot has a numbered subfolder with the same two files as a backup on a remote: the
-compressed database and its manifest. The numbers give the order. Times and revisions cannot,
-because a clock or a disk may go back.
+compressed database and its manifest. A third file has the interval of its schedule. The numbers
+give the order. Times and revisions cannot, because a clock or a disk may go back.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import os
 from typing import TYPE_CHECKING
 
 from backup.catalog.manifest import Manifest
+from backup.local import policy
 from etcd.datadir import root as data_root
 from machine import files
 
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
 
 ID_PREFIX = "local-"
 _MANIFEST = "manifest.json"
+_INTERVAL = "interval"
+_DEFAULT_INTERVAL = 6 * 3600  # seconds; assumed for a snapshot of an earlier charm revision
 
 
 @dataclasses.dataclass(frozen=True)
@@ -40,6 +43,12 @@ class LocalSnapshot:
     def path(self) -> pathlib.Path:
         """The compressed database."""
         return self.folder / self.manifest.file
+
+    @property
+    def interval(self) -> int:
+        """The shortest time between two snapshots, in seconds, when this one was taken."""
+        text = files.read_or_empty(self.folder / _INTERVAL)
+        return int(text) if text.isdecimal() else _DEFAULT_INTERVAL
 
     def update_manifest(self, manifest: Manifest) -> None:
         """Replace the manifest, unless the snapshot has been deleted meanwhile."""
@@ -71,7 +80,7 @@ class LocalStore:
                     found.append(each)
         return found
 
-    def add(self, manifest: Manifest, stored: pathlib.Path) -> LocalSnapshot:
+    def add(self, manifest: Manifest, stored: pathlib.Path, interval: float) -> LocalSnapshot:
         """Move the file `stored` here, from a work directory of the same data root."""
         part = stored.with_name("local")
         part.mkdir(mode=0o700)
@@ -79,10 +88,22 @@ class LocalStore:
             os.fchmod(file.fileno(), 0o600)
             os.fsync(file)
         files.write(part / _MANIFEST, manifest.to_json(), 0o600)
+        files.write(part / _INTERVAL, str(int(interval)), 0o600)
         files.ensure_dir(self.path, 0o700)
         folder = self.path / str(max(self._list_numbers(), default=0) + 1)
         files.rename(part, folder)
         return LocalSnapshot(folder, manifest)
+
+    def delete_expired(self, now: float) -> None:
+        """Delete the snapshots that `policy.select_kept` does not keep, and old damaged ones."""
+        snapshots = self.read()
+        ages = [(now - each.manifest.taken_at, each.interval) for each in snapshots]
+        kept = [snapshots[position] for position in policy.select_kept(ages)]
+        for each in snapshots:
+            if each not in kept:
+                each.delete()
+        if kept:
+            self.delete_older_than(kept[-1])
 
     def delete_older_than(self, oldest: LocalSnapshot) -> None:
         """Delete everything that was added before `oldest`, including damaged snapshots."""
@@ -93,9 +114,11 @@ class LocalStore:
     def make_room(self, missing: int, *, keep: int = 0) -> int:
         """Delete the oldest snapshots if that frees `missing` bytes. Return the bytes freed.
 
-        The newest `keep` snapshots stay in any case.
+        The newest `keep` snapshots stay in any case. Those of the shortest interval go first, so
+        that a frequent schedule cannot push out the earlier snapshots on a small disk either.
         """
-        chosen = _select_oldest(self.read()[keep:], missing)
+        others = sorted(self.read()[keep:], key=lambda each: each.interval, reverse=True)
+        chosen = _select_oldest(others, missing)
         freed = sum(each.manifest.stored_size for each in chosen)
         if freed < missing:
             return 0

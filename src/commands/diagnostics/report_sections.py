@@ -65,7 +65,7 @@ def for_unit(unit: str, since: float) -> Sections:
         "status/keeper.json": functools.partial(_record, keeper_files.STATUS),
         "status/archive.json": functools.partial(_record, keeper_files.ARCHIVE_STATUS),
         "status/maintenance.json": _maintenance,
-        "status/certificates.txt": lambda: cluster_commands.certificates(store.Store()).text,
+        "status/certificates.txt": _certificates,
         "status/services.txt": functools.partial(
             _output, "systemctl", "show", f"--property={_UNIT_PROPERTIES}", *_UNITS
         ),
@@ -92,6 +92,12 @@ def for_unit(unit: str, since: float) -> Sections:
 
 def _ask(command: Callable[[Host], CommandResult]) -> str:
     return command(AdminHost(AdminConfig.read())).text
+
+
+def _certificates() -> str:
+    """Return the table of certificates, and the records that also have their SANs."""
+    found = cluster_commands.certificates(store.Store())
+    return f"{found.text}\n{json.dumps(found.data, indent=2)}"
 
 
 def _members() -> str:

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from etcd.admin.health import Health
     from hook.unit_status import UnitStatus
 
-_ORDINARY = {"role": "primary", "operations": "none", "repairs": "none"}
+_ORDINARY = {"role": "own-cluster", "operations": "none", "repairs": "none"}
 """The results that the summary leaves out."""
 _NO_REMOTE = "No remote is configured"
 

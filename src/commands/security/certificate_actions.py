@@ -21,8 +21,8 @@ from commands.security import authentication_preview, rotate_ca_preview
 from etcd.admin import formatting
 from hook.access import operator_users
 from hook.backups.manager import EXPORT_KEY
+from hook.certificates import deadlines, operator_clients, scraper_clients
 from hook.certificates import manager as certificate_manager
-from hook.certificates import operator_clients, scraper_clients
 from hook.context import deployment
 from hook.context.unit import Node
 from hook.reconcile import fast_path
@@ -141,9 +141,13 @@ def _certificates(host: ActionHost) -> CommandResult:
 
 @registry.action("list-client-certificates")
 def _list_client_certificates(host: ActionHost) -> CommandResult:
-    scrapers = [
-        (each, "metrics-only") for each in operator_clients.scraper_certificates(host.node)
+    node, now = host.node, time.time()
+    scrapers = operator_clients.scraper_certificates(node, expired=True)
+    states = [
+        *operator_clients.certificate_states(node, expired=True),
+        *((each, "metrics-only") for each in scrapers),
     ]
+    unreplaced = deadlines.list_unreplaced(node)
     records = [
         {
             "serial": each.serial,
@@ -151,9 +155,10 @@ def _list_client_certificates(host: ActionHost) -> CommandResult:
             "made": inventory.date(each.issued_at),
             "ends": inventory.date(each.expires_at),
             "unit": each.unit,
-            "state": state,
+            "state": state if each.expires_at > now else "expired",
         }
-        for each, state in (*operator_clients.certificate_states(host.node), *scrapers)
+        for each, state in states
+        if each.expires_at > now or each in unreplaced
     ]
     columns = ("SERIAL", "COMMON NAME", "ISSUED", "EXPIRES", "UNIT", "STATE")
     table = formatting.format_table(columns, [list(each.values()) for each in records])

@@ -115,24 +115,32 @@ def _of_old_ca(node: Node) -> Iterator[Deadline]:
 
 
 def _of_clients(node: Node, relation: Certificates, access: AccessRecord) -> list[Deadline]:
-    """Return the deadlines of the credentials that clients hold, except those that have passed."""
-    states = operator_clients.certificate_states(node)
-    issued = [each for each, state in states if state == "believed"]
+    """Return the deadlines of the credentials that clients hold.
+
+    Only those of issued certificates stay after they have passed, because the operator can end
+    these by replacing or revoking the certificate.
+    """
     found = [
-        *_of_issued(node, issued),
-        *_of_issued(node, list(operator_clients.scraper_certificates(node)), metrics=True),
         *_of_relations(node, access),
         *_of_earlier_ca(node),
         *_of_old_ca(node),
         *_of_provided_client(node, relation),
     ]
-    return [each for each in found if each.at > time.time()]
+    return [*list_unreplaced(node).values(), *(each for each in found if each.at > time.time())]
+
+
+def list_unreplaced(node: Node) -> dict[IssuedCertificate, Deadline]:
+    """Return the issued certificates that clients may still use, or used until they expired."""
+    states = operator_clients.certificate_states(node, expired=True)
+    issued = [each for each, state in states if state == "believed"]
+    scrapers = list(operator_clients.scraper_certificates(node, expired=True))
+    return dict([*_of_issued(node, issued), *_of_issued(node, scrapers, metrics=True)])
 
 
 def _of_issued(
     node: Node, issued: Sequence[IssuedCertificate], *, metrics: bool = False
-) -> Iterator[Deadline]:
-    """Yield the deadline of each certificate that an operator has issued and not replaced.
+) -> Iterator[tuple[IssuedCertificate, Deadline]]:
+    """Yield each certificate that an operator has issued and not replaced, with its deadline.
 
     Several clients may share a name. So a later certificate with that name replaces only one, and
     only if it was issued during the announcement, or late in the life of a short-lived one.
@@ -157,11 +165,11 @@ def _of_issued(
                 unused.remove(other)
                 break
         else:
-            yield found
+            yield each, found
 
 
 def _parameters(issued: IssuedCertificate, metrics: bool) -> str:
-    """Return the action parameters for another certificate with the same access."""
+    """Return the action parameters for another certificate with the same access and key type."""
     access = issued.access
     given = {
         "common-name": issued.name,
@@ -169,6 +177,7 @@ def _parameters(issued: IssuedCertificate, metrics: bool) -> str:
         "read-only": access.read_only,
         "json-gateway": access.gateway,
         "metrics": metrics,
+        "key-type": issued.key_type if issued.key_type == "rsa" else "",
     }
     return " ".join(format_params({key: value for key, value in given.items() if value}))
 

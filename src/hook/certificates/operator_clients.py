@@ -66,21 +66,32 @@ def issue_certificate(
         node.unit,
         rotation_record.short_fingerprint(signer.first_fingerprint),
         access,
+        kind.value,
     )
-    known = [each for each in issued_certificates(node) if each.unit == node.unit]
+    known = [each for each in issued_certificates(node, expired=True) if each.unit == node.unit]
     node.peers.publish_client_certificates(issued.to_text(issued.with_entry(known, record)))
     return path, record
 
 
-def issued_certificates(node: Node) -> tuple[IssuedCertificate, ...]:
-    """Return the issued client certificates that have not expired, newest first."""
-    return issued.unexpired(node.peers.client_certificates(), time.time())
+def issued_certificates(node: Node, *, expired: bool = False) -> tuple[IssuedCertificate, ...]:
+    """Return the issued client certificates that have not expired, newest first.
+
+    With `expired`, also return those that expired in the last month.
+    """
+    return issued.unexpired(node.peers.client_certificates(), _cutoff(expired))
 
 
-def scraper_certificates(node: Node) -> dict[IssuedCertificate, bytes]:
-    """Return the valid certificates that can read only the metrics, each with its PEM."""
+def scraper_certificates(node: Node, *, expired: bool = False) -> dict[IssuedCertificate, bytes]:
+    """Return the valid certificates that can read only the metrics, each with its PEM.
+
+    With `expired`, also return those that expired in the last month.
+    """
     bundle = node.peers.scrapers()
-    return scrapers.read(bundle, revoked_serials(node), time.time()) if bundle else {}
+    return scrapers.read(bundle, revoked_serials(node), _cutoff(expired)) if bundle else {}
+
+
+def _cutoff(expired: bool) -> float:
+    return time.time() - (issued.REMEMBERED if expired else 0)
 
 
 def record_issued(node: Node) -> None:
@@ -88,7 +99,7 @@ def record_issued(node: Node) -> None:
 
     A list then survives the removal of its unit.
     """
-    node.peers.record_client_certificates(issued.to_text(issued_certificates(node)))
+    node.peers.record_client_certificates(issued.to_text(issued_certificates(node, expired=True)))
 
 
 def revoked_serials(node: Node) -> dict[str, int]:
@@ -103,10 +114,13 @@ def add_revoked_serials(node: Node, serials: Mapping[str, int]) -> None:
         node.peers.set_revoked(revocation.to_text(listed))
 
 
-def certificate_states(node: Node) -> list[tuple[IssuedCertificate, str]]:
+def certificate_states(
+    node: Node, *, expired: bool = False
+) -> list[tuple[IssuedCertificate, str]]:
     """Return each issued client certificate with its state.
 
     The state is `believed` (trusted), `revoked`, or `replaced` if its CA has been rotated out.
+    With `expired`, those that expired in the last month are included, with their last state.
     """
     if (authorities := node.peers.authorities()) is None:
         return []
@@ -124,7 +138,7 @@ def certificate_states(node: Node) -> list[tuple[IssuedCertificate, str]]:
         current = cert.signer in trusted_cas if cert.signer else cert.issued_at >= created
         return "believed" if current or standby else "replaced"
 
-    return [(cert, state(cert)) for cert in issued_certificates(node)]
+    return [(cert, state(cert)) for cert in issued_certificates(node, expired=expired)]
 
 
 def revoke_certificates(node: Node, serial: str, name: str) -> tuple[IssuedCertificate, ...]:
@@ -140,7 +154,7 @@ def revoke_certificates(node: Node, serial: str, name: str) -> tuple[IssuedCerti
         raise client_archive.BundleError("give either serial or common-name. Nothing was revoked")
     known = revoked_serials(node)
     wanted = serial.lower().replace(":", "").lstrip("0")
-    valid = (*issued_certificates(node), *scraper_certificates(node))
+    valid = (*issued_certificates(node, expired=True), *scraper_certificates(node, expired=True))
     # Earlier charm revisions used input such as `CN=alice` literally as the common name, so match
     # both the name as typed and the parsed name.
     names = {name}

@@ -72,7 +72,8 @@ def issue(
     contents |= {"ca.crt": (ca, 0o644), "client.crt": (pair.cert, 0o644)}
     contents["client.key"] = (pair.key, 0o600)
     path = client_archive.write_tarball(client_archive.pack(contents), PATH)
-    node.peers.set_scrapers(b"".join([*known.values(), pair.cert]).decode())
+    listed = operator_clients.scraper_certificates(node, expired=True)
+    node.peers.set_scrapers(b"".join([*listed.values(), pair.cert]).decode())
     (record,) = scrapers.read(pair.cert.decode(), (), time.time())
     return path, record
 

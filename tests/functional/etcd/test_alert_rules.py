@@ -14,7 +14,7 @@ from backup import archiver_status, keeper_files
 from backup.standby.status import Status as StandbyStatus
 from cluster.maintenance.model import Report, State
 from cluster.model.view import Fault
-from etcd.faults import check_reports
+from etcd.faults import check_reports, crashes
 from keeper import metrics
 from keeper.monitor import Reachability
 from relations import cos
@@ -50,6 +50,7 @@ class Scenario:
         paused: the charm is paused.
         deadline: the days until an expiry that needs the operator.
         overdue: the seconds by which the check of each member's data is overdue.
+        crashed: the seconds since each crash of etcd.
     """
 
     units: int = 3
@@ -66,6 +67,7 @@ class Scenario:
     paused: bool = False
     deadline: float = 40
     overdue: float = -600
+    crashed: tuple[float, ...] = ()
 
     def pages(self, minute: int) -> dict[int, str]:
         """Return each unit's metrics page in this minute."""
@@ -109,6 +111,7 @@ class Scenario:
             paused=self.paused,
             deadlines=[Deadline(NOW + self.deadline * 86400, "a CA", 'Run `juju "x"`')],
             check=check_reports.Report(NOW - self.overdue, "/var/tmp is full"),
+            crashed=[crashes.Crash(NOW - ago, f"cause {ago}") for ago in self.crashed],
         )
 
     @property
@@ -190,6 +193,8 @@ def test_rules_pass_promtool_check(tmp_path):
         (Scenario(1, fault=Fault.HUNG), {"EtcdMemberStalled"}),
         (Scenario(1, fault=Fault.DIVERGED), {"EtcdMemberDiverged"}),
         (Scenario(1, task_problem="bug"), {"EtcdKeeperTaskFailing"}),
+        (Scenario(1, crashed=(60, 80_000)), {"EtcdCrashed"}),
+        (Scenario(1, crashed=(90_000,)), set()),
         (Scenario(dead=(1,)), {"EtcdMemberSilent", "EtcdMembersMissing", "EtcdQuorumAtRisk"}),
         (Scenario(5, dead=(1,)), {"EtcdMemberSilent", "EtcdMembersMissing"}),
         (Scenario(2, dead=(1,)),

@@ -93,7 +93,7 @@ def test_cluster_follows_refreshes_under_other_names(juju_model, etcd_charm, tmp
         cluster.wait_healthy(2)
         assert release.versions(cluster) == {newer}
         assert cluster.everywhere(PID)["store/0"] == pid["store/0"]
-        assert messages(cluster) == {"Healthy with 2 known peers"}
+        assert all("peers; two members survive no failure" in each for each in messages(cluster))
         assert cluster.get("written", "store/1") == "first"
         assert cluster.failed_hooks() == []
 

@@ -175,7 +175,7 @@ def test_certificate_list_matches_openssl(
     signs = {each["subject"] for each in listed if "sign" in each["usages"]}
     assert {server["issuer"], client["issuer"]} <= signs
     table = cluster.run("certificates", unit).results["certificates"]
-    assert "NEEDED BY" in table and table == cluster.shell(unit, "etcd-admin certificates").strip()
+    assert "EXPIRES" in table and table == cluster.shell(unit, "etcd-admin certificates").strip()
     days = cluster.run("health", unit).results["certificate-days"]
     assert int(days["peer-authority"]) > 3600 and int(days["peer"]) < 366
 

@@ -38,7 +38,7 @@ def test_compact_rejects_other_text(given):
 
 
 def test_unhealthy_cluster_lacks_the_healthy_phrase():
-    text = Health((), None, None, (), (), (), extra={"repairs": "cluster is healthy"}).to_text()
+    text = Health((), None, None, (), (), ()).to_text() + "\nrepairs: cluster is healthy"
     output = add_results("health", CommandResult(text, {}))["output"]
     assert "cluster is unhealthy" in output
     assert "cluster is healthy" not in output
@@ -59,7 +59,6 @@ def test_health_says_when_the_channel_differs(channel, running, differs):
     if differs:
         advice = found.pop("channel-advice")
         assert channel in advice and running in advice
-        own["summary"] = f"{text}\n{advice}"
     assert found == {**own, "output": "cluster is healthy"}
 
 

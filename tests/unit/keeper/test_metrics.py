@@ -111,6 +111,7 @@ def test_unconfigured_keeper_reports_etcd_down():
         "etcd_charm_member_up": 0,
         "etcd_charm_member_closed": 0,
         "etcd_charm_paused": 0,
+        "etcd_charm_crashes": 0,
         "etcd_backup_interval_seconds": 0,
     }
 

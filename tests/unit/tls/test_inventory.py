@@ -7,6 +7,7 @@ import time
 
 import pytest
 
+from etcd.admin import formatting
 from tls import ca, certificate, inventory, renewal, store
 from tls.ca import ClusterCAs, Usage
 
@@ -55,6 +56,13 @@ def test_rows_fill_every_column(disk):
     rows = inventory.rows(inventory.read(disk), time.time())
     assert {len(row) for row in rows} == {len(inventory.COLUMNS)}
     assert all(cell for row in rows for cell in row)
+
+
+def test_table_fits_a_terminal(disk):
+    table = formatting.format_table(
+        inventory.COLUMNS, inventory.rows(inventory.read(disk), time.time())
+    )
+    assert max(map(len, table.splitlines())) <= 120
 
 
 def test_expired_certificate_has_negative_days(disk):

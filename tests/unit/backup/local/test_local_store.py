@@ -40,6 +40,41 @@ def test_room_is_made_only_if_it_is_enough(tmp_path, missing, keep, left):
     assert store.read() == added[::-1][:left]
 
 
+def take(root, count, interval, start):
+    """Take snapshots as the keeper does, and return them, newest first."""
+    taken = []
+    for number in range(1, count + 1):
+        taken.append(local_store.add(root, start + number * interval, interval=interval))
+        LocalStore(root).delete_expired(start + number * interval)
+    return taken[::-1]
+
+
+@pytest.mark.parametrize("interval", [12, 6 * 3600, 30 * 86400])
+def test_steady_schedule_keeps_five(tmp_path, interval):
+    assert take(tmp_path, 8, interval, 1.8e9)[:5] == LocalStore(tmp_path).read()
+
+
+@pytest.mark.parametrize("recorded", [True, False])
+def test_shorter_intervals_keep_the_earlier_snapshots_for_a_week(tmp_path, recorded):
+    store, start = LocalStore(tmp_path), 1.8e9
+    earlier = take(tmp_path, 5, 6 * 3600, start - 30 * 3600)
+    for each in () if recorded else earlier:
+        (each.folder / "interval").unlink()
+    take(tmp_path, 12, 24, start)
+    assert take(tmp_path, 12, 12, start + 300)[:5] + earlier == store.read()
+    assert (
+        take(tmp_path, 1, 12 * 3600, start + 600) + earlier == store.read()[:1] + store.read()[5:]
+    )
+    store.delete_expired(start + 7 * 86400)
+    assert len(store.read()) == 5
+
+
+def test_frequent_snapshots_make_room_before_the_earlier_ones(tmp_path):
+    earlier, frequent = take(tmp_path, 2, 3600, 1.7e9), take(tmp_path, 3, 12, 1.8e9)
+    LocalStore(tmp_path).make_room(200, keep=1)
+    assert LocalStore(tmp_path).read() == frequent[:1] + earlier
+
+
 @pytest.mark.skipif(os.geteuid() != 0, reason="chown needs root")
 def test_snapshots_are_private_again_after_a_recursive_chown(tmp_path):
     added, store = local_store.add(tmp_path), LocalStore(tmp_path)

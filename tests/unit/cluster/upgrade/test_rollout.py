@@ -322,7 +322,7 @@ def test_late_failure_keeps_others_upgraded() -> None:
     view = small.changed(view, 2, upgrade_failure=Failure("1", "no room"))
     (step,) = planner.plan(view).steps
     assert isinstance(step, steps.RecordUpgrade) and step.record.phase is Phase.FINISHED
-    told = planner.plan(dataclasses.replace(view, upgrade=step.record)).message
+    told = planner.plan(dataclasses.replace(view, upgrade=step.record)).advisories[0].message
     assert "etcd/2: no room" in told
 
 
@@ -371,7 +371,7 @@ def test_failed_upgrade_is_not_retried() -> None:
     failed = Upgrade(1, OLD, NEW, Phase.FAILED, "etcd/0: it panics")
     plan = planner.plan(cluster(upgrade=failed))
     assert plan.steps == ()
-    assert "etcd/0: it panics" in plan.message
+    assert "etcd/0: it panics" in plan.advisories[0].message
 
 
 def test_restore_ends_upgrade() -> None:
@@ -386,7 +386,7 @@ def test_restore_ends_upgrade() -> None:
         steps.RecordUpgrade(Upgrade(2, OLD, NEW, generation=2)),
     ), "units run different releases"
     view = dataclasses.replace(view, policy=Policy(upgrades="none"))
-    assert "`juju run etcd/leader upgrade`" in planner.plan(view).message
+    assert "`juju run etcd/leader upgrade`" in planner.plan(view).advisories[0].message
 
 
 def test_interrupted_rollback_is_reported():
@@ -399,7 +399,7 @@ def test_interrupted_rollback_is_reported():
     assert isinstance(step, steps.RecordUpgrade)
     plan = planner.plan(dataclasses.replace(view, upgrade=step.record))
     assert plan.steps == (), "a failed release is not retried"
-    assert "etcd/0: it panics" in plan.message
+    assert "etcd/0: it panics" in plan.advisories[0].message
 
 
 def test_paused_upgrade_grants_no_lock() -> None:

@@ -1,0 +1,116 @@
+"""The summary of `health`."""
+
+from __future__ import annotations
+
+import dataclasses
+import time
+
+import pytest
+
+from backup import keeper_files
+from cluster.analysis.memory import Memory
+from cluster.model.advisory import Advisory, Topic
+from cluster.model.mode import Mode, Stage
+from cluster.model.view import Alarm, Member
+from commands.members import cluster_commands, health_report
+from etcd.admin import health as admin_health
+from etcd.admin.health import EndpointHealth, Health
+from etcd.client.responses import EndpointStatus
+from etcd.faults import crashes
+from etcd.release import staging
+from etcd.server import host
+from hook.lifecycle.admin_command import AdminConfig
+from hook.unit_status import UnitStatus
+from support import fake_host, keeper_config
+
+
+@pytest.mark.parametrize(
+    ("packaged", "staged", "advice"),
+    [
+        (True, "3.4.30-a", "`juju run my-db/leader upgrade`. If etcd-source"),
+        (False, "3.6.99-c", "`juju run my-db/leader upgrade`"),
+        (False, "3.4.30-a", "attach etcd 3.5"),
+        (False, "3.4.45-a", "attach etcd 3.5"),
+    ],
+)
+def test_advice_for_etcd_3_4(monkeypatch, packaged, staged, advice):
+    monkeypatch.setattr(staging, "follows_package", lambda: packaged)
+    monkeypatch.setattr(staging, "staged", lambda: staged)
+    monkeypatch.setattr(staging, "bundled", lambda: ("3.5.99-b", "3.6.99-c"))
+    monkeypatch.setattr(Health, "version", "3.4.30")
+    remedy = health_report.describe_upgrade("3.4.30", "my-db")
+    health = Health((), None, None, (), (), (), upgrade_remedy=remedy)
+    assert advice in health.to_results()["version-advice"]
+
+
+URLS = [f"https://198.18.0.{n}:2379" for n in range(3)]
+HEALTHY = Health(
+    tuple(Member(n, f"db-{n}", (), (url,), healthy=True) for n, url in enumerate(URLS)),
+    cluster_id=7,
+    leader=1,
+    endpoints=tuple(EndpointHealth(url, True, 0.003) for url in URLS),
+    statuses=tuple(
+        EndpointStatus(url, n, 7, "3.6.99", 20480, 16384, 1, False, 2, 9, 9, (), 0.002)
+        for n, url in enumerate(URLS)
+    ),
+    alarms=(),
+    free=1 << 40,
+    cluster_version="3.6.0",
+    certificate_days={"peer": 364, "server": 90, "peer-authority": 3649},
+)
+NO_QUORUM = dataclasses.replace(HEALTHY, problem="no quorum", quorum=False)
+
+
+@pytest.fixture
+def check(monkeypatch, tmp_path):
+    """Return a function that runs `health` on a default deployment, given etcd's findings."""
+    config = keeper_config.build(folder=tmp_path, remote="", local_snapshot_interval=3600.0)
+    monkeypatch.setattr(keeper_files.Config, "read", lambda *_: config)
+    monkeypatch.setattr(keeper_files, "CRASHES", tmp_path / "crashes")
+    monkeypatch.setattr(host, "measure_memory", lambda: Memory(1 << 30, 20480))
+    monkeypatch.setattr(health_report.data_check, "describe_overdue", lambda *_: "")
+    unit = fake_host.create(config=AdminConfig((), member="db-0"), mode=Mode(Stage.OWN_CLUSTER))
+
+    def run(found):
+        monkeypatch.setattr(admin_health, "check_health", lambda *_: found)
+        return cluster_commands.health(unit)
+
+    return run
+
+
+def test_healthy_summary_is_short_and_keeps_its_keys(check):
+    found = check(HEALTHY)
+    assert len(found.text.splitlines()) == 10
+    assert "the server certificate, in 90 days" in found.text
+    assert "1,024 MiB of memory for a database of 1 MiB" in found.text
+    assert "Backups are off" not in str(found.results)
+    assert {"role", "operations", "backups", "local-snapshots", "repairs"} <= found.data.keys()
+    assert found.data["certificate-days.peer"] == "364"
+
+
+def test_every_advisory_is_listed_in_order_with_its_remedy(check):
+    saved = (Advisory(Topic.TWO_MEMBERS, "two", "Add one"), Advisory(Topic.EXPIRY, "expired"))
+    UnitStatus("healthy", "active", "Healthy", saved).save()
+    keeper_files.CRASHES.write_text(crashes.to_json([crashes.Crash(time.time(), "why", True)]))
+    found = check(HEALTHY)
+    first, second, third = found.data["advisories"].splitlines()
+    assert (first, third) == ("expired", "two. Add one")
+    assert "crashed once" in second and "more memory" in second
+    assert found.text.splitlines()[:2] == ["cluster is healthy", "attention: expired"]
+    assert found.ok
+
+
+@pytest.mark.parametrize(
+    ("found", "saved", "second_line"),
+    [
+        (NO_QUORUM, UnitStatus("healthy", "active", "Healthy"), "`juju run db/leader recover`"),
+        (NO_QUORUM, UnitStatus("down", "blocked", "Run `this`"), "status of db/0: Run `this`"),
+        (HEALTHY, UnitStatus("backups", "blocked", "Backups fail"), "Backups fail"),
+        (HEALTHY, UnitStatus("quorum-lost", "blocked", "Run `recover`"), "is healthy"),
+        (dataclasses.replace(HEALTHY, alarms=(Alarm(1, "NOSPACE"),)), UnitStatus(), "usage"),
+        (dataclasses.replace(HEALTHY, leader=None), UnitStatus(), "`juju status db`"),
+    ],
+)
+def test_next_step_follows_the_verdict(check, found, saved, second_line):
+    saved.save()
+    assert second_line in check(found).text.splitlines()[1]
