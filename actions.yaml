@@ -822,11 +822,12 @@ diff-backup:
 undelete:
   description: Bring back deleted keys, without overwriting any.
   x-help: |
-    Restore the keys that existed at a point in time and have been deleted since. Select the keys
-    with the parameter prefix, namespace or include. Keys that exist now are never overwritten, and
-    a key whose lease has expired is not restored. Without confirm=true, the action only shows which
-    keys would be restored and which would be skipped. To undo overwritten values too, use restore,
-    which replaces all data.
+    Restore deleted keys. Select them with the parameter prefix, namespace or include. The action
+    finds their most recent deletion, and uses the values from just before it. With time or
+    revision, it restores all that were deleted since that point. Keys that exist now are never
+    overwritten, and a key whose lease has expired is not restored. Without confirm=true, the action
+    only shows which keys would be restored and which would be skipped. To undo overwritten values
+    too, use restore, which replaces all data.
   params:
     time:
       type: [string, number]
@@ -839,7 +840,7 @@ undelete:
     revision:
       type: integer
       minimum: 1
-      description: The point in time as an etcd revision. Give either time or revision.
+      description: The point in time as an etcd revision. Give at most one of time and revision.
     prefix:
       type: string
       description: Restore only keys with this prefix.

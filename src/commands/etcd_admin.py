@@ -118,7 +118,7 @@ def _backup_create(host: AdminHost, force: bool, **params: Any) -> CommandResult
 
 @registry.command("undelete", "undelete PREFIX")
 def _undelete(host: AdminHost, time: str = "", **params: Any) -> CommandResult:
-    """Restore keys deleted since a point in time.
+    """Restore the most recently deleted keys, or all since a point in time.
 
     Without `--confirm`, the keys are only listed. The output then includes the command that
     restores exactly those keys.

@@ -32,7 +32,7 @@ SOURCES = {
     "member-remove": {"member"},
     "preview": POINT_IN_TIME,
     "diff-backup": {"path", *POINT_IN_TIME},
-    "undelete": {"namespace", *POINT_IN_TIME},
+    "undelete": {"prefix", "namespace", "include"},
 }
 """For these actions, the parameters of which one is required. No schema expresses this."""
 OTHERS = {"s3-integrator/leader": "sync-s3-credentials"}

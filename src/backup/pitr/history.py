@@ -6,7 +6,7 @@ import collections
 import dataclasses
 import itertools
 import math
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from backup.catalog import manifest
 from backup.pitr import archive
@@ -18,7 +18,9 @@ from values.invalid import InvalidValueError, quote
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
+
+    from etcd.changelog import events
 
 
 _AT_ONCE = 50  # segments downloaded at a time
@@ -72,6 +74,13 @@ class KeyHistory:
 
     ended: float
     versions: list[tuple[int, bytes | None]]
+
+
+class SegmentChanges(NamedTuple):
+    """A segment, and some of its changes in order."""
+
+    segment: archive.Segment
+    changes: list[events.Change]
 
 
 def parse_time(text: str, now: float) -> float:
@@ -197,20 +206,39 @@ class HistoryReader:
 
         Segments that ended before the Unix time `since` are not read.
         """
-        own = next(reversed(self.points.timelines.values()), list[archive.Segment]())
-        left = (s for s in reversed(own) if s.ended >= since and s.first <= s.last)
-        oldest = math.inf  # the first revision read so far; segments may overlap
+        newest = next(reversed(self.points.timelines), 0)
+        for each, changes in self.iter_backwards(newest, since, key.__eq__):
+            versions = [
+                (c.revision, None if c.deleted else proto.parse(proto.KeyValue, c.row).value)
+                for c in reversed(changes)
+            ]
+            yield KeyHistory(each.ended, versions)
+
+    def iter_backwards(
+        self,
+        cluster_id: int,
+        since: float,
+        selects: Callable[[bytes], bool],
+        until: float = math.inf,
+    ) -> Iterator[SegmentChanges]:
+        """Yield a cluster's segments, newest first, each with its changes to the selected keys.
+
+        Segments that ended before the Unix time `since`, and revisions after `until`, are left
+        out. No change is repeated, although segments may overlap.
+        """
+        own = reversed(self.points.timelines.get(cluster_id, []))
+        left = (s for s in own if s.ended >= since and s.first <= min(s.last, until))
         while batch := list(itertools.islice(left, _AT_ONCE)):
             for each, path in zip(batch, self._source.download(batch, self._folder), strict=True):
-                versions = [
-                    (c.revision, None if c.deleted else proto.parse(proto.KeyValue, c.row).value)
+                changes = [
+                    change
                     for record in segment.read(path)
-                    for c in record.changes
-                    if c.key == key and c.revision < oldest
+                    for change in record.changes
+                    if change.revision <= until and selects(change.key)
                 ]
                 path.unlink()
-                oldest = each.first
-                yield KeyHistory(each.ended, versions[::-1])
+                until = min(until, each.first - 1)
+                yield SegmentChanges(each, changes)
 
     def _changes(self, chosen: Iterable[archive.Segment]) -> Iterator[Change]:
         """Yield each change once, although segments may overlap. Download them in batches."""

@@ -25,14 +25,12 @@ _MAX_KEY_LENGTH = 500  # characters of a key in a table
 _MAX_NAMESPACES = 5  # the most namespaces that one warning names
 _MAX_OBJECTS = 20  # the most Services or cluster-scoped objects that one warning names
 _EXPLANATIONS = {
-    Reason.EXISTS: "exist now and are left unchanged",
-    Reason.LEASE_EXPIRED: "expired with a lease and are not restored",
-    Reason.EXCLUDED: "match an exclude pattern and are skipped",
-    Reason.TRANSIENT: (
-        "are Kubernetes events or leader-election leases, which are skipped by default"
-    ),
-    Reason.TERMINATING: "are skipped because Kubernetes would delete them again",
-    Reason.TOO_LARGE: "are too large to write. Raise the option max-request-bytes, and try again",
+    Reason.EXISTS: "with another value now",
+    Reason.LEASE_EXPIRED: "whose lease has expired",
+    Reason.EXCLUDED: "matching an exclude pattern",
+    Reason.TRANSIENT: "of Kubernetes events or leader elections",
+    Reason.TERMINATING: "that Kubernetes would delete again",
+    Reason.TOO_LARGE: "too large to write. Raise the option max-request-bytes, and try again",
 }
 
 
@@ -128,15 +126,21 @@ def run(site: Site, request: Request) -> CommandResult:
 
 
 def _summary(outcome: Outcome, request: Request, *, truncated: bool) -> str:
-    verb = "were" if request.confirm else "would be"
-    sentences = [
-        f"{outcome.restored} deleted keys {verb} restored from revision {outcome.revision}"
-    ]
-    if not request.revision and not request.time_text:
+    keys = "1 deleted key" if outcome.restored == 1 else f"{outcome.restored} deleted keys"
+    verb = ("was" if outcome.restored == 1 else "were") if request.confirm else "would be"
+    sentences = [f"{keys} {verb} restored from revision {outcome.revision}"]
+    if outcome.found and (deletes := outcome.found.deletes):
+        sentences[0] += ", the last revision before the most recent deletion"
+        if deletes.first < deletes.last:
+            sentences.append(f"That deletion took from revision {deletes.first} to {deletes.last}")
+    elif request.namespace and not request.revision and not request.time_text:
         sentences[0] += ", the last revision before the deletion of the namespace began"
     if outcome.backup:
         sentences.append(f"The keys come from backup {outcome.backup}")
-    sentences += [f"{n} keys {_EXPLANATIONS[reason]}" for reason, n in outcome.skipped.items()]
+    sentences += [
+        f"Skipped {_count_keys(count)} {_EXPLANATIONS[reason]}"
+        for reason, count in outcome.skipped.items()
+    ]
     if request.save_to:
         sentences.append(f"The full list is in {request.save_to}")
     elif truncated:
@@ -148,6 +152,7 @@ def _summary(outcome: Outcome, request: Request, *, truncated: bool) -> str:
 
 def _warnings(outcome: Outcome, selection: Selection) -> Iterator[str]:
     findings = outcome.findings
+    yield from _search_warnings(outcome)
     if not findings.existed:
         yield (
             f"No selected key existed at revision {outcome.revision}. Check the selection, or "
@@ -178,6 +183,28 @@ def _warnings(outcome: Outcome, selection: Selection) -> Iterator[str]:
     yield from _side_effect_warnings(findings)
     if outcome.space_problem:
         yield outcome.space_problem
+
+
+def _search_warnings(outcome: Outcome) -> Iterator[str]:
+    if outcome.found is None:
+        return
+    if outcome.found.may_be_stale:
+        yield (
+            "The values may be stale. The deletion is neither in etcd's history nor in the last "
+            "day of the archive, so the keys come from an earlier snapshot. Later writes to them "
+            "are missing, and keys that were deleted on purpose since then come back too"
+        )
+    yield from outcome.found.warnings
+    if earlier := outcome.found.earlier:
+        when = "After you have restored the keys above, preview" if outcome.restored else "Preview"
+        yield (
+            f"An earlier deletion of {_count_keys(earlier.keys)} is not included. {when} "
+            f"revision={earlier.first - 1} if you want to undo it"
+        )
+
+
+def _count_keys(count: int) -> str:
+    return "1 key" if count == 1 else f"{count} keys"
 
 
 def _side_effect_warnings(findings: Findings) -> Iterator[str]:

@@ -350,7 +350,8 @@ def test_undelete_restores_only_deleted_keys(scene, tmp_path):
     asked = scene.undelete(revision=before)
     assert "125 deleted keys would be restored" in asked.text and state(online) == held
     done = scene.undelete(revision=before, confirm=True)
-    assert "125 deleted keys were restored" in done.text and "1 keys expired" in done.text
+    assert "125 deleted keys were restored" in done.text
+    assert done.data["skipped-counts"]["lease-expired"] == 1
     now = {key: found[0] for key, found in state(online).items() if key.startswith(b"/app/")}
     then = {f"/app/{number:03}".encode(): f"then {number}".encode() for number in range(250)}
     assert now == then | {b"/app/001": b"now", b"/app/new": b"now"}

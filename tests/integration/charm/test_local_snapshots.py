@@ -40,7 +40,8 @@ def test_deleted_and_compacted_key_comes_back(cluster: Cluster):
     cluster.run("compact")
     past = cluster.etcdctl(leader, f"get precious --rev={taken['revision']} 2>&1", ok=False)
     assert "compacted" in past
-    cluster.run("undelete", leader, revision=taken["revision"], prefix="precious", confirm=True)
+    revision = int(cluster.run("undelete", leader, prefix="precious").results["revision"])
+    cluster.run("undelete", leader, revision=revision, prefix="precious", confirm=True)
     assert cluster.get("precious") == "still here"
     assert taken["id"] in cluster.shell(leader, f"etcd-admin backup verify {taken['id']}")
 

@@ -15,9 +15,10 @@ from backup.admin.undelete import deletion
 from backup.admin.undelete.selection import Selection
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
+    from collections.abc import Callable, Generator, Iterable
 
     from backup.pitr.archive import Segment
+    from backup.pitr.history import SegmentChanges
     from etcd.client.api import Client
 
 _SEARCH_PERIOD = 24 * 3600.0  # seconds of the archive that are searched for a deletion
@@ -52,7 +53,7 @@ class Past:
         deletion can be undone without a remote.
         """
         self._client = client
-        self._open_backups = open_backups
+        self.open_backups = open_backups
 
     def resolve(self, revision: int, time_text: str, selection: Selection) -> Point:
         """Return the point in time that the operator gave.
@@ -64,10 +65,10 @@ class Past:
         at = restore_target.parse_point(revision, time_text)
         if at is None:
             return Point(revision)
-        backups = self._open_backups()
+        backups = self.open_backups()
         self._await_archive(backups, lambda segment: segment.ended >= at)
         found = restore_target.point_at(backups, at)
-        return Point(found.revision, None if found.cluster_id == self._cluster_id else at)
+        return Point(found.revision, None if found.cluster_id == self.cluster_id else at)
 
     def is_in_cluster(self, point: Point) -> bool:
         """Return whether the running cluster still has the history for a point in time."""
@@ -77,7 +78,7 @@ class Past:
     def rebuild(self, point: Point) -> Generator[tuple[Client, str]]:
         """Yield a client of a temporary etcd with a point's data, and that data's source."""
         try:
-            backups = self._open_backups()
+            backups = self.open_backups()
             if self._is_own(point):
                 self._await_archive(backups, lambda segment: segment.last >= point.revision)
             target = restore_target.choose_at(backups, point.revision, point.replaced_at)
@@ -88,6 +89,21 @@ class Past:
             ) from error
         with diff.serve_target(backups, target) as client:
             yield client, "; ".join(filter(None, (target.plan.description, target.fallback)))
+
+    @contextlib.contextmanager
+    def read_archive(
+        self, until: int, selects: Callable[[bytes], bool]
+    ) -> Generator[Iterable[SegmentChanges]]:
+        """Yield the last day's segments up to a revision, newest first. Without a remote, none."""
+        backups = self.open_backups()
+        if backups.is_local_only:
+            yield ()
+            return
+        self._await_archive(backups, lambda segment: segment.last >= until)
+        with restore_target.open_history(backups) as history:
+            yield history.iter_backwards(
+                self.cluster_id, time.time() - _SEARCH_PERIOD, selects, until
+            )
 
     def _is_own(self, point: Point) -> bool:
         return point.replaced_at is None and point.revision <= self._client.revision()
@@ -108,7 +124,7 @@ class Past:
 
     def _find_in_archive(self, key: bytes) -> int:
         try:
-            backups = self._open_backups()
+            backups = self.open_backups()
             backups.require_remote()
         except BackupError:
             return 0
@@ -131,12 +147,13 @@ class Past:
             # Errors are suppressed here, because the caller reads the archive next and reports any
             # error then.
             while time.monotonic() < deadline:
-                segments = backups.archive().list_segments(self._cluster_id)
+                segments = backups.archive().list_segments(self.cluster_id)
                 ended = max((segment.ended for segment in segments), default=0.0)
                 if any(map(is_enough, segments)) or time.time() - ended > _ARCHIVE_DELAY:
                     return
                 time.sleep(_POLL_INTERVAL)
 
     @functools.cached_property
-    def _cluster_id(self) -> int:
+    def cluster_id(self) -> int:
+        """The running cluster's ID."""
         return self._client.status().cluster_id

@@ -17,6 +17,7 @@ from backup.admin.undelete import kubernetes
 from backup.admin.undelete.past import Past, Point
 from backup.admin.undelete.plan import Plan, Reason, create_plan
 from backup.admin.undelete.planner import Findings, Planner
+from backup.admin.undelete.search import Found, Search
 from backup.admin.undelete.selection import Selection
 from backup.admin.undelete.writer import Writer
 from etcd.admin import formatting
@@ -62,6 +63,7 @@ class Outcome:
         findings: facts that may need the operator's attention.
         space_problem: why the keys do not fit in the database, or "".
         backup: the backup that the keys come from, or "" for the cluster's own history.
+        found: the result of the search for the most recent deletion, if one was needed.
     """
 
     revision: int
@@ -72,6 +74,7 @@ class Outcome:
     findings: Findings
     space_problem: str = ""
     backup: str = ""
+    found: Found | None = None
 
 
 def undelete(
@@ -85,8 +88,8 @@ def undelete(
 ) -> Outcome:
     """Restore the selected keys that were deleted since a point in time.
 
-    The point is `revision`, or `time_text` as the operator typed it. For a namespace, the default
-    is the last revision before its deletion began. Without `confirm`, only report what would be
+    The point is `revision`, or `time_text` as the operator typed it. The default is the last
+    revision before the most recent deletion began. Without `confirm`, only report what would be
     written. `save_to` names a new file that lists every restored and skipped key, or is "".
 
     Raises:
@@ -109,8 +112,20 @@ def undelete(
         bulk.get(client.transport, b"\0")
         _check_not_terminating(client, selection)
         past = Past(client, site.open_backups)
-        point = past.resolve(revision, time_text, selection)
+        found = None
+        if not (revision or time_text or selection.namespace):
+            found = Search(client, past, selection, client.revision()).find()
+            if confirm and found.may_be_stale:
+                raise BackupError(
+                    "Only a snapshot still has the deleted keys, so their values may be stale. "
+                    "Nothing was changed. Run the same command as a preview, without confirm, and "
+                    "then the command that it prints"
+                )
+        point = Point(found.revision) if found else past.resolve(revision, time_text, selection)
         findings, backup = _fill_plan(plan, client, past, point, selection)
+        if found and not found.earlier and not plan.count():  # Look further back.
+            earlier = Search(client, past, selection, found.revision).find_in_history()
+            found = dataclasses.replace(found, earlier=earlier)
         problem = _space_problem(client, site.quota, findings.size + plan.count() * _ROW_OVERHEAD)
         if confirm and problem:
             raise BackupError(f"{problem}. Nothing was changed")
@@ -128,6 +143,7 @@ def undelete(
             findings,
             problem,
             backup,
+            found,
         )
 
 

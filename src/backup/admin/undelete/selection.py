@@ -106,6 +106,10 @@ class Selection:
                 return False
         return key.startswith(self.prefix) and (not self.include or _matches(self.include, key))
 
+    def restores(self, key: bytes) -> bool:
+        """Return whether a key is selected, and is not skipped because of its name."""
+        return self.selects(key) and not self.excludes(key) and not self.is_transient(key)
+
     def excludes(self, key: bytes) -> bool:
         """Return whether a key matches an `exclude` pattern."""
         return bool(self.exclude) and _matches(self.exclude, key)

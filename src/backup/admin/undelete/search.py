@@ -1,0 +1,188 @@
+"""Finds the revision to undelete from, if the operator selected keys but gave no point in time.
+
+The cluster's history is searched first, and then the archive. Both show the last value of each
+key. Snapshots are the last resort, because they lack the writes between them and the deletion.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import itertools
+from typing import TYPE_CHECKING
+
+import errors
+import progress
+from backup.admin.operations import BackupError
+from backup.admin.undelete import grouping, scans
+from backup.admin.undelete.grouping import Deletes
+from backup.admin.undelete.past import Past, Point
+from backup.admin.undelete.scans import ServerScan
+from backup.pitr.recovery_points import RecoveryPoints
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from backup.admin.undelete.selection import Selection
+    from backup.pitr.history import SegmentChanges
+    from etcd.client.api import Client
+
+_MAX_SNAPSHOTS = 5  # each has to be restored into a temporary etcd
+
+
+@dataclasses.dataclass(frozen=True)
+class Found:
+    """The most recent deletion of selected keys.
+
+    Attributes:
+        revision: the last revision before the deletion, or the closest that a snapshot has.
+        deletes: the deletion, or None if only a snapshot shows that keys are missing.
+        earlier: the deletion before that, if it was close enough to be part of the same mistake.
+        may_be_stale: the keys may have been written between `revision` and their deletion.
+        warnings: what could not be searched, and could have changed the result.
+    """
+
+    revision: int
+    deletes: Deletes | None = None
+    earlier: Deletes | None = None
+    may_be_stale: bool = False
+    warnings: tuple[str, ...] = ()
+
+
+class Search:
+    """One search, from a revision backwards. Its methods raise the same errors as `Past`."""
+
+    def __init__(self, client: Client, past: Past, selection: Selection, newest: int) -> None:
+        self._client = client
+        self._past = past
+        self._selection = selection
+        self._newest = newest
+        self._reached = newest  # every delete after this revision has been looked for
+        self._warnings: list[str] = []
+
+    def find(self) -> Found:
+        """Return the most recent deletion. Raise `BackupError` if there is none."""
+        with progress.phase("Searching for the deletion"):
+            return self._group(self._iter_deletes()) or self._find_in_snapshots()
+
+    def find_in_history(self) -> Deletes | None:
+        """Return the most recent deletion in the cluster's history or the archive, or None."""
+        with progress.phase("Searching for an earlier deletion"):
+            return next(grouping.iter_deletions(self._iter_deletes()), None)
+
+    def _group(self, deletes: Iterable[Deletes]) -> Found | None:
+        deletions = grouping.iter_deletions(deletes)
+        if (latest := next(deletions, None)) is None:
+            return None
+        earlier = next(deletions, None)
+        return Found(latest.first - 1, latest, earlier, warnings=tuple(self._warnings))
+
+    def _iter_deletes(self) -> Iterator[Deletes]:
+        scan, earliest = ServerScan(self._client, self._selection), None
+        while (oldest := scan.find_oldest_revision(self._reached)) < self._reached:
+            # After a compaction, continue with the history that is left.
+            with contextlib.suppress(errors.CompactedError):
+                for earliest in scan.iter_deletes(oldest, self._reached):
+                    self._reached = earliest.first - 1
+                    yield earliest
+                self._reached = oldest
+        compacted = self._reached
+        if compacted == 1 or (earliest and not earliest.may_begin_before(compacted)):
+            return
+        try:
+            with self._past.read_archive(compacted, self._selection.restores) as segments:
+                yield from scans.iter_archived_deletes(self._track_gaps(segments))
+        except errors.Error as error:
+            self._warnings.append(f"The archive could not be searched: {error}")
+        if earliest and self._reached == compacted:
+            self._warnings.append(
+                "More keys may have been deleted just before, because etcd's history begins at "
+                f"revision {compacted}. To check, preview the revision of an earlier backup from "
+                "list-backups"
+            )
+
+    def _track_gaps(self, segments: Iterable[SegmentChanges]) -> Iterator[SegmentChanges]:
+        """Pass the segments on. Move `_reached` back as far as the first gap, and warn of it."""
+        has_gap = False
+        for each in segments:
+            if each.segment.last >= self._reached:
+                self._reached = min(self._reached, each.segment.first - 1)
+            elif not has_gap:
+                has_gap = True
+                self._warnings.append(
+                    f"The archive lacks revisions {each.segment.last + 1} to {self._reached}, so "
+                    "a deletion among them is not seen. To check, preview "
+                    f"revision={each.segment.last}"
+                )
+            yield each
+
+    def _find_in_snapshots(self) -> Found:
+        revisions = self._list_snapshot_revisions() if self._reached > 1 else []
+        unsearched = (revision for revision in revisions if revision <= self._reached)
+        for revision in itertools.islice(unsearched, _MAX_SNAPSHOTS):
+            with self._past.rebuild(Point(revision)) as (source, _):
+                if found := self._search_snapshot(ServerScan(source, self._selection), revision):
+                    return found
+        raise BackupError(self._describe_failure())
+
+    def _search_snapshot(self, scan: ServerScan, revision: int) -> Found | None:
+        missing = scan.compare(revision, self._client, 0)
+        if missing.keys and revision < self._reached - 1:
+            warnings = (*self._warnings, *self._describe_other_units(revision))
+            return Found(revision, may_be_stale=True, warnings=warnings)
+        # If keys are missing, the very next revision deleted them. The snapshot also holds the
+        # history that had not been compacted when it was taken.
+        keys, last_write, _ = missing
+        latest = [Deletes(revision + 1, revision + 1, keys, last_write, keys > 1)] if keys else []
+        self._reached = scan.find_oldest_revision(revision)
+        return self._group(itertools.chain(latest, scan.iter_deletes(self._reached, revision)))
+
+    def _list_snapshot_revisions(self) -> list[int]:
+        """Return the unsearched revisions that this unit can rebuild, newest first."""
+        sources: list[RecoveryPoints] = []
+        try:
+            backups = self._past.open_backups()
+            sources.append(RecoveryPoints(backups.local.read_own()))
+            if not backups.is_local_only:
+                sources.append(backups.recovery_points())
+        except errors.Error as error:
+            if not any(str(error) in warning for warning in self._warnings):
+                self._warnings.append(f"The backups could not be searched: {error}")
+        cluster_id, limit = self._past.cluster_id, self._reached - 1
+        revisions: set[int] = set()
+        for each in sources:
+            own = [w for w in each.windows if w.cluster_id == cluster_id and w.first <= limit]
+            revisions.update(min(window.last, limit) for window in own)
+            taken = (m.revision for m in each.listing.manifests if m.cluster_id == cluster_id)
+            revisions.update(revision for revision in taken if revision <= limit)
+        return sorted(revisions, reverse=True)
+
+    def _describe_other_units(self, after: int) -> list[str]:
+        """Return advice if other units have snapshots between `after` and the searched history."""
+        with contextlib.suppress(errors.Error):
+            local = self._past.open_backups().local
+            listing = local.read().without(local.read_own().local)
+            units = {
+                listing.local[each.id].unit
+                for each in listing.manifests
+                if each.cluster_id == self._past.cluster_id
+                and after < each.revision
+                and each.oldest_revision < self._reached
+            }
+            if units:
+                return [
+                    "Other snapshots may be closer to the deletion. To search them, run the same "
+                    f"preview on {' or '.join(sorted(units))}"
+                ]
+        return []
+
+    def _describe_failure(self) -> str:
+        extent = f"since revision {self._reached}" if self._reached > 1 else "in etcd's history"
+        return ". ".join([
+            f"Found no deletion of the selected keys {extent}",
+            *self._warnings,
+            *self._describe_other_units(0),
+            "Check the selection. If the keys had a lease, existed only briefly or were deleted "
+            "earlier, give a time or a revision at which they existed",
+            "Nothing was changed",
+        ])  # fmt: skip

@@ -1,0 +1,246 @@
+"""`undelete` without a point in time: real etcd, archiver, backups and local snapshots."""
+
+from __future__ import annotations
+
+import dataclasses
+import random
+
+import archive_site
+import pytest
+
+from backup import create
+from backup.admin.operations import BackupError
+from backup.admin.undelete import scans
+from backup.admin.undelete.procedure import Site
+from backup.local.catalog import LocalCatalog
+from backup.local.store import LocalStore
+from commands.backups import undelete
+from etcd import proto
+from etcd.client import bulk
+
+
+class Cluster:
+    """One member. It has no remote unless `use_remote` is called."""
+
+    def __init__(self, site) -> None:
+        self.site, self.client = site, site.online
+        self.local = LocalCatalog("etcd/0", site.folder / "etcd-0")
+        self.backups = dataclasses.replace(site.operations, remote=None, local=self.local)
+
+    def use_remote(self) -> None:
+        self.backups = self.site.operations
+
+    def undelete(self, prefix="/app/", **parameters):
+        site = Site(self.site.member.client, lambda: self.backups, self.site.folder / "work")
+        return undelete.run(site, undelete.Request(prefix, **parameters)).data
+
+    def put(self, names, value="v") -> int:
+        return max(self.client.put(f"/app/{name}", value) for name in names)
+
+    def delete(self, names, others=0) -> None:
+        for name in names:
+            self.client.delete(f"/app/{name}")
+            self.write_others(others)
+
+    def delete_prefix(self) -> None:
+        self.client.transport.call(
+            "KV/DeleteRange", proto.DeleteRangeRequest(key=b"/app/", range_end=b"/app0")
+        )
+
+    def write_others(self, count) -> None:
+        for _ in range(count):
+            self.client.put("/other", "v")
+
+    def expire_session(self) -> None:
+        lease = self.client.grant(60)
+        self.client.put("/app/session", "v", lease)
+        self.client.revoke(lease)
+
+    def compact(self) -> None:
+        self.client.compact(self.client.revision(), physical=True)
+
+    def take_snapshot(self, unit="etcd/0") -> None:
+        root = self.site.folder / unit.replace("/", "-")
+        where = (self.backups.cluster, root / "backup", create.Origin(unit, root))
+        with create.stage_snapshot(self.client, *where, 0.0, print, root / "lock", 0.0) as staged:
+            LocalStore(root).add(*create.compress_snapshot(*staged, "gzip"))
+        if unit != self.local.unit:
+            self.local.others[unit] = LocalCatalog(unit, root).to_json()
+
+    def values(self) -> dict[str, str]:
+        return {e.key.decode()[5:]: e.value.decode() for e in self.client.iter_prefix("/app/")}
+
+
+@pytest.fixture
+def cluster(tmp_path, authority, local):
+    site = archive_site.Site(tmp_path, authority, local)
+    yield Cluster(site)
+    site.close()
+
+
+def test_search_finds_deletions_in_the_history_of_etcd(cluster):
+    cluster.put("abc", "old")
+    with pytest.raises(BackupError, match="no deletion"):
+        cluster.undelete(confirm=True)
+    cluster.put(["retired"])
+    before_retiring = cluster.client.revision()
+    cluster.delete(["retired"])
+    before = cluster.put("abc", "last")
+    cluster.delete("ab", others=3)
+    cluster.put(["heartbeat"])
+    cluster.delete("c")
+    cluster.expire_session()
+    cluster.write_others(30)
+
+    preview = cluster.undelete()
+    assert (preview["revision"], preview["restored"]) == (str(before), 3)
+    assert f"revision={before_retiring}" in preview["warning"]
+    assert cluster.values().keys() == {"heartbeat"}
+    for restored in (3, 0):  # A repeated command must not go on to the earlier deletion.
+        assert cluster.undelete(confirm=True)["restored"] == restored
+    assert cluster.values() == {"heartbeat": "v", **dict.fromkeys("abc", "last")}
+
+    cluster.delete("a")
+    cluster.put(["queue"])
+    cluster.delete(["queue"])
+    assert cluster.undelete()["keys"] == ["/app/queue"]
+    assert cluster.undelete(exclude=["/app/queue"])["keys"] == ["/app/a"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("large", [False, True])
+def test_search_finds_the_start_of_a_long_deletion(cluster, monkeypatch, large):
+    if large:
+        monkeypatch.setattr(scans, "_DOUBLING_SIZE", 1000)
+    names = [f"{number:03}" for number in range(300)]
+    cluster.put(names)
+    random.Random(1).shuffle(names)
+    before = cluster.client.revision()
+    cluster.delete(names[:280], others=2)
+    cluster.write_others(200)
+    found = cluster.undelete()
+    assert (found["revision"], found["restored"]) == (str(before), 280)
+    assert "warning" not in found
+
+
+def test_search_warns_only_if_a_compaction_may_hide_the_start(cluster):
+    cluster.put("abc")
+    cluster.delete("a")
+    cluster.compact()
+    cluster.delete("bc")
+    found = cluster.undelete()
+    assert found["restored"] == 2 and "More keys may have been deleted" in found["warning"]
+    cluster.put("de")
+    cluster.compact()
+    cluster.put("d")
+    cluster.delete_prefix()
+    assert "warning" not in cluster.undelete()
+
+
+@pytest.mark.slow
+def test_snapshot_is_used_only_after_a_compaction(cluster):
+    cluster.put("ab", "stale")
+    cluster.take_snapshot()
+    before = cluster.put("ab", "last")
+    cluster.take_snapshot("etcd/1")
+    cluster.delete_prefix()
+    found = cluster.undelete()
+    assert found["revision"] == str(before) and "warning" not in found
+
+    cluster.compact()
+    with pytest.raises(BackupError, match="stale"):
+        cluster.undelete(confirm=True)
+    found = cluster.undelete()
+    assert "stale" in found["warning"] and "etcd/1" in found["warning"]
+    assert cluster.values() == {}
+    cluster.undelete(revision=int(found["revision"]), confirm=True)
+    assert cluster.values() == dict.fromkeys("ab", "stale")
+    with pytest.raises(BackupError, match="no deletion"):
+        cluster.undelete("/typo/")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("others", [0, 5])
+def test_history_inside_a_later_snapshot_gives_the_last_values(cluster, others):
+    cluster.put("abc", "stale")
+    cluster.take_snapshot()
+    cluster.put("abc", "last")
+    cluster.delete("abc")
+    cluster.write_others(others)
+    cluster.take_snapshot()
+    cluster.compact()
+    assert "warning" not in cluster.undelete(confirm=True)
+    assert cluster.values() == dict.fromkeys("abc", "last")
+
+
+@pytest.mark.slow
+def test_backup_without_an_archive_is_used_with_a_warning(cluster):
+    cluster.use_remote()
+    cluster.put("ab", "stale")
+    backup = cluster.site.back_up()
+    cluster.put("ab", "last")
+    cluster.delete_prefix()
+    cluster.compact()
+    cluster.site.back_up()
+    found = cluster.undelete()
+    assert found["revision"] == str(backup.revision) and "stale" in found["warning"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("compacted", ["after", "during the deletion", "during the search"])
+def test_search_continues_in_the_archive(cluster, monkeypatch, compacted):
+    cluster.use_remote()
+    cluster.put("abcd", "stale")
+    cluster.site.start_archiver(cluster.site.back_up())
+    before = cluster.put("abcd", "last")
+    cluster.delete("ab", others=2)
+    cluster.site.wait_archived(cluster.client.revision())
+    if compacted == "during the deletion":
+        cluster.compact()
+    cluster.delete("cd", others=2)
+    cluster.expire_session()
+    newest = cluster.client.revision()
+    cluster.site.wait_for(lambda status: status.received >= newest)
+    if compacted == "after":
+        cluster.compact()
+    if compacted == "during the search":
+        read = bulk.iter_prefix
+
+        def compact_and_read(transport, prefix, revision=0, **options):
+            if revision == before + 4 and cluster.client.has_revision(before):
+                cluster.compact()
+            return read(transport, prefix, revision, **options)
+
+        monkeypatch.setattr(bulk, "iter_prefix", compact_and_read)
+    done = cluster.undelete(confirm=True)
+    assert not cluster.client.has_revision(before)
+    assert done["revision"] == str(before) and "warning" not in done
+    assert cluster.values() == dict.fromkeys("abcd", "last")
+
+
+@pytest.mark.slow
+def test_deletion_after_the_end_of_the_archive_uses_its_last_revision(cluster):
+    cluster.use_remote()
+    cluster.put("ab", "stale")
+    cluster.site.start_archiver(cluster.site.back_up())
+    archived = cluster.put("ab", "archived")
+    cluster.site.wait_archived(archived)
+    cluster.site.archiving.close()
+    cluster.write_others(3)
+    cluster.delete_prefix()
+    cluster.compact()
+    cluster.site.start_archiver(cluster.site.back_up())
+    cluster.site.wait_archived(cluster.client.put("/other", "v"))
+    found = cluster.undelete()
+    assert found["revision"] == str(archived) and "stale" in found["warning"]
+
+
+@pytest.mark.slow
+def test_namespace_deletion_is_found_in_the_archive(cluster):
+    cluster.use_remote()
+    cluster.site.start_archiver(cluster.site.back_up())
+    before = cluster.client.put("/registry/namespaces/shop", "v")
+    cluster.client.delete("/registry/namespaces/shop")
+    cluster.site.wait_archived(cluster.client.put("/other", "v"))
+    cluster.compact()
+    assert cluster.undelete("", namespace="shop")["revision"] == str(before)
