@@ -17,7 +17,7 @@ from cluster.maintenance import policy as maintenance
 from cluster.maintenance import room
 from cluster.model import versions
 from cluster.model.view import Policy
-from cluster.rules import restore, stalls
+from cluster.rules import leave, restore, stalls
 from cluster.takeover import preconditions
 from cluster.upgrade import rollout
 from etcd.admin import old_cluster
@@ -208,6 +208,10 @@ def timeouts() -> Rows:
         (
             "For a learner that makes no progress, before it is removed and added again",
             scaled(Policy.learner_deadline, queries.TRANSFER_RATE),
+        ),
+        (
+            "For the last backup, before a unit is removed without it",
+            duration(leave.LAST_BACKUP_WAIT),
         ),
         (
             "For the remote of a cluster with a standby, before a hook starts etcd anyway",

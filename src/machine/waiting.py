@@ -1,12 +1,14 @@
-"""Polling with a timeout, and the back-off between failed attempts."""
+"""Polling with a timeout, time limits, and the back-off between failed attempts."""
 
 from __future__ import annotations
 
+import contextlib
+import signal
 import time
 from typing import TYPE_CHECKING, TypeVar
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Generator
 
 _T = TypeVar("_T")
 _MAX_DOUBLINGS = 64  # A float overflows after about a thousand.
@@ -22,6 +24,29 @@ def wait_until(condition: Callable[[], _T], timeout: float, interval: float = 0.
     while not (result := condition()) and time.monotonic() < deadline:
         time.sleep(interval)
     return result
+
+
+class TimeLimitReached(BaseException):
+    """Raised by `time_limit`. It is no `Exception`, so the interrupted code does not handle it."""
+
+
+@contextlib.contextmanager
+def time_limit(seconds: float) -> Generator[None]:
+    """Interrupt the block with `TimeLimitReached` after `seconds`. Use it on the main thread only.
+
+    The block is unwound as after Ctrl-C, so it stops its child processes and deletes its files.
+    """
+
+    def interrupt(*_: object) -> None:
+        raise TimeLimitReached
+
+    previous = signal.signal(signal.SIGALRM, interrupt)
+    try:
+        signal.setitimer(signal.ITIMER_REAL, max(seconds, 0.001))  # 0 would mean no limit.
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        signal.signal(signal.SIGALRM, previous)
 
 
 class Backoff:

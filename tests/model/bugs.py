@@ -353,6 +353,7 @@ def _pending_among_reported(view: View, record: Rotation) -> list[str]:
 _ROTATIONS = ("rotate", "rotate", "add", "silence", "heal", "leader", "wait", "wait")
 
 FOCUS = {
+    "takes no last backup": ("remove",),
     "trusts the generation in a manifest": check.TOTAL_LOSS,
     "ignores a cluster's only backup": check.TOTAL_LOSS,
     "recovers the data that a restore replaced": check.TOTAL_LOSS,
@@ -630,6 +631,7 @@ BUGS: dict[str, tuple[Callable[[], Any], Any]] = {
         lambda: _patch(rotation.pending_units, _pending_among_reported),
         planner.plan,
     ),
+    "takes no last backup": (lambda: _without(leave.take_last_backup), planner.plan),
     "never promotes": (lambda: _without(join.promote), planner.plan),
     "never removes orphaned members": (
         lambda: _without(leave.remove_orphaned_member),

@@ -130,6 +130,18 @@ class Stop(Step):
 
 
 @dataclasses.dataclass(frozen=True)
+class TakeLastBackup(Step):
+    """Back up a cluster whose units are all being removed, if anything has changed.
+
+    The step ends within `seconds`, and a failure is only logged. Either way it then expires the
+    timer `TIMER`, so it is repeated only if its hook is killed.
+    """
+
+    TIMER: ClassVar[str] = "last-backup"
+    seconds: float
+
+
+@dataclasses.dataclass(frozen=True)
 class SetAside(Step):
     """Move `current/` into `kept/`, after etcd has stopped. Nothing is deleted."""
 

@@ -184,7 +184,7 @@ class Backups:
             waiting, unread = selection.State.WAITING, selection.State.UNREADABLE
             return before, Problem(sentence, waiting=state is waiting, transient=state is unread)
         try:
-            if files.read_or_empty(CHECKED) != settings.fingerprint and not self._only_reads():
+            if files.read_or_empty(CHECKED) != settings.fingerprint and not self.only_reads():
                 rclone.Remote(settings).check()
                 files.ensure_dir(CHECKED.parent)
                 files.write(CHECKED, settings.fingerprint)
@@ -200,7 +200,7 @@ class Backups:
             return before, Problem(sentence, transient=error.transient)
         return settings, None
 
-    def _only_reads(self) -> bool:
+    def only_reads(self) -> bool:
         """Return whether this application takes no backups, and uses another one's folder.
 
         That is a dry run of a recovery, which must not write to the remote, not even as a test.

@@ -66,8 +66,11 @@ class LocalState:
         before = self.read_timers()
         wanted = {clock: min(before.get(clock, now), now) for clock in clocks}
         if wanted != before:
-            TIMERS_FILE.parent.mkdir(parents=True, exist_ok=True)
-            TIMERS_FILE.write_text(json.dumps({**wanted, _BOOT_KEY: _boot_time()}))
+            _write_timers(wanted)
+
+    def expire_timer(self, key: str) -> None:
+        """Make a timer older than any timeout, for as long as the planner keeps it."""
+        _write_timers({**self.read_timers(), key: 0.0})
 
     def cached_data_check(self, key: str) -> bool | None:
         """Return whether the data check cached under `key` found damage, or None if not cached."""
@@ -204,6 +207,11 @@ def _read_path(note: pathlib.Path) -> pathlib.Path | None:
 
 def _read_error(path: pathlib.Path, error: OSError) -> errors.UnreadableError:
     return errors.UnreadableError(f"{path} cannot be read now: {error.strerror}")
+
+
+def _write_timers(timers: dict[str, float]) -> None:
+    TIMERS_FILE.parent.mkdir(parents=True, exist_ok=True)
+    TIMERS_FILE.write_text(json.dumps({**timers, _BOOT_KEY: _boot_time()}))
 
 
 def _boot_time() -> float:

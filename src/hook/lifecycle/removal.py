@@ -193,7 +193,10 @@ def clean_up_machine(me: machine_owner.Owner) -> str:
     files.remove(machine_owner.STATE_DIR)
     if not kept:
         return "nothing is left on the machine"
-    return f"its data is kept in {kept}, readable only by root"
+    return (
+        f"its data is in {kept}, readable only by root. It is lost if Juju destroys this machine, "
+        "as it normally does when no other unit is on it"
+    )
 
 
 def _run_logged(argv: list[str]) -> None:

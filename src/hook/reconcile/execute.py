@@ -22,7 +22,7 @@ from etcd.release import downgrade
 from etcd.server import config as etcd_config
 from etcd.server import first_start, hold, service
 from etcd.server.config import InitialClusterState
-from hook.backups import archive_tail, initial_members, restore
+from hook.backups import archive_tail, initial_members, last_backup, restore
 from hook.context import config_rollout
 from hook.lifecycle import release_transfer, upgrade
 from hook.reconcile import hung_restarts, join_progress, observe
@@ -139,6 +139,14 @@ class Executor:
     @do.register
     def _(self, step: steps.Stop) -> None:
         service.stop(last=step.last)
+
+    @do.register
+    def _(self, step: steps.TakeLastBackup) -> None:
+        verify = self._node.settings.recover_total_loss
+        try:
+            last_backup.take(self._backups, step.seconds, verify=verify)
+        finally:
+            self._node.local_state.expire_timer(step.TIMER)
 
     @do.register
     def _(self, step: steps.SetAside) -> None:
