@@ -18,6 +18,8 @@ WAL_RESERVE = WAL_KEPT + 2 * WAL_FILE
 _MAX_MARGIN = 1280 << 20  # above the threshold of the alert EtcdDiskNearlyFull
 _RESTORE_COPIES = 3  # copies of the database that a restore from a compressed file makes
 _CLEAN_UP_AT = 0.8  # the share of the limit; the rest is for the writes during the clean-up
+_LEAST_GROWTH = 16 << 20  # by which the data must grow before any history is discarded
+_DISCARD_FACTOR = 4  # on a disk that other files fill, the most history to discard per new byte
 _BURST = 120.0  # seconds of writes that may pile up in the WAL before etcd deletes its files
 _UNLIMITED = 1 << 62
 
@@ -70,11 +72,6 @@ class Room:
         return self.size > self.disk_limit or self.wal_pinned > self.free + self.staged
 
     @property
-    def history_to_keep(self) -> int:
-        """How much of the newest history a clean-up leaves."""
-        return min((self.free + self.staged) // 4, self.free // 2)
-
-    @property
     def headroom(self) -> int:
         """How much more can be in use before etcd raises NOSPACE or runs out of disk space."""
         return max(min(self.quota, self.size + self.free - WAL_FILE) - self.in_use, 0)
@@ -83,9 +80,28 @@ class Room:
         """Return whether writes of `rate` bytes per second need the space of the copy too."""
         return 0 < self.free - self.in_use < _BURST * rate
 
-    def gains_from_compaction(self, history: int) -> bool:
-        """Return whether a database with this much history has enough to be worth discarding."""
-        return history - self.history_to_keep >= WAL_FILE
+    def is_threatened_by_growth(self, baseline: int) -> bool:
+        """Return whether the data has grown so much from `baseline` that history should go.
+
+        `baseline` is the bytes that were in use when the clean-up became necessary. If they fit in
+        the limit, the data is outgrowing the disk, and is stopped before it reaches the limit.
+        Otherwise other files have taken the space, perhaps only briefly. A compaction gives none
+        of it back, so it waits until the data has used a third of the space that was left.
+        """
+        fitted = baseline <= self.disk_limit
+        allowed = (1 - _CLEAN_UP_AT) * self.disk_limit / 2 if fitted else self.headroom / 2
+        return self.needs_clean_up and self.in_use - baseline >= max(allowed, _LEAST_GROWTH)
+
+    def choose_history_to_keep(self, baseline: int, history: int) -> int | None:
+        """Return how much of the newest history a clean-up leaves, or None if too little would go.
+
+        If other files have taken the space, only enough goes to make room for further writes.
+        `baseline` is as for `is_threatened_by_growth`.
+        """
+        keep = min((self.free + self.staged) // 4, self.free // 2)
+        if baseline > self.disk_limit:
+            keep = max(keep, history - _DISCARD_FACTOR * (self.in_use - baseline))
+        return keep if history - keep >= WAL_FILE else None
 
     def needs_raft_snapshot(self, *, member_behind: bool = False) -> bool:
         """Return whether the WAL takes too much of the disk to wait for etcd's next raft snapshot.

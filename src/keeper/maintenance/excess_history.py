@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-import math
+import sys
 import time
 from typing import TYPE_CHECKING
 
@@ -20,27 +20,23 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("etcd-keeper")
 
-_GROWTH = 16 << 20  # bytes by which the data must grow before each scan
 _REST = 4  # the time between two scans, as a multiple of a scan's CPU time
 _REQUEST_KEY = f"{CHARM_PREFIX}compact"
 _REQUEST_TTL = 120  # seconds
 
 
 class ExcessHistory:
-    """Scans the database file while the data grows close to the disk's limit.
-
-    A compaction only stops growth. So if other files fill the disk while the data does not grow,
-    no history is in excess.
-    """
+    """Scans the database file when the growth of the data threatens the disk. `Room` decides."""
 
     def __init__(self) -> None:
-        self._baseline = math.inf  # the bytes in use from which growth is counted
+        self._baseline = sys.maxsize  # the bytes in use from which growth is counted
         self._scan_at = 0.0  # on the monotonic clock
 
     def find(self, room: Room, data_dir: pathlib.Path) -> int:
         """Return the revision before which the history should go, or 0."""
-        self._baseline = min(self._baseline, room.in_use) if room.needs_clean_up else room.in_use
-        if room.in_use - self._baseline < _GROWTH or time.monotonic() < self._scan_at:
+        baseline = min(self._baseline, room.in_use) if room.needs_clean_up else room.in_use
+        self._baseline = baseline
+        if not room.is_threatened_by_growth(baseline) or time.monotonic() < self._scan_at:
             return 0
         self._baseline, began = room.in_use, time.thread_time()
         try:
@@ -51,9 +47,8 @@ class ExcessHistory:
             return 0
         finally:
             self._scan_at = time.monotonic() + _REST * (time.thread_time() - began)
-        if not room.gains_from_compaction(history):
-            return 0
-        return found.revision_before(room.history_to_keep)
+        keep = room.choose_history_to_keep(baseline, history)
+        return 0 if keep is None else found.revision_before(keep)
 
 
 def request_compaction(client: Client, revision: int) -> None:

@@ -112,6 +112,19 @@ def test_history_stays_if_other_files_fill_the_disk(unit, monkeypatch):
     assert unit.oldest_revision() == 1
 
 
+def test_history_outlives_a_short_lack_of_disk_space(unit, monkeypatch):
+    monkeypatch.setattr(files, "free_bytes", lambda _: 1 << 40)
+    keeper = unit.start_keeper()
+    unit.write()
+    keeper.poll()
+    for written in range(21):
+        monkeypatch.setattr(files, "free_bytes", lambda _, used=written: (250 - used) * MIB)
+        unit.online.put(f"new-{written}", bytes(MIB))
+        time.sleep(0.15)
+        keeper.poll()
+    assert unit.oldest_revision() == 1
+
+
 def test_large_wal_brings_the_raft_snapshot_forward(unit):
     hooks, data_dir = [], unit.member.config.data_dir
     task = DiskSpace(lambda: hooks.append(1), unit.paths)

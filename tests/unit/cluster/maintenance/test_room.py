@@ -41,6 +41,29 @@ def test_clean_up_precedes_the_warning_and_both_leave_room_to_defragment(disk):
     assert warning.free >= policy.disk_needed(warning.in_use)
 
 
+@pytest.mark.parametrize("disk", [800, 2000, 12_000])
+def test_growing_data_loses_history_before_it_outgrows_the_disk(disk):
+    growing = [room(size, free=disk - size) for size in range(disk)]
+    baseline = next(each for each in growing if each.needs_clean_up).in_use
+    threatened = next(each for each in growing if each.is_threatened_by_growth(baseline))
+    assert not threatened.needs_warning
+    assert threatened.choose_history_to_keep(baseline, threatened.in_use) == threatened.free // 4
+
+
+@pytest.mark.parametrize("free", [250, 1000, 2200, 2800])
+def test_other_files_and_a_few_writes_threaten_no_history(free):
+    after_a_new_wal_file = room(2020, free=free - 20 - 64)
+    assert after_a_new_wal_file.needs_clean_up
+    assert not after_a_new_wal_file.is_threatened_by_growth(2000 * MIB)
+
+
+def test_other_files_cost_only_the_history_that_new_writes_need():
+    filling = room(2070, free=180)
+    assert filling.is_threatened_by_growth(2000 * MIB)
+    assert filling.choose_history_to_keep(2000 * MIB, 1900 * MIB) == (1900 - 280) * MIB
+    assert filling.choose_history_to_keep(2000 * MIB, 100 * MIB) is None
+
+
 def test_only_a_burst_needs_the_space_of_the_copy():
     compacted = room(700, in_use=300, free=1000)
     assert compacted.is_needed_for_writes(8 * MIB) and not compacted.is_needed_for_writes(MIB)
