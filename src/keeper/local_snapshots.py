@@ -95,7 +95,7 @@ class LocalSnapshots:
                 self._take_if_due(config, store)
             else:
                 self._succeed()
-                if config.remote and status.verified_id:
+                if config.remote and status.verified_id and not self._is_restoring():
                     _delete_superseded(store)
         except _CancelledError:
             log.info("Cancelled a local snapshot, because an operation on the cluster has begun")
@@ -127,9 +127,14 @@ class LocalSnapshots:
         found = maintenance_store.read_instructions(self._paths.instructions)
         return found.hold if found else Hold.NONE
 
+    def _is_restoring(self) -> bool:
+        """Return whether a restore may need any snapshot. Only the restore deletes some then."""
+        return self._read_hold() is Hold.RESTORE
+
     def _free_space(self, config: Config, store: LocalStore) -> None:
         """Delete the oldest snapshots if the disk is short of space, and that helps."""
-        if not (snapshots := store.read()):
+        if not (snapshots := store.read()) or self._is_restoring():
+            self._short_since = math.inf
             return
         now, disk = time.monotonic(), shutil.disk_usage(config.data_root)
         if now - self._measured_at >= _STATUS_INTERVAL:
@@ -151,7 +156,7 @@ class LocalSnapshots:
     def _take_if_due(self, config: Config, store: LocalStore) -> None:
         root, now = DataRoot(config.data_root), time.time()
         stamp, snapshots = root.stamp(), store.read()
-        if stamp is None or root.blocks_clients() or self._read_hold() is Hold.RESTORE:
+        if stamp is None or root.blocks_clients() or self._is_restoring():
             return
         # A snapshot from before a restore does not protect the current data.
         last = next((s.manifest for s in snapshots[:1] if s.manifest.token == stamp.token), None)
@@ -181,7 +186,7 @@ class LocalSnapshots:
         self._succeed()
         # The first snapshot after a restore replaces none, because the operator may be trying one
         # snapshot after another.
-        if last:
+        if last and not self._is_restoring():
             store.delete_expired(now)
 
     def _due_at(self, config: Config, last: Manifest | None, seed: str, now: float) -> float:

@@ -549,11 +549,11 @@ def prepare(
         in_place.restore(path, node.root.begin_prepare(stamp) / "etcd", run_restore)
 
 
-def _check_free_space(node: Node, need: int, source: str = "") -> None:
+def _check_free_space(node: Node, need: int, revision: int) -> None:
     """Check the free space. Files left by an interrupted download count as free: they are reused.
 
-    Local snapshots are deleted if that makes enough room, but only those that are older than the
-    snapshot with the ID `source`.
+    Local snapshots are deleted if that makes enough room, but only those from before `revision`,
+    which is being restored. The others are its source, or have writes that the restore discards.
 
     Raises:
         errors.TargetError: there is too little.
@@ -562,11 +562,13 @@ def _check_free_space(node: Node, need: int, source: str = "") -> None:
     if node.download_dir.is_dir():
         free += files.used_bytes(node.download_dir)
     store = LocalStore(node.root.path)
-    keep = next((n for n, each in enumerate(store.read(), 1) if each.id == source), 0)
+    later = (n for n, each in enumerate(store.read(), 1) if each.manifest.revision >= revision)
+    keep = max(later, default=0)
     if free + store.make_room(need - free, keep=keep) < need:
+        hint = ", or delete local snapshots that you do not need," if keep else ""
         raise errors.TargetError(
             f"the restore needs {(need >> 20) + 1} MiB on the data disk, but only {free >> 20} "
-            "MiB are free. The cluster is unchanged. Free some space and restore again"
+            f"MiB are free. The cluster is unchanged. Free some space{hint} and restore again"
         )
 
 
@@ -595,10 +597,9 @@ def _open_snapshot(
         return
     bump = revision_bump.highest_known(proposal) - detail.revision
     try:
-        local = detail if isinstance(detail, UnitSnapshot) else None
-        if local:
-            _await_snapshot(node, proposal, local)
-        _check_free_space(node, detail.size * 2 + MARGIN, local.id if local else "")
+        if isinstance(detail, UnitSnapshot):
+            _await_snapshot(node, proposal, detail)
+        _check_free_space(node, detail.size * 2 + MARGIN, detail.revision)
         path = _fetch(node, detail, directory, backups)
         snapshot.check_version(
             path, empty=upgrade.no_unit_has_data(node), awaited=upgrade.describe_awaited(node)

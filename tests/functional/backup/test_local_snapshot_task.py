@@ -10,7 +10,7 @@ import backup_parts
 import pytest
 
 import errors
-from backup import schedule, worker
+from backup import create, schedule, worker
 from backup.local import policy
 from backup.local.store import LocalSnapshot, LocalStore
 from backup.restore import snapshot_file
@@ -181,6 +181,30 @@ def test_snapshots_give_way_as_the_disk_fills(unit, monkeypatch):
     assert unit.poll() == old[:2], "a restore may use the reserve"
     unit.hold(Hold.NONE)
     assert unit.poll() == old[:1]
+
+
+@pytest.mark.parametrize("cause", ["full disk", "age"])
+def test_no_snapshot_is_deleted_during_a_restore(unit, monkeypatch, cause):
+    old = unit.fill(COUNT)
+    monkeypatch.setattr(policy, "_NEGLIGIBLE", 1)
+    if cause == "age":
+        unit.configure(remote="remote.json")
+        unit.paths.status.write_text(keeper_config.healthy_status(time.time()).to_json())
+    else:
+        unit.room = room.WAL_KEPT
+    unit.hold(Hold.RESTORE)
+    assert unit.poll() == old
+    unit.hold(Hold.NONE)
+    assert old[-1] not in unit.poll()
+
+
+@pytest.mark.slow
+def test_restore_that_begins_during_a_snapshot_keeps_the_oldest(unit, monkeypatch):
+    old, compress = unit.fill(COUNT), create.compress_snapshot
+    monkeypatch.setattr(
+        create, "compress_snapshot", lambda *args: unit.hold(Hold.RESTORE) or compress(*args)
+    )
+    assert unit.poll()[1:] == old
 
 
 def test_last_snapshot_stays_while_the_member_is_down(unit, monkeypatch):

@@ -300,8 +300,24 @@ def test_restore_never_deletes_its_source_for_space(leader, monkeypatch):
     snapshot = leader.give("full")
     monkeypatch.setattr(type(leader.node.root), "free_bytes", lambda _: 0)
     with pytest.raises(errors.TargetError):
-        restore._check_free_space(leader.node, 1, snapshot.id)
+        restore._check_free_space(leader.node, 1, snapshot.manifest.revision)
     assert leader.store.read() == [snapshot]
+
+
+@pytest.mark.parametrize(("own", "stays"), [("emptied", True), ("new", False)])
+def test_restore_of_another_units_snapshot_deletes_only_older_ones(
+    leader, monkeypatch, own, stays
+):
+    snapshot = leader.give(own)
+    leader.run("restore", {"backup-id": leader.give_to_other_unit("full").id, "dry-run": False})
+    proposal = leader.peers.proposal()
+    almost_enough = 2 * proposal.detail.size + restore.MARGIN - 1
+    monkeypatch.setattr(type(leader.node.root), "free_bytes", lambda _: almost_enough)
+    monkeypatch.setattr(restore.peer_transfer, "is_served", lambda _: True)
+    with pytest.raises(errors.EtcdError) as failure:  # No server has the snapshot.
+        restore.prepare(leader.node, proposal, proposal.initial_members[0])
+    assert leader.store.read() == [snapshot] * stays
+    assert isinstance(failure.value, errors.TargetError) is stays
 
 
 def test_malformed_list_of_another_unit_is_ignored(leader):
