@@ -60,7 +60,8 @@ def truncate(
     Args:
         path: a private copy of a verified snapshot. Discard it if this function fails.
         revision: the last revision to keep.
-        leases: looks up the TTLs for the live keys whose lease the snapshot lacks.
+        leases: looks up the TTLs for the live keys that are newer than the snapshot, or whose
+            lease it lacks.
 
     Returns:
         A warning about the keys whose TTL was guessed, or "".
@@ -79,7 +80,7 @@ def truncate(
             change.open_right_edge(b"key", before=ROW_KEY.pack(revision + 1, b"_", 0))
         with bbolt.File(path) as file:
             leased = LeasedKeys.read(file)
-        return _finalize(path, leased, leases)
+        return _finalize(path, leased, leases, newest)
 
 
 def roll_forward(
@@ -124,7 +125,7 @@ def roll_forward(
                 key = ROW_KEY.pack(last, b"_", number)
                 rows.append(key + b"t" if archived.deleted else key, archived.row)
                 leased.apply(last, archived.row)
-        return _finalize(path, leased, leases)
+        return _finalize(path, leased, leases, newest)
 
 
 def _check(file: bbolt.File, revision: int) -> int:
@@ -151,15 +152,20 @@ def _check(file: bbolt.File, revision: int) -> int:
     return bbolt.revision(file)
 
 
-def _finalize(path: pathlib.Path, leased: LeasedKeys, leases: Leases) -> str:
+def _finalize(path: pathlib.Path, leased: LeasedKeys, leases: Leases, newest: int) -> str:
     """Add missing leases, clear the alarms, check the file's structure and append its hash.
 
-    Return the warning about guessed TTLs.
+    A key that was written after the snapshot's revision, `newest`, gets the archive's TTL, because
+    its lease ID may have been granted again. Return the warning about guessed TTLs.
     """
     with bbolt_writer.edit(path) as change:
         granted = read_ttls(change.file)
         missing = leased.without(granted)
-        archived = leases(missing) if missing else ArchivedLeases()
+        later = LeasedKeys({key: put for key, put in leased.items() if put.revision > newest})
+        wanted = LeasedKeys(missing | later)
+        archived = leases(wanted) if wanted else ArchivedLeases()
+        recorded = {put.lease for put in later.values()} & archived.ttls.keys()
+        granted |= {lease: archived.ttls[lease] for lease in recorded}
         granted |= {put.lease: archived.choose_ttl(put.lease) for put in missing.values()}
         records = (_lease_row(lease, ttl) for lease, ttl in sorted(granted.items()))
         change.replace(b"lease", records)

@@ -64,6 +64,10 @@ class LeaseTracker:
 
     A TTL belongs in the same segment as its key, because a restore may end with that segment. If
     it arrives too late for that, it goes into the next segment that has changes.
+
+    A client can grant an ID again with another TTL, and the watch does not show that. So a TTL is
+    fetched at a lease's first use in each segment, and at the segment's end if it was used again.
+    The last known TTL stands in if the lease has ended, or etcd is slow to respond.
     """
 
     def __init__(self, fetch: Callable[[Sequence[int]], list[int]]) -> None:
@@ -71,6 +75,7 @@ class LeaseTracker:
         self._changed = threading.Condition()
         self._queued: dict[int, None] = {}
         self._found: dict[int, int] = {}  # for the next header; 0 if the lease has ended
+        self._reused: set[int] = set()  # used again in this segment, since they were queued
         self._cached: dict[int, int] = {}
         self._failing = self._dropped = False
 
@@ -86,15 +91,21 @@ class LeaseTracker:
 
     def track(self, used: Iterable[int]) -> None:
         """Arrange for the TTLs of these leases to be recorded. 0 means no lease."""
-        for lease in filter(None, used):
+        for lease in dict.fromkeys(filter(None, used)):
             with self._changed:
+                if lease in self._found or lease in self._queued:
+                    self._reused.add(lease)
+                else:
+                    self._queue(lease)
                 if lease in self._cached:
                     self._found[lease] = self._cached[lease]
-                elif len(self._queued) < _MAX_QUEUED:
-                    self._queued[lease] = None
-                    self._changed.notify_all()
-                else:
-                    self._dropped = True
+
+    def _queue(self, lease: int) -> None:
+        if len(self._queued) < _MAX_QUEUED:
+            self._queued[lease] = None
+            self._changed.notify_all()
+        else:
+            self._dropped = True
 
     def run(self) -> None:
         """Fetch TTLs as soon as they are queued, because a lease may end at any time."""
@@ -120,13 +131,15 @@ class LeaseTracker:
                 self._cached.clear()
             self._cached |= {lease: ttl for lease, ttl in ttls.items() if ttl}
             for lease, ttl in ttls.items():
-                self._found[lease] = ttl or self._found.get(lease, 0)
+                self._found[lease] = ttl or self._found.get(lease) or self._cached.get(lease, 0)
                 del self._queued[lease]
             self._changed.notify_all()
 
     def wait(self) -> None:
-        """Wait a few seconds for the queued leases, unless etcd is failing."""
+        """Wait a few seconds for the queued and reused leases, unless etcd is failing."""
         with self._changed:
+            for lease in itertools.islice(self._reused, _BEHIND):
+                self._queue(lease)
             self._changed.wait_for(lambda: not self._queued or self._failing, _WAIT)
 
     def move_to(self, header: segment.Header) -> segment.Header:
@@ -134,5 +147,7 @@ class LeaseTracker:
         with self._changed:
             found = iter(self._found.items())
             taken, self._found = dict(itertools.islice(found, segment.MAX_LEASES)), dict(found)
-            more, self._dropped = bool(self._queued or self._found or self._dropped), False
+            unknown = any(not taken.get(lease) for lease in self._queued)
+            more, self._dropped = bool(unknown or self._found or self._dropped), False
+            self._reused.clear()
         return leases.add_to_header(header, taken, more=more)

@@ -197,3 +197,18 @@ def test_later_upload_does_not_change_a_planned_restore(site, method):
     assert count_ttls(second_unit) == count_ttls(first_unit) == {3600: 1}
     assert second_unit.read_bytes() == first_unit.read_bytes()
     assert count_ttls(site.snapshot_of(plan())) == {DAY: 1}
+
+
+@pytest.mark.parametrize("in_backup", [False, True])
+def test_lease_id_that_is_granted_again_is_restored_with_its_new_ttl(site, in_backup):
+    def grant_and_put(ttl: int) -> int:
+        return site.online.put("/lock", "x", site.online.grant(ttl, 77))
+
+    if in_backup:
+        grant_and_put(600)
+    site.start_archiver(site.back_up())
+    if not in_backup:
+        site.wait_archived(grant_and_put(600))
+    site.online.revoke(77)
+    site.wait_archived(grant_and_put(DAY))
+    assert restore(site) == ({DAY: 1}, "")

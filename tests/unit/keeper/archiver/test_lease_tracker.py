@@ -35,6 +35,21 @@ def test_each_segment_has_the_ttls_of_its_keys():
     assert tracker.move_to(HEADER).leases == {}
 
 
+@pytest.mark.parametrize("same_segment", [False, True])
+def test_id_that_is_granted_again_gets_its_new_ttl(monkeypatch, same_segment):
+    monkeypatch.setattr(lease_tracker, "_WAIT", 0.0)
+    tracker = LeaseTracker((etcd := Etcd({7: 60})).fetch)
+    tracker.track([7])
+    tracker.fetch_batch()
+    if not same_segment:
+        tracker.move_to(HEADER)
+    etcd.leases[7] = 900
+    tracker.track([7])
+    tracker.wait()
+    tracker.fetch_batch()
+    assert tracker.move_to(HEADER).leases == {"7": 900}
+
+
 def test_ttl_goes_into_next_segment_after_outage():
     tracker = LeaseTracker((etcd := Etcd({7: 60})).fetch)
     tracker.track([7])
