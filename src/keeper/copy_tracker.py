@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 from typing import TYPE_CHECKING
 
 from etcd.client import metrics
+from etcd.datadir import copy_record, inspection
+from etcd.server import hiding
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -14,23 +17,40 @@ if TYPE_CHECKING:
 
 
 class CopyTracker:
-    """Marks the member's data as a copy, or as checked, and has a hook publish the change."""
+    """Marks the member's data as a copy, or as checked, and has a hook publish the change.
+
+    A failure to write is ignored, because a full disk must not stop the checks.
+    """
 
     def __init__(self, trigger_hook: Callable[[], object]) -> None:
         self._trigger_hook = trigger_hook
-        self._received = (0.0, 0.0)  # etcd's start time, and the databases that it has received
+        self._transfers = ""  # at the last poll
 
     def notice_transfer(self, root: DataRoot, page: str) -> None:
-        """Mark the data if the metrics show that the raft leader has sent its database again."""
-        count = metrics.total(page, "etcd_network_snapshot_receive_success")
-        received = (metrics.total(page, "process_start_time_seconds"), count)
-        if count and received != self._received:
-            self.mark(root, unchecked=True)
-        self._received = received
+        """Mark the data if the raft leader may have sent its database since the last check.
 
-    def mark(self, root: DataRoot, *, unchecked: bool) -> None:
-        """Record whether the data is an unchecked copy."""
+        `page` has the member's metrics.
+        """
+        self._transfers = metrics.describe_transfers(page)
+        before = copy_record.read(root.current)
+        started, inode = metrics.start_time(page), inspection.database_inode(root.etcd_dir)
+        # A restart resets etcd's count. Only a hidden defragmentation explains a new file then.
+        restarted = started != before.started and not hiding.was_used()
+        replaced = restarted and before.inode not in (0, inode)
+        with contextlib.suppress(OSError):
+            if replaced or self._transfers not in ("", before.checked):
+                self._mark(root, unchecked=True)
+            now = dataclasses.replace(before, started=started, inode=inode)
+            copy_record.write(root.current, now)
+
+    def confirm(self, root: DataRoot) -> None:
+        """Record that all voters were equal, in a comparison that began after the last poll."""
+        with contextlib.suppress(OSError):
+            now = dataclasses.replace(copy_record.read(root.current), checked=self._transfers)
+            copy_record.write(root.current, now)
+            self._mark(root, unchecked=False)
+
+    def _mark(self, root: DataRoot, *, unchecked: bool) -> None:
         if root.is_unchecked_copy() != unchecked:
-            with contextlib.suppress(OSError):  # A full disk must not stop the checks.
-                root.set_unchecked_copy(unchecked)
-                self._trigger_hook()
+            root.set_unchecked_copy(unchecked)
+            self._trigger_hook()

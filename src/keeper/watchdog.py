@@ -205,19 +205,18 @@ class DataWatchdog:
             here = online.status(config.local)
             if fault_reports.read(fault_reports.DATA).member_id != here.member_id:
                 fault_reports.write(fault_reports.DATA, fault_reports.Report())
+            self._copy.notice_transfer(root, online.metrics(config.local))
             found = online.observe(here)
             self._give_way_to_defrag(found.members, was_serving)
             comparison = found.comparison
             if comparison is None or here.member_id not in comparison.revisions:
                 return
-            if not was_serving:  # A member that fell far behind has received a whole database.
-                self._copy.notice_transfer(root, online.metrics(config.local))
         fault, self._was_serving = None, True
         if here.member_id in comparison.diverged:
             fault = Fault.DIVERGED
         elif len(comparison.voters) == 1:
             fault = Fault.NONE
-            self._copy.mark(root, unchecked=False)
+            self._copy.confirm(root)
         elif any("NOSPACE" in error for error in here.errors):  # No attempt, so no back-off.
             self._problem = consistency.NO_SPACE
         elif self._copy_check_due(root, comparison):
@@ -290,7 +289,7 @@ class DataWatchdog:
             self._agreed = verdict.hash and AgreedHash(cluster_id, verdict.hash, time.time())
         all_equal = {member.id for member in comparison.voters} <= set(verdict.confirmed)
         if with_all and all_equal:
-            self._copy.mark(DataRoot(config.data_root), unchecked=False)
+            self._copy.confirm(DataRoot(config.data_root))
         if verdict.fault is Fault.NONE and (all_equal or not with_all):
             self._not_before = 0.0
             self._backoff.reset()

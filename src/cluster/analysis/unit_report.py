@@ -90,6 +90,7 @@ def describe_unit(
         "broken": bool(disk.broken),
         "disk_full": bool(disk.full),
         "unchecked_copy": disk.unchecked_copy,
+        "checked_transfers": disk.checked_transfers,
         "facts": disk.facts,
         "release": here.active,
         "staged": here.staged,

@@ -207,6 +207,7 @@ class Unit:
         ahead: set while its machine or its disk is ahead of the generation record.
         disk_full: see `Disk.full`.
         unchecked_copy: see `Disk`.
+        checked_transfers: see `Disk`.
     """
 
     name: str
@@ -254,6 +255,7 @@ class Unit:
     ahead: Ahead | None = None
     disk_full: bool = False
     unchecked_copy: bool = False
+    checked_transfers: str = ""
 
     def failure_of(self, token: str) -> Failure | None:
         """Return why the unit could not prepare or start the generation `token`, or None."""
@@ -305,6 +307,8 @@ class Member:
         peer_port: checked only for a voter that did not report its status.
         clock_ahead: its certificate is not valid yet. Checked only if `peer_port` is open.
         defragmenting: it is not healthy, because its keeper has taken it away from clients.
+        transfers: identifies the databases that raft leaders have sent it since its etcd started,
+            "" for none. Read only if `alarms.is_any_data_suspect`.
     """
 
     id: int
@@ -324,6 +328,7 @@ class Member:
     peer_port: PeerPort = PeerPort.UNREACHABLE
     clock_ahead: bool = False
     defragmenting: bool = False
+    transfers: str = ""
 
 
 class Link(NamedTuple):
@@ -375,6 +380,7 @@ class Disk:
         full: a message that names the disk if it has too little space for etcd to run, or "".
         unchecked_copy: the data came from the raft leader, and has not matched that of every other
             voter since.
+        checked_transfers: the value of `Member.transfers` when the data last matched.
     """
 
     token: str | None = None
@@ -390,6 +396,7 @@ class Disk:
     wal_damaged: bool = False
     full: str = ""
     unchecked_copy: bool = False
+    checked_transfers: str = ""
 
 
 @dataclasses.dataclass(frozen=True)

@@ -1,8 +1,11 @@
 """Rules for CORRUPT alarms, diverged members, and alarms that removed members leave behind.
 
-A member's data is replaced only if a majority disagrees with it. A new member gets its data from
-the raft leader, including any damage, so their agreement shows nothing. Such an *unchecked copy*
-counts towards that majority only after its keeper has found all voters equal.
+A member's data is replaced only if a majority disagrees with it. A new or lagging member
+gets its data from the raft leader, including any damage, so their agreement shows nothing. Such an
+*unchecked copy* counts towards that majority only after its keeper has found all voters equal.
+
+A keeper's report can be late. So a member counts only if the transfers that its etcd reports now
+are the ones that its unit has published as checked.
 """
 
 from __future__ import annotations
@@ -14,7 +17,7 @@ from cluster.analysis import queries
 from cluster.model import steps
 from cluster.model import view as view_model
 from cluster.model.steps import Steps
-from cluster.model.view import Etcd, Fault, Member, Unit, View
+from cluster.model.view import Disk, Etcd, Fault, Member, Unit, View
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -40,6 +43,11 @@ def is_disputed(view: View) -> bool:
     return len(voters) > 1 and (view.etcd.disputed or any(reported))
 
 
+def is_any_data_suspect(members: Iterable[Member], disk: Disk) -> bool:
+    """Return whether there is a sign that some member's data differs from that of the others."""
+    return bool(disk.differs) or any(member.diverged or member.corrupt for member in members)
+
+
 def list_deciding_copies(view: View) -> list[Member]:
     """Return the unchecked copies among the agreeing voters, if those need them for a majority."""
     voters = queries.voters(view)
@@ -57,7 +65,8 @@ def _may_be_unchecked_copy(view: View, member: Member) -> bool:
         return False
     # A member can be promoted before its unit's hook ends and publishes anything about it.
     outdated = unit.token is None or unit.broken or unit.member_id not in (None, member.id)
-    return unit.unchecked_copy or (member.healthy and outdated)
+    unreported = member.transfers not in ("", unit.checked_transfers)
+    return unit.unchecked_copy or unreported or (member.healthy and outdated)
 
 
 def compare_members(view: View) -> Steps | None:

@@ -22,6 +22,17 @@ def is_handling(page: str, method: str) -> bool:
     return started > handled
 
 
+def start_time(page: str) -> float:
+    """Return the Unix time at which the member's process started, or 0 if it is missing."""
+    return total(page, "process_start_time_seconds")
+
+
+def describe_transfers(page: str) -> str:
+    """Identify the databases that the member has received since its start. Return "" for none."""
+    count = total(page, "etcd_network_snapshot_receive_success")
+    return f"{count:.0f} since {start_time(page):.0f}" if count else ""
+
+
 def quota(page: str) -> int:
     """Return the quota in bytes that the member is running with, or 0 if it is missing."""
     return int(total(page, "etcd_server_quota_backend_bytes"))

@@ -94,6 +94,13 @@ def database_size(data_dir: pathlib.Path) -> int:
     return 0
 
 
+def database_inode(data_dir: pathlib.Path) -> int:
+    """Return the inode number of a member's database file, or 0 if there is none."""
+    with contextlib.suppress(OSError):
+        return _database(data_dir).lstat().st_ino
+    return 0
+
+
 def _database(data_dir: pathlib.Path) -> pathlib.Path:
     return data_dir / "member" / "snap" / "db"
 

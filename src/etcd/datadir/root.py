@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING
 
 import errors
 from cluster.model.view import Disk, Fenced
-from etcd.datadir import inspection, ownership, retained
+from etcd.datadir import copy_record, inspection, ownership, retained
 from etcd.datadir import stamp as data_stamp
 from etcd.datadir.retained import RetainedData
 from etcd.datadir.stamp import Fence, Stamp
@@ -454,6 +454,7 @@ class DataRoot:
             blocks_clients=self.blocks_clients(),
             full=disks.describe_full(self.path),
             unchecked_copy=self.is_unchecked_copy(),
+            checked_transfers=copy_record.read(self.current).checked,
         )
 
     def _part(self, token: str) -> pathlib.Path:

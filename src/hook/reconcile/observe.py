@@ -22,7 +22,7 @@ from hook.backups import fencing, initial_members
 from hook.certificates import clock_skew, trust_state
 from hook.context import repair_log
 from hook.lifecycle import upgrade
-from hook.reconcile import load_balancer, packet_loss, publish, served_data, takeover
+from hook.reconcile import load_balancer, packet_loss, publish, served_data, takeover, transfers
 from hook.standby import orders
 
 if TYPE_CHECKING:
@@ -116,7 +116,7 @@ class Observer:
             generation=node.peers.generation(),
             proposal=node.peers.proposal(),
             disk=disk,
-            etcd=alarms.mark_diverged(etcd, units),
+            etcd=transfers.add_transfers(node.client, alarms.mark_diverged(etcd, units), disk),
             fresh_token=secrets.token_hex(16),
             timers=tuple(node.local_state.read_timers().items()),
             recover=recover,

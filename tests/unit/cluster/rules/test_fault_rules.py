@@ -92,6 +92,15 @@ def test_unchecked_copy_outvotes_no_member(me, report, sign):
     assert "juju run etcd/1 snapshot" in plan.plan(seen).message
 
 
+@pytest.mark.parametrize(
+    ("checked", "counts"), [("", False), ("1 since 5", False), ("2 since 5", True)]
+)
+def test_copy_counts_only_if_its_last_transfer_was_checked(checked, counts):
+    members = (0, member(1, diverged=True), member(2, transfers="2 since 5"))
+    seen = changed(view(1, etcd=etcd(1, *members)), 2, checked_transfers=checked)
+    assert ("SetAside" in do(seen)) is counts
+
+
 def test_unchecked_copy_is_healthy_and_can_be_outvoted():
     assert plan.plan(changed(view(1), 1, unchecked_copy=True)).state is plan.State.HEALTHY
     seen = view(1, etcd=etcd(1, 0, member(1, diverged=True), 2))
