@@ -430,7 +430,7 @@ def test_removal_keeps_unlistable_data(
         return listed(path)
 
     monkeypatch.setattr(os, "scandir", stumbles)
-    assert "its data is kept" in removal.clean_up_machine(FIRST)
+    assert "its data is in" in removal.clean_up_machine(FIRST)
     (kept,) = (machine.at / "removed").glob("*/current/etcd/member/snap/db")
     assert kept.read_text() == "data"
 

@@ -69,6 +69,7 @@ STRATEGIES_BY_FIELD = {
     "member": st.just("") | TOKENS,
     "options": st.just("") | TOKENS,
     "zone": st.just("") | TOKENS,
+    "checked_transfers": st.sampled_from(["", "2 since 1798982400"]),
     "replaced_by": st.just("") | TOKENS,
     "bundled": st.lists(TOKENS, max_size=3).map(tuple),
     **dict.fromkeys(
