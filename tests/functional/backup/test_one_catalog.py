@@ -70,7 +70,7 @@ def take_snapshot(member, root):
     arguments = (reach(member), root / "backup", origin, 0.0, lambda _: None, root / "lock", 0.0)
     with member.client() as client, create.stage_snapshot(client, *arguments) as staged:
         packed = create.compress_snapshot(*staged, "gzip")
-        return LocalStore(root).add(*packed)
+        return LocalStore(root).add(*packed, 3600)
 
 
 @pytest.fixture(scope="module")
