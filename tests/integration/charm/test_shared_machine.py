@@ -223,9 +223,9 @@ def test_existing_etcd_is_left_running(
     juju.config("following", {"heartbeat-interval": 150})
     application.wait_healthy(1)
     path = message.partition("path=")[2].partition(" ")[0]
-    moved = message.partition(" copy ")[2].partition(" ")[0]
-    run_on(juju, machine, f"cp {moved} {path}")
-    application.run("restore", path=path, allow_missing_hash=True)
+    moved = message.partition(" copy the folder ")[2].partition(" ")[0]
+    run_on(juju, machine, f"cp -r {moved} {path}")
+    application.run("restore", path=path)
     eventually(lambda: read(application, "by") == "hand", timeout=120)
 
 
