@@ -668,6 +668,21 @@ def test_wait_for_install_is_bounded(tmp_path, monkeypatch):
     assert not install.await_packages()
 
 
+def test_installation_succeeds_without_nftables(tmp_path, monkeypatch):
+    _packages(tmp_path, monkeypatch)
+    installed = []
+
+    def install_packages(*names, **_):
+        if "nftables" in names:
+            raise errors.InstallError("apt cannot install nftables")
+        installed.extend(names)
+
+    monkeypatch.setattr(apt, "install", install_packages)
+    monkeypatch.setattr(install, "install_etcd", lambda *_: None)
+    monkeypatch.setattr(install.libraries, "exclude_from_needrestart", lambda: None)
+    assert install.install(None) and installed == ["rclone", "zstd"]
+
+
 def test_etcd_installs_without_rclone(machine, monkeypatch):
     """apt installs none of the requested packages if one of them is unknown."""
     monkeypatch.setattr(install, "_PROBLEM", machine / "run" / "problem")
