@@ -71,8 +71,9 @@ restore:
       type: string
       x-allow-empty: [path, time, revision]
       description: |
-        An ID from list-backups, "latest" for the newest backup, or "proven" for the newest verified
-        backup. The result left-out counts the later revisions. To include them, use time=latest.
+        An ID from list-backups, "latest" for the newest sound backup, or "proven" for the newest
+        verified backup. A backup that is damaged, or in doubt, is restored only by its ID. The
+        result left-out counts the later revisions. To include them, use time=latest.
         The ID may be that of a local snapshot on any running unit. Without a remote, "latest" is
         the leader's newest local snapshot, and is refused if it would empty the cluster.
     time:
@@ -657,7 +658,7 @@ create-backup:
       default: false
       description: |
         Take over the backup folder of an application that is permanently gone. This application's
-        backup-retention may then delete the backups in it.
+        backup-retention may then delete all backups in it, including those listed as foreign.
     start-over:
       type: boolean
       default: false

@@ -23,6 +23,7 @@ import backup_parts as parts
 
 from backup.catalog import write_access
 from backup.catalog.owner import Heartbeat
+from backup.continuity.assessment import Stored, assess
 from backup.pitr import archive, journal
 from backup.standby import updates
 from backup.standby.credentials import Primary
@@ -34,6 +35,7 @@ from benchmarks.support.counted_store import BYTES
 from benchmarks.support.figures import MIB, Benchmark, Figure, log
 from functional import signing
 from keeper.backups import verifier
+from keeper.backups.archive_pruner import ArchivePruner
 from keeper.standby import primary as primary_link
 from machine import processes, waiting
 
@@ -99,11 +101,13 @@ class _Run:
         """Return the cost of one hour of archiving, backup, verification and pruning."""
         site, cost = self._site, _Cost()
         catalog = site.config.catalog(site.remote, site.folder / "manifests")
-        listing = catalog.read()
+        listing, pruner = catalog.read(), ArchivePruner(self._journal)
 
         def prune(retention: float) -> None:
             config = dataclasses.replace(site.config, archive_retention=retention)
-            site.archiving.prune(config, listing, site.remote)
+            pruner.prune(
+                config, assess(Stored(config.folder, listing), config.claimant), site.remote
+            )
 
         def back_up() -> None:
             made = verifier.verify_backup(site.config, catalog, site.back_up())

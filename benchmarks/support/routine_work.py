@@ -41,7 +41,7 @@ shutil.rmtree(store.path, ignore_errors=True)
 while not store.read():
     time.sleep(1)
     task.poll()
-    assert not task.status_fields.get("local_error"), task.status_fields
+    assert not (task.status and task.status.error), task.status
 shutil.rmtree(store.path)
 """
 

@@ -28,8 +28,10 @@ class Status:
         pending: the number of segments waiting for upload.
         gap: a message about the most recent gap in the archive, or "".
         gap_at: when that gap occurred.
-        wanted: when the archiver last asked for a new backup, or 0. It asks after a gap, and after
-            a change to users or roles, which only a backup can hold.
+        gap_end: the revision that a backup must have to close that gap, or 0.
+        wanted: when the archiver last asked for a new backup, or 0. It asks after a change to
+            users or roles, which only a backup can hold. Before release 1.3, it also asked after
+            a gap.
         error: why archiving is stuck, or "".
     """
 
@@ -45,6 +47,7 @@ class Status:
     gap_at: float = 0.0
     wanted: float = 0.0
     error: str = ""
+    gap_end: int = 0
 
     def to_json(self) -> str:
         """Return the content of the status file."""
@@ -58,6 +61,10 @@ class Status:
     def is_active(self, now: float) -> bool:
         """Return whether the archiver is running on this unit."""
         return bool(self.at) and abs(now - self.at) < _STALE_AFTER
+
+    def awaits_backup(self, revision: int, taken_at: float) -> bool:
+        """Return whether the archive needs a later backup than one of this revision and time."""
+        return self.gap_end > revision or self.wanted > taken_at
 
     def lag(self, now: float) -> float:
         """Return for how many seconds the oldest change that is not uploaded has waited, or 0.
@@ -73,16 +80,20 @@ class Status:
         why = f": {self.error}" if self.error else ""
         return f"The archive of changes is {listing.format_duration(self.lag(now))} behind{why}"
 
-    def summary(self, now: float, since: float = 0.0, verified: float = 0.0) -> str:
+    def summary(self, now: float, backups: keeper_files.Status) -> str:
         """Return the summary of the archive for `health`, or "" if this unit does not archive.
 
-        Any point in time after `since` can be restored. The archive is verified up to `verified`.
+        `backups` is the keeper's status.
         """
         if not self.is_active(now):
             return ""
         behind = self.head - self.stored
         text = "the archive has every change"
-        if behind > 0:
+        since, verified = backups.window_since, backups.archive_verified_at
+        if self.gap_end > backups.newest_revision:
+            text = "the archive's newest changes cannot be restored until the next backup"
+            since = 0.0
+        elif behind > 0:
             text = f"the archive is {self.lag(now):.1f} s and {behind} revisions behind"
         if self.error:
             text += f" ({self.error})"

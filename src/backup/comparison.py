@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 import background
 from backup import worker
+from cluster.model.view import Fault
 from etcd.faults.consistency import Verdict
 from machine import waiting
 
@@ -71,6 +72,7 @@ class BackupComparison:
             cluster_hash=verdict.hash,
             confirmed_members=tuple(f"{id_:x}" for id_ in verdict.confirmed),
             differing_members=tuple(f"{id_:x}" for id_ in verdict.differing),
+            source_confirmed=verdict.fault is Fault.NONE,
         )
 
     def close(self) -> None:

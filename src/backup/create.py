@@ -25,6 +25,8 @@ from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
 from backup.comparison import BackupComparison
 from cluster.model.view import Member
+from etcd.changelog import last_write
+from etcd.changelog.last_write import LastWrite
 from etcd.client import responses, snapshot_pace
 from etcd.client.api import Client
 from etcd.offline import snapshot as etcd_snapshot
@@ -244,6 +246,7 @@ def stage_snapshot(
             highest_revision=max(origin.highest_revision, facts.revision),
             compacted=facts.compacted,
             auth_revision=facts.auth_revision,
+            last_write=facts.last_write,
         )
         yield manifest, snapshot.path
 
@@ -324,6 +327,7 @@ class _Facts:
     extra_state: str
     compacted: int
     auth_revision: int
+    last_write: LastWrite | None = None
 
 
 class _Progress:
@@ -424,6 +428,7 @@ def _read_facts(path: pathlib.Path) -> _Facts:
                 etcd_snapshot.read_extra_state(file),
                 bbolt.compacted_revision(file),
                 bbolt.auth_revision(file),
+                last_write.read_snapshot(file),
             )
     except (OSError, ValueError) as error:
         raise errors.BadHashError(f"cannot read the new snapshot: {error}") from error

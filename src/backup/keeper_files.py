@@ -19,7 +19,7 @@ import dataclasses
 import functools
 import pathlib
 
-from backup import keeper_status
+from backup import keeper_status, schedule
 from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
 from backup.catalog.write_access import Claimant
@@ -119,8 +119,7 @@ class Config:
         tls_min_version: for the metrics server, `TLS1.2` or `TLS1.3`.
         keys: path of the application's signing keys, or "" if there are none.
         application: the Juju application's name; "" if an earlier charm revision wrote the file.
-        restored_from: if this cluster was bootstrapped from a backup, the hexadecimal ID of the
-            cluster that the backup was taken from.
+        restored_from: see `Claimant.continues`.
         owner_wrote_at: see `Claimant`.
         compact: omit the database's free pages from backups.
         archive_interval: seconds between segments of the change archive, or 0 to disable it.
@@ -263,7 +262,14 @@ class Config:
     def claimant(self) -> Claimant:
         """This application's identity, for checking write access to the folder."""
         identity = self.application, self.model, self.model_uuid, self.token
-        return Claimant(*identity, self.restored_from, self.owner_wrote_at)
+        return Claimant(*identity, self.restored_from, self.owner_wrote_at, self.generation)
+
+    @property
+    def retention_policy(self) -> schedule.Retention:
+        """The `backup-retention` option, or a policy that keeps everything if it is invalid."""
+        with contextlib.suppress(schedule.ScheduleError):
+            return schedule.Retention.parse(self.retention)
+        return schedule.Retention()
 
     @property
     def tls(self) -> pem_files.TLSFiles:
@@ -294,7 +300,7 @@ class Config:
 
     def takes_local_snapshots(self, status: Status) -> bool:
         """Return whether local snapshots are enabled, and no remote gets the backups instead."""
-        return bool(self.local_snapshot_interval and (not self.remote or status.mismatch))
+        return bool(self.local_snapshot_interval and (not self.remote or status.write_denial))
 
 
 def is_reload_overdue(now: float) -> bool:

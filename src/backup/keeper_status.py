@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import pathlib
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from backup import schedule
 from backup.catalog import listing
@@ -17,11 +17,19 @@ FILE = pathlib.Path("/var/lib/etcd-keeper/status.json")
 _VERIFICATION_OVERDUE = 2 * 86400.0  # seconds after which the daily verification counts as overdue
 # Seconds after a backup by which the expired backups should have been deleted.
 _OVERDUE = 600.0
+_OUTDATED = 30.0  # seconds after which a status or a listing no longer counts as current
 _CATCH_UP = 120.0  # seconds after a pause before late backups count as a problem
 # Seconds for which a warning is shown after an etcd client has written to the key that elects the
 # backup unit.
 _TAKEOVER_REPORTED = 86400.0
 _EMPTIED_REPORTED = 7 * 86400.0  # seconds for which `health` says that backups have vanished
+
+
+class LocalStatus(NamedTuple):
+    """The values of `Status.local_error` and `Status.local_stuck`."""
+
+    error: str = ""
+    stuck: bool = False
 
 
 @dataclasses.dataclass(frozen=True)
@@ -36,7 +44,7 @@ class Status:
         elected_member: the member that is elected to take backups, or "".
         interval: the configured seconds between backups.
         count: the number of backups on the remote.
-        newest: the ID of this cluster's newest backup.
+        newest: the ID of this cluster's newest sound backup.
         newest_at: when that backup was taken.
         newest_revision: that backup's revision.
         newest_seconds: the seconds needed to take and upload that backup.
@@ -58,7 +66,8 @@ class Status:
         write_denial: why this application may not write to the folder, or "".
         delete_error: why the store does not delete expired backups, or "".
         overdue: the number of expired backups that still exist.
-        overdue_at: when `overdue` last rose above zero or last decreased while above zero.
+        overdue_at: when `overdue` last rose above zero, or fell below `least_overdue`.
+        least_overdue: the lowest value of `overdue` since it was last zero.
         inconclusive_error: why the last verification could not finish, or "".
         writes_blocked: etcd rejects writes, so backups are taken without an election.
         forged_value: the value, in quotes, that another etcd client wrote to the key that elects
@@ -79,6 +88,7 @@ class Status:
         uncompared: the newest verified backup was restored, but not compared with the cluster.
         local_error: why the last attempt at a local snapshot failed, or "".
         local_stuck: that failure is lasting, so it shows in the unit's status.
+        listed_at: when the running keeper last listed the remote and compared it with the cluster.
     """
 
     at: float = 0.0
@@ -124,6 +134,8 @@ class Status:
     uncompared: bool = False
     local_error: str = ""
     local_stuck: bool = False
+    least_overdue: int = 0
+    listed_at: float = 0.0
 
     def to_json(self) -> str:
         """Return the content of the status file."""
@@ -137,6 +149,11 @@ class Status:
     def covered_at(self, now: float) -> float:
         """Return the Unix time up to which all writes are backed up, or 0 if it is unknown."""
         return schedule.latest_past_time((self.newest_at, self.unchanged_at), now) or 0.0
+
+    def vouches_for_archive(self, now: float) -> bool:
+        """Return whether a running keeper has found that the cluster continues the archive."""
+        running = self.role in ("holder", "candidate") and abs(now - self.at) < _OUTDATED
+        return running and bool(self.listed_at) and not (self.error or self.write_denial)
 
     @property
     def worst_case(self) -> float:
@@ -169,7 +186,10 @@ class Status:
         if self.verification_error:
             return f"The newest backup failed verification: {self.verification_error}"
         if covered and late:
-            return f"The newest backup is {_age(now, self.newest_at)} old"
+            return (
+                f"The newest backup is {_age(now, self.newest_at)} old, so the next one is "
+                "overdue. Run the `health` action for the cause"
+            )
         if self.verified_at and now - self.verified_at > 2 * self.interval + _VERIFICATION_OVERDUE:
             why = f": {self.inconclusive_error}" if self.inconclusive_error else ""
             return f"The newest verified backup is {_age(now, self.verified_at)} old{why}"
@@ -177,8 +197,11 @@ class Status:
             return f"Expired backups cannot be deleted: {self.delete_error}"
         return "" if catching_up else archive_problem
 
-    def summary(self, now: float) -> str:
-        """Return the summary of backups for `health`."""
+    def summary(self, now: float, archived_until: float = 0.0) -> str:
+        """Return the summary of backups for `health`.
+
+        `archived_until` is the Unix time up to which the archive has every write, if it is known.
+        """
         if self.role == "off":
             return "Backups are off"
         if self.write_denial:
@@ -198,12 +221,15 @@ class Status:
         text += f"; newest verified backup: {verified}"
         if self.uncompared:
             text += " (only restored, not compared with the cluster)"
-        return "; ".join([text, self._describe_risk(now), *self._remarks(now)]) + referral
+        risk = self._describe_risk(now, archived_until)
+        return "; ".join([text, risk, *self._remarks(now)]) + referral
 
-    def _describe_risk(self, now: float) -> str:
+    def _describe_risk(self, now: float, archived_until: float) -> str:
         """Say which writes can be lost. The schedule limits that only while backups succeed."""
         if self.verification_error:
             return f"the newest backup failed verification: {self.verification_error}"
+        if archived_until > self.covered_at(now) and not self.error:
+            return f"the archive has every write up to {_age(now, archived_until)} ago"
         if self.error or self._is_late(now):
             why = self.error or "the next backup is late"
             return f"every write since the newest backup can be lost: {why}"
@@ -214,6 +240,8 @@ class Status:
 
     def _remarks(self, now: float) -> Iterator[str]:
         """Yield further warnings for `summary`."""
+        if self.listed_at and now - self.listed_at > _OUTDATED:
+            yield f"this unit last listed the remote {_age(now, self.listed_at)} ago"
         if self.emptied_at and now - self.emptied_at < _EMPTIED_REPORTED:
             yield (
                 f"the earlier backups were found missing {_age(now, self.emptied_at)} ago. Check "

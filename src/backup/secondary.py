@@ -100,9 +100,12 @@ def merge_listings(primary: Listing, copy: Listing) -> Listing:
     known = {manifest.id for manifest in primary.manifests}
     alone = tuple(manifest for manifest in copy.manifests if manifest.id not in known)
     times = {m.id: each.time_of(m) for each in (copy, primary) for m in each.manifests}
+    signers, both = {**copy.signers, **primary.signers}, (*primary.manifests, *alone)
     return dataclasses.replace(
         primary,
-        manifests=listing.sort_newest_first((*primary.manifests, *alone), times, time.time()),
+        manifests=listing.sort_newest_first(both, times, time.time(), signers),
+        signers=signers,
+        reverted=primary.reverted | copy.reverted,
         times=times,
         authentic=primary.authentic | copy.authentic,
         pins={**copy.pins, **primary.pins},
@@ -122,9 +125,10 @@ def backups_to_copy(
     because copying would give an unsigned backup a valid signature.
     """
     trusted = primary.authentic if signed else {manifest.id for manifest in primary.manifests}
-    verified = {m.id for m in primary.manifests if m.verified_at is not None and m.id in trusted}
+    verified = {m.id for m in primary.sound if m.verified_at is not None and m.id in trusted}
     have = {manifest.id for manifest in copy.manifests}
     both = merge_listings(primary, copy)
+    both = dataclasses.replace(both, foreign=primary.foreign | copy.foreign)
     after_copying = both.without({m.id for m in both.manifests} - have - verified)
     wanted = verified - have - after_copying.expired_ids(retention, now)
     return tuple(manifest for manifest in primary.manifests if manifest.id in wanted)

@@ -16,6 +16,8 @@ from typing import TYPE_CHECKING
 import errors
 import progress
 from backup.catalog.manifest import Manifest
+from backup.remote import error_map
+from backup.remote.error_map import RemoteError
 from cluster.model import versions
 from etcd.changelog import kv_hash
 from etcd.client import responses
@@ -82,7 +84,16 @@ class Verification:
     memory: int
 
     def record(self, manifest: Manifest, at: float) -> Manifest:
-        """Return the backup's manifest with this result, which is from the Unix time `at`."""
+        """Return the backup's manifest with this result, which is from the Unix time `at`.
+
+        Raises:
+            InconclusiveError: the backup may be from a damaged member, and was only restored.
+        """
+        if manifest.is_disputed and not self.matched:
+            raise InconclusiveError(
+                f"backup {manifest.id} can be restored, but the members held different data when "
+                "it was taken, and no majority can be compared with it now"
+            )
         return dataclasses.replace(
             manifest,
             verified_at=float(int(at)),
@@ -90,6 +101,7 @@ class Verification:
             hash=self.hash,
             hash_compacted=self.compacted,
             compared=bool(self.matched or manifest.compared),
+            damage="",
         )
 
 
@@ -117,7 +129,7 @@ def verify_backup(
     during the download, when the cluster is less likely to have compacted the backup's revision.
     """
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
-        live = pool.submit(lambda: _recorded_hash(manifest) or cluster(manifest.revision))
+        live = pool.submit(lambda: manifest.agreed_hash or cluster(manifest.revision))
         fetched = download()
         return verify_snapshot(
             fetched.path,
@@ -171,7 +183,7 @@ def verify_snapshot(
             served = served_revision(client, revision)
             found = client.hash_kv(client.endpoints[0], served, timeout=left)
             keys = client.count(served)
-            expected = cluster(revision) if cluster else _recorded_hash(manifest)
+            expected = cluster(revision) if cluster else manifest and manifest.agreed_hash
             matched = _compare(path, revision, found, expected)
         # Poll the memory use once more, because a short verification may have been polled only
         # once, at its start.
@@ -182,11 +194,14 @@ def verify_snapshot(
     )
 
 
-def _recorded_hash(manifest: Manifest | None) -> responses.HashKV | None:
-    """Return the hash that the cluster had at the manifest's revision, if it was recorded."""
-    if manifest and manifest.cluster_hash and manifest.cluster_hash.revision == manifest.revision:
-        return manifest.cluster_hash
-    return None
+def is_damage(error: Exception) -> bool:
+    """Return whether a verification's error shows bad stored data, rather than another problem."""
+    if isinstance(error, RemoteError):
+        return error.kind is error_map.Kind.CORRUPT
+    bad_file = isinstance(error, errors.SnapshotError) and not isinstance(
+        error, errors.TargetError
+    )
+    return bad_file or isinstance(error, VerificationError)
 
 
 def _compare(

@@ -25,7 +25,6 @@ import errors
 from backup import keeper_files, schedule, verify
 from backup.catalog.manifest import Manifest
 from backup.pitr import archive
-from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch
 from backup.verify import InconclusiveError, Limits, Verification, VerificationError
@@ -390,11 +389,8 @@ def main() -> int:
     processes.lower_priority()
     try:
         send(_work(json.load(sys.stdin), send))
-    except RemoteError as error:
-        send({"error": str(error), _INCONCLUSIVE: error.kind is not error_map.Kind.CORRUPT})
-    except (errors.EtcdError, OSError) as error:
-        bad_backup = isinstance(error, (VerificationError, errors.SnapshotError))
-        send({"error": str(error), _INCONCLUSIVE: not bad_backup})
+    except (RemoteError, errors.EtcdError, OSError) as error:
+        send({"error": str(error), _INCONCLUSIVE: not verify.is_damage(error)})
     return 0
 
 

@@ -13,10 +13,11 @@ import math
 import pathlib
 import shutil
 import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import errors
 from backup import create, keeper_files, schedule, worker
+from backup.keeper_status import LocalStatus
 from backup.local import policy
 from backup.local.store import LocalSnapshot, LocalStore
 from backup.remote.error_map import RemoteError
@@ -66,8 +67,8 @@ class LocalSnapshots:
     """The keeper's task for local snapshots.
 
     Attributes:
-        status_fields: its part of `keeper_files.Status`, which the backup scheduler writes. It is
-            empty until there is a result, so that a restart of the keeper clears no error.
+        status: its part of `keeper_files.Status`, which the backup scheduler writes. It is
+            None until there is a result, so that a restart of the keeper clears no error.
     """
 
     def __init__(self, paths: Paths, trigger_hook: Callable[[], object] = lambda: None) -> None:
@@ -80,7 +81,7 @@ class LocalSnapshots:
         # These times are on the monotonic clock.
         self._sampled_at = self._measured_at = -math.inf
         self._due_since = self._short_since = math.inf
-        self.status_fields: dict[str, Any] = {}
+        self.status: LocalStatus | None = None
 
     def poll(self) -> None:
         """Free space if necessary, take a snapshot if one is due, and announce any change."""
@@ -105,7 +106,7 @@ class LocalSnapshots:
 
     def _succeed(self, unchanged_at: float = 0.0) -> None:
         self._progress, self._due_since = schedule.Progress(unchanged_at=unchanged_at), math.inf
-        self.status_fields = {"local_error": "", "local_stuck": False}
+        self.status = LocalStatus()
 
     def _fail(self, error: Exception, before: keeper_files.Status) -> None:
         if str(error) != before.local_error:
@@ -113,7 +114,7 @@ class LocalSnapshots:
         failures = self._progress.failures + 1
         self._progress = schedule.Progress(failed_at=time.time(), failures=failures)
         stuck = before.local_stuck or failures >= _LASTING or isinstance(error, errors.TargetError)
-        self.status_fields = {"local_error": str(error), "local_stuck": stuck}
+        self.status = LocalStatus(str(error), stuck)
 
     def _announce(self, store: LocalStore) -> None:
         """Trigger a hook if the snapshots that the charm publishes may have changed."""

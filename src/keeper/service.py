@@ -135,7 +135,7 @@ def main() -> int:
     os.environ.setdefault("PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION", "python")
     hooks, started_with = reporting.HookTrigger(), _code_ctime()
     snapshots = local_snapshots.LocalSnapshots(local_snapshots.Paths(), hooks.request)
-    scheduler = BackupScheduler(hooks.request, local_status=lambda: snapshots.status_fields)
+    scheduler = BackupScheduler(hooks.request, local_status=lambda: snapshots.status)
 
     def step() -> float:
         # A ctime of 0 means that the charm was removed rather than refreshed. `keeper.fencing`

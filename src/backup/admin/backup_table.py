@@ -23,6 +23,19 @@ _FIRST_COLUMNS = ("ID", "TAKEN AT", "REVISION", "DB SIZE")
 _LOCAL_NOTE = "Local snapshots do not survive the loss of the machines."
 # The explanation of each state that needs one. It is printed if a backup is in that state.
 _STATE_NOTES = {
+    "damaged": "The backup failed verification. It is restored only if you give its ID.",
+    "disputed": (
+        "The members held different data when the backup was taken, and no majority has confirmed "
+        "it. It is restored only if you give its ID."
+    ),
+    "forked": (
+        "The backup is from before the cluster went back in time. It is restored only if you give "
+        "its ID."
+    ),
+    "foreign": (
+        "The backup is from another application's cluster. You can restore it. Retention does not "
+        "delete it, and recover-total-loss does not use it."
+    ),
     "unsigned": (
         "The backup has no valid signature from this application. Another application or an early "
         "charm revision wrote it, or it was modified. The restore action accepts it, but "
@@ -63,6 +76,12 @@ class _Row:
     @property
     def state(self) -> str:
         """The most important thing to know before restoring the backup, in one word."""
+        if self.backup.doubt:
+            return "damaged" if self.backup.damage else "disputed"
+        if self.backup.id in self.listing.forked:
+            return "forked"
+        if self.backup.cluster_id in self.listing.foreign:
+            return "foreign"
         if not self.listing.local and self.backup.id not in self.listing.authentic:
             return "unsigned"
         if self.backup.verified_at is None:

@@ -13,16 +13,17 @@ from backup.admin import operations, restore_target
 from backup.admin.operations import BackupError
 from backup.admin.restore_target import RestoreTarget
 from backup.catalog import manifest
+from backup.continuity import newest
 from backup.pitr import auth_history, recovery_points
-from backup.pitr.recovery_points import RebuildPlan, RecoveryPoints
+from backup.pitr.auth_history import AuthTarget
+from backup.pitr.recovery_points import RebuildPlan
 from backup.remote.error_map import RemoteError
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Iterator
 
-    from backup.catalog.listing import Listing
     from backup.catalog.manifest import Manifest
+    from backup.continuity.assessment import Assessment
     from backup.pitr.archive import Archive, Segment
 
 log = logging.getLogger(__name__)
@@ -36,44 +37,62 @@ def is_named(time_text: object) -> bool:
 def choose(backups: operations.Operations, cluster_name: str = "") -> RestoreTarget:
     """Return the newest state in this cluster's folder, or in the folder `cluster_name`.
 
-    Unsigned backups count only if this application has signed none. If no remote is configured,
-    the result is this unit's newest local snapshot.
+    If no remote is configured, the result is this unit's newest local snapshot.
 
     Raises:
-        BackupError: there is no backup, or the primary remote cannot be read.
+        BackupError: there is no sound backup, or the primary remote cannot be read.
         errors.ArchiveError: a segment cannot be parsed.
         RemoteError: the remote cannot be read.
     """
     if backups.is_local_only and not cluster_name:
-        listing, newest = backups.find("latest")
-        found = RecoveryPoints(listing)
-        later = restore_target.newest_revision(backups, found, newest.cluster_id) - newest.revision
-        return RestoreTarget(RebuildPlan(newest.revision, newest), found, later)
+        found, base = backups.find("latest")
+        return _build_target(backups, found, RebuildPlan(base.revision, base), AuthTarget())
     with backups.suggesting_snapshots(cluster_name):
         return _choose_remote(backups, cluster_name)
 
 
 def _choose_remote(backups: operations.Operations, cluster_name: str) -> RestoreTarget:
-    found = backups.recovery_points(cluster_name)
+    found = backups.assess(cluster_name, with_archive=True)
     listing, archive = found.listing, backups.archive(cluster_name)
     if listing.primary_error:
         raise BackupError(
             f"cannot tell which data is the newest: {listing.primary_error}. Nothing was changed. "
-            f"To use the secondary remote, give its last revision as revision=: {found.summary}"
+            "To use the secondary remote, give its last revision as revision=: "
+            f"{found.points.summary}"
         )
     if not listing.manifests:
         raise BackupError(f"{backups.describe_empty(cluster_name)}. Nothing was changed")
-    newest = (listing.signed or listing.manifests)[0]
-    trusted = found.trusted_backups(newest.cluster_id)
-    segments = found.timelines.get(newest.cluster_id, [])
+    try:
+        base = newest.choose_backup(found)
+    except LookupError as error:
+        raise BackupError(str(error)) from error
+    segments = found.points.timelines.get(base.cluster_id, [])
     with create.work_directory(backups.workdir) as folder:
-        revision = _last_intact_revision(archive, segments, newest, folder)
+        revision = _last_intact_revision(archive, segments, base, folder)
         last_two = sorted(segments, key=lambda each: (each.last, each.ended))[-2:]
         headers = auth_history.read_headers(archive, last_two, folder)
+    trusted = found.points.trusted_backups(base.cluster_id)
     auth = auth_history.target_at(revision, math.inf, trusted, headers)
-    plan = _plan(newest, trusted, segments, revision)
-    later = max(restore_target.newest_revision(backups, found, newest.cluster_id) - revision, 0)
-    return RestoreTarget(plan, found, later, auth=auth)
+    return _build_target(backups, found, newest.plan_rebuild(found, base, revision), auth)
+
+
+def _build_target(
+    backups: operations.Operations, found: Assessment, plan: RebuildPlan, auth: AuthTarget
+) -> RestoreTarget:
+    cluster_id = plan.base.cluster_id
+    later = restore_target.newest_revision(backups, found.points, cluster_id) - plan.revision
+    segments = found.points.timelines.get(cluster_id, ())
+    warnings = list(newest.list_passed_over(found, plan.base, plan.revision))
+    if (archived := max((each.last for each in segments), default=0)) > plan.revision:
+        warnings.append(
+            f"WARNING: revisions {plan.revision + 1} to {archived} cannot be restored, because a "
+            "segment of the archive is missing or damaged"
+        )
+    if later > 0 and not segments:
+        warnings.append(
+            f"WARNING: this restore discards {later} later revisions, which are in no archive"
+        )
+    return RestoreTarget(plan, found.points, max(later, 0), auth=auth, warnings=tuple(warnings))
 
 
 def _last_intact_revision(
@@ -83,23 +102,6 @@ def _last_intact_revision(
     chain = recovery_points.segment_chain(segments, base.revision, sys.maxsize)
     intact = (each for each in reversed(chain) if archive.download_intact([each], folder))
     return next((each.last for each in intact), base.revision)
-
-
-def _plan(
-    newest: Manifest, backups: list[Manifest], segments: list[Segment], revision: int
-) -> RebuildPlan:
-    """Start from the last verified backup if that gives the same data, or else from `newest`."""
-    verified = [m for m in backups if m.verified_at and m.revision <= revision]
-    if verified and newest.verified_at is None:
-        base = verified[-1]
-        chain = recovery_points.segment_chain(segments, base.revision, revision)
-        # If the archive ends at `newest` or earlier, its last segment has not been checked.
-        complete = chain[-1].last >= revision > newest.revision if chain else False
-        same_users = auth_history.state_of(base) == auth_history.state_of(newest)
-        if same_users and (complete or base.revision == revision):
-            return RebuildPlan(revision, base, chain)
-    chain = recovery_points.segment_chain(segments, newest.revision, revision)
-    return RebuildPlan(revision, newest, chain)
 
 
 def describe(target: RestoreTarget) -> str:
@@ -122,69 +124,43 @@ def describe(target: RestoreTarget) -> str:
     )
 
 
-def doubts(target: RestoreTarget) -> Iterator[str]:
-    """Yield a warning for each sign of newer data than the result of `choose`."""
-    plan, listing = target.plan, target.found.listing
-    own = target.found.timelines.get(plan.base.cluster_id, ())
-    if (archived := max((each.last for each in own), default=0)) > plan.revision:
-        yield (
-            f"WARNING: revisions {plan.revision + 1} to {archived} cannot be restored, because a "
-            "segment of the archive is missing or damaged"
-        )
-    if (unreadable := max(listing.unreadable, default="")) > plan.base.id:
-        yield f"WARNING: the newer backup {unreadable} is not used: its manifest cannot be read"
-    if listing.authentic and listing.newest and listing.newest.id not in listing.authentic:
-        yield (
-            f"WARNING: the newer backup {listing.newest.id} is not used: this application did not "
-            "sign it"
-        )
-    if plan.base.cluster_id in listing.reverted:
-        yield "WARNING: the cluster went back in time, and its writes since then are left out"
-    if target.later_revisions and (listing.local or not own):
-        yield (
-            f"WARNING: this restore discards {target.later_revisions} later revisions, which are "
-            "in no archive"
-        )
-
-
-def describe_newer_snapshot(backups: operations.Operations, target: RestoreTarget) -> str:
-    """Return a warning if a local snapshot has later data than the result of `choose`, or ""."""
-    listing, plan = backups.local.read(), target.plan
-    newest = max(listing.manifests, key=lambda each: each.revision, default=None)
-    if newest is None or newest.revision <= plan.revision:
-        return ""
-    return (
-        f"WARNING: {listing.local[newest.id].unit} has a snapshot with later data. To use it, "
-        f"give backup-id={newest.id} instead"
-    )
-
-
 @dataclasses.dataclass(frozen=True)
 class LeftOut:
-    """How many later revisions of the same cluster a plain backup lacks.
+    """What a restore of a plain backup leaves out.
 
     Attributes:
-        known: those on the remote or in the running cluster.
-        restorable: those that can be restored from the remote.
+        revisions: the number of later revisions of the same cluster, on the remote or in the
+            running cluster. None if the archive cannot be listed.
+        warnings: a message for everything that the operator may not have meant to lose.
     """
 
-    known: int
-    restorable: int
+    revisions: int | None
+    warnings: tuple[str, ...]
 
 
-def count_left_out(
-    backups: operations.Operations, listing: Listing, backup: Manifest, cluster_name: str = ""
-) -> LeftOut | None:
-    """Return what a backup leaves out, or None if the archive cannot be listed."""
-    segments = ()
+def find_left_out(
+    backups: operations.Operations,
+    found: Assessment,
+    backup: Manifest,
+    cluster_name: str = "",
+    *,
+    explicit: bool,
+) -> LeftOut:
+    """Return what a backup leaves out. `explicit` is False if the charm chose it."""
+    warnings = [] if explicit else list(newest.list_passed_over(found, backup, backup.revision))
+    if doubt := found.listing.doubt(backup):
+        warnings.append(f"WARNING: this backup may hold the wrong data, because {doubt}")
     try:
-        if not listing.local:
-            archive = backups.archive(cluster_name, bool(listing.primary_error))
-            segments = archive.list_segments(backup.cluster_id)
+        points = backups.add_archive(found, cluster_name).points
     except RemoteError as error:  # The backup itself can still be restored.
         log.warning("Cannot list the archive: %s", error)
-        return None
-    found = RecoveryPoints(listing, segments)
-    restorable = max(w.last for w in found.windows if w.cluster_id == backup.cluster_id)
-    known = restore_target.newest_revision(backups, found, backup.cluster_id)
-    return LeftOut(known - backup.revision, restorable - backup.revision)
+        warnings.append("WARNING: the archive cannot be listed, so it may have later revisions")
+        return LeftOut(None, tuple(warnings))
+    ends = (w.last for w in points.windows if w.cluster_id == backup.cluster_id)
+    if not explicit and (restorable := max(ends, default=0) - backup.revision) > 0:
+        warnings.append(
+            f"WARNING: {restorable} later revisions than this backup can be restored. To include "
+            "them, restore time=latest instead"
+        )
+    known = restore_target.newest_revision(backups, points, backup.cluster_id)
+    return LeftOut(max(known - backup.revision, 0), tuple(warnings))

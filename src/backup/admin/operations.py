@@ -19,7 +19,8 @@ from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
 from backup.catalog.write_access import Claimant
 from backup.continuity import missing, reverted
-from backup.continuity.missing import FolderMemory
+from backup.continuity.assessment import Assessment, Stored, assess
+from backup.continuity.missing import FolderMemory, Remembered
 from backup.local.catalog import LocalCatalog
 from backup.local.store import ID_PREFIX, LocalSnapshot
 from backup.pitr import archive
@@ -63,6 +64,7 @@ class Operations:
         claimant: this application's identity, for checking write access to the folder.
         compact: omit the database's free pages from backups.
         archive_retention: seconds for which recovery points are kept, or 0 for no limit.
+        archives: the `archive` option.
         copy: the root of the secondary remote, or None.
         local: the local snapshots.
         unavailable_reason: why `remote` is None.
@@ -81,6 +83,7 @@ class Operations:
     copy: rclone.Remote | None = None
     local: LocalCatalog = dataclasses.field(default_factory=LocalCatalog)
     unavailable_reason: str = keeper_files.NO_REMOTE
+    archives: bool = False
 
     @property
     def is_local_only(self) -> bool:
@@ -93,11 +96,13 @@ class Operations:
             raise BackupError(self.unavailable_reason)
         return self.remote
 
-    def find(self, wanted: str, cluster_name: str = "") -> tuple[Listing, Manifest]:
-        """Return the backup that a `backup-id` names, and the listing that has it.
+    def find(
+        self, wanted: str, cluster_name: str = "", *, sound: bool = True
+    ) -> tuple[Assessment, Manifest]:
+        """Return the backup that a `backup-id` names, and the assessment of the place that has it.
 
         `latest` and `proven` mean this unit's local snapshots only if no remote is configured. A
-        remote that fails may have far newer data.
+        remote that fails may have far newer data. For `sound`, see `listing.select`.
 
         Raises:
             BackupError: no backup matches, or several do.
@@ -105,8 +110,8 @@ class Operations:
         """
         with self.suggesting_snapshots(cluster_name):
             if cluster_name or not self._is_local(wanted):
-                listing = self._read(cluster_name)
-                if not listing.manifests and not listing.primary_error:
+                found = self.assess(cluster_name)
+                if not found.listing.manifests and not found.listing.primary_error:
                     raise BackupError(self.describe_empty(cluster_name))
             else:
                 own_only = backup_listing.is_alias(wanted)
@@ -114,7 +119,9 @@ class Operations:
                 if not listing.manifests:
                     also = f", and {keeper_files.NO_REMOTE}" if self.is_local_only else ""
                     raise BackupError(f"this unit has no local snapshot{also}")
-            return listing, select(listing, wanted)
+                stored = Stored("", listing, local=self.local.read(), has_keys=False)
+                found = assess(stored, Claimant(token=self.claimant.token))
+            return found, select(found.listing, wanted, sound=sound)
 
     def _is_local(self, wanted: str) -> bool:
         return self.is_local_only or wanted.strip().startswith(ID_PREFIX)
@@ -146,8 +153,8 @@ class Operations:
     ) -> Manifest:
         """Take a backup now.
 
-        `say` receives progress messages. With `take_over`, become the folder's owner, even if
-        another application owns it. With `start_over`, accept a folder that has lost its backups.
+        `say` receives progress messages. With `take_over`, become the owner of the folder and of
+        all backups in it. With `start_over`, accept a folder that has lost its backups.
 
         Raises:
             BackupError: there is no cluster, another application owns the folder, or the folder
@@ -161,16 +168,19 @@ class Operations:
         with self.cluster.client() as client:
             cluster_id = client.members(linearizable=False).cluster_id
             listing = catalog.read()
-            if not take_over:
-                self._check_write_access(listing, cluster_id)
-            if not start_over and (problem := self._describe_missing(listing, cluster_id)):
-                raise BackupError(f"No backup was taken: {problem}")
-            self._check_not_reverted(client, listing, cluster_id)
-            owner = self.claimant.to_owner(cluster_id)
-            if self.claimant.application and listing.owner != owner:
-                catalog.write_owner(owner)
-            if self.copy and (take_over or (start_over and self._is_copy_empty())):
-                self._catalog(self.copy).write_owner(owner)
+            known = {*listing.cluster_ids, cluster_id} if take_over else ()
+            if take_over:
+                owner = self.claimant.to_owner(cluster_id, known)
+                listing = dataclasses.replace(listing, owner=owner)
+            stored = self._gather(listing)
+            if start_over:
+                stored = dataclasses.replace(stored, memory=Remembered())
+            found = assess(stored, self.claimant, cluster_id, known)
+            self._check_may_back_up(client, found)
+            if self.claimant.application and (take_over or not found.is_claimed):
+                catalog.write_owner(found.owner_record)
+            if self.copy and (take_over or start_over):
+                self._claim_copy(cluster_id, take_over=take_over)
             taken = create.create_backup(
                 client,
                 self.cluster,
@@ -190,58 +200,98 @@ class Operations:
     def _memory(self) -> FolderMemory:
         return FolderMemory(keeper_files.FOLDERS, self.require_remote().settings, self.folder)
 
-    def _describe_missing(self, listing: Listing, cluster_id: int = 0) -> str:
-        """Return a message if the primary remote has lost this application's backups, or ""."""
-        foreign = self.claimant.denial_reason(listing, self.folder, cluster_id)
-        if foreign or listing.primary_error or not self._memory.is_lost(listing):
-            return ""
-        return missing.describe(self.require_remote().location, self.claimant.application)
+    def _check_may_back_up(self, client: Client, found: Assessment) -> None:
+        denial = found.denial
+        if not denial and reverted.is_reverted(client, self.cluster, self._read_tips(found)):
+            self._catalog().mark_reverted(found.cluster_id)
+            denial = reverted.describe(self.claimant.application, self.folder, found.cluster_id)
+        if denial:
+            raise BackupError(f"No backup was taken: {denial}")
 
-    def _is_copy_empty(self) -> bool:
-        with contextlib.suppress(RemoteError):  # The keeper reports a secondary remote that fails.
-            copies = self._catalog(self.copy).read()
-            return not copies.has_owner_file and not copies.manifests
-        return False
+    def _read_tips(self, found: Assessment) -> list[reverted.Tip]:
+        tips = reverted.find_backup_tips(found.listing, found.cluster_id)
+        # A large archive takes long to list, and the keeper has normally done that.
+        keeper = keeper_files.Status.read(keeper_files.STATUS)
+        if self.archives and not keeper.vouches_for_archive(time.time()):
+            primary = archive.Archive(self.require_remote(), self.folder)
+            # A broken archive must not stop the backups.
+            with contextlib.suppress(RemoteError), create.work_directory(self.workdir) as folder:
+                tips += reverted.read_archive_tips(primary, found.cluster_id, self.keys, folder)
+        return tips
 
-    def _check_not_reverted(self, client: Client, listing: Listing, cluster_id: int) -> None:
-        if cluster_id not in listing.reverted:
-            stored = reverted.backed_up_revision(listing, cluster_id)
-            if not reverted.is_behind(client, self.cluster, stored):
-                return
-            self._catalog().mark_reverted(cluster_id)
-        raise BackupError(f"No backup was taken: {reverted.describe(self.claimant.application)}")
+    def _claim_copy(self, cluster_id: int, *, take_over: bool) -> None:
+        """Become the owner of the secondary remote's folder, if it is empty or taken over."""
+        catalog = self._catalog(self.copy)
+        try:
+            copies = catalog.read()
+        except RemoteError:
+            if take_over:
+                raise
+            return  # The keeper reports a secondary remote that fails.
+        if take_over or not (copies.has_owner_file or copies.manifests):
+            catalog.write_owner(self.claimant.to_owner(cluster_id, copies.cluster_ids))
 
-    def recovery_points(self, cluster_name: str = "") -> RecoveryPoints:
-        """Return what can be restored from this cluster's folder, or from `cluster_name`.
+    def assess(self, cluster_name: str = "", *, with_archive: bool = False) -> Assessment:
+        """Read both remotes, and assess this cluster's folder, or the folder `cluster_name`.
 
         Raises:
             BackupError: `cluster_name` is invalid.
             RemoteError: the remote cannot be read.
         """
-        listing = self._read(cluster_name)
-        segments = self.archive(cluster_name, bool(listing.primary_error)).list_segments()
-        for cluster_id in listing.reverted:
-            segments = archive.without_fork(segments, cluster_id)
-        found = RecoveryPoints(listing, segments)
-        if cluster_name and not listing.manifests and not listing.primary_error:
-            problems = (self.describe_empty(cluster_name), *listing.problems)
-            return RecoveryPoints(dataclasses.replace(listing, problems=problems), segments)
-        if cluster_name:
+        copy = self._catalog(self.copy, cluster_name) if self.copy else None
+        listing = secondary.read(self._catalog(self.remote, cluster_name), copy)
+        found = assess(self._gather(listing, cluster_name), self.claimant)
+        # Only the archives show whether two remotes without a common backup share one history.
+        if with_archive or (listing.secondary_only and not listing.primary_error):
+            return self.add_archive(found, cluster_name)
+        return found
+
+    def add_archive(self, found: Assessment, cluster_name: str = "") -> Assessment:
+        """List the archive, and return the assessment with its segments."""
+        if found.listing.local or found.stored.segments:
             return found
-        needed, _ = found.plan_pruning(found.retention_cutoff(self.archive_retention))
-        listing = dataclasses.replace(listing, archive_bases=needed)
-        problems = (*filter(None, [self._describe_missing(listing)]), *listing.problems)
+        segments = self.archive(cluster_name, bool(found.listing.primary_error)).list_segments()
+        return found.with_segments(segments)
+
+    def _gather(self, listing: Listing, cluster_name: str = "") -> Stored:
+        """Return a listing together with what the units have stored about the same folder."""
+        folder = resolve_folder(self.folder, cluster_name)
+        if folder != self.folder:
+            return Stored(folder, listing, has_keys=bool(self.keys))
+        memory = self._memory.read(self.require_remote().location)
+        return Stored(folder, listing, (), self.local.read(), memory, bool(self.keys))
+
+    def recovery_points(self, cluster_name: str = "") -> RecoveryPoints:
+        """Return what can be restored from a folder, and its problems. See `assess`."""
+        found = self.assess(cluster_name, with_archive=True)
+        listing = found.listing
+        if not cluster_name:
+            return self._add_problems(found)
+        if not listing.manifests and not listing.primary_error:
+            problems = (self.describe_empty(cluster_name), *listing.problems)
+            listing = dataclasses.replace(listing, problems=problems)
+        return dataclasses.replace(found.points, listing=listing)
+
+    def _add_problems(self, found: Assessment) -> RecoveryPoints:
+        """Return the recovery points, with what retention and the assessment have to report."""
+        points, name = found.points, self.claimant.application
+        needed, _ = points.plan_pruning(points.retention_cutoff(self.archive_retention))
+        listing = dataclasses.replace(points.listing, archive_bases=needed)
+        problems = [found.denial] if found.mismatch == missing.CAUSE else []
         if listing.newest and listing.newest.cluster_id in listing.reverted:
-            problems = (reverted.describe(self.claimant.application), *problems)
+            problems.append(reverted.describe(name, self.folder, listing.newest.cluster_id))
+        problems += [found.fork_message] if found.forked else []
+        problems += listing.problems
         if undeleted := self._undeleted(listing.without(listing.secondary_only)):
-            problems += (
+            problems.append(
                 f"{len(undeleted)} backups are older than backup-retention allows, but have not "
                 "been deleted. The storage service has either locked them or denied permission to "
-                "delete them",
+                "delete them"
             )
         copies = listing.without({m.id for m in listing.manifests} - (listing.copied or set()))
-        listing = dataclasses.replace(listing, problems=problems, locked=self._undeleted(copies))
-        return dataclasses.replace(found, listing=listing)
+        locked = self._undeleted(copies)
+        listing = dataclasses.replace(listing, problems=tuple(problems), locked=locked)
+        return dataclasses.replace(points, listing=listing)
 
     def describe_empty(self, cluster_name: str = "") -> str:
         """Return the message for a cluster's folder that has no backup."""
@@ -260,11 +310,6 @@ class Operations:
         folder = resolve_folder(self.folder, cluster_name)
         return archive.Archive(remotes[0], folder, remotes[1], self.keys)
 
-    def _read(self, cluster_name: str = "") -> Listing:
-        """List the backups on both remotes."""
-        copy = self._catalog(self.copy, cluster_name) if self.copy else None
-        return secondary.read(self._catalog(self.remote, cluster_name), copy)
-
     def _undeleted(self, listing: Listing) -> frozenset[str]:
         """Return the IDs of the expired backups that one remote still has.
 
@@ -275,10 +320,6 @@ class Operations:
             return frozenset()
         return listing.expired_ids(schedule.Retention.parse(self.retention), now)
 
-    def _check_write_access(self, listing: Listing, cluster_id: int) -> None:
-        if reason := self.claimant.denial_reason(listing, self.folder, cluster_id):
-            raise BackupError(reason)
-
     def verify(self, wanted: str) -> tuple[Manifest, Verification]:
         """Verify a backup by restoring it into a temporary etcd. No cluster is needed.
 
@@ -287,24 +328,42 @@ class Operations:
             errors.EtcdError: the verification failed or was inconclusive.
             RemoteError: the backup cannot be downloaded.
         """
-        listing, manifest = self.find(wanted)
+        found, manifest = self.find(wanted, sound=False)
+        listing = found.listing
+        if listing.local:
+            source, remote = fetch.local_source_of(listing.local[manifest.id], manifest), None
+            self.require_own(listing, manifest)
+        else:
+            source = fetch.source_of(self.folder, manifest)
+            remote, _ = self.remotes_for(listing, manifest.id)
+        # An unsigned manifest cannot vouch for its backup, so ask the members for their hash.
+        trusted = listing.local or manifest.id in listing.authentic
+        expected = manifest if trusted else dataclasses.replace(manifest, cluster_hash=None)
+        try:
+            result = self._restore_and_compare(source, remote, expected)
+        except (errors.EtcdError, RemoteError) as error:
+            # The members of a cluster that went back in time have another history's hash.
+            other_history = manifest.cluster_id in listing.reverted | found.forked
+            if verify.is_damage(error) and not other_history:
+                with contextlib.suppress(RemoteError, OSError):
+                    self._update_manifest(found, manifest, lambda m, e=error: m.with_damage(e))
+            raise
+        self._update_manifest(found, manifest, lambda m: result.record(m, time.time()))
+        return manifest, result
+
+    def _update_manifest(
+        self, found: Assessment, manifest: Manifest, change: Callable[[Manifest], Manifest]
+    ) -> None:
+        """Store a verification's result, unless the folder is another application's."""
+        listing = found.listing
         if listing.local:
             own = self.require_own(listing, manifest)
-            source = fetch.local_source_of(listing.local[manifest.id], manifest)
-            found = self._restore_and_compare(source, None, manifest)
-            own.update_manifest(found.record(own.manifest, time.time()))
-            return manifest, found
-        remote, _ = self.remotes_for(listing, manifest.id)
-        signed = manifest.id in listing.authentic
-        # An unsigned manifest cannot vouch for its backup, so ask the members for their hash.
-        trusted = manifest if signed else dataclasses.replace(manifest, cluster_hash=None)
-        found = self._restore_and_compare(fetch.source_of(self.folder, manifest), remote, trusted)
-        if not self.claimant.denial_reason(listing, self.folder, 0):
-            catalog = self._catalog(remote)
+            own.update_manifest(change(own.manifest))
+        elif found.is_owner:
+            catalog = self._catalog(self.remotes_for(listing, manifest.id)[0])
             # The keeper may have updated the manifest meanwhile.
             present = next((m for m in catalog.read().signed if m.id == manifest.id), manifest)
-            catalog.update_manifest(found.record(present, time.time()), sign=signed)
-        return manifest, found
+            catalog.update_manifest(change(present), sign=manifest.id in listing.authentic)
 
     def _restore_and_compare(
         self, source: fetch.Source, remote: rclone.Remote | None, manifest: Manifest
@@ -330,13 +389,15 @@ class Operations:
             RemoteError: the delete failed.
         """
         if self._is_local(wanted):
-            return self._delete_local(*self.find(wanted)), "", ""
-        known = self.recovery_points()
+            local, manifest = self.find(wanted, sound=False)
+            return self._delete_local(local.listing, manifest), "", ""
+        assessed = self.assess(with_archive=True)
+        known = self._add_problems(assessed)
         found = known.listing
-        manifest = select(found, wanted)
+        manifest = select(found, wanted, sound=False)
         if found.primary_error:
             raise BackupError(f"{manifest.id} was not deleted: {found.primary_error}")
-        self._check_write_access(found, 0)
+        _check_owner(assessed)
         if manifest == found.protected_backup:
             raise BackupError(f"{manifest.id} was not deleted: it is the newest verified backup")
         if manifest.id in found.pins:
@@ -389,7 +450,8 @@ class Operations:
             pin = pins.new_pin(label, by, time.time())
         except ValueError as error:
             raise BackupError(str(error)) from error
-        found, manifest = self.find(wanted)
+        assessed, manifest = self.find(wanted)
+        found = assessed.listing
         if location := found.local.get(manifest.id):
             raise BackupError(
                 f"{manifest.id} was not pinned. A local snapshot cannot be pinned, because it "
@@ -400,7 +462,7 @@ class Operations:
         # the secondary remote, but never in the other direction.
         if found.primary_error:
             raise BackupError(f"{manifest.id} was not pinned: {found.primary_error}")
-        self._check_write_access(found, 0)
+        _check_owner(assessed)
         catalog = self._catalog(self.remotes_for(found, manifest.id)[0])
         catalog.pin(manifest.id, pin)
         if manifest.id not in {m.id for m in catalog.read().manifests}:
@@ -415,11 +477,12 @@ class Operations:
             BackupError: there is no such backup, or it is not pinned.
             RemoteError: the pin could not be deleted.
         """
-        found = self.find(wanted)[0] if self._is_local(wanted) else self._read()
+        assessed = self.find(wanted)[0] if self._is_local(wanted) else self.assess()
+        found = assessed.listing
         name = wanted if wanted in found.pins else select(found, wanted).id
         if name not in found.pins:
             raise BackupError(f"{name} is not pinned. Nothing was changed")
-        self._check_write_access(found, 0)
+        _check_owner(assessed)
         self._catalog(self.remotes_for(found, name)[0]).unpin(name)
         if self.copy:  # if this fails, the keeper removes the copy's pin later
             with contextlib.suppress(RemoteError):
@@ -444,6 +507,11 @@ class Operations:
         return Catalog(remote or self.require_remote(), folder, keys=self.keys)
 
 
+def _check_owner(found: Assessment) -> None:
+    if not found.is_owner:
+        raise BackupError(found.denial)
+
+
 def resolve_folder(own: str, cluster_name: str) -> str:
     """Return the folder for `cluster_name`, or `own` if the name is empty.
 
@@ -457,13 +525,13 @@ def resolve_folder(own: str, cluster_name: str) -> str:
         raise BackupError(str(error)) from error
 
 
-def select(listing: Listing, wanted: str) -> Manifest:
+def select(listing: Listing, wanted: str, *, sound: bool = True) -> Manifest:
     """Return the backup that an operator names. See `listing.select`.
 
     Raises:
         BackupError: no backup matches, or several do.
     """
     try:
-        return backup_listing.select(listing, wanted)
+        return backup_listing.select(listing, wanted, sound=sound)
     except LookupError as error:
         raise BackupError(str(error)) from error

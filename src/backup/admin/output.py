@@ -28,6 +28,8 @@ def records(listing: Listing) -> list[dict[str, Any]]:
             "proven-at": manifest.format_time(m.verified_at) if m.verified_at else None,
             "compared": m.compared,
             "authentic": m.id in listing.authentic,
+            "foreign": m.cluster_id in listing.foreign,
+            "doubt": listing.doubt(m) or None,
             "copy": listing.copy_state(m.id) or None,
             "pinned": listing.pins[m.id].to_result() if m.id in listing.pins else None,
             **({"local": True, **vars(listing.local[m.id])} if listing.local else {}),

@@ -39,6 +39,7 @@ class RestoreTarget:
         auth: the state of etcd's authentication (users, roles, and whether it is enabled) that the
             restore should produce.
         fallback: why a local snapshot is used although a remote is configured, or "".
+        warnings: for the newest data, a message for everything that it passes over.
     """
 
     plan: RebuildPlan
@@ -48,6 +49,7 @@ class RestoreTarget:
     uncertainty: float = 0.0
     auth: auth_history.AuthTarget = dataclasses.field(default_factory=auth_history.AuthTarget)
     fallback: str = ""
+    warnings: tuple[str, ...] = ()
 
     @property
     def description(self) -> str:
@@ -166,6 +168,7 @@ def check_leases(
         return lease_check.check_plan(
             plan,
             archive,
+            target.found.timelines.get(plan.base.cluster_id, []),
             folder / "segments",
             lambda: fetch.fetch(source, folder / "base", remote).path,
         )
@@ -283,7 +286,7 @@ def open_history(
 
 def newest_revision(backups: operations.Operations, found: RecoveryPoints, timeline: int) -> int:
     """Return the newest known revision of the cluster with the ID `timeline`."""
-    archived = max(w.last for w in found.windows if w.cluster_id == timeline)
+    archived = max((w.last for w in found.windows if w.cluster_id == timeline), default=0)
     with contextlib.suppress(errors.EtcdError), backups.cluster.client() as client:
         if client.members(linearizable=False).cluster_id == timeline:
             return max(archived, client.revision())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import math
 import os
 import re
@@ -13,6 +14,7 @@ from backup import schedule
 from backup.catalog import manifest as backup_manifest
 from backup.catalog import owner as catalog_owner
 from backup.catalog import pins as catalog_pins
+from backup.catalog import signing
 from backup.catalog.manifest import Manifest
 from backup.catalog.owner import Heartbeat
 from backup.catalog.pins import Pin
@@ -22,7 +24,7 @@ from machine import files, untrusted
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Collection, Iterable, Mapping
+    from collections.abc import Collection, Iterable, Mapping, Sequence
 
 SNAPSHOTS = "snapshots"
 LEFTOVER_AGE = 86400.0  # seconds after which a file without a manifest counts as a failed upload
@@ -70,6 +72,11 @@ class Listing:
         stored_ids: IDs of the backups that have any object in the folder, even a damaged one.
         reverted: IDs of the clusters that went back in time. See `backup.continuity.reverted`.
         local: the location of each local snapshot, by ID. It is empty for a folder on a remote.
+        signers: the name of the key that each backup claims to be signed with, by ID.
+        written_at: when each pin and revert marker was last written, by object name.
+        foreign: IDs of the clusters whose backups are not this application's. Retention never
+            deletes them. Only `backup.continuity.assessment` sets this and `forked`.
+        forked: IDs of the backups on the secondary remote that belong to another history.
     """
 
     manifests: tuple[Manifest, ...]
@@ -92,6 +99,22 @@ class Listing:
     stored_ids: frozenset[str] = dataclasses.field(default=frozenset(), compare=False)
     reverted: frozenset[int] = frozenset()
     local: Mapping[str, Location] = dataclasses.field(default_factory=dict[str, Location])
+    signers: Mapping[str, str] = dataclasses.field(default_factory=dict[str, str], compare=False)
+    written_at: Mapping[str, float] = dataclasses.field(
+        default_factory=dict[str, float], compare=False
+    )
+    foreign: frozenset[int] = frozenset()
+    forked: frozenset[str] = frozenset()
+
+    def signer_of(self, manifest: Manifest) -> str:
+        """Return the name of the key that a backup claims to be signed with, or ""."""
+        return self.signers.get(manifest.id, "")
+
+    def doubt(self, manifest: Manifest) -> str:
+        """Return why only its ID may choose a backup for a restore, or "" if it is sound."""
+        if manifest.id in self.forked:
+            return "it is from before the cluster went back in time"
+        return manifest.doubt
 
     def time_of(self, manifest: Manifest) -> float:
         """Return when a backup was taken, in seconds since the epoch."""
@@ -139,12 +162,35 @@ class Listing:
         `now` is a Unix time. The store's time is used if it is earlier, so that a fast clock on
         this unit cannot expire backups.
         """
-        unpinned = (m for m in self.manifests if m.id not in self.pins)
         guarded = self.protected_backup  # search only once: there may be years of backups
-        points = (schedule.Point(m.id, self.time_of(m), m == guarded) for m in unpinned)
-        return (
-            retention.select_expired(points, min(now, self.store_time or now)) - self.archive_bases
-        )
+        now = min(now, self.store_time or now)
+
+        def select(backups: Iterable[Manifest]) -> frozenset[str]:
+            unpinned = (m for m in backups if m.id not in self.pins)
+            points = (schedule.Point(m.id, self.time_of(m), m is guarded) for m in unpinned)
+            return retention.select_expired(points, now)
+
+        # A backup that may be damaged expires as usual, but never takes a sound one's place.
+        unsound = {m.id for m in self.own if self.doubt(m)}
+        expired = select(m for m in self.own if m.id not in unsound)
+        if unsound:
+            expired |= select(self.own) & unsound
+        return expired - self.archive_bases
+
+    @functools.cached_property
+    def cluster_ids(self) -> frozenset[int]:
+        """The IDs of the clusters that have a backup."""
+        return frozenset(m.cluster_id for m in self.manifests)
+
+    @functools.cached_property
+    def own(self) -> list[Manifest]:
+        """The backups that are not `foreign`, newest first."""
+        return [m for m in self.manifests if m.cluster_id not in self.foreign]
+
+    @functools.cached_property
+    def sound(self) -> list[Manifest]:
+        """The backups that nothing casts doubt on, newest first."""
+        return [m for m in self.manifests if not self.doubt(m)]
 
     @property
     def signed(self) -> list[Manifest]:
@@ -181,7 +227,7 @@ class Listing:
 
         Unsigned manifests are ignored, because their verification time could be forged.
         """
-        return next((m for m in self.signed if m.verified_at is not None), None)
+        return next(filter(self._is_verified, self.signed), None)
 
     @property
     def newest_archive_verified(self) -> Manifest | None:
@@ -199,8 +245,11 @@ class Listing:
         This is the newest verified backup that this application signed. If there is no such
         backup, it is the newest backup whose unsigned manifest says that it was verified.
         """
-        unsigned = (m for m in self.manifests if m.verified_at is not None)
+        unsigned = filter(self._is_verified, self.own or self.manifests)
         return self.newest_verified or next(unsigned, None)
+
+    def _is_verified(self, manifest: Manifest) -> bool:
+        return manifest.verified_at is not None and not self.doubt(manifest)
 
 
 def is_alias(wanted: str) -> bool:
@@ -208,13 +257,15 @@ def is_alias(wanted: str) -> bool:
     return wanted.strip().lower() in ("latest", "proven")
 
 
-def select(listing: Listing, wanted: str) -> Manifest:
+def select(listing: Listing, wanted: str, *, sound: bool = True) -> Manifest:
     """Return the backup that an operator names.
 
     `wanted` is `latest`, `proven` (the newest verified backup), an ID, the start of an ID, or the
     last six digits of an ID. If this application has not verified any backup, `proven` selects the
     newest backup whose unsigned manifest says that it was verified. The operator may choose to
     trust that manifest.
+
+    `latest` prefers this application's backups. With `sound`, it passes over those in doubt.
 
     Raises:
         LookupError: no backup matches, or several do.
@@ -233,7 +284,8 @@ def select(listing: Listing, wanted: str) -> Manifest:
     if not newest_first:
         raise LookupError("there is no backup on the remote")
     if wanted == "latest":
-        return newest_first[0]
+        candidates = listing.own or newest_first
+        return select_sound(listing, candidates) if sound else candidates[0]
     if wanted == "proven":
         if listing.protected_backup is None:
             raise LookupError("no backup has been verified yet. Run verify-backup")
@@ -246,6 +298,22 @@ def select(listing: Listing, wanted: str) -> Manifest:
     if len(found) > 1:
         raise LookupError(f"{wanted!r} matches {len(found)} backups. Give the full backup ID")
     return found[0]
+
+
+def select_sound(listing: Listing, candidates: Sequence[Manifest]) -> Manifest:
+    """Return the first of some backups that nothing casts doubt on.
+
+    Raises:
+        LookupError: there is none.
+    """
+    for each in candidates:
+        if not listing.doubt(each):
+            return each
+    raise LookupError(
+        f"no backup is known to be sound. The newest is {candidates[0].id}, but "
+        f"{listing.doubt(candidates[0])}. Nothing was changed. To use it anyway, give its ID as "
+        "backup-id"
+    )
 
 
 def build_listing(
@@ -268,6 +336,11 @@ def build_listing(
     problems: list[str] = []
     unread: list[str] = []
     owner: catalog_owner.Owner | None = None
+    written_at = {
+        name: entry.modified
+        for name, entry in objects.items()
+        if name.endswith(catalog_pins.SUFFIX) or _REVERTED.fullmatch(name)
+    }
     pins = catalog_pins.pop_pins(objects, texts)
     reverted = _pop_reverted(objects)
     if claimed:
@@ -324,12 +397,14 @@ def build_listing(
         problems[_MAX_PROBLEMS:] = [
             f"{len(problems) - _MAX_PROBLEMS} more objects on the remote have problems"
         ]
+    signatures = {m.id: _read_signature(texts[f"{m.id}.json"], keys) for m in found}
+    signers = {backup_id: signer for backup_id, (signer, _) in signatures.items()}
     return Listing(
-        sort_newest_first(found, times, now),
+        sort_newest_first(found, times, now, signers),
         tuple(problems),
         tuple(leftovers),
         times,
-        frozenset(m.id for m in found if _is_authentic(texts[f"{m.id}.json"], keys)),
+        frozenset(backup_id for backup_id, (_, valid) in signatures.items() if valid),
         clock,
         owner,
         claimed,
@@ -339,6 +414,8 @@ def build_listing(
         listed_at=now,
         stored_ids=stored_ids,
         reverted=reverted,
+        signers=signers,
+        written_at=written_at,
     )
 
 
@@ -372,11 +449,15 @@ def _time_problem(manifest: Manifest, at: float, now: float) -> str:
 
 
 def sort_newest_first(
-    manifests: Iterable[Manifest], times: Mapping[str, float], now: float
+    manifests: Sequence[Manifest],
+    times: Mapping[str, float],
+    now: float,
+    signers: Mapping[str, str],
 ) -> tuple[Manifest, ...]:
     """Sort backups newest first, keeping the backups of each cluster ID together.
 
-    Clusters are ordered by the time of their last backup, ignoring times in the future. A
+    Clusters are ordered by the time of their last backup, ignoring times in the future. But each
+    restore starts above all earlier revisions, so the clusters of one signing key need no clock. A
     cluster's backups are ordered by revision. The exception is manifests without
     `highest_revision`, which the first charm revision wrote. Its recovery kept the cluster ID and
     could lower the revision, so these are ordered by generation first, and count as older than all
@@ -387,23 +468,28 @@ def sort_newest_first(
         for m in manifests
     }
     last: dict[int, float] = {}
-    for m in manifests:
-        last[m.cluster_id] = max(last.get(m.cluster_id, 0.0), valid[m.id])
-    return tuple(
-        sorted(
-            manifests,
-            key=lambda m: (
-                last[m.cluster_id], m.cluster_id, math.inf if m.highest_revision else m.generation,
-                m.revision, valid[m.id], m.id,
-            ),
-            reverse=True,
-        )
-    )  # fmt: skip
+    reached: dict[int, int] = {}
+    signed_until: dict[str, float] = {}
+    for m in sorted(manifests, key=lambda m: m.highest_revision):
+        at = valid[m.id]
+        if (signer := signers.get(m.id)) and m.highest_revision:
+            at = signed_until[signer] = max(signed_until.get(signer, 0.0), at)
+        last[m.cluster_id] = max(last.get(m.cluster_id, 0.0), at)
+        reached[m.cluster_id] = m.highest_revision
+
+    def position(m: Manifest) -> tuple[float, int, int, float, int, float, str]:
+        generation = math.inf if m.highest_revision else m.generation
+        cluster = last[m.cluster_id], reached[m.cluster_id], m.cluster_id
+        return *cluster, generation, m.revision, valid[m.id], m.id
+
+    return tuple(sorted(manifests, key=position, reverse=True))
 
 
-def _is_authentic(text: str, keys: Keys | None) -> bool:
-    """Return whether a manifest, which must be valid, has a signature from one of the keys."""
-    return bool(keys and keys.verify(backup_manifest.KIND, backup_manifest.load_document(text)))
+def _read_signature(text: str, keys: Keys | None) -> tuple[str, bool]:
+    """Return the name of a valid manifest's signing key, and whether one of `keys` signed it."""
+    document = backup_manifest.load_document(text)
+    valid = bool(keys and keys.verify(backup_manifest.KIND, document))
+    return signing.read_signer(document), valid
 
 
 def format_duration(seconds: float) -> str:

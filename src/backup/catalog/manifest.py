@@ -13,6 +13,7 @@ from backup import schedule
 from backup.catalog.signing import Keys
 from cluster.analysis import revision_bump
 from cluster.model import versions
+from etcd.changelog.last_write import MAX_KEY_BYTES, LastWrite
 from etcd.client.comparison import HashKV
 from machine import codec, untrusted
 
@@ -22,6 +23,7 @@ ID = re.compile(r"[0-9]{8}T[0-9]{6}Z-g[0-9]{1,20}-r[0-9]{1,20}-[0-9a-f]{6}")
 KIND = "manifest"  # the document kind in a manifest's signature
 MAX_BYTES = 256 * 1024  # enough for the names of a thousand members
 MAX_TIMESTAMP = 32503680000.0  # seconds since the epoch: the year 3000
+_MAX_DAMAGE = 1000  # characters
 MAX_DURATION = 100 * 86400.0  # seconds; the longest plausible time to take a backup
 # Matches the name of a backup's snapshot or manifest, or of an unfinished upload. On stores that
 # can rename objects, rclone and `Remote.put` first upload to a name that ends in `.partial`.
@@ -72,8 +74,11 @@ class Manifest:
         cluster_hash: the hash that the members had at `revision`, which a verification must find.
             None if they were not compared while the backup was taken.
         confirmed_members: the hexadecimal IDs of a majority of members that had that hash. If no
-            majority agreed, this is empty, and the hash is from a member that differed.
+            majority agreed, this is empty, and any hash is only that of some member.
         differing_members: the hexadecimal IDs of the members whose data was in doubt.
+        source_confirmed: the member that the backup was taken from was in that majority.
+        damage: why the last verification found the backup damaged, or "".
+        last_write: identifies the history that the backup is part of, or None if it is unknown.
     """
 
     id: str
@@ -108,6 +113,33 @@ class Manifest:
     cluster_hash: HashKV | None = None
     confirmed_members: tuple[str, ...] = ()
     differing_members: tuple[str, ...] = ()
+    source_confirmed: bool = False
+    damage: str = ""
+    last_write: LastWrite | None = None
+
+    @property
+    def is_disputed(self) -> bool:
+        """Whether the members held different data, and no majority has vouched for this backup."""
+        return bool(self.differing_members) and not (self.source_confirmed or self.compared)
+
+    @property
+    def doubt(self) -> str:
+        """Why this backup may hold wrong data, or "" if it is sound as far as is known."""
+        if self.damage:
+            return "it failed verification"
+        return "the members held different data when it was taken" if self.is_disputed else ""
+
+    @property
+    def agreed_hash(self) -> HashKV | None:
+        """The hash that a majority had at `revision`, or None if that was not recorded."""
+        tie = self.differing_members and not self.confirmed_members
+        recorded = self.cluster_hash
+        return recorded if recorded and recorded.revision == self.revision and not tie else None
+
+    def with_damage(self, error: Exception) -> Manifest:
+        """Return this manifest with the result of a verification that found the backup damaged."""
+        damage = untrusted.printable(str(error), _MAX_DAMAGE) or "it is damaged"
+        return dataclasses.replace(self, damage=damage, verified_at=None, compared=None)
 
     @property
     def database_size(self) -> int:
@@ -159,6 +191,8 @@ _MANIFEST = codec.Codec(
         "sha256": _HASH,
         "stored_sha256": _HASH,
         "members": codec.Form(max_length=256, max_items=10_000),
+        "damage": codec.Form(sanitize=True, max_length=_MAX_DAMAGE),
+        "key": codec.Form(re.compile("([0-9a-f]{2})+"), max_length=2 * MAX_KEY_BYTES),
         "taken_at": codec.Form(maximum=MAX_TIMESTAMP),
         "verified_at": codec.Form(maximum=MAX_TIMESTAMP),
         "archive_verified_at": codec.Form(maximum=MAX_TIMESTAMP),

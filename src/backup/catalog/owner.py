@@ -18,6 +18,8 @@ class Owner:
     """The application that may write to a folder.
 
     `cluster_id` is hexadecimal, and `token` is the cluster's `--initial-cluster-token`.
+    `clusters` has the IDs of the other clusters whose backups the owner may delete: its earlier
+    generations, and those that it inherited or took over. It is empty before release 1.3.
     """
 
     application: str
@@ -25,6 +27,7 @@ class Owner:
     model_uuid: str
     cluster_id: str
     token: str
+    clusters: tuple[str, ...] = ()
 
     def to_json(self) -> str:
         """Return the document as it is stored on the remote."""
@@ -67,4 +70,4 @@ class Heartbeat:
 
 
 _HEARTBEAT = codec.Codec(Heartbeat, otherwise=codec.Form(maximum=manifest.MAX_TIMESTAMP))
-_OWNER = codec.Codec(Owner, otherwise=codec.Form(max_length=256))
+_OWNER = codec.Codec(Owner, otherwise=codec.Form(max_length=256, max_items=10_000))

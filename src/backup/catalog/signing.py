@@ -154,6 +154,12 @@ def _hmac(key: Key, kind: str, document: Mapping[str, Any]) -> str:
     return hmac.digest(bytes.fromhex(key.value), message, "sha256").hex()
 
 
+def read_signer(document: Mapping[str, Any]) -> str:
+    """Return the name of the key that a document claims to be signed with, or ""."""
+    name = document.get(_KEY_FIELD)
+    return name if isinstance(name, str) else ""
+
+
 def canonical(document: Mapping[str, Any]) -> str:
     """Return canonical JSON: sorted keys, no white space, ASCII, and Python's number format."""
     return _CANONICAL.encode(document)

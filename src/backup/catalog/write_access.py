@@ -1,23 +1,33 @@
-"""Decide whether an application may write to a folder on the remote.
+"""Decide which backups in a folder are an application's, and whether it may write there.
 
-Only the folder's owner writes and prunes backups; other applications may read. Otherwise two
-applications with the same `cluster-name` would prune each other's backups.
+A name is not an identity: an application that is deployed again has the same name and folder, but
+other clusters and other signing keys. So a backup belongs to the application that signed it, or
+whose cluster it was taken from.
 
-An application that restores one of the owner's backups inherits the folder, but only if the owner
-is gone. The same restore may be a dry run next to a running cluster. An idle cluster takes no
-backups, so its keeper also writes a heartbeat to the folder. The owner counts as gone if it has
-written nothing since the restore, and has missed two heartbeats. Once it has written after the
-restore, only the operator can move the folder: a later outage of the owner changes nothing.
+Only the folder's owner writes and prunes backups; other applications may read. An application that
+restores one of the owner's backups inherits the folder, but only if the owner is gone. The same
+restore may be a dry run next to a running cluster. An idle cluster takes no backups, so its keeper
+also writes a heartbeat to the folder. The owner counts as gone if it has written nothing since the
+restore, and has missed two heartbeats. Once it has written after the restore, only the operator
+can move the folder: a later outage of the owner changes nothing.
+
+`backup.continuity.assessment` is the only caller of `find_access`.
 """
 
 from __future__ import annotations
 
 import dataclasses
+from typing import TYPE_CHECKING
 
 from backup.catalog import manifest
-from backup.catalog import owner as catalog_owner
 from backup.catalog.listing import Listing
+from backup.catalog.owner import Owner
 from values import juju_run
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable
+
+    from backup.catalog.manifest import Manifest
 
 HEARTBEAT = 120.0  # seconds between two heartbeats, unless the backup interval is shorter
 _MARGIN = 30.0  # seconds, for clocks that differ and for a new election of the backup unit
@@ -32,10 +42,11 @@ class Claimant:
     Attributes:
         application: its Juju name. If this is "" (unknown), ownership is not checked or recorded.
         token: the `--initial-cluster-token` of the application's cluster.
-        continues: if the application was bootstrapped from a backup, the hexadecimal ID of the
-            cluster that the backup was taken from. Otherwise "".
+        continues: the hexadecimal ID of the cluster whose backup the application last restored,
+            or "".
         owner_wrote_at: the folder's `Listing.last_written` when that backup was chosen, or 0 if
             an earlier charm revision chose it.
+        generation: the number of the application's current generation.
     """
 
     application: str = ""
@@ -44,72 +55,86 @@ class Claimant:
     token: str = ""
     continues: str = ""
     owner_wrote_at: int = 0
+    generation: int = 0
 
-    def to_owner(self, cluster_id: int) -> catalog_owner.Owner:
+    def to_owner(self, cluster_id: int, clusters: Iterable[int] = ()) -> Owner:
         """Return the owner record for this application, whose cluster has the given ID."""
-        return catalog_owner.Owner(
-            self.application, self.model, self.model_uuid, f"{cluster_id:x}", self.token
-        )
+        others = tuple(f"{each:x}" for each in sorted(clusters) if each != cluster_id)
+        place = self.application, self.model, self.model_uuid
+        return Owner(*place, f"{cluster_id:x}", self.token, others)
 
-    def denial_reason(self, listing: Listing, folder: str, cluster_id: int) -> str:
-        """Return why this application may not write to the folder, or "" if it may.
-
-        `cluster_id` is the ID of this application's cluster, or 0 if it has none.
-        """
-        if not self.application or self._owns(listing, folder, cluster_id):
-            return ""
-        whose = listing.owner.description if listing.owner else "another cluster"
-        confirm = "run " + juju_run.quoted(self.application, "create-backup take-over=true")
-        advice = (
-            "so this application does not write or delete backups there. To use another folder, "
-            f"set the cluster-name option. If the owner is permanently gone, {confirm}"
-        )
-        if not self.continues or _owner_cluster(listing) != self.continues:
-            return f"the folder {folder} on the remote belongs to {whose}, {advice}"
-        if 0 < self.owner_wrote_at < listing.last_written:
-            return (
-                f"the folder {folder} on the remote belongs to {whose}, which has written there "
-                f"since the restore, {advice}"
-            )
-        if listing.listed_at < (deadline := gone_at(listing)):
-            return (
-                f"the folder {folder} on the remote belongs to {whose}, which may still be "
-                "running. If it writes nothing more, this application takes the folder over at "
-                f"{manifest.format_time(deadline)}. To take it over now, {confirm}"
-            )
-        return ""
-
-    def is_recorded_as(self, owner: catalog_owner.Owner) -> bool:
-        """Return whether an owner record names this application."""
+    def has_name_of(self, owner: Owner) -> bool:
+        """Return whether an owner record names this application, or an earlier namesake."""
         return (owner.model_uuid, owner.application) == (self.model_uuid, self.application)
 
-    def _owns(self, listing: Listing, folder: str, cluster_id: int) -> bool:
-        if cluster_id and _owner_cluster(listing) == f"{cluster_id:x}":
-            return True
-        if listing.owner is not None:
-            return self.is_recorded_as(listing.owner)
-        if listing.has_owner_file:  # owner.json exists, but cannot be read
-            return False
-        # There is no owner.json: the store has expired it, or the first release wrote this folder.
-        # Use the newest backup to decide. The folder's name counts only without a heartbeat, which
-        # may be from an application that has taken the folder over.
-        newest = listing.newest
-        default_folder = f"{self.model}-{self.model_uuid[:8]}/{self.application}"
-        return (
-            newest is None
-            or (folder == default_folder and not listing.heartbeat.at)
-            or newest.id in listing.authentic
-            or newest.token == self.token
-        )
+
+@dataclasses.dataclass(frozen=True)
+class Access:
+    """An application's rights in a folder.
+
+    Attributes:
+        clusters: the IDs of the clusters whose backups are this application's. Those that it
+            inherits count only once it may write.
+        denial: why it may not write or delete anything, or "" if it may.
+    """
+
+    clusters: frozenset[int]
+    denial: str = ""
 
 
-def _owner_cluster(listing: Listing) -> str:
-    """Return the hexadecimal cluster ID of the folder's owner, or "" if it is unknown."""
-    if listing.owner is not None:
-        return listing.owner.cluster_id
-    return (
-        f"{listing.newest.cluster_id:x}" if listing.newest and not listing.has_owner_file else ""
-    )
+def find_access(
+    claimant: Claimant,
+    listing: Listing,
+    folder: str,
+    cluster_id: int,
+    known: Collection[int] = (),
+    *,
+    secondary: bool = False,
+) -> Access:
+    """Return an application's rights in a folder.
+
+    `cluster_id` is the ID of its cluster, or 0 if that is unknown. `known` has the IDs of further
+    clusters that are its own. `secondary` says that the folder is on the secondary remote.
+    """
+    if not claimant.application:
+        return Access(frozenset({cluster_id, *listing.cluster_ids}))
+    named = _is_named_after(claimant, listing, folder)
+    made = (m.cluster_id for m in listing.manifests if _is_made_by(claimant, listing, m, named))
+    own = frozenset({cluster_id, *made, *known})
+    source = find_family(listing, int(claimant.continues or "0", 16))
+    if _is_owner(claimant, listing, own, {cluster_id, *known}):
+        return Access(own | source | _recorded_clusters(listing.owner))
+    new_folder = name_new_folder(claimant.application, folder, cluster_id)
+    if claimant.continues and _owner_cluster(listing) in source:
+        # A model has one application of each name, so a namesake is certainly gone.
+        denial = "" if named else _describe_living_owner(claimant, listing, folder, new_folder)
+        return Access(own if denial else own | source, denial)
+    # A restore is the way out only if `latest` means the namesake's data.
+    if named and listing.manifests and not listing.signed and not secondary:
+        return Access(own, _describe_namesake(claimant.application, new_folder))
+    return Access(own, _describe_foreign(claimant, _name_owner(listing, folder), new_folder))
+
+
+def find_family(listing: Listing, cluster_id: int) -> frozenset[int]:
+    """Return the IDs of the clusters whose backups belong to the same application as a cluster's.
+
+    Those are the clusters whose backups name the same signing key, and the ones that this
+    application has recorded in the owner file.
+    """
+    keys = {listing.signer_of(m) for m in listing.manifests if m.cluster_id == cluster_id}
+    family = {m.cluster_id for m in listing.manifests if listing.signer_of(m) in keys}
+    family.add(cluster_id)
+    recorded, owner = _recorded_clusters(listing.owner), _owner_cluster(listing)
+    # An owner that has just been restored has no backup yet, and so no known key.
+    if owner in family or (owner not in listing.cluster_ids and cluster_id in recorded):
+        family |= recorded
+    return frozenset(family)
+
+
+def name_new_folder(application: str, folder: str, cluster_id: int) -> str:
+    """Return the quoted command that sends a cluster's backups to a folder of its own."""
+    suffix = f"{cluster_id:x}"[:8] if cluster_id else "new"
+    return f"`juju config {application} cluster-name={folder}-{suffix}`"
 
 
 def gone_at(listing: Listing) -> float:
@@ -123,3 +148,96 @@ def gone_at(listing: Listing) -> float:
         period = min(abs(newest - previous), _MAX_INTERVAL)
     backup = listing.newest.duration if listing.newest else 0.0  # a backup delays the heartbeat
     return min(listing.last_written + 2 * (period + backup) + _MARGIN, manifest.MAX_TIMESTAMP)
+
+
+def _is_named_after(claimant: Claimant, listing: Listing, folder: str) -> bool:
+    """Return whether the folder's owner had this application's name, in the same model."""
+    if listing.owner is not None:
+        return claimant.has_name_of(listing.owner)
+    # The store has expired owner.json, or the first release wrote this folder. A heartbeat may be
+    # from an application that has taken the folder over.
+    default_folder = f"{claimant.model}-{claimant.model_uuid[:8]}/{claimant.application}"
+    return folder == default_folder and not listing.has_owner_file and not listing.heartbeat.at
+
+
+def _is_made_by(claimant: Claimant, listing: Listing, backup: Manifest, named: bool) -> bool:
+    if backup.id in listing.authentic or (backup.token and backup.token == claimant.token):
+        return True
+    # The first release signed nothing. A new deployment has no earlier generation.
+    return named and not listing.signer_of(backup) and backup.generation < claimant.generation
+
+
+def _is_owner(
+    claimant: Claimant, listing: Listing, own: Collection[int], running: Collection[int]
+) -> bool:
+    """Return whether the folder is this application's, or is unused."""
+    owner, cluster = listing.owner, _owner_cluster(listing)
+    if owner is None:
+        return not listing.has_owner_file and (not listing.manifests or cluster in own)
+    if cluster and cluster in running:
+        return True
+    if not claimant.has_name_of(owner):
+        return False
+    if owner.token == claimant.token or cluster in listing.cluster_ids:
+        return owner.token == claimant.token or cluster in own
+    # The owner's cluster was replaced before its first backup.
+    return listing.newest is None or listing.newest.cluster_id in own
+
+
+def _owner_cluster(listing: Listing) -> int:
+    """Return the cluster ID of the folder's owner, or 0 if it is unknown."""
+    if listing.owner is not None:
+        return _parse_id(listing.owner.cluster_id)
+    return listing.newest.cluster_id if listing.newest and not listing.has_owner_file else 0
+
+
+def _recorded_clusters(owner: Owner | None) -> frozenset[int]:
+    return frozenset(map(_parse_id, (owner.cluster_id, *owner.clusters) if owner else ()))
+
+
+def _parse_id(text: str) -> int:
+    try:
+        return int(text, 16)
+    except ValueError:
+        return 0
+
+
+def _describe_namesake(application: str, new_folder: str) -> str:
+    preview = juju_run.quoted(application, "restore time=latest dry-run=true")
+    return (
+        f"the remote has backups of an earlier application named {application}. To restore them, "
+        f"start with {preview}. To keep them and start afresh, run {new_folder}"
+    )
+
+
+def _describe_living_owner(
+    claimant: Claimant, listing: Listing, folder: str, new_folder: str
+) -> str:
+    """Return why the restored backup's owner may still be running, or "" if it is gone."""
+    if 0 < claimant.owner_wrote_at < listing.last_written:
+        cause = f"{_name_owner(listing, folder)}, which has written there since the restore"
+        return _describe_foreign(claimant, cause, new_folder)
+    if listing.listed_at >= (deadline := gone_at(listing)):
+        return ""
+    return (
+        f"{_name_owner(listing, folder)}, which may still be running. If it writes nothing more, "
+        f"this application takes the folder over at {manifest.format_time(deadline)}. To take it "
+        f"over now, run {_take_over(claimant)}"
+    )
+
+
+def _describe_foreign(claimant: Claimant, cause: str, new_folder: str) -> str:
+    return (
+        f"{cause}, so this application does not write or delete backups there. To use another "
+        f"folder, run {new_folder}. If the owner is permanently gone, and its backups may expire, "
+        f"run {_take_over(claimant)}"
+    )
+
+
+def _name_owner(listing: Listing, folder: str) -> str:
+    whose = listing.owner.description if listing.owner else "another cluster"
+    return f"the folder {folder} on the remote belongs to {whose}"
+
+
+def _take_over(claimant: Claimant) -> str:
+    return juju_run.quoted(claimant.application, "create-backup take-over=true")

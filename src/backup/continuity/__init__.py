@@ -1,6 +1,9 @@
-"""Notices when the backup folder and the cluster no longer agree with what the charm last knew.
+"""Works out whose backups are stored, and whether they continue the cluster's history.
 
-Either of the two can go back in time. `missing` finds a folder that may be the wrong place, and
-`reverted` finds a cluster that is behind its own backups. In both cases the charm stores no backup
-and no segment in the folder, and deletes nothing there, until the cause is gone.
+`assessment` gives the one answer that the keeper and all commands use, and `newest` chooses the
+newest data from it. Both are pure.
+
+The folder and the cluster can each go back in time. `missing` remembers what a folder held, and
+`reverted` asks the cluster whether it has the stored writes. In both cases the charm stores no
+backup and no segment in the folder, and deletes nothing there, until the cause is gone.
 """

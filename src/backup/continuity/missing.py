@@ -54,8 +54,40 @@ class _Seen:
 _SEEN = codec.Codec(_Seen)
 
 
+@dataclasses.dataclass(frozen=True)
+class Remembered:
+    """What a unit remembers of a folder.
+
+    Attributes:
+        seen: what the folder held, or None if it is not known to have been in use.
+        location: the remote, for messages.
+        cannot_unmount: the folder is the right place even if it is empty.
+    """
+
+    seen: _Seen | None = None
+    location: str = ""
+    cannot_unmount: bool = False
+
+    def is_lost(self, listing: Listing) -> bool:
+        """Return whether new backups could go to the wrong place, such as a bare mount point."""
+        return not self.cannot_unmount and self.lacks_backups(listing)
+
+    def lacks_backups(self, listing: Listing) -> bool:
+        """Return whether the folder has neither the backups that it had, nor their successors.
+
+        It need not be empty. The disk under a mount point may hold much older backups, or a single
+        backup whose upload began after the share was unmounted.
+        """
+        seen, stored = self.seen, listing.stored_ids
+        if seen is None or seen.oldest in stored or seen.newest in stored:
+            return False
+        if listing.has_owner_file:
+            return seen.verified and not any(_is_later(each, seen.oldest) for each in stored)
+        return sum(each > (seen.newest or seen.oldest) for each in stored) <= 1
+
+
 class FolderMemory:
-    """What this unit has seen in one folder of one remote.
+    """The file with what this unit has seen in one folder of one remote.
 
     Attributes:
         name: identifies the store and the folder. New credentials do not change it.
@@ -75,6 +107,13 @@ class FolderMemory:
         """Whether the folder is known to have been in use."""
         return self._file.exists()
 
+    def read(self, location: str) -> Remembered:
+        """Return what the file says. `location` names the remote in messages."""
+        if not self.is_expected:
+            return Remembered(location=location)
+        seen = _SEEN.read_file(self._file)
+        return Remembered(seen, location, self._is_object_store and seen.wrapper == self._wrapper)
+
     def expect(self) -> None:
         """Record that the folder is in use, without knowing its backups."""
         if not self.is_expected:
@@ -90,25 +129,6 @@ class FolderMemory:
         seen = _Seen(listing.manifests[-1].id, verified, newest, self._wrapper)
         if seen != _SEEN.read_file(self._file):
             self._write(seen)
-
-    def is_lost(self, listing: Listing) -> bool:
-        """Return whether new backups could go to the wrong place, such as a bare mount point."""
-        if self._is_object_store and _SEEN.read_file(self._file).wrapper == self._wrapper:
-            return False
-        return self.lacks_backups(listing)
-
-    def lacks_backups(self, listing: Listing) -> bool:
-        """Return whether the folder has neither the backups that it had, nor their successors.
-
-        It need not be empty. The disk under a mount point may hold much older backups, or a single
-        backup whose upload began after the share was unmounted.
-        """
-        seen, stored = _SEEN.read_file(self._file), listing.stored_ids
-        if not self.is_expected or seen.oldest in stored or seen.newest in stored:
-            return False
-        if listing.has_owner_file:
-            return seen.verified and not any(_is_later(each, seen.oldest) for each in stored)
-        return sum(each > (seen.newest or seen.oldest) for each in stored) <= 1
 
     def _write(self, seen: _Seen) -> None:
         with contextlib.suppress(OSError):  # A full disk must not stop the backups.

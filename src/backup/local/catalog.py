@@ -71,7 +71,9 @@ class LocalCatalog:
     def to_json(self) -> str:
         """Return this unit's snapshots for its databag, or "" if it has none."""
         own = self._read_store()[:_MAX_PUBLISHED]
-        entries = tuple(_Entry(str(each.path), each.manifest.to_json()) for each in own)
+        # A databag is readable by more people than a snapshot, so it names none of the keys.
+        public = {each.path: dataclasses.replace(each.manifest, last_write=None) for each in own}
+        entries = tuple(_Entry(str(path), each.to_json()) for path, each in public.items())
         return _PUBLISHED.to_json(_Published(entries)) if entries else ""
 
     def _read_store(self) -> list[LocalSnapshot]:

@@ -17,7 +17,7 @@ A recovery has three steps:
    restored like any other snapshot.
 
 Before step 3, the leader counts the keys whose TTL is unknown (`lease_check`), and records which
-segments every unit must read (`segment_set`).
+segments every unit must read (`segment_list`).
 
 After a restore, `tail` archives the replaced cluster's last writes, so they stay recoverable too.
 """

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import enum
 import hashlib
 import logging
 import re
@@ -52,6 +53,14 @@ _NAME = re.compile(
 _PART = re.compile(r"[0-9a-f]{1,16}/[0-9a-z.-]{1,255}\.partial")  # rclone shortens long names
 
 
+class Place(enum.Enum):
+    """The remotes on which a segment was found."""
+
+    PRIMARY = "primary"
+    COPY = "copy"
+    BOTH = "both"
+
+
 @dataclasses.dataclass(frozen=True)
 class Segment:
     """The metadata of a segment: an archive file with the changes of a range of revisions.
@@ -69,6 +78,7 @@ class Segment:
         signature: the name of the signing key and the HMAC, or "" if the segment is unsigned.
         size: the size on the remote in bytes, or 0 or -1 if that is unknown.
         stored: the Unix time of the upload by the remote's clock, or 0 if that is unknown.
+        place: where it is, if two remotes were listed. See `merge_segments`.
     """
 
     cluster_id: int
@@ -80,6 +90,7 @@ class Segment:
     signature: str = ""
     size: int = dataclasses.field(default=0, compare=False)
     stored: float = dataclasses.field(default=0.0, compare=False)
+    place: Place = dataclasses.field(default=Place.PRIMARY, compare=False)
 
     @property
     def name(self) -> str:
@@ -177,10 +188,10 @@ class Archive:
         found = listed.segments()
         if self._copy:
             try:
-                found |= _list_segments(self._copy, subfolder).segments()
+                found = merge_segments(found, _list_segments(self._copy, subfolder).segments())
             except RemoteError as error:
                 log.warning("Cannot list the archive on the secondary remote: %s", error)
-        return trusted_segments([found[name] for name in sorted(found)], self._keys)
+        return trusted_segments(sorted(found, key=lambda each: each.name), self._keys)
 
     def is_intact(self, segment: Segment, path: pathlib.Path) -> bool:
         """Download a segment to the new file `path`, and return whether its checksum matches.
@@ -302,6 +313,17 @@ class Archive:
         return done
 
 
+def merge_segments(primary: Iterable[Segment], copy: Iterable[Segment]) -> list[Segment]:
+    """Return the segments of both remotes, each once and with its `place`."""
+    found = {each: each for each in primary}
+    for each in copy:
+        # The primary remote's time of upload is the one that `without_fork` needs.
+        first = found.get(each)
+        place, stored = (Place.BOTH, first.stored) if first else (Place.COPY, each.stored)
+        found[each] = dataclasses.replace(each, place=place, stored=stored)
+    return list(found.values())
+
+
 def trusted_segments(segments: Sequence[Segment], keys: Keys | None) -> tuple[Segment, ...]:
     """Filter out segments that may be forged.
 
@@ -371,10 +393,10 @@ class _BoundedListing:
         elif _PART.fullmatch(name) and len(self._partial) < OLDEST_LISTED:
             self._partial.append((name, entry.modified))
 
-    def segments(self) -> dict[str, Segment]:
-        """Return the collected segments, as a mapping from each segment's name to the segment."""
+    def segments(self) -> list[Segment]:
+        """Return the collected segments."""
         self._trim()
-        return {segment.name: segment for segment in self._segments}
+        return list(dict.fromkeys(self._segments))
 
     def leftovers(self) -> tuple[str, ...]:
         """Return the names of unfinished uploads that are over a day old by the store's clock."""

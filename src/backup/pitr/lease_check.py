@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 import errors
-from backup.pitr import rebuild, segment_set
+from backup.pitr import rebuild, segment_list
 from backup.remote.error_map import RemoteError
 from etcd.changelog import leases, segment
 from etcd.changelog.leases import ArchivedLeases, LeasedKeys
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Callable, Sequence
 
-    from backup.pitr.archive import Archive
+    from backup.pitr.archive import Archive, Segment
     from backup.pitr.recovery_points import RebuildPlan
 
 
@@ -29,16 +29,17 @@ class LeaseCheck(NamedTuple):
 
     Attributes:
         warning: how many keys get a guessed TTL and when they expire, or "" if none do.
-        segment_set: the checksum of the segments that every unit must read, or "" if unknown.
+        segment_list: the segments that every unit must read, or "" if unknown.
     """
 
     warning: str = ""
-    segment_set: str = ""
+    segment_list: str = ""
 
 
 def check_plan(
     plan: RebuildPlan,
     source: Archive | None,
+    listed: Sequence[Segment],
     folder: pathlib.Path,
     fetch_base: Callable[[], pathlib.Path],
 ) -> LeaseCheck:
@@ -47,12 +48,13 @@ def check_plan(
     Args:
         plan: the rebuild.
         source: the archive, opened with the application's signing keys. None for a local snapshot.
+        listed: the segments from which the plan was made.
         folder: a private directory for the segments. The caller deletes it.
         fetch_base: downloads the plan's backup. It is called only if the segments are not enough.
     """
     if plan.revision == plan.base.revision:
         return LeaseCheck()
-    chain = segment_set.checksum(plan.segments) if plan.segments else ""
+    chain = segment_list.encode(plan.segments, listed) if plan.segments else ""
     try:
         if source and plan.segments:
             paths = rebuild.download(source, plan.segments, folder)
@@ -61,11 +63,10 @@ def check_plan(
             keys = LeasedKeys.read(file, plan.revision).without(leases.read_ttls(file))
         if source is None:
             return LeaseCheck(ArchivedLeases().describe_guesses(keys))
-        listed = source.list_segments(plan.base.cluster_id) if keys else ()
         archived, used = rebuild.read_leases(source, listed, keys, folder)
     except ERRORS as error:
         return LeaseCheck(describe_failure(error), chain)
-    return LeaseCheck(archived.describe_guesses(keys), segment_set.checksum(used))
+    return LeaseCheck(archived.describe_guesses(keys), segment_list.encode(used, listed))
 
 
 def check_replay(

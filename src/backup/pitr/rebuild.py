@@ -11,7 +11,7 @@ import errors
 import progress
 from backup.catalog.manifest import Manifest
 from backup.catalog.signing import Keys
-from backup.pitr import archive, recovery_points, segment_set
+from backup.pitr import archive, recovery_points, segment_list
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from etcd.changelog import auth, kv_hash, replay, segment
@@ -34,7 +34,7 @@ def rebuild(
     *,
     enable_auth: bool = False,
     listed: tuple[archive.Segment, ...] = (),
-    checksum: str = "",
+    chosen: str = "",
 ) -> str:
     """Truncate a backup to a revision, or roll it forward to that revision, in place.
 
@@ -47,7 +47,7 @@ def rebuild(
         keys: the signing keys that were used to select the segments.
         enable_auth: enable authentication in the result, even if the backup has it disabled.
         listed: the segments to replay, if the caller knows them. That saves a listing.
-        checksum: the `segment_set.checksum` of the segments to read, or "" if the plan has none.
+        chosen: the segments to read (`segment_list.encode`), or "" if the plan has no list.
 
     Returns:
         A warning about the keys whose TTL was guessed, or "".
@@ -59,7 +59,7 @@ def rebuild(
 
     def find_leases(missing: LeasedKeys) -> ArchivedLeases:
         trusted = archive.trusted_segments(source.list_segments(base.cluster_id), keys)
-        return read_leases(source, trusted, missing, downloads, checksum)[0]
+        return read_leases(source, trusted, missing, downloads, chosen)[0]
 
     try:
         if revision < base.revision:
@@ -67,7 +67,7 @@ def rebuild(
                 warning = replay.truncate(path, revision, leases=find_leases)
         elif revision > base.revision:
             every = listed or source.list_segments(base.cluster_id)
-            found = _planned_segments(every, keys, base.revision, revision, digest, checksum)
+            found = _planned_segments(every, keys, base.revision, revision, digest, chosen)
             warning = roll_forward(path, base, revision, download(source, found, downloads))
         if enable_auth:
             _enable_auth(path)
@@ -133,16 +133,15 @@ def _planned_segments(
     after: int,
     until: int,
     digest: str,
-    checksum: str = "",
+    chosen: str = "",
 ) -> tuple[archive.Segment, ...]:
     """Return the same consecutive segments that were chosen when the restore was planned.
 
-    `digest` is the fingerprint of those segments, and `checksum` finds them among later uploads.
-    A plan by an earlier charm revision has no checksum, so the choice is then repeated: from the
+    `digest` is the fingerprint of those segments, and `chosen` finds them among later uploads. A
+    plan by an earlier charm revision has no such list, so the choice is then repeated: from the
     trusted segments only, from all, and without those of a reverted cluster's second history.
     """
-    in_range = [each for each in every if max(each.first, after + 1) <= min(each.last, until)]
-    planned = segment_set.find(in_range, checksum) or ()
+    planned = segment_list.decode(chosen, every) or ()
     trusted = archive.trusted_segments(every, keys)
     unforked = (archive.without_fork(trusted, each.cluster_id) for each in trusted[:1])
     for candidates in itertools.chain((planned, trusted, every), unforked):
@@ -160,16 +159,16 @@ def read_leases(
     listed: Sequence[archive.Segment],
     missing: LeasedKeys,
     folder: pathlib.Path,
-    checksum: str = "",
+    chosen: str = "",
 ) -> tuple[ArchivedLeases, tuple[archive.Segment, ...]]:
     """Return the archive's record of the leases of some keys, and the segments that were read.
 
     A TTL is normally in the segment that wrote the key. If it was read late, it may be in the
-    following segment. Damaged segments are skipped, unless `checksum` names the segments to read.
+    following segment. Damaged segments are skipped, unless `chosen` names the segments to read.
 
     Raises:
         RemoteError: a segment cannot be downloaded.
-        errors.ArchiveError: a segment is malformed, or one that `checksum` names is gone.
+        errors.ArchiveError: a segment is malformed, or one that `chosen` names is gone.
     """
     puts = {put.revision for put in missing.values()}
     holding = set(_holding(listed, puts))
@@ -177,9 +176,10 @@ def read_leases(
     holding.update(_holding(listed, {first for first, _ in ends}))
     # Earlier charm revisions also put late TTLs into the next segment if that was empty.
     wanted = [each for each in listed if each in holding or (each.first, each.began) in ends]
-    if checksum:
-        if (used := segment_set.find(wanted, checksum)) is None:
+    if chosen:
+        if (planned := segment_list.decode(chosen, listed)) is None:
             raise errors.ArchiveError("the archive has changed since the restore was planned")
+        used = tuple(filter(set(planned).__contains__, wanted))
         download(source, used, folder)
     else:
         _check_space(folder.parent, sum(each.size for each in wanted))

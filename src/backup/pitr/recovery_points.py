@@ -16,6 +16,7 @@ import dataclasses
 import functools
 import itertools
 import math
+import sys
 import time
 from typing import TYPE_CHECKING
 
@@ -84,7 +85,10 @@ class Window:
 
 @dataclasses.dataclass(frozen=True)
 class RecoveryPoints:
-    """The recovery points in one backup folder. `segments` may be in any order."""
+    """The recovery points in one backup folder. `segments` may be in any order.
+
+    Only sound backups count (`Listing.sound`).
+    """
 
     listing: Listing
     segments: tuple[archive.Segment, ...] = ()
@@ -100,7 +104,7 @@ class RecoveryPoints:
     @functools.cached_property
     def windows(self) -> tuple[Window, ...]:
         """All restorable ranges of revisions, oldest first."""
-        parts = sorted(map(self._window_of, self.listing.manifests), key=lambda w: w.first)
+        parts = sorted(map(self._window_of, self.listing.sound), key=lambda w: w.first)
         found: dict[int, list[Window]] = {}
         for part in parts:
             own = found.setdefault(part.cluster_id, [])
@@ -145,7 +149,7 @@ class RecoveryPoints:
             RecoveryPointError: the revision cannot be restored. The message says what can be.
         """
         signed, mismatch = self.listing.authentic, (auth or auth_history.AuthTarget()).mismatch
-        newest = sorted(self.listing.manifests, key=lambda m: m.id not in signed)
+        newest = sorted(self.listing.sound, key=lambda m: m.id not in signed)
         for timeline in dict.fromkeys(m.cluster_id for m in newest):
             if cluster_id in (None, timeline) and (plans := self._plans(revision, timeline)):
                 return min(
@@ -189,7 +193,7 @@ class RecoveryPoints:
         Raises:
             RecoveryPointError: there is none. The message names the nearest earlier point.
         """
-        for each in self.listing.manifests:
+        for each in self.listing.sound:
             if int(self.listing.time_of(each)) == at:
                 return each
         raise self._build_time_error(at)
@@ -222,7 +226,7 @@ class RecoveryPoints:
 
     def _suggestion(self, at: float) -> str:
         """Return a clause that names the newest restorable point before a time, "" if none."""
-        points = [(self.listing.time_of(m), m.revision) for m in self.listing.manifests]
+        points = [(self.listing.time_of(m), m.revision) for m in self.listing.sound]
         points += [
             (s.ended, s.last)
             for s in self.segments
@@ -279,10 +283,9 @@ class RecoveryPoints:
     def retention_cutoff(self, retention: float) -> float:
         """Return the Unix time at which the archive's retention period starts.
 
-        Every point in time from then on must stay restorable.
-
-        The earlier of this unit's clock and the store's clock is used, so a fast local clock
-        cannot cause early deletion.
+        Every point in time from then on must stay restorable. The period is counted back from this
+        unit's clock, or from the store's if that is earlier. A fast clock on this unit therefore
+        deletes nothing early.
 
         Args:
             retention: `archive-retention` in seconds, or 0 to keep everything.
@@ -297,6 +300,7 @@ class RecoveryPoints:
         """Work out what to keep so that every point after Unix time `since` stays restorable.
 
         If there are more than `MAX_SEGMENTS` segments, the oldest expire regardless of their age.
+        The newest data never expires, nor do the segments of another application's clusters.
 
         Returns:
             The IDs of the backups to keep, and the segments that can be deleted.
@@ -304,7 +308,10 @@ class RecoveryPoints:
         if len(self.segments) > MAX_SEGMENTS:
             since = max(since, sorted(segment.ended for segment in self.segments)[-MAX_SEGMENTS])
         bases: set[str] = set()
-        kept: set[archive.Segment] = set()
+        kept = {each for each in self.segments if each.cluster_id in self.listing.foreign}
+        for newest in self.listing.sound[:1]:
+            own = self.timelines.get(newest.cluster_id, ())
+            kept.update(segment_chain(own, newest.revision, sys.maxsize))
         for own in self.timelines.values():
             for run in _split_at_gaps([segment for segment in own if segment.ended >= since]):
                 base, chain = self._base_for(own, run)
@@ -325,6 +332,8 @@ class RecoveryPoints:
             return 0.0
         newest = left.windows[-1]
         runs = _split_at_gaps(left.timelines.get(newest.cluster_id, ()))
+        if runs and runs[-1][0].first > newest.last + 1:
+            return 0.0  # No backup has closed the last gap yet.
         return max(newest.began, runs[-1][0].began) if runs else newest.ended
 
     def revisions_lost_without(self, base: Manifest) -> str:
@@ -432,7 +441,7 @@ class RecoveryPoints:
         return [base for base in every if base.id in self.listing.authentic], every
 
     def _bases(self, cluster_id: int) -> list[Manifest]:
-        return [m for m in self.listing.manifests if m.cluster_id == cluster_id]
+        return [m for m in self.listing.sound if m.cluster_id == cluster_id]
 
 
 def segment_chain(
@@ -456,6 +465,26 @@ def segment_chain(
     if best is not None and reached < until:
         found.append(best)
     return tuple(found)
+
+
+def find_reach(segments: Iterable[archive.Segment], after: int) -> int:
+    """Return the revision to which one cluster's segments continue the revision `after`."""
+    chain = segment_chain(segments, after, sys.maxsize)
+    return chain[-1].last if chain else after
+
+
+def find_gap_end(segments: Iterable[archive.Segment], after: int) -> int:
+    """Return the last revision of the last gap in one cluster's segments, or 0 if there is none.
+
+    `after` is the revision of the newest backup, which makes earlier gaps irrelevant. A backup of
+    the returned revision, or of a later one, makes the newest changes restorable again.
+    """
+    end, reached = 0, after
+    for each in sorted(segments, key=lambda s: s.first):
+        if each.first > reached + 1:
+            end = each.first - 1
+        reached = max(reached, each.last)
+    return end
 
 
 def _split_at_gaps(segments: Iterable[archive.Segment]) -> list[list[archive.Segment]]:

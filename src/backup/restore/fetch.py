@@ -247,17 +247,17 @@ def _fetch_point_in_time(
     assert remote and fetched.manifest  # noqa: S101
     recorded = archive.Archive(remote, source.folder, other)
     try:
-        chosen = (source.revision, source.segments)
         enable = "authentication" in source.extra_state
         warning = rebuild.rebuild(
             fetched.path,
             fetched.manifest,
-            *chosen,
+            source.revision,
+            source.segments,
             recorded,
             keys,
             enable_auth=enable,
             listed=listed,
-            checksum=source.segment_set,
+            chosen=source.segment_list,
         )
     except RemoteError as error:
         if error.kind is not error_map.Kind.CORRUPT:

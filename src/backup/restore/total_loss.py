@@ -11,19 +11,19 @@ from typing import TYPE_CHECKING
 
 from backup.catalog.listing import Listing
 from backup.catalog.signing import Keys
-from backup.pitr import archive, auth_history, recovery_points, segment_set
+from backup.pitr import archive, auth_history, recovery_points, segment_list
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from cluster.analysis import recovery_source
 from cluster.model.generation import Generation, RemoteBackup
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Sequence
 
 
 def with_changes(
     detail: RemoteBackup,
-    recorded: Iterable[archive.Segment],
+    recorded: Sequence[archive.Segment],
     keys: Keys,
 ) -> RemoteBackup:
     """Return a restore source that replays the later archived changes onto a backup.
@@ -40,7 +40,7 @@ def with_changes(
     return detail.to_point_in_time(
         revision=last,
         segments=archive.chain_digest(segments),
-        segment_set=segment_set.checksum(segments),
+        segment_list=segment_list.encode(segments, recorded),
         first_revision=max(detail.first_revision, last),
     )
 

@@ -55,7 +55,7 @@ def find_activity(remote: Remote, order: Order, own: write_access.Claimant) -> l
         except ValueError:
             continue
         named = (who.application, who.model) == (order.application, order.model)
-        if named and not own.is_recorded_as(who):
+        if named and not own.has_name_of(who):
             found.append(_read_activity(remote, folder))
     return [each for each in found if each.wrote_at >= order.at]
 

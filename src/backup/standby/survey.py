@@ -20,11 +20,12 @@ if TYPE_CHECKING:
 
 
 def newest_backups(listing: Listing) -> list[Manifest]:
-    """Return the signed backups of the primary's current cluster, newest first.
+    """Return the signed, sound backups of the primary's current cluster, newest first.
 
     Each restore starts far above all earlier revisions, so this needs no clock.
     """
-    signed = sorted(listing.signed, key=lambda each: (each.revision, each.id), reverse=True)
+    sound = (each for each in listing.signed if not each.doubt)
+    signed = sorted(sound, key=lambda each: (each.revision, each.id), reverse=True)
     return [each for each in signed if each.cluster_id == signed[0].cluster_id]
 
 

@@ -159,12 +159,12 @@ class PointInTime(RemoteBackup):
 
     Attributes:
         segments: digest of the archive segments to replay, "" if there are none.
-        segment_set: finds the segments to read among later uploads (`backup.pitr.segment_set`).
+        segment_list: the segments to read (`backup.pitr.segment_list`), or "" if unknown.
     """
 
     source: ClassVar[str] = "moment"
     segments: str = ""
-    segment_set: str = dataclasses.field(default="", repr=False)
+    segment_list: str = dataclasses.field(default="", repr=False)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

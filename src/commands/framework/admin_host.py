@@ -82,6 +82,7 @@ class AdminHost:
             claimant=config.claimant,
             compact=config.compact,
             archive_retention=config.archive_retention,
+            archives=bool(config.archive_interval),
             copy=config.copy_root() if usable else None,
             cluster=dataclasses.replace(
                 worker.cluster_from_config(config), tls=admin_command.admin_tls()

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import time
 from typing import TYPE_CHECKING
 
 from backup import archiver_status, keeper_files
+from backup.admin import current_status
+from backup.admin.current_status import CurrentStatus
 from cluster.model import advisory, generation, upgrade_record, versions
 from cluster.model.advisory import Advisory, Topic
 from cluster.status import repairs
@@ -40,14 +43,15 @@ def build(host: Host, mode_keys: Mapping[str, str], now: float) -> CommandResult
     config = None
     with contextlib.suppress(ValueError):  # the keeper is not configured yet
         config = keeper_files.Config.read()
-    extra = {**mode_keys, **_describe_backups(config, now)}
-    extra["repairs"] = repairs.to_text(repair_log.read())
     with host.client() as client:
         found = admin_health.check_health(
             client, host.config.quota, days, config.free_bytes if config else None
         )
-        if overdue := data_check.describe_overdue(client, found, host.config.member, now):
-            extra["data-check"] = overdue
+        overdue = data_check.describe_overdue(client, found, host.config.member, now)
+    extra = {**mode_keys, **_describe_backups(config, found.cluster_id or 0)}
+    extra["repairs"] = repairs.to_text(repair_log.read())
+    if overdue:
+        extra["data-check"] = overdue
     remedy = describe_upgrade(found.version, host.application)
     found = dataclasses.replace(found, upgrade_remedy=remedy, memory=etcd_host.measure_memory())
     saved = unit_status.read_saved()
@@ -62,15 +66,17 @@ def build(host: Host, mode_keys: Mapping[str, str], now: float) -> CommandResult
     return CommandResult(text, keys, {**keys, "summary": text}, ok=found.healthy)
 
 
-def _describe_backups(config: keeper_files.Config | None, now: float) -> dict[str, str]:
-    status = keeper_files.Status.read()
-    text = keeper_files.unresponsive_message(now) or status.summary(now)
+def _describe_backups(config: keeper_files.Config | None, cluster_id: int) -> dict[str, str]:
+    current = CurrentStatus(keeper_files.Status.read())
+    if config:
+        elsewhere = not archiver_status.Status.read().is_active(time.time())
+        current = current_status.read(config, current.status, cluster_id, with_archive=elsewhere)
+    status, now = current.status, time.time()
+    text = keeper_files.unresponsive_message(now) or status.summary(now, current.archived_until)
     local = local_snapshots.describe_health(config, status, now) if config else ""
     if config and local and config.off:
         text = "Scheduled backups to the remote are off" if config.remote else _NO_REMOTE
-    archived = archiver_status.Status.read().summary(
-        now, status.window_since, status.archive_verified_at
-    )
+    archived = archiver_status.Status.read().summary(now, status)
     found = {"backups": "; ".join(filter(None, (text, archived)))}
     return found | ({"local-snapshots": local} if local else {})
 

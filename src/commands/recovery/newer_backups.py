@@ -6,7 +6,6 @@ That happens when the survivor was down or cut off before the other members were
 from __future__ import annotations
 
 import contextlib
-import sys
 from typing import TYPE_CHECKING
 
 import background
@@ -44,9 +43,7 @@ def compare(host: ActionHost, revision: int) -> str:
 
 def _newest_revision(points: RecoveryPoints) -> int:
     """Return the revision to which the archive continues this application's newest backup."""
-    if not points.listing.signed:
+    base = next((m for m in points.listing.signed if not points.listing.doubt(m)), None)
+    if base is None:
         return 0
-    base = points.listing.signed[0]
-    segments = points.timelines.get(base.cluster_id, [])
-    chain = recovery_points.segment_chain(segments, base.revision, sys.maxsize)
-    return max([base.revision, *(segment.last for segment in chain)])
+    return recovery_points.find_reach(points.timelines.get(base.cluster_id, []), base.revision)

@@ -123,21 +123,14 @@ def _check_local(node: Node, source: Source, detail: UnitSnapshot, *, explicit: 
 
 def _backup_source(backups: Backups, wanted: str, cluster_name: str) -> Source:
     """Return a plain backup, with a note on the later revisions that it leaves out."""
-    manifest, detail = backups.select_backup(wanted, cluster_name)
-    later, warnings = backups.count_left_out(manifest, cluster_name), ()
-    if later is None:
-        warnings = ("WARNING: the archive cannot be listed, so it may have later revisions",)
-    elif later.restorable and listing.is_alias(wanted):
-        warnings = (
-            f"WARNING: {later.restorable} later revisions than this backup can be restored. To "
-            "include them, restore time=latest instead",
-        )
+    detail, left_out = backups.select_backup(wanted, cluster_name)
+    later = left_out.revisions
     notes = (
         f"backup {detail.id}, taken at {backup_time(detail.id)}",
-        f"{later.known} later revisions are left out" if later else "",
+        "" if later is None else f"{later} later revisions are left out",
         backups.ownership_note(detail),
     )
-    return Source(detail, notes, warnings=warnings, left_out=later.known if later else None)
+    return Source(detail, notes, warnings=left_out.warnings, left_out=later)
 
 
 def _file_notes(file: VerifiedFile, params: Mapping[str, Any]) -> tuple[str, ...]:

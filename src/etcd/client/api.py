@@ -86,9 +86,11 @@ class Client:
 
     # Keys
 
-    def get(self, key: str | bytes, serializable: bool = False) -> responses.KeyValue | None:
-        """Return a key, or None if it does not exist."""
-        found = self._range(key=_bytes(key), serializable=serializable).kvs
+    def get(
+        self, key: str | bytes, serializable: bool = False, revision: int = 0
+    ) -> responses.KeyValue | None:
+        """Return a key at a revision (0 for the latest), or None if it does not exist."""
+        found = self._range(key=_bytes(key), serializable=serializable, revision=revision).kvs
         return responses.parse_key_value(found[0]) if found else None
 
     def get_prefix(self, prefix: str | bytes, limit: int = 0) -> tuple[responses.KeyValue, ...]:

@@ -35,9 +35,8 @@ class Verdict:
 
     Attributes:
         fault: `Fault.NONE` if a majority has the member's hash. None if there is no conclusion.
-        hash: the hash that a backup must have, or None if that is not known. It is the majority's,
-            so that a diverged member cannot vouch for its own backup. If members differ and no
-            majority agrees, it differs from the member's, so that its backup fails verification.
+        hash: the hash that a backup must have, or None if no majority agrees. It is the
+            majority's, so that a diverged member cannot vouch for its own backup.
         confirmed: the IDs of the members of that majority.
         differing: the IDs of the other members whose data differs from that of some member.
         problem: why there is no conclusion, or "".
@@ -87,8 +86,7 @@ def judge(result: Comparison, subject: int) -> Verdict:
     hashes = result.hashes
     confirmed = tuple(sorted(filter(result.hash_confirmed, hashes)))
     differing = tuple(sorted({id_ for pair in result.conflicts for id_ in pair} - {*confirmed}))
-    opponents = [id_ for id_ in hashes if Pair((id_, subject)) in result.conflicts]
-    expected = next((hashes[id_] for id_ in confirmed or opponents), None)
+    expected = next((hashes[id_] for id_ in confirmed), None)
     if subject in result.diverged:
         return Verdict(Fault.DIVERGED, expected, confirmed, differing)
     if subject in confirmed:

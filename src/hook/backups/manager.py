@@ -11,9 +11,11 @@ from typing import TYPE_CHECKING
 import errors
 from backup import create, keeper_files, secondary, worker
 from backup.admin import latest, operations, restore_target
+from backup.catalog import listing as backup_listing
 from backup.catalog import repository
 from backup.catalog.repository import Catalog
 from backup.catalog.write_access import Claimant
+from backup.continuity import assessment
 from backup.continuity.missing import FolderMemory
 from backup.pitr import archive, auth_history
 from backup.remote import rclone, selection
@@ -21,7 +23,7 @@ from backup.remote.error_map import RemoteError
 from backup.restore import fetch, total_loss
 from cluster.analysis import recovery_source, revision_bump
 from cluster.model import versions
-from cluster.model.generation import RemoteBackup
+from cluster.model.generation import RemoteBackup, Source
 from cluster.model.mode import Role
 from cluster.modes import table
 from etcd.release import install
@@ -42,6 +44,7 @@ if TYPE_CHECKING:
     from backup.catalog.listing import Listing
     from backup.catalog.manifest import Manifest
     from backup.catalog.signing import Keys
+    from backup.continuity.assessment import Assessment
     from backup.remote.selection import Choice
     from backup.remote.settings import Settings
     from cluster.model.generation import PointInTime, UnitSnapshot
@@ -213,7 +216,7 @@ class Backups:
         if node.settings.backup_interval or not node.settings.cluster_name:
             return False
         owner = Catalog(self.remote(), self.folder).read_owner()
-        return owner is not None and not self._claimant.is_recorded_as(owner)
+        return owner is not None and not self._claimant.has_name_of(owner)
 
     def ownership_note(self, detail: RemoteBackup | UnitSnapshot) -> str:
         """Return why restoring this backup will not give this application its folder, or ""."""
@@ -224,7 +227,8 @@ class Backups:
         heir = dataclasses.replace(
             self._claimant, continues=detail.cluster, owner_wrote_at=detail.owner_wrote_at
         )
-        return heir.denial_reason(self._listing(), self.folder, 0)
+        found = assessment.assess(self._assess().stored, heir)
+        return "" if found.is_owner else found.denial
 
     def remote(self) -> rclone.Remote:
         """Return the configured remote, even if the keeper still uses the previous one.
@@ -280,6 +284,7 @@ class Backups:
             claimant=self._claimant,
             compact=node.settings.backup_compact,
             archive_retention=node.settings.archive_retention,
+            archives=node.settings.archive,
             copy=self.secondary_remote(),
             cluster=worker.Cluster(
                 node.unit_endpoints() or node.endpoints(), node.local_url, node.current_admin_tls()
@@ -288,41 +293,32 @@ class Backups:
 
     def select_backup(
         self, wanted: str, cluster_name: str = ""
-    ) -> tuple[Manifest, RemoteBackup | UnitSnapshot]:
-        """Return a backup's manifest, and the description from which the units restore it.
+    ) -> tuple[RemoteBackup | UnitSnapshot, latest.LeftOut]:
+        """Return the description from which the units restore a backup, and what it leaves out.
 
         Args:
             wanted: a backup ID, part of one, `latest` or `proven`.
             cluster_name: another cluster's folder, or "" for this application's.
         """
-        listing, manifest = self.build_operations().find(wanted, cluster_name)
-        self._check_readable(manifest)
-        if location := listing.local.get(manifest.id):
-            return manifest, fetch.local_source_of(location, manifest)
-        return manifest, self._detail(listing, manifest, cluster_name)
-
-    def count_left_out(self, backup: Manifest, cluster_name: str = "") -> latest.LeftOut | None:
-        """Return the later revisions that a backup lacks, or None if that is unknown."""
         backups = self.build_operations()
-        listing, _ = backups.find(backup.id, cluster_name)
-        return latest.count_left_out(backups, listing, backup, cluster_name)
+        found, manifest = backups.find(wanted, cluster_name)
+        self._check_readable(manifest)
+        explicit = not backup_listing.is_alias(wanted)
+        left_out = latest.find_left_out(backups, found, manifest, cluster_name, explicit=explicit)
+        if location := found.listing.local.get(manifest.id):
+            return fetch.local_source_of(location, manifest), left_out
+        return self._detail(found.listing, manifest, cluster_name), left_out
 
     def select_latest(
         self, cluster_name: str = ""
     ) -> tuple[RemoteBackup | UnitSnapshot, str, list[str]]:
         """Return the record of everything that can be recovered, a description, and warnings."""
-        backups, peers = self.build_operations(), self._node.peers
-        found = latest.choose(backups, cluster_name)
+        found = latest.choose(self.build_operations(), cluster_name)
         detail, warnings = self._point_detail(found, cluster_name)
-        warnings += latest.doubts(found)
-        if not cluster_name:
-            if not recovery_source.taken_since([found.plan.base], peers.restored()):
-                warnings.append("WARNING: this data is from before the last restore")
-            warnings += filter(None, [latest.describe_newer_snapshot(backups, found)])
-            if peers.state().get(AUTH_KEY):
-                extra_state = auth_history.with_authentication(detail.extra_state)
-                detail = dataclasses.replace(detail, extra_state=extra_state)
-        return detail, latest.describe(found), warnings
+        if not cluster_name and self._node.peers.state().get(AUTH_KEY):
+            extra_state = auth_history.with_authentication(detail.extra_state)
+            detail = dataclasses.replace(detail, extra_state=extra_state)
+        return detail, latest.describe(found), [*warnings, *found.warnings]
 
     def select_point_in_time(
         self, revision: int, named: str, cluster_name: str = ""
@@ -360,7 +356,7 @@ class Backups:
         detail = self._detail(listing, manifest, cluster_name).to_point_in_time(
             revision=found.plan.revision,
             segments=archive.chain_digest(found.plan.segments),
-            segment_set=leases.segment_set,
+            segment_list=leases.segment_list,
             authentic="yes" if found.authentic(self.keys) else "no",
         )
         if found.auth.enabled:
@@ -372,7 +368,7 @@ class Backups:
         """Return the highest revision in the local snapshots and the readable backups."""
         local = snapshot_sharing.build_catalog(self._node).read().highest_revision
         try:
-            return max(local, self._listing().highest_revision)
+            return max(local, self._assess().listing.highest_revision)
         except (operations.BackupError, RemoteError) as error:
             log.info("Cannot list the backups to find their highest revision: %s", error)
             return local
@@ -392,7 +388,8 @@ class Backups:
             return None, ""  # Nothing suggests that there ever were backups.
         install.await_install()  # rclone is installed in the background.
         try:
-            listing = self._listing()
+            found = self._assess()
+            listing = found.listing
             secondary.check_visible(listing, self.remote(), self.secondary_remote())
         except (operations.BackupError, RemoteError) as error:
             return None, f"the backups in {self.folder} cannot be checked: {error}"
@@ -414,7 +411,7 @@ class Backups:
             return None, ""
         if settings.recover_total_loss and listing.newest_verified is not None:
             try:
-                return self._keep_auth(listing, self._latest_source(listing)), ""
+                return self._keep_auth(listing, self._latest_source(found)), ""
             except (RemoteError, errors.ArchiveError) as error:
                 return None, (
                     f"the newest data in the backup folder {self.folder} cannot be determined: "
@@ -426,19 +423,20 @@ class Backups:
             f"a restore of the newest data, run {preview}{other}"
         )
 
-    def _latest_source(self, listing: Listing) -> RemoteBackup:
+    def _latest_source(self, found: Assessment) -> RemoteBackup:
         """Return the backup to recover from, plus the changes that were archived after it."""
         peers = self._node.peers
-        restored = peers.restored()
-        base = recovery_source.choose(listing.signed, peers.generation(), restored)
+        # A replay that has failed would fail on every retry, so recover the backup alone.
+        if not any(unit.failure and unit.replay_failed for unit in peers.units()):
+            found = found.with_segments(self._archive().list_segments())
+        restored, listing = peers.restored(), found.listing
+        sound = [each for each in listing.signed if not listing.doubt(each)]
+        base = recovery_source.choose(sound, peers.generation(), restored)
         if base is None:
             assert restored is not None  # noqa: S101 - only a restore excludes every backup
             return total_loss.last_restore_source(restored, listing, self.folder)
-        detail = self._detail(listing, base)
-        # A replay that has failed would fail on every retry, so recover the backup alone.
-        if not any(unit.failure and unit.replay_failed for unit in peers.units()):
-            found = self._archive().list_segments(base.cluster_id)
-            detail = total_loss.with_changes(detail, found, self.keys)
+        segments = found.points.timelines.get(base.cluster_id, [])
+        detail = total_loss.with_changes(self._detail(listing, base), segments, self.keys)
         total_loss.check_no_newer_backup(listing, detail.revision)
         return detail
 
@@ -470,11 +468,11 @@ class Backups:
     def _archive(self) -> archive.Archive:
         return archive.Archive(self.remote(), self.folder, self.secondary_remote(), self.keys)
 
-    def _listing(self, cluster_name: str = "") -> Listing:
-        folder = operations.resolve_folder(self.folder, cluster_name)
-        first = Catalog(self.remote(), folder, keys=self.keys)
-        copy = self.secondary_remote()
-        return secondary.read(first, copy and Catalog(copy, folder, keys=self.keys))
+    def _assess(self) -> Assessment:
+        """List both remotes, without their archives."""
+        first, copy = Catalog(self.remote(), self.folder, keys=self.keys), self.secondary_remote()
+        listing = secondary.read(first, copy and Catalog(copy, self.folder, keys=self.keys))
+        return assessment.assess(assessment.Stored(self.folder, listing), self._claimant)
 
     @functools.cached_property
     def keys(self) -> Keys:
@@ -488,10 +486,14 @@ class Backups:
         place = self._node.peers.identity
         if committed is None:
             return Claimant(*place)
-        detail = committed.detail
-        if not isinstance(detail, RemoteBackup):
-            return Claimant(*place, committed.token)
-        return Claimant(*place, committed.token, detail.cluster, detail.owner_wrote_at)
+        claimant = Claimant(*place, committed.token, generation=committed.number)
+        # A recovery continues the data of the last restore.
+        restored = committed if committed.source is Source.BACKUP else self._node.peers.restored()
+        if restored is None or not isinstance(detail := restored.detail, RemoteBackup):
+            return claimant
+        return dataclasses.replace(
+            claimant, continues=detail.cluster, owner_wrote_at=detail.owner_wrote_at
+        )
 
     @property
     def workdir(self) -> pathlib.Path:

@@ -9,9 +9,10 @@ the keeper, so that changes never wait for a backup to finish.
 
 The archiver skips to the newest revision in two cases: if etcd has compacted the next revision, or
 if the watch is so far behind that catching up would stall the clients of a member. It then asks
-for a backup, whose history fills the gap unless it was compacted. The segment after a gap holds
-the revisions that were polled during the gap. With these, `undelete` can convert a time in the gap
-to a revision, and read that revision from the cluster.
+for a backup, whose history fills the gap unless it was compacted. So does a successor that finds
+such a gap in the stored segments (`start`). The segment after a gap holds the revisions that were
+polled during the gap. With these, `undelete` can convert a time in the gap to a revision, and read
+that revision from the cluster.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ import shutil
 import sys
 import threading
 import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import background
 import errors
@@ -39,11 +40,12 @@ from cluster.maintenance import blocking
 from etcd.changelog import auth, leases, segment, watch_stream
 from etcd.changelog.events import OversizedError
 from etcd.changelog.segment import Writer
-from keeper.archiver import backlog, hasher, poller
+from keeper.archiver import backlog, hasher, poller, start
 from keeper.archiver.lease_tracker import LeaseTracker, TTLFetcher
 from keeper.archiver.poller import Poller
 from keeper.archiver.recorder import RecordingUploader
 from keeper.archiver.spool import Spool
+from keeper.archiver.start import MAX_LAG_REVISIONS, Base, Position
 from machine import processes, untrusted
 from machine.waiting import Backoff
 
@@ -53,9 +55,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("etcd-archiver")
 
-# If the watch is more than this many revisions behind, sending the missed changes costs etcd more
-# than sending a snapshot.
-MAX_LAG_REVISIONS = 20_000
 _QUEUED_REVISIONS = 128  # etcd queues this many for a slow watch, and must load the rest again
 _BACKLOG_CHECK = 5.0  # seconds between two measurements of what a slow watch has missed
 # The number of changes that makes a single revision huge. The time spent receiving a huge revision
@@ -82,14 +81,12 @@ class Archiver:
         self,
         config: keeper_files.Config,
         folder: pathlib.Path,
-        base: tuple[int, float, int, int, bool],
+        base: Base,
         publish: Callable[[archiver_status.Status], object],
     ) -> None:
         """Connect to etcd and open the spool in `folder`.
 
-        `base` describes the newest backup: its revision, its Unix time, its auth revision (0 if
-        unknown), its oldest revision, and whether it has authentication enabled. `publish` is
-        called with the status about once a second.
+        `publish` is called with the status about once a second.
 
         Raises:
             errors.EtcdError: this unit's member does not respond.
@@ -113,9 +110,9 @@ class Archiver:
         self._here = self._client.status(config.local)
         self._hasher = hasher.Hasher(cluster, self._here.cluster_id, self._poller.add_hash)
         self._stamp = source.UNKNOWN
-        self._base, self._base_first = base[:2], base[3]
-        self._last = 0  # the last revision that is uploaded or in the spool
-        self._until = 0.0  # the Unix time up to which changes are uploaded or in the spool
+        self._base = base
+        self._last: int = 0  # the last revision that is uploaded or in the spool
+        self._until: float = 0.0  # the Unix time up to which changes are uploaded or in the spool
         self._previous = ""  # SHA-256 of the previous segment
         self._head = 0  # the cluster's revision when the watch started
         # Whether the watch was abandoned because it fell too far behind or a response was too
@@ -133,7 +130,7 @@ class Archiver:
         # Maps the last revision of each segment that is not uploaded yet to the time at which its
         # first change arrived. Key 0 stands for the segment that is being written.
         self._arrivals: dict[int, float] = {}
-        self._auth = auth.AuthState(base[2], base[4])
+        self._auth = auth.AuthState(base.auth_revision, base.auth_enabled)
         # Whether there is new data to record in a segment header. If so, the next segment is
         # written even if no keys have changed.
         self._header_due = False
@@ -159,7 +156,7 @@ class Archiver:
             except _ERRORS as error:
                 log.warning("Archiving was interrupted, and will be retried: %s", error)
                 self._behind = self._behind or isinstance(error, OversizedError)
-                self._update_status(error=str(error))
+                self._report(str(error))
             if time.monotonic() - began > _IDLE_INTERVAL:
                 backoff.reset()
             if self._stopping.wait(backoff.next_delay()):
@@ -181,35 +178,37 @@ class Archiver:
     def _choose_start(self) -> int:
         """Wait until the spool has room, and return the revision after which to watch.
 
-        This is the last archived revision if possible. The second choice is the newest backup's
-        revision, and the last resort is the cluster's current revision.
-
         Raises:
             errors.EtcdError: etcd does not respond.
             RemoteError: the archive cannot be listed.
         """
         while self._spool.is_full():
             self._catch_up = (0, 0)
-            self._update_status(error="" if self._spool.error else _NO_SPACE)
+            self._report("" if self._spool.error else _NO_SPACE)
             time.sleep(_RETRY[0])
         self._identify_cluster()
-        known = (self._last, self._until) if self._last else self._archive_end()
+        end = Position(self._last, self._until) if self._last else self._archive_end()
         self._head = self._client.revision()
-        for last, until in (known, self._base):
-            near = 0 <= self._head - last <= MAX_LAG_REVISIONS and not self._behind
-            if last and near and self._client.has_revision(last) and not self._would_block(last):
-                self._last, self._until = last, until
-                if last != known[0] and 0 < known[0] < self._base_first - 1:
-                    gap = f"revisions {known[0] + 1} to {self._base_first - 1} were not archived"
-                    self._update_status(gap=gap, gap_at=time.time())
-                return last
         now = time.time()
-        gap = f"revisions {max(known[0], self._base[0]) + 1} to {self._head} were not archived"
-        log.warning("The change archive has a gap: %s. Requesting a backup to cover it", gap)
-        self._last, self._until, self._previous, self._behind = self._head, now, "", False
-        self._header_due = True
-        self._update_status(gap=gap, gap_at=now, wanted=now)
+        chosen = start.choose_start(end, self._base, self._head, self._can_watch, now)
+        self._last, self._until = chosen.last, chosen.until
+        self._behind = False
+        if chosen.gap_end == chosen.last:
+            self._previous = ""
+            self._header_due = True
+        if chosen.gap:
+            log.warning("The change archive has a gap: %s", chosen.gap)
+            gap_end = max(chosen.gap_end, self.status.gap_end)
+            self.status = dataclasses.replace(
+                self.status, gap=chosen.gap, gap_at=now, gap_end=gap_end
+            )
+            self._publish_status()
         return self._last
+
+    def _can_watch(self, after: int) -> bool:
+        if self._behind or not self._client.has_revision(after):
+            return False
+        return not self._would_block(after)
 
     def _would_block(self, after: int) -> bool:
         """Return whether the changes after a revision are too large for a member to load."""
@@ -232,8 +231,8 @@ class Archiver:
                 self._client, config.local, config.data_root, cluster_id
             )
 
-    def _archive_end(self) -> tuple[int, float]:
-        """Return the last revision and the end time of the archive, including the spool.
+    def _archive_end(self) -> Position:
+        """Return where the archive ends, including the spool.
 
         A unit that died during an upload may have left a truncated segment on a file-based remote.
         So the last segment is checked, and if it is damaged, it is deleted and archived again.
@@ -246,12 +245,17 @@ class Archiver:
         """
         own, folder = self._here.cluster_id, self._spool.folder / "last"
         shutil.rmtree(folder, ignore_errors=True)  # a killed archiver may have left a download
-        waiting = self._spool.waiting()
+        waiting = [each for each in self._spool.waiting() if each.cluster_id == own]
         stored = sorted(
             self._remote.list_segments(own), key=lambda s: (s.last, s.ended), reverse=True
         )
         ours = (s for s in stored if not self._keys or s.is_authentic(self._keys))
-        found = list(itertools.islice((s for s in ours if s not in waiting), 2))
+        # Checking a signature takes time, so stop at the newest backup, but keep a spare segment.
+        found: list[archive.Segment] = []
+        for each in (s for s in ours if s not in waiting):
+            found.append(each)
+            if len(found) > 1 and each.last <= self._base.revision:
+                break
         if found:
             folder.mkdir(mode=0o700, exist_ok=True)
             try:
@@ -267,10 +271,9 @@ class Archiver:
                     found[0].name,
                 )
                 self._remote.delete([found.pop(0)])
-        for each in [s for s in waiting if s.cluster_id == own][-1:]:
+        for each in waiting[-1:]:
             self._track_unrecorded(self._spool.folder / each.name)
-        found = [*found[:1], *waiting]
-        return max(((s.last, s.ended) for s in found if s.cluster_id == own), default=(0, 0.0))
+        return start.find_end([*found, *waiting], self._base)
 
     def _track_unrecorded(self, path: pathlib.Path) -> None:
         """Fetch the TTLs that the previous archiver could not read for its last segment."""
@@ -298,7 +301,7 @@ class Archiver:
                 if not whole and writer.last >= self._head:
                     self._check_not_compacted()
                     whole, self._catch_up = True, (0, 0)
-                    self._update_status(error="")
+                    self._report("")
                 stream.catching_up = not whole
                 self._check_progress(writer.last)
                 if whole and self._drained(writer):
@@ -445,7 +448,8 @@ class Archiver:
             self._behind = True
             raise errors.GapError(f"the archiver has fallen {behind} revisions behind the cluster")
         self._check_auth()
-        self._update_status(received=received)
+        self.status = dataclasses.replace(self.status, received=received)
+        self._publish_status()
 
     def _check_auth(self) -> None:
         """Ask for a backup if the auth state changed: only a backup holds users and roles."""
@@ -453,17 +457,22 @@ class Archiver:
         users_changed = before.revision not in (0, self._auth.revision) and self._auth.revision
         if users_changed or before.enabled != self._auth.enabled:
             self._header_due = True
-            self._update_status(wanted=time.time())
+            self.status = dataclasses.replace(self.status, wanted=time.time())
+            self._publish_status()
 
-    def _update_status(self, **fields: Any) -> None:
-        """Publish the status, with these fields replaced."""
+    def _report(self, error: str) -> None:
+        """Publish the status with the reason why archiving is stuck, or with "" if it is not."""
+        self._error = error
+        self._publish_status()
+
+    def _publish_status(self) -> None:
         waiting = self._spool.waiting()
         stored = (self._spool.uploaded_revision or self.status.stored) if waiting else self._last
         self._arrivals = {
             last: at for last, at in self._arrivals.items() if not 0 < last <= stored
         }
         now = time.time()
-        status = dataclasses.replace(
+        self.status = dataclasses.replace(
             self.status,
             at=now,
             # `wanted` is the time at which the archiver asked for a backup. Only a backup taken
@@ -473,10 +482,8 @@ class Archiver:
             stored=stored,
             waiting_since=min(self._arrivals.values(), default=0.0),
             pending=len(waiting),
+            error=self._error or self._spool.error,
         )
-        self._error = fields.pop("error", self._error)
-        error = self._error or self._spool.error
-        self.status = dataclasses.replace(status, error=error, **fields)
         self._publish(self.status)
 
 
@@ -500,7 +507,7 @@ def main() -> int:
     config = keeper_files.Config.from_json(settings["config"])
     try:
         started.append(
-            Archiver(config, pathlib.Path(settings["spool"]), tuple(settings["base"]), publish)
+            Archiver(config, pathlib.Path(settings["spool"]), Base(*settings["base"]), publish)
         )
         started[0].run()
     except _ERRORS as error:

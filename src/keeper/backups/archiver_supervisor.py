@@ -1,4 +1,4 @@
-"""Starts, stops and monitors the archiver process (`keeper.archiver`), and prunes the archive."""
+"""Starts, stops and monitors the archiver process (`keeper.archiver`)."""
 
 from __future__ import annotations
 
@@ -6,22 +6,16 @@ import contextlib
 import dataclasses
 import json
 import logging
-import math
 import time
 from typing import TYPE_CHECKING
 
 import background
 from backup import archiver_status, keeper_files
-from backup.catalog import listing
-from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
-from backup.pitr import archive, auth_history, journal
-from backup.pitr.recovery_points import RecoveryPoints
-from backup.remote import error_map, rclone
-from backup.remote.error_map import RemoteError
+from backup.pitr import journal
 from keeper.archiver import outbox
+from keeper.archiver.start import Base
 from keeper.backups.handover import SuccessorWatch
-from keeper.backups.retention import UnreadableManifests
 from machine import processes
 
 if TYPE_CHECKING:
@@ -33,21 +27,10 @@ log = logging.getLogger("etcd-keeper")
 
 _STOP_TIMEOUT = 10.0  # seconds that the archiver has to exit
 _STABLE_AFTER = 120.0  # seconds that a restarted archiver must run before it counts as working
-_PRUNE_INTERVAL = 3600.0  # seconds between prunings of the archive
-# If the archiver asks for an extra backup, it is taken no sooner than this many seconds after the
-# previous backup.
-_MIN_BACKUP_GAP = 60.0
 
 
 class ArchiverSupervisor:
-    """Runs one archiver process while this unit is elected to take backups.
-
-    Attributes:
-        needed_backups: the IDs of the backups that must be kept because a point-in-time restore
-            replays archived changes onto them. `prune` updates this attribute.
-        restorable_since: the Unix time from which every point in time can be restored, or 0 if
-            this unit has not checked.
-    """
+    """Runs one archiver process while this unit is elected to take backups."""
 
     def __init__(self, status: pathlib.Path = keeper_files.ARCHIVE_STATUS) -> None:
         """Create the supervisor. The archiver is started by `ensure`.
@@ -59,46 +42,45 @@ class ArchiverSupervisor:
         self._status = status
         self._process: subprocess.Popen[bytes] | None = None
         self._watch: SuccessorWatch | None = None
-        self._config_json = ""
+        self._config: keeper_files.Config | None = None  # that of the running archiver
         self._task = background.Task("archiver")
         self._started_at = 0.0  # the monotonic time at which the current process started
         self._wanted_since = 0.0  # the Unix time since which this unit should have been archiving
-        self._pruned_at = -math.inf
-        self._requested_at = 0.0
-        self._unread = UnreadableManifests()
         self._spool = status.with_suffix("")
         self._journal = status.with_name(journal.FILE)
-        self._uploads = journal.Reader(self._journal)
-        self._archived = journal.CachedListing()
         journal.discard(self._journal)
         self._outbox = outbox.Outbox(status.with_name(keeper_files.OUTBOX.name))
-        self.needed_backups: frozenset[str] = frozenset()
-        self.restorable_since = 0.0
 
-    def ensure(self, config: keeper_files.Config, base: Manifest | None) -> None:
-        """Start, restart or stop the archiver to match the configuration and the election.
+    @property
+    def status(self) -> archiver_status.Status | None:
+        """The status of this unit's archiver, or None if it should not be running."""
+        return archiver_status.Status.read(self._status) if self._process else None
 
-        The archive can continue from `base`, the cluster's newest backup. None stops the archiver:
-        there is no backup yet, or another unit is elected.
+    def ensure(self, config: keeper_files.Config, base: Manifest | None) -> bool:
+        """Start, restart or stop the archiver. Return whether it was started.
+
+        The archiver can continue from `base`, the cluster's newest sound backup. None stops it.
         """
         if self._watch and self._watch.fired:  # The archiver did not exit by a fault.
             self.close()
-        config_json = config.to_json() if base and config.archive_interval else ""
+        wanted = config if base and config.archive_interval else None
         ended = self._process is not None and self._process.poll() is not None
-        if config_json == self._config_json and not ended:
+        if wanted == self._config and not ended:
             if time.monotonic() - self._started_at > _STABLE_AFTER:
                 self._task.record_success()
-            return
-        if config_json == self._config_json:
+            return False
+        if wanted == self._config:
             self._record_exit()
             self._stop_process()
         else:
             self.close()
             self._wanted_since = time.time()
-        if base and config_json:
-            self._start(config_json, base)
-            if (process := self._process) is not None:
-                self._watch = SuccessorWatch(config, lambda: _end(process))
+        if base is None or wanted is None:
+            return False
+        self._start(wanted, base)
+        if (process := self._process) is not None:
+            self._watch = SuccessorWatch(config, lambda: _end(process))
+        return True
 
     def upload_leftovers(self, config: keeper_files.Config) -> None:
         """Upload, in the background, segments on this unit that no archiver is going to upload."""
@@ -135,7 +117,7 @@ class ArchiverSupervisor:
         with contextlib.suppress(OSError):  # the disk may be full, which must not stop backups
             keeper_files.write(self._status, status.to_json())
 
-    def _start(self, config_json: str, base: Manifest) -> None:
+    def _start(self, config: keeper_files.Config, base: Manifest) -> None:
         self._process = processes.start(
             processes.python("keeper.archiver"),
             stdin=processes.PIPE,
@@ -144,24 +126,16 @@ class ArchiverSupervisor:
             session=True,
         )
         self._started_at = time.monotonic()
-        auth = auth_history.state_of(base)
         settings = {
-            "config": config_json,
+            "config": config.to_json(),
             "status": str(self._status),
             "spool": str(self._spool),
-            "base": [
-                base.revision,
-                base.taken_at,
-                auth.revision,
-                base.oldest_revision,
-                auth.enabled,
-            ],
+            "base": Base.from_manifest(base),
         }
         assert self._process.stdin  # noqa: S101
         self._process.stdin.write(json.dumps(settings).encode() + b"\n")
         self._process.stdin.flush()
-        self._config_json = config_json
-        self._pruned_at = -math.inf  # prune soon: `needed_backups` is unknown or out of date
+        self._config = config
         log.info("Started the archiver on this unit")
 
     def close(self) -> None:
@@ -174,8 +148,8 @@ class ArchiverSupervisor:
         self._status.unlink(missing_ok=True)
 
     def _stop_process(self) -> None:
-        process, self._process, self._config_json = self._process, None, ""
-        self.restorable_since = 0.0
+        process = self._process
+        self._process = self._config = None
         if self._watch:
             self._watch.close()
             self._watch = None
@@ -184,63 +158,9 @@ class ArchiverSupervisor:
         _end(process)
         journal.discard(self._journal)
 
-    def needs_backup(self, taken: float) -> bool:
-        """Return whether the archiver has asked for a backup since the newest one was taken.
-
-        `taken` is the Unix time of the newest backup.
-        """
-        now, status = time.time(), archiver_status.Status.read(self._status)
-        # Remember the request, because the archiver forgets it when it restarts.
-        self._requested_at = min(max(self._requested_at, status.wanted), now)
-        return (
-            self._process is not None
-            and now - taken >= _MIN_BACKUP_GAP
-            and self._requested_at > taken
-        )
-
     def status_message(self, now: float) -> str:
         """Return the archive's problem for `juju status`, or "" if there is none."""
         return archiver_status.Status.read(self._status).problem_message(now)
-
-    @property
-    def pruning_due(self) -> bool:
-        """Whether it is time to call `prune` again."""
-        return self._process is not None and time.monotonic() - self._pruned_at > _PRUNE_INTERVAL
-
-    def prune(self, config: keeper_files.Config, listing: Listing, remote: rclone.Remote) -> None:
-        """Delete the archive segments that are older than `archive-retention`.
-
-        This also updates `needed_backups` and `restorable_since`.
-
-        Nothing is deleted while a backup's manifest is unreadable, because a restore from that
-        backup might need the old segments.
-
-        Raises:
-            RemoteError: the remote fails, or a needed backup has been deleted.
-        """
-        self._pruned_at, awaited = time.monotonic(), self._unread.blocking_id(listing.unreadable)
-        recorded = archive.Archive(remote, config.folder, keys=config.signing_keys())
-        self._archived.add(self._uploads.take_new())
-        found = RecoveryPoints(listing, self._archived.segments(recorded))
-        self.needed_backups, old = found.plan_pruning(
-            found.retention_cutoff(config.archive_retention)
-        )
-        self.restorable_since = found.restorable_since(old)
-        if old and awaited:
-            log.info(
-                "Not deleting expired archive segments yet: the manifest of backup %s is "
-                "unreadable, and that backup may need them",
-                awaited,
-            )
-            return
-        if old and (gone := self.needed_backups - _stored_backup_ids(remote.child(config.folder))):
-            raise RemoteError(
-                error_map.Kind.NOT_FOUND,
-                f"backup {min(gone)} no longer exists, but the archived changes must be replayed "
-                "onto it",
-            )
-        if removed := self._archived.delete(recorded, old):
-            log.info("Deleted %d archive segments that were older than archive-retention", removed)
 
 
 def _end(process: subprocess.Popen[bytes]) -> None:
@@ -252,9 +172,3 @@ def _end(process: subprocess.Popen[bytes]) -> None:
     with contextlib.suppress(OSError):
         process.stdin.close()
     processes.kill_session(process, _STOP_TIMEOUT)
-
-
-def _stored_backup_ids(folder: rclone.Remote) -> set[str]:
-    """Return the IDs of the backups in a folder right now. An operator may have deleted some."""
-    names = (entry.name for entry in folder.child(listing.SNAPSHOTS).list())
-    return {name.removesuffix(".json") for name in names}

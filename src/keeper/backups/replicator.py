@@ -8,30 +8,31 @@ during a round, because both units store the same objects under the same names.
 from __future__ import annotations
 
 import dataclasses
+import functools
 import logging
-import math
 import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import background
 from backup import keeper_files, schedule, secondary
 from backup.catalog import compression
-from backup.catalog.listing import Listing
+from backup.catalog.listing import SNAPSHOTS, Listing
 from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
 from backup.continuity import missing as missing_folder
-from backup.continuity import reverted
-from backup.continuity.missing import FolderMemory
-from backup.pitr import journal
+from backup.continuity.assessment import Assessment, Stored, assess
+from backup.continuity.missing import FolderMemory, Remembered
+from backup.pitr import archive, journal
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
 from keeper.backups import retention
 from keeper.backups.retention import UnreadableManifests
-from keeper.backups.segment_copier import SegmentCopier, staging_folder
+from keeper.backups.segment_copier import Archives, SegmentCopier, staging_folder
+from keeper.backups.status import CopyStatus
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
 
 log = logging.getLogger("etcd-keeper")
@@ -46,18 +47,16 @@ class CopyJob:
     """The input of one round of copying.
 
     Attributes:
-        primary: the contents of the primary remote.
-        retention: the retention policy, which applies to both remotes.
-        cluster: etcd's cluster ID.
+        primary: the assessment of the primary remote.
         elected: whether this unit is elected to take backups. Only the elected unit copies
             backups. The other units only list the secondary remote.
+        needed: the IDs of the backups to keep whatever `backup-retention` says.
     """
 
     config: keeper_files.Config
-    primary: Listing
-    retention: schedule.Retention
-    cluster: int
+    primary: Assessment
     elected: bool
+    needed: frozenset[str] = frozenset()
 
 
 class Replicator:
@@ -78,17 +77,17 @@ class Replicator:
         self._more = False
         self._damaged: dict[str, tuple[float, str]] = {}  # backup ID to Unix time and error
         self._unread = UnreadableManifests()
-        self._status_fields: dict[str, Any] = {}
+        self._status = CopyStatus()
 
-    def poll(self, job: CopyJob, now: float) -> dict[str, Any]:
-        """Start a round if one is due. Return the `keeper_files.Status` fields about copies."""
+    def poll(self, job: CopyJob, now: float) -> CopyStatus:
+        """Start a round if one is due. Return the result of the last one."""
         if not job.config.copy:
             self._task.stop(0)
             self._next = 0.0
-            return _status_fields()
+            return CopyStatus()
         if not self._task.running:
-            verified = job.primary.protected_backup.id if job.primary.protected_backup else ""
-            seen = (job.config.remote_fingerprint, verified, job.elected)
+            verified = job.primary.listing.protected_backup
+            seen = (job.config.remote_fingerprint, verified.id if verified else "", job.elected)
             if seen[0] != self._seen[0]:
                 self._failures, self._next = 0, 0.0
             changed = seen != self._seen and not self._failures
@@ -96,7 +95,7 @@ class Replicator:
                 self._sync_at = self._sync_at if seen == self._seen else 0.0
                 self._seen = seen
                 self._task.start(lambda: self._run_round(job), lambda why: self._fail(job, why))
-        return self._status_fields
+        return self._status
 
     def close(self) -> None:
         """Wait a few seconds for the running round to finish."""
@@ -109,9 +108,9 @@ class Replicator:
             brief = job.elected and job.config.export_fingerprint and began < self._sync_at
             if brief and not self._more and self._segments.copy_new(job.config):
                 reached = self._segments.reached
-                self._status_fields = {**self._status_fields, "changes_copied_at": reached}
+                self._status = dataclasses.replace(self._status, changes_copied_at=reached)
             else:
-                self._status_fields = self._sync(job)
+                self._status = self._sync(job)
                 self._sync_at = began + _LIST_INTERVAL
         except (RemoteError, OSError) as error:
             log.warning("Cannot update the copies on the secondary remote: %s", error)
@@ -128,71 +127,88 @@ class Replicator:
         self._failures, self._sync_at = self._failures + 1, 0.0
         self._segments.forget()
         self._next = schedule.next_retry_time(time.time(), self._failures, job.config.interval)
-        self._status_fields = {**_status_fields(), **self._status_fields, "copy_error": message}
+        self._status = dataclasses.replace(self._status, copy_error=message)
 
-    def _sync(self, job: CopyJob) -> dict[str, Any]:
+    def _sync(self, job: CopyJob) -> CopyStatus:
         """List the copies. If elected, also copy the next backup or segments, and prune."""
-        remote = job.config.copy_root()
+        config, remote = job.config, job.config.copy_root()
         if remote is None:
-            return _status_fields()
-        catalog = job.config.catalog(remote, self._cache)
-        copies = catalog.read()
-        self._check_mounted(job.config, remote, copies)
-        if job.cluster in job.primary.reverted - copies.reverted and copies.authentic:
-            catalog.mark_reverted(job.cluster)  # A standby may follow the copy.
-        if (
-            job.elected and job.cluster in copies.reverted
-        ):  # The primary's marker may have expired.
-            raise RemoteError(error_map.Kind.CONFIG, reverted.describe(job.config.application))
+            return CopyStatus()
+        catalog = config.catalog(remote, self._cache)
+        copies = self._assess(job, remote, catalog.read())
+        if copies.mismatch == missing_folder.CAUSE or (job.elected and copies.denial):
+            raise RemoteError(error_map.Kind.CONFIG, copies.denial)
+        primary = dataclasses.replace(job.primary.listing, archive_bases=job.needed)
+        unmarked = job.primary.cluster_id in primary.reverted - copies.listing.reverted
+        if unmarked and copies.listing.authentic:
+            catalog.mark_reverted(job.primary.cluster_id)  # A standby may follow the copy.
+        read_archives = functools.cache(lambda: self._segments.read(config, remote))
+        forked: frozenset[int] = frozenset()
         if job.elected:
-            copies = self._sync_owner_and_pins(job, catalog, copies)
-        signed = bool(job.config.signing_keys())
+            forked = _find_forks(job, copies.listing, read_archives)
+            copies = self._assess(job, remote, _sync_owner_and_pins(job, catalog, copies))
+        primary = primary.without({m.id for m in primary.manifests if m.cluster_id in forked})
         lacking = secondary.backups_to_copy(
-            job.primary, copies, job.retention, time.time(), signed
+            primary, copies.listing, config.retention_policy, time.time(), bool(config.keys)
         )
         damaged = self._recently_damaged(lacking)
         missing = tuple(manifest for manifest in lacking if manifest.id not in damaged)
         if missing and job.elected:
             self._copy_backup(job, remote, missing[0])
             # List the copies again, because retention needs them in order.
-            copies, missing = catalog.read(), missing[1:]
-        self._more, reached = job.elected and bool(missing), 0.0
+            copies, missing = self._assess(job, remote, catalog.read()), missing[1:]
+        self._more = job.elected and bool(missing)
+        listing, reached = copies.listing, 0.0
         if job.elected and not missing:
-            # Do this even if archiving is off, so that old segments expire as on the primary.
-            restoring = retention.restore_in_progress(job.config)
-            keep_old = bool(self._unread.blocking_id(copies.unreadable)) or restoring
-            changes, copied = self._segments.sync(
-                job.config, remote, job.cluster, copies, keep_old
-            )
+            archives = read_archives()
+            usable = tuple(each for each in archives.primary if each.cluster_id not in forked)
+            listing = self._sync_archive(job, remote, copies, archives._replace(primary=usable))
             reached = self._segments.reached
-            copies = dataclasses.replace(
-                copies, archive_bases=changes.needed | job.primary.archive_bases
-            )
-            self._more = 0 < copied < len(changes.missing)
-            expired = (
-                frozenset[str]() if restoring else copies.expired_ids(job.retention, time.time())
-            )
-            removed, _ = retention.delete_backups(catalog, copies, expired)
-            catalog.delete_leftovers(copies.leftovers)
-            copies = copies.without(removed)
-        newest = copies.newest
-        at = copies.time_of(newest) if newest else 0.0
-        fields = _status_fields(len(copies.manifests), at, len(missing) + len(damaged), reached)
-        return {**fields, "copy_error": next(iter(damaged.values()), "")}
+        return CopyStatus(
+            copies=len(listing.manifests),
+            copied_at=listing.time_of(listing.newest) if listing.newest else 0.0,
+            uncopied=len(missing) + len(damaged),
+            changes_copied_at=reached,
+            copy_error=next(filter(None, damaged.values()), ""),
+        )
 
-    def _check_mounted(
-        self, config: keeper_files.Config, remote: rclone.Remote, copies: Listing
-    ) -> None:
-        """Raise `RemoteError` if a local folder has lost its copies. Other stores are refilled."""
-        if not remote.settings.local_folders:
-            return
-        directory = self._cache.with_name(keeper_files.FOLDERS.name)
-        memory = FolderMemory(directory, remote.settings, config.folder)
-        if copies.has_owner_file:
-            memory.expect()
-        elif memory.is_expected and not copies.manifests:
-            message = missing_folder.describe(remote.location, config.application)
-            raise RemoteError(error_map.Kind.NOT_FOUND, message)
+    def _assess(self, job: CopyJob, remote: rclone.Remote, copies: Listing) -> Assessment:
+        """Assess the copies. Only a local folder can count as missing: other stores are refilled.
+
+        The secondary remote has no heartbeats. If this application has inherited the primary
+        folder, it has already waited there for the previous owner.
+        """
+        config, primary, memory = job.config, job.primary, Remembered()
+        if remote.settings.local_folders:
+            directory = self._cache.with_name(keeper_files.FOLDERS.name)
+            file = FolderMemory(directory, remote.settings, config.folder)
+            memory = file.read(remote.location)
+            if copies.has_owner_file:
+                file.expect()
+        stored = Stored(
+            config.folder, copies, memory=memory, has_keys=bool(config.keys), secondary=True
+        )
+        known = primary.own_clusters & primary.listing.cluster_ids
+        return assess(stored, config.claimant, primary.cluster_id, known)
+
+    def _sync_archive(
+        self, job: CopyJob, remote: rclone.Remote, copies: Assessment, archives: Archives
+    ) -> Listing:
+        """Copy segments, prune the secondary remote, and return its remaining backups.
+
+        This is done even if archiving is off, so that old segments expire as on the primary.
+        """
+        config, listing = job.config, copies.listing
+        restoring = retention.restore_in_progress(config)
+        keep_old = bool(self._unread.blocking_id(listing.unreadable)) or restoring
+        changes, copied = self._segments.sync(config, remote, copies, archives, keep_old)
+        self._more = 0 < copied < len(changes.missing)
+        expired = listing.expired_ids(config.retention_policy, time.time())
+        expired = frozenset[str]() if restoring else expired - changes.needed - job.needed
+        catalog = config.catalog(remote, self._cache)
+        removed, _ = retention.delete_backups(catalog, listing, expired)
+        catalog.delete_leftovers(listing.leftovers)
+        return listing.without(removed)
 
     def _recently_damaged(self, lacking: Iterable[Manifest]) -> dict[str, str]:
         """Return a map from backup ID to error for the backups recently found to be damaged.
@@ -204,47 +220,66 @@ class Replicator:
         return {m.id: found[m.id][1] for m in lacking if m.id in found and found[m.id][0] > since}
 
     def _copy_backup(self, job: CopyJob, remote: rclone.Remote, manifest: Manifest) -> None:
-        """Copy one backup with `_copy`, and remember it if it turns out to be damaged."""
+        """Copy one backup with `_copy`, and remember it if it turns out to be damaged or gone."""
         try:
             _copy(job, remote, manifest)
         except RemoteError as error:
             if error.kind is error_map.Kind.CORRUPT:
                 self._damaged[manifest.id] = time.time(), str(error)
+            elif error.kind is error_map.Kind.NOT_FOUND and _is_deleted(job.config, manifest):
+                self._damaged[manifest.id] = time.time(), ""  # Retention was faster.
+                return
             raise
 
-    def _sync_owner_and_pins(self, job: CopyJob, catalog: Catalog, copies: Listing) -> Listing:
-        """Update the owner and the pins of the backup folder on the secondary remote.
 
-        If the folder has no owner, this application is recorded as its owner. Pins, which protect
-        backups from pruning, are made to match those on the primary remote. If the secondary
-        remote refuses to delete a pin, that copy of the backup stays pinned.
+def _is_deleted(config: keeper_files.Config, manifest: Manifest) -> bool:
+    folder = config.root().child(config.folder).child(SNAPSHOTS)
+    return folder.find(f"{manifest.id}.json") is None
 
-        Raises:
-            RemoteError: another application owns the folder, or it is not writable.
-        """
-        claimant = job.config.claimant
-        # The secondary remote has no heartbeats. If this application has inherited the primary
-        # folder, it has already waited there for the previous owner.
-        inherited = any(f"{m.cluster_id:x}" == claimant.continues for m in job.primary.manifests)
-        judged = dataclasses.replace(copies, listed_at=math.inf) if inherited else copies
-        refused = claimant.denial_reason(judged, job.config.folder, job.cluster)
-        if refused:
-            raise RemoteError(error_map.Kind.CONFIG, refused)
-        owner = claimant.to_owner(job.cluster)
-        if job.config.application and copies.owner != owner:
-            catalog.remote.check()  # this creates the bucket if it is missing
-            catalog.write_owner(owner)
-        pins = dict(copies.pins)
-        for wanted in {m.id for m in copies.manifests} & {m.id for m in job.primary.manifests}:
-            pin = job.primary.pins.get(wanted)
-            with error_map.ignore_protected():
-                if pin and pins.get(wanted) != pin:
-                    catalog.pin(wanted, pin)
-                    pins[wanted] = pin
-                elif not pin and wanted in pins:
-                    catalog.unpin(wanted)
-                    del pins[wanted]
-        return dataclasses.replace(copies, pins=pins)
+
+def _find_forks(
+    job: CopyJob, copies: Listing, read_archives: Callable[[], Archives]
+) -> frozenset[int]:
+    """Return the IDs of the clusters whose data on the primary remote must not be copied.
+
+    Raises:
+        RemoteError: the running cluster is one of them.
+    """
+    primary = job.primary
+    both = secondary.merge_listings(primary.listing, copies)
+    shared = {m.cluster_id for m in primary.listing.manifests if m.id in (both.copied or ())}
+    if primary.listing.cluster_ids <= shared:
+        return frozenset()
+    archives = read_archives()
+    segments = archive.merge_segments(archives.primary, archives.copy)
+    stored = dataclasses.replace(primary.stored, listing=both, segments=segments)
+    found = assess(stored, primary.claimant, primary.cluster_id)
+    if primary.cluster_id in found.forked:
+        raise RemoteError(error_map.Kind.CONFIG, found.fork_message)
+    return found.forked
+
+
+def _sync_owner_and_pins(job: CopyJob, catalog: Catalog, found: Assessment) -> Listing:
+    """Record this application as the owner of the copies, and give them the primary's pins.
+
+    If the secondary remote refuses to delete a pin, that copy of the backup stays pinned.
+    """
+    copies, primary = found.stored.listing, job.primary.listing
+    if not found.is_claimed:
+        catalog.remote.check()  # this creates the bucket if it is missing
+        catalog.write_owner(found.owner_record)
+        copies = dataclasses.replace(copies, owner=found.owner_record, has_owner_file=True)
+    pins = dict(copies.pins)
+    for wanted in {m.id for m in copies.manifests} & {m.id for m in primary.manifests}:
+        pin = primary.pins.get(wanted)
+        with error_map.ignore_protected():
+            if pin and pins.get(wanted) != pin:
+                catalog.pin(wanted, pin)
+                pins[wanted] = pin
+            elif not pin and wanted in pins:
+                catalog.unpin(wanted)
+                del pins[wanted]
+    return dataclasses.replace(copies, pins=pins)
 
 
 def _copy(job: CopyJob, remote: rclone.Remote, manifest: Manifest) -> None:
@@ -266,19 +301,6 @@ def _copy(job: CopyJob, remote: rclone.Remote, manifest: Manifest) -> None:
             )
         catalog = config.catalog(remote.with_rate_limit(pace))
         catalog.publish(manifest, path)
-        if pin := job.primary.pins.get(manifest.id):
+        if pin := job.primary.listing.pins.get(manifest.id):
             catalog.pin(manifest.id, pin)
         log.info("Copied backup %s to %s", manifest.id, catalog.remote.location)
-
-
-def _status_fields(
-    count: int = 0, newest_at: float = 0.0, missing: int = 0, reached: float = 0.0
-) -> dict[str, Any]:
-    """Return the `keeper_files.Status` fields about the secondary remote."""
-    return {
-        "copies": count,
-        "copied_at": newest_at,
-        "uncopied": missing,
-        "changes_copied_at": reached,
-        "copy_error": "",
-    }

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
 import logging
 import math
 import time
 from typing import TYPE_CHECKING
 
-from backup import keeper_files, schedule
+from backup import keeper_files
 from backup.catalog.listing import Listing
 from backup.catalog.repository import Catalog
 from backup.remote import error_map
@@ -56,14 +55,6 @@ class UnreadableManifests:
         return min(
             (i for i, since in self._since.items() if now - since < _UNREADABLE_GRACE), default=""
         )
-
-
-def retention_policy(config: keeper_files.Config | None) -> schedule.Retention:
-    """Return the configured policy, or one that keeps everything if it is missing or invalid."""
-    with contextlib.suppress(schedule.ScheduleError):
-        if config:
-            return schedule.Retention.parse(config.retention)
-    return schedule.Retention()
 
 
 def restore_in_progress(config: keeper_files.Config) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import shutil
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from backup import keeper_files, schedule, secondary
 from backup.pitr import index, journal
@@ -20,9 +20,17 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Generator, Iterable
 
-    from backup.catalog.listing import Listing
+    from backup.continuity.assessment import Assessment
 
 log = logging.getLogger("etcd-keeper")
+
+
+class Archives(NamedTuple):
+    """The segments on the primary remote and on the secondary one, whose archive is `target`."""
+
+    primary: tuple[Segment, ...]
+    copy: tuple[Segment, ...]
+    target: Archive
 
 
 class SegmentCopier:
@@ -44,12 +52,20 @@ class SegmentCopier:
         self._recorded.forget()
         self._copied.forget()
 
+    def read(self, config: keeper_files.Config, remote: rclone.Remote) -> Archives:
+        """Return the segments on both remotes. `remote` is the secondary one."""
+        keys = config.signing_keys()
+        self._take_uploads()
+        primary = self._recorded.segments(Archive(config.root(), config.folder, keys=keys))
+        copy = Archive(remote, config.folder, keys=keys)
+        return Archives(primary, self._copied.segments(copy), copy)
+
     def sync(
         self,
         config: keeper_files.Config,
         remote: rclone.Remote,
-        cluster: int,
-        copies: Listing,
+        copies: Assessment,
+        archives: Archives,
         keep_old: bool,
     ) -> tuple[ArchiveDiff, int]:
         """Copy the next batches of segments, and prune expired segments on the secondary remote.
@@ -61,17 +77,14 @@ class SegmentCopier:
         Returns:
             The difference between the archives before copying, and the number of segments copied.
         """
-        keys, self._cluster = config.signing_keys(), cluster
-        copy = Archive(remote, config.folder, keys=keys)
-        self._take_uploads()
-        recorded = self._recorded.segments(Archive(config.root(), config.folder, keys=keys))
-        have = self._copied.segments(copy)
-        since = RecoveryPoints(copies, have).retention_cutoff(config.archive_retention)
-        changes = secondary.diff_archives(recorded, have, copies, since)
+        self._cluster = copies.cluster_id
+        have = archives.copy
+        since = RecoveryPoints(copies.listing, have).retention_cutoff(config.archive_retention)
+        changes = secondary.diff_archives(archives.primary, have, copies.listing, since)
         copied = self._copy(config, remote, changes)
         self._record_newest(config, remote, (*copied, *have))
         if not keep_old:
-            self._copied.delete(copy, changes.old)
+            self._copied.delete(archives.target, changes.old)
         return changes, len(copied)
 
     def copy_new(self, config: keeper_files.Config) -> bool:

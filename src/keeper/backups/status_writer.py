@@ -31,7 +31,9 @@ class StatusWriter:
 
     def write(self, status: Status, archive_problem: str) -> bool:
         """Write the status if needed. Return whether a problem has appeared or cleared."""
-        stable = dataclasses.replace(status, at=0.0, revision=0, next_at=0.0, paused_at=0.0)
+        stable = dataclasses.replace(
+            status, at=0.0, revision=0, next_at=0.0, paused_at=0.0, listed_at=0.0
+        )
         problems = bool(status.problem_message(status.at, archive_problem)), status.local_stuck
         changed, self._problems = problems != self._problems, problems
         if changed or stable != self._written or abs(status.at - self._written_at) > _INTERVAL:

@@ -7,23 +7,25 @@ verification.
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import logging
 import shutil
 import time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import background
 import errors
-from backup import keeper_files, schedule, verify, worker
+from backup import keeper_files, verify, worker
 from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
 from backup.pitr import archive, journal
 from backup.pitr.recovery_points import RecoveryPoints
-from backup.remote import error_map, rclone
+from backup.remote import rclone
 from backup.remote.error_map import RemoteError
 from backup.verify import InconclusiveError, VerificationError
+from keeper.backups.policy import Verifying
 from machine import files, writeback
 from machine.waiting import Backoff
 
@@ -36,29 +38,29 @@ if TYPE_CHECKING:
 log = logging.getLogger("etcd-keeper")
 
 _BACKOFF = (60.0, 21600.0)  # seconds before retrying if verification cannot run: first, maximum
-_FREQUENT = 3600.0  # seconds; backups at this interval or a longer one are all compared
 _STOP_TIMEOUT = 5.0  # seconds that a cancelled verification has to remove its files
 _COPIES = 4  # database copies on disk at once: two for a verification and two for a backup
 _NO_ROOM = "not enough disk space on this unit to verify one backup while taking the next"
 
 
+class VerificationErrors(NamedTuple):
+    """The fields of `keeper_files.Status` that describe how a verification ended."""
+
+    verification_error: str = ""
+    inconclusive_error: str = ""
+
+
 class Verifier:
-    """Runs at most one verification at a time, and decides when the next one starts.
+    """Runs at most one verification at a time.
 
     Attributes:
-        not_before: the Unix time before which no verification starts.
-        failed_id: the ID of the last backup that failed verification.
-        backups_in_use: the IDs of the backups being read, which must not be pruned meanwhile. It
-            is not empty from `start` until the result is taken.
+        state: what `keeper.backups.policy` needs to know. Its `in_use` is not empty from `start`
+            until the result is taken.
     """
 
     def __init__(self, journal_file: pathlib.Path | None = None) -> None:
         self._journal = journal_file
-        self.not_before = 0.0
-        self.failed_id = ""
-        self.backups_in_use: frozenset[str] = frozenset()
-        self._attempted_id = ""
-        self._awaited_until = 0.0  # monotonic seconds; see `plan_comparison`
+        self.state = Verifying()
         self._backoff = Backoff(*_BACKOFF)
         self._task = background.Task("verification")
         self._child: subprocess.Popen[bytes] | None = None
@@ -67,87 +69,57 @@ class Verifier:
         self._disk_tight = False
         self._error: Exception | None = None
 
-    def plan_comparison(self, config: keeper_files.Config) -> bool:
-        """Return whether to compare the backup that is about to be taken with the members.
-
-        If backups come faster than they are verified, comparing them all would only load the
-        cluster. The next verification then waits for a compared backup, unless none follows.
-        """
-        busy = self._task.running or self.not_before > time.time() + config.interval
-        skip = busy and config.interval < _FREQUENT
-        self._awaited_until = time.monotonic() + 2 * config.interval if skip else 0.0
-        return not skip
-
-    def is_due(
-        self, config: keeper_files.Config, ours: Sequence[Manifest], *, verified: bool
-    ) -> bool:
-        """Return whether to verify the newest backup now.
-
-        `ours` holds this application's backups of the current cluster, newest first, and is not
-        empty. `verified` is whether any backup has been verified before.
-        """
-        if (
-            self.backups_in_use
-            or ours[0].verified_at is not None
-            or ours[0].id == self._attempted_id
-            or time.monotonic() < self._awaited_until
-        ):
-            return False
-        # Count all backups since the last verified one, whichever unit or operator took them.
-        since = next((n for n, m in enumerate(ours) if m.verified_at is not None), len(ours))
-        return time.time() >= self.not_before and schedule.is_verification_due(
-            config.verify_every, since, verified
-        )
-
     def start(self, config: keeper_files.Config, listing: Listing, manifest: Manifest) -> None:
         """Start verifying a backup and the archive up to it. `take_result` returns the outcome."""
-        before = (m for m in listing.manifests if m.cluster_id == manifest.cluster_id)
+        before = (m for m in listing.sound if m.cluster_id == manifest.cluster_id)
         base = next((m for m in before if m.revision < manifest.revision), manifest)
-        self.backups_in_use, self._attempted_id = frozenset({manifest.id, base.id}), manifest.id
+        in_use = frozenset({manifest.id, base.id})
+        self.state = dataclasses.replace(self.state, in_use=in_use, attempted_id=manifest.id)
         self._cancelled, self._child, self._error = False, None, None
         self._disk_tight = True  # assume that disk space is short until it has been checked
         self._task.start(lambda: self._run(config, listing, manifest), self._record_crash)
 
-    def take_result(self) -> dict[str, str]:
-        """Return the `keeper_files.Status` fields of a finished verification, or else {}.
-
-        Each result is returned only once.
-        """
-        if not self.backups_in_use or self._task.running:
-            return {}
-        self.backups_in_use = frozenset()
+    def take_result(self) -> VerificationErrors | None:
+        """Return how a verification ended, once. Return None if none has just finished."""
+        if not self.state.in_use or self._task.running:
+            return None
+        self.state = dataclasses.replace(self.state, in_use=frozenset())
         if self._cancelled:
-            return {}
+            return None
         if self._error:
             return self._handle_failure(self._error)
         self._backoff.reset()
-        return {"verification_error": "", "inconclusive_error": ""}
+        return VerificationErrors()
 
     def close(self) -> None:
         """Cancel the running verification. It starts from the beginning later."""
-        if not self.backups_in_use or self._cancelled:
+        if not self.state.in_use or self._cancelled:
             self._task.stop(0)
             return
         log.info(
             "Cancelling the verification of backup %s. It will be retried later",
-            self._attempted_id,
+            self.state.attempted_id,
         )
-        self._cancelled, self._attempted_id = True, ""
+        self._cancelled = True
+        self.state = dataclasses.replace(self.state, attempted_id="")
         if self._child:
             self._child.kill()
         self._task.stop(_STOP_TIMEOUT)
 
-    def free_disk_for_backup(self) -> dict[str, str]:
+    def end_delay(self) -> None:
+        """Allow the next attempt at once. Call this after the clock was set back."""
+        self.state = dataclasses.replace(self.state, not_before=0.0)
+
+    def free_disk_for_backup(self) -> str:
         """Cancel the running verification if the disk has no space for a backup as well.
 
-        Return the `keeper_files.Status` fields that report the cancellation, or {} if nothing was
-        cancelled.
+        Return a message that reports the cancellation, or "" if nothing was cancelled.
         """
-        if not self.backups_in_use or self._cancelled or not self._disk_tight:
-            return {}
+        if not self.state.in_use or self._cancelled or not self._disk_tight:
+            return ""
         self.close()
         self._back_off()
-        return {"inconclusive_error": _NO_ROOM}
+        return _NO_ROOM
 
     def _track_child(self, child: subprocess.Popen[bytes]) -> None:
         self._child = child
@@ -175,21 +147,22 @@ class Verifier:
         """Record an unexpected error, which says nothing about the backup."""
         self._error = InconclusiveError(message)
 
-    def _handle_failure(self, error: Exception) -> dict[str, str]:
-        """Return the status fields for an error. Retry only if the backup is not at fault."""
-        if is_backup_at_fault(error):
-            self.failed_id = self._attempted_id
-            return {"verification_error": str(error), "inconclusive_error": ""}
+    def _handle_failure(self, error: Exception) -> VerificationErrors:
+        """Return the messages for an error. Retry only if the stored data is not at fault."""
+        if verify.is_damage(error):
+            self.state = dataclasses.replace(self.state, failed_id=self.state.attempted_id)
+            return VerificationErrors(verification_error=str(error))
         if not (isinstance(error, RemoteError) and error.protected):
             self._back_off()
-        return {"inconclusive_error": str(error)}
+        return VerificationErrors(inconclusive_error=str(error))
 
     def _back_off(self) -> None:
         """Delay the next attempt, for twice as long each time.
 
         Each attempt downloads the whole backup, and the cause of the failure may be permanent.
         """
-        self._attempted_id, self.not_before = "", time.time() + self._backoff.next_delay()
+        not_before = time.time() + self._backoff.next_delay()
+        self.state = dataclasses.replace(self.state, attempted_id="", not_before=not_before)
 
 
 def remove_work_files(config: keeper_files.Config) -> None:
@@ -204,7 +177,7 @@ def verify_backup(
     manifest: Manifest,
     started: worker.Started | None = None,
 ) -> Manifest:
-    """Restore a backup into a temporary etcd, and mark it as verified in its manifest.
+    """Restore a backup into a temporary etcd, and record the result in its manifest.
 
     `started` is called with the child process that does the work.
 
@@ -218,6 +191,10 @@ def verify_backup(
             found = worker.verify_backup(
                 config, manifest, folder / "proof-fetched", folder / "proof", started
             )
+    except VerificationError as error:
+        with contextlib.suppress(RemoteError):  # Some stores never overwrite an object.
+            catalog.update_manifest(manifest.with_damage(error))
+        raise
     finally:
         remove_work_files(config)
     verified = found.record(manifest, time.time())
@@ -296,10 +273,3 @@ def _mark_archive_verified(catalog: Catalog, manifest: Manifest) -> Manifest:
     verified = dataclasses.replace(manifest, archive_verified_at=float(int(time.time())))
     catalog.update_manifest(verified)
     return verified
-
-
-def is_backup_at_fault(error: Exception) -> bool:
-    """Return whether an error means bad stored data, rather than a network or local problem."""
-    if isinstance(error, RemoteError):
-        return error.kind is error_map.Kind.CORRUPT
-    return not isinstance(error, (InconclusiveError, OSError))

@@ -128,5 +128,6 @@ def archived_revision(
     archiver = archiver_status.Status.read(status.with_name(keeper_files.ARCHIVE_STATUS.name))
     # If the archiver has skipped revisions, it asks for a backup, which contains the skipped
     # history. Until that backup is taken, the remote does not have every change.
-    gap = archiver.wanted > keeper_files.Status.read(status).newest_at
+    backups = keeper_files.Status.read(status)
+    gap = archiver.awaits_backup(backups.newest_revision, backups.newest_at)
     return archiver.stored if archiver.cluster_id == cluster_id and not gap else 0

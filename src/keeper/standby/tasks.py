@@ -14,7 +14,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 import errors
-from backup import keeper_files
+from backup import keeper_files, verify
 from backup.remote.error_map import RemoteError
 from backup.standby import credentials
 from backup.standby import follower as followers
@@ -23,7 +23,6 @@ from backup.standby.follower import Follower
 from backup.standby.status import Status
 from backup.standby.tracker import SegmentTracker
 from keeper import mode_file
-from keeper.backups import verifier
 from machine.waiting import Backoff
 
 if TYPE_CHECKING:
@@ -142,7 +141,7 @@ class StandbyTasks:
         try:
             follower.fetch_backup(wanted)
         except _ERRORS as error:
-            if verifier.is_backup_at_fault(error):
+            if verify.is_damage(error):
                 self._damaged.add(wanted.id)
             else:
                 self._back_off()

@@ -16,10 +16,11 @@ from typing import TYPE_CHECKING, Any
 import backup_parts as parts
 import pytest
 
-from backup import archiver_status, create, worker
+from backup import archiver_status, create, verify, worker
 from backup.admin import operations, restore_target
 from backup.admin.undelete.procedure import Site
 from backup.catalog.repository import Catalog
+from backup.continuity.assessment import Stored, assess
 from backup.pitr import archive
 from backup.pitr.recovery_points import RebuildPlan, RecoveryPointError
 from backup.remote.error_map import RemoteError
@@ -33,7 +34,8 @@ from etcd.offline import snapshot
 from etcd.server import temporary
 from etcd.server.temporary import Member
 from etcd.storage import bbolt
-from keeper.backups import archiver_supervisor, verifier
+from keeper.backups import verifier
+from keeper.backups.archive_pruner import ArchivePruner
 from keeper.backups.archiver_supervisor import ArchiverSupervisor
 from support import fake_host, keeper_config, waiting
 
@@ -80,9 +82,11 @@ class Unit:
     def begin(self, base: Manifest) -> None:
         self.archiving.ensure(self._config, base)
 
-    def prune(self, listing: Listing, since: float) -> None:
+    def prune(self, listing: Listing, since: float) -> frozenset[str]:
         config = dataclasses.replace(self._config, archive_retention=since)
-        self.archiving.prune(config, listing, config.root())
+        found = assess(Stored(config.folder, listing, has_keys=False), config.claimant)
+        pruner = ArchivePruner(self.status.with_name("uploads"))
+        return pruner.prune(config, found, config.root()).bases
 
     def prove(self, manifest: Manifest) -> Manifest:
         root = self._config.root()
@@ -288,10 +292,12 @@ def test_archive_gap_caused_by_compaction_is_reported(scene, monkeypatch):
     unit.begin(base)
     result = unit.until(lambda s: s.gap)
     assert f"revisions {last + 1} to {lost} were not archived" in result.gap
-    monkeypatch.setattr(archiver_supervisor, "_MIN_BACKUP_GAP", 0.0)
-    assert unit.archiving.needs_backup(base.taken_at) and not unit.archiving.needs_backup(
-        time.time()
-    )
+    assert result.gap_end == lost
+    unit.until(lambda s: s.stored >= lost and not s.pending and scene.own.recovery_points().gaps)
+    unit.archiving.close()
+    unit = scene.units[1]
+    unit.begin(base)
+    assert unit.until(lambda s: s.gap).gap_end == lost, "a successor finds the gap on the remote"
     after = scene.write(5)
     unit.until(lambda s: s.stored >= after)
     later = scene.back_up()
@@ -411,7 +417,7 @@ def test_hash_check_rejects_tampered_segment(scene, tmp_path):
         scene.restored(scene.own.recovery_points().plan_roll_forward(last, base.cluster_id))
     with pytest.raises(VerificationError, match="does not match the hash") as refused:
         unit.prove(proven)
-    assert verifier.is_backup_at_fault(refused.value)
+    assert verify.is_damage(refused.value)
 
 
 def test_pruning_keeps_recent_recovery_points(scene):
@@ -426,8 +432,8 @@ def test_pruning_keeps_recent_recovery_points(scene):
     last = scene.write(5)
     unit.until(lambda s: s.stored >= last)
     found = scene.own.recovery_points()
-    unit.prune(found.listing, since=time.time() - old)
+    needed = unit.prune(found.listing, since=time.time() - old)
     left = scene.own.recovery_points()
-    assert unit.archiving.needed_backups == {middle.id}
+    assert needed == {middle.id}
     assert 0 < len(left.segments) < len(found.segments)
     assert scene.restored(left.plan_rebuild(last)) == state(online)

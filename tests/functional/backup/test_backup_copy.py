@@ -19,7 +19,7 @@ from backup.remote import rclone, selection
 from backup.remote.selection import Choice
 from backup.restore import fetch
 from hook.backups.manager import Backups
-from keeper.backups import replicator, scheduler
+from keeper.backups import policy, replicator, scheduler
 from support.ports import closed_port
 
 pytestmark = pytest.mark.slow
@@ -32,7 +32,8 @@ def copy(odd, bucket) -> rclone.Remote:
 
 @pytest.fixture
 def unit(etcd, s3, copy, tmp_path, monkeypatch):
-    monkeypatch.setattr(scheduler, "_LIST", (0.0, 1.0))
+    monkeypatch.setattr(policy, "_MIN_LISTING_INTERVAL", 0.0)
+    monkeypatch.setattr(policy, "_MAX_LISTING_INTERVAL", 1.0)
     monkeypatch.setattr(schedule, "_RETRY", (0.1, 0.1))
     monkeypatch.setattr(replicator, "_LIST_INTERVAL", 0.5)
     (tmp_path / "remote.json").write_text(s3.settings.to_json())
@@ -54,7 +55,7 @@ def take(unit: Unit, etcd, s3, text: str) -> str:
     write(etcd, text)
     with etcd.client() as client:
         made = scheduler.back_up(unit.config, client, s3, lock=unit.folder / "lock").id
-    unit.keeper._listed = 0.0
+    unit.list_again()
     return made
 
 

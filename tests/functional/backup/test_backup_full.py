@@ -12,7 +12,7 @@ import pytest
 import test_backup_keeper as keeping
 
 import errors
-from keeper.backups import scheduler
+from keeper.backups import policy
 from support import waiting
 
 pytestmark = pytest.mark.slow
@@ -32,7 +32,8 @@ def full(
     tmp_path: pathlib.Path, authority: signing.Authority, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[list[Member]]:
     """Three members under NOSPACE."""
-    monkeypatch.setattr(scheduler, "_LIST", (0.0, 1.0))
+    monkeypatch.setattr(policy, "_MIN_LISTING_INTERVAL", 0.0)
+    monkeypatch.setattr(policy, "_MAX_LISTING_INTERVAL", 1.0)
     (tmp_path / "etcd").mkdir()
     started = parts.cluster(tmp_path / "etcd", authority, members=3, quota_bytes=QUOTA)
     with started[0].client() as online, contextlib.suppress(errors.NoSpaceError):

@@ -19,7 +19,7 @@ from backup.catalog.signing import Keys
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from backup.verify import InconclusiveError, VerificationError
-from keeper.backups import election, scheduler
+from keeper.backups import election, policy
 from keeper.backups.scheduler import BackupScheduler
 from keeper.backups.verifier import Verifier
 from support import keeper_config, waiting
@@ -62,6 +62,11 @@ class Unit:
     def write(self, config: keeper_files.Config) -> None:
         (self.folder / "keeper.json").write_text(config.to_json())
 
+    def list_again(self) -> None:
+        """Have the next step list the remote, as a change of the configuration does."""
+        config = keeper_files.Config.read(self.folder / "keeper.json")
+        self.write(dataclasses.replace(config, is_leader=not config.is_leader))
+
     def step(self) -> keeper_files.Status:
         self.keeper.step()
         return keeper_files.Status.read(self.folder / "status.json")
@@ -82,7 +87,8 @@ def remote(local, tmp_path):
 
 @pytest.fixture
 def unit(etcd, remote, tmp_path, monkeypatch):
-    monkeypatch.setattr(scheduler, "_LIST", (0.0, 1.0))
+    monkeypatch.setattr(policy, "_MIN_LISTING_INTERVAL", 0.0)
+    monkeypatch.setattr(policy, "_MAX_LISTING_INTERVAL", 1.0)
     made = Unit(etcd, tmp_path)
     yield made
     made.keeper.close()
@@ -239,7 +245,7 @@ def test_full_disk_during_verification_does_not_mark_backup_as_bad(unit, monkeyp
 
 def test_backup_dated_in_the_future_is_reported(unit, etcd, remote):
     first = unit.until(lambda s: s.newest)
-    assert not unit.keeper._verifier.backups_in_use, (
+    assert not unit.keeper._verifier.state.in_use, (
         "the backup must not be verified, because that would rewrite its manifest"
     )
     backups = Catalog(remote, "here")
@@ -247,7 +253,7 @@ def test_backup_dated_in_the_future_is_reported(unit, etcd, remote):
     late = time.time() + 30 * 86400
     ahead = dataclasses.replace(manifest, taken_at=late, taken_by="etcd/7")
     backups.write_manifest(ahead)
-    unit.keeper._listed = 0.0
+    unit.list_again()
     write(etcd, "after the wrong clock")
     status = unit.until(lambda s: s.newest != first.newest)
     assert abs(status.newest_at - time.time()) < 60 and status.problem_message(time.time()) == ""
@@ -261,7 +267,7 @@ def test_age_of_backup_dated_in_the_future_is_its_real_age(unit, remote):
     backups = Catalog(remote, "here")
     (manifest,) = backups.read().manifests
     backups.write_manifest(dataclasses.replace(manifest, taken_at=time.time() + 30 * 86400))
-    unit.keeper._listed = 0.0
+    unit.list_again()
     begun = time.time()
     status = unit.until(lambda s: s.unchanged_at > begun + 2)
     assert status.count == 1 and abs(status.newest_at - begun) < 60
@@ -293,7 +299,7 @@ def test_keeper_does_not_write_to_folder_of_another_cluster(unit, etcd, remote):
     assert "create-backup take-over=true" in status.problem_message(time.time())
     assert backups.read() == Listing((), owner=theirs, has_owner_file=True, store_time=ANY)
     backups.write_owner(config.claimant.to_owner(0))  # `take-over` makes the same change
-    unit.keeper._listed = 0.0
+    unit.list_again()
     taken = unit.until(lambda s: s.newest)
     assert taken.write_denial == ""
     with etcd.client() as online:
@@ -313,7 +319,7 @@ def test_verification_keeps_signatures_and_signs_no_unsigned_manifest(unit, remo
     before = Catalog(remote, "here").read().manifests[0]
     # Unsigned, as an earlier charm revision wrote it.
     Catalog(remote, "here").write_manifest(before)
-    unit.keeper._listed, unit.keeper._verifier = 0.0, Verifier()
+    unit.list_again()
     assert unit.until(lambda s: s.unsigned).verified_id == ""
     unit.write(dataclasses.replace(unit.keeper._config, interval=1.0))
     unit.until(lambda s: s.newest != before.id)
@@ -407,7 +413,8 @@ def test_unreachable_etcd_is_reported(unit):
 
 
 def test_follower_is_elected_for_backups_and_can_be_replaced(three, remote, tmp_path, monkeypatch):
-    monkeypatch.setattr(scheduler, "_LIST", (0.0, 1.0))
+    monkeypatch.setattr(policy, "_MIN_LISTING_INTERVAL", 0.0)
+    monkeypatch.setattr(policy, "_MAX_LISTING_INTERVAL", 1.0)
     units = [Unit(each, tmp_path, number, verify_every=0) for number, each in enumerate(three)]
     try:
         with three[0].client() as client:

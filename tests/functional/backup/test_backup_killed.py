@@ -19,7 +19,7 @@ from backup import create, keeper_files, worker
 from backup.catalog import listing as backup_listing
 from backup.catalog.repository import Catalog
 from backup.remote import rclone
-from keeper.backups import scheduler
+from keeper.backups import policy
 from keeper.backups.scheduler import BackupScheduler
 from support import keeper_config, waiting
 
@@ -138,8 +138,9 @@ def test_killed_keeper_leaves_nothing_behind(request, etcd, tmp_path, monkeypatc
     settings = dataclasses.replace(settings, interval=2.0, remote_fingerprint="new")
     (tmp_path / "keeper.json").write_text(settings.to_json())
     monkeypatch.setattr(backup_listing, "LEFTOVER_AGE", -5.0)
-    monkeypatch.setattr(scheduler, "_SWEEP", 0.0)
-    monkeypatch.setattr(scheduler, "_LIST", (0.0, 0.0))
+    monkeypatch.setattr(policy, "_PRUNING_INTERVAL", 0.0)
+    monkeypatch.setattr(policy, "_MIN_LISTING_INTERVAL", 0.0)
+    monkeypatch.setattr(policy, "_MAX_LISTING_INTERVAL", 0.0)
     with etcd.client() as client:
         client.put("/after", os.urandom(64))
     names = ("keeper.json", "status.json", "cache", "lock")

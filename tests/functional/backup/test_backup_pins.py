@@ -9,14 +9,15 @@ from test_backup_keeper import Unit, write
 from backup.admin import operations
 from backup.catalog.repository import Catalog
 from backup.remote.error_map import RemoteError
-from keeper.backups import scheduler
+from keeper.backups import policy
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
 def unit(etcd, s3, tmp_path, monkeypatch):
-    monkeypatch.setattr(scheduler, "_LIST", (0.0, 1.0))
+    monkeypatch.setattr(policy, "_MIN_LISTING_INTERVAL", 0.0)
+    monkeypatch.setattr(policy, "_MAX_LISTING_INTERVAL", 1.0)
     (tmp_path / "remote.json").write_text(s3.settings.to_json())
     made = Unit(etcd, tmp_path, retention="last=1", interval=0.2, verify_every=0)
     yield made

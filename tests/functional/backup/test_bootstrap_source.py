@@ -100,8 +100,8 @@ def test_recovery_ignores_unsigned_backups(ready, tmp_path, monkeypatch, keys):
     assert "none verified" in held and "restore time=latest" in held
     monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 5, 16))
     node = fake_unit.create(tmp_path, PEERS)
-    chosen, by_hand = Backups(node, ready, "old").select_backup("proven")
-    assert (chosen.id, by_hand.authentic) == (made.id, "no")
+    by_hand, _ = Backups(node, ready, "old").select_backup("proven")
+    assert (by_hand.id, by_hand.authentic) == (made.id, "no")
 
 
 def test_highest_revision_covers_all_backups(ready, tmp_path, monkeypatch):
@@ -113,7 +113,7 @@ def test_highest_revision_covers_all_backups(ready, tmp_path, monkeypatch):
     monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 5, 16))
     node = fake_unit.create(tmp_path, PEERS)
     own = Backups(node, ready, "own")
-    _, detail = own.select_backup(old.id, "old")
+    detail, _ = own.select_backup(old.id, "old")
     assert detail.first_revision == 9500, (
         "the first revision must be above all revisions that this application's clients have seen"
     )

@@ -58,7 +58,7 @@ class Unit:
 
     @property
     def error(self) -> str:
-        return self.task.status_fields.get("local_error", "")
+        return self.task.status.error if self.task.status else ""
 
     def free(self) -> int:
         return self.room - sum(each.manifest.stored_size for each in self.store.read())
@@ -113,7 +113,7 @@ def test_damaged_snapshot_replaces_none(unit, monkeypatch):
 
     monkeypatch.setattr(snapshot, "check_pages", check_pages)
     assert unit.fill(COUNT) == unit.poll()
-    assert unit.error == "damaged" and not unit.task.status_fields["local_stuck"]
+    assert unit.error == "damaged" and not unit.task.status.stuck
 
 
 @pytest.mark.slow
@@ -165,9 +165,9 @@ def test_snapshot_waits_for_another_snapshot(unit, monkeypatch):
 def test_snapshot_does_not_use_the_reserve(unit):
     unit.room = room.margin(0) + 1000
     assert unit.fill(2) == unit.poll()
-    assert "MiB free" in unit.error and unit.task.status_fields["local_stuck"]
+    assert "MiB free" in unit.error and unit.task.status.stuck
     unit.configure(local_snapshot_interval=0.0)
-    assert unit.poll() and not unit.task.status_fields["local_stuck"]
+    assert unit.poll() and not unit.task.status.stuck
 
 
 def test_snapshots_give_way_as_the_disk_fills(unit, monkeypatch):

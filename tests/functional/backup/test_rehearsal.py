@@ -71,7 +71,7 @@ def test_restore_rehearsal_writes_nothing_to_the_remote(production, configured, 
     assert backups.find_recovery_source()[0] is None
     backups.build_operations().verify("latest")
 
-    _, detail = backups.select_backup("latest")
+    detail, _ = backups.select_backup("latest")
     snapshot = fetch.fetch(detail, tmp_path / "fetched", backups.remote())
     with verify.serve_snapshot(snapshot.path, tmp_path / "restored") as client:
         assert client.get("/key").value == b"production"
@@ -87,7 +87,7 @@ def test_restore_rehearsal_writes_nothing_to_the_remote(production, configured, 
 
 def test_restored_application_does_not_take_folder_from_running_owner(production, configured):
     backups, peers = deploy(production, interval=3600.0)
-    _, detail = backups.select_backup("latest")
+    detail, _ = backups.select_backup("latest")
     assert "take-over=true" in backups.ownership_note(detail)
     peers.record = Generation(1, "second", Source.BACKUP, (), detail)
     with pytest.raises(operations.BackupError, match="may still be running"):

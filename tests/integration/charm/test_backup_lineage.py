@@ -111,7 +111,7 @@ def test_new_application_leaves_its_namesakes_backups_alone(cluster, juju, etcd_
     juju.config("etcd", remote)
     eventually(lambda: is_blocked(cluster) or list_files(cluster, folder) != before, every=3)
     assert list_files(cluster, folder) == before
-    assert "restore" in cluster.says(unit, "create-backup")
+    assert "restore time=latest dry-run=true" in cluster.says(unit, "cluster-name=")
 
     taken = set(cluster.shell(unit, f"ls {snapshots.FOLDER} 2>/dev/null || true").split())
     cluster.put("new", "discarded")

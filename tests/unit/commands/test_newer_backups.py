@@ -30,7 +30,9 @@ def unreachable():
 def test_restore_is_advised_only_if_it_keeps_more(monkeypatch, archived, disk, better):
     chain = [SimpleNamespace(last=last) for last in archived]
     monkeypatch.setattr(recovery_points, "segment_chain", lambda segments, *_: segments)
-    listing = SimpleNamespace(signed=[SimpleNamespace(cluster_id=7, revision=10)])
+    listing = SimpleNamespace(
+        signed=[SimpleNamespace(cluster_id=7, revision=10)], doubt=lambda _: ""
+    )
     points = SimpleNamespace(listing=listing, timelines={7: chain})
     warning = newer_backups.compare(host(lambda: points), disk)
     assert bool(warning) == (RESTORE in warning) == better

@@ -63,12 +63,11 @@ def charm(tmp_path, monkeypatch):
     made = types.SimpleNamespace(build_node=lambda: node, peers=node.peers, model=None)
     made.unit = types.SimpleNamespace()
     made.detail = RemoteBackup(id=BACKUP_ID, revision=7, size=MIB)
-    made.later = LeftOut(known=2, restorable=0)
+    made.later = LeftOut(2, ())
     made.build_backups = lambda _: types.SimpleNamespace(
-        select_backup=lambda *_: (None, made.detail),
+        select_backup=lambda *_: (made.detail, made.later),
         select_point_in_time=lambda *_: (made.detail, "revision 7", []),
         select_latest=lambda *_: (made.detail, "revision 7", []),
-        count_left_out=lambda *_: made.later,
         highest_revision=lambda: 9,
         refusal="",
         ownership_note=lambda _: "",
@@ -99,12 +98,11 @@ def test_restore_without_source_uses_the_snapshot_resource(charm, params):
 
 
 @pytest.mark.parametrize("dry_run", [True, False])
-@pytest.mark.parametrize("wanted", ["latest", BACKUP_ID])
-def test_plain_backup_reports_the_revisions_that_it_leaves_out(charm, wanted, dry_run):
-    charm.later = LeftOut(known=350, restorable=326)
-    results = run(charm, {"backup-id": wanted, "dry-run": dry_run})
+def test_plain_backup_reports_the_revisions_that_it_leaves_out(charm, dry_run):
+    charm.later = LeftOut(350, ("WARNING: use time=latest",))
+    results = run(charm, {"backup-id": "latest", "dry-run": dry_run})
     assert results["left-out"] == "350"
-    assert ("time=latest" in results.get("warning", "")) is (wanted == "latest")
+    assert "time=latest" in results["warning"]
 
 
 @pytest.mark.parametrize("machine_is_up", [True, False])

@@ -22,8 +22,8 @@ def test_stored_local_snapshot_is_listed():
 def test_stored_folder_memory_notices_an_empty_folder():
     memory = FolderMemory(SAMPLES / "folders", settings.from_config("/mnt/backups", ""), "prod")
     assert memory.name in (SAMPLES / "databag-cluster-app.json").read_text()
-    assert memory.is_lost(listing.Listing(()))
-    assert not memory.is_lost(listing.Listing(()).with_backup(BACKUP))
+    assert memory.read("").is_lost(listing.Listing(()))
+    assert not memory.read("").is_lost(listing.Listing(()).with_backup(BACKUP))
 
 
 def test_stored_revert_marker_names_its_cluster():

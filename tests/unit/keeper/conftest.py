@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from backup import keeper_files
-from keeper.backups.scheduler import BackupScheduler
 from support import memory_store
+from support.scheduled_unit import Unit
 
 if TYPE_CHECKING:
     import pathlib
@@ -23,6 +23,6 @@ def store(monkeypatch: pytest.MonkeyPatch) -> memory_store.Store:
 
 
 @pytest.fixture
-def keeper(store: memory_store.Store, tmp_path: pathlib.Path) -> BackupScheduler:
-    """Return a scheduler that has no configuration yet."""
-    return BackupScheduler(lambda: None, status=tmp_path / "status", cache=tmp_path / "cache")
+def scheduled(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Unit:
+    """Return an elected unit whose scheduler has not run yet. It has a store of its own."""
+    return Unit(tmp_path, monkeypatch)

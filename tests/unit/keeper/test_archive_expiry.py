@@ -9,6 +9,7 @@ import pytest
 
 from backup import keeper_files
 from backup.catalog.signing import Keys
+from backup.continuity.assessment import Stored, assess
 from backup.pitr import archive, index
 from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote.error_map import Kind, RemoteError
@@ -20,7 +21,7 @@ from cluster.model.mode import Mode
 from cluster.model.role_record import Order, Promotion, RoleRecord
 from keeper import mode_file
 from keeper.archiver.recorder import RecordingUploader
-from keeper.backups.archiver_supervisor import ArchiverSupervisor
+from keeper.backups.archive_pruner import ArchivePruner
 from keeper.standby.primary import PrimaryLink
 from keeper.standby.publisher import UpdatePublisher
 from support import keeper_config, memory_store
@@ -106,7 +107,7 @@ def test_archive_stays_usable_while_its_segments_expire(bucket, config, tmp_path
     settings = dataclasses.replace(
         keeper_files.Config.read(config), archive_retention=retention * DAY
     )
-    recorded, supervisor = archive.Archive(bucket, "here"), ArchiverSupervisor(tmp_path / "a.json")
+    recorded, pruner = archive.Archive(bucket, "here"), ArchivePruner(tmp_path / "uploads")
     uploader = RecordingUploader(recorded.remote, tmp_path / "uploads", KEYS)
     tracker, primary = SegmentTracker(), Primary("here", KEYS, 10.0, "export")
     (file := tmp_path / "segment").write_bytes(b"changes")
@@ -117,10 +118,11 @@ def test_archive_stays_usable_while_its_segments_expire(bucket, config, tmp_path
         uploader.put(file, segment.signed(KEYS, bucket.now).name)
         base = base if day % 5 else memory_store.add(bucket, 0, last, KEYS)
         listing = memory_store.folder(bucket, KEYS).read()
-        supervisor.prune(settings, listing, bucket)
+        folder = assess(Stored("here", listing), settings.claimant, 7)
+        since = pruner.prune(settings, folder, bucket).restorable_since
         found = RecoveryPoints(listing, recorded.list_segments())
         assert found.windows[-1].last == last
-        reach = round((bucket.now - supervisor.restorable_since) / DAY)
+        reach = round((bucket.now - since) / DAY)
         assert min(day, retention, 25) <= reach <= 30
         assert found.plan_rebuild(last - 10 * reach)
         assert index.read(recorded, KEYS)

@@ -18,7 +18,6 @@ from etcd.server import hiding, service
 from keeper import watchdog
 from keeper.archiver import hasher
 from keeper.backups import shared_checks
-from keeper.backups.verifier import Verifier
 from machine import procfs
 from support import keeper_config, memory_store
 
@@ -155,18 +154,3 @@ def test_archiver_reads_only_without_a_recent_hash(now, hours, changes, shared, 
             share_backup(now[0], minute + 2, **changes)
         now[0] += task.step()
     assert (len(recorded), len(own)) == (shared, reads)
-
-
-@pytest.mark.parametrize("another_backup", [True, False])
-def test_frequent_backup_is_compared_only_if_it_can_be_verified(now, another_backup):
-    config, verifier = keeper_config.build(interval=30.0), Verifier()
-    ours = [memory_store.add(memory_store.Store(), 0, 5, verified_at=None)]
-    verifier.not_before = now[0] + 31
-    assert not verifier.plan_comparison(config)
-    now[0] += 32
-    assert not verifier.is_due(config, ours, verified=False)
-    if another_backup:
-        assert verifier.plan_comparison(config)
-    else:
-        now[0] += 30
-    assert verifier.is_due(config, ours, verified=False)

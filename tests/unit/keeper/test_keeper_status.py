@@ -50,7 +50,7 @@ def test_unchanged_cluster_is_mentioned():
     ],
 )
 def test_problem_message_matches_keeper_status(changes, message):
-    assert changed(**changes).problem_message(NOW) == message
+    assert changed(**changes).problem_message(NOW).partition(", so ")[0] == message
 
 
 def test_status_round_trips(tmp_path):

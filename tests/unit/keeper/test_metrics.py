@@ -142,14 +142,15 @@ def test_reason_is_exported_as_label():
     assert "etcd_charm_status" not in metrics.render(None, keeper_files.Status(), None, NOW)
 
 
-def test_archive_verification_age_starts_at_second_backup_revision(keeper, store):
+def test_archive_verification_age_starts_at_second_backup_revision(scheduled):
     """Verifying the archive needs two backups with different revisions."""
-    config = keeper_config.build(remote="remote", interval=3600.0, archive_interval=10.0)
-    keeper._config, keeper._cluster = config, 7
+    scheduled.reconfigure(interval=3600.0, archive_interval=10.0)
+    scheduled.etcd.held, began = False, scheduled.now
     for hours, revision, age in ((0, 100, 0), (24, 100, 0), (25, 200, 3600), (26, 300, 7200)):
-        memory_store.add(store, -hours / 24, revision)
-        keeper._use_listing(memory_store.folder(store).read(), NOW + 3600 * hours)
-        found = metrics.render(config, keeper.status, None, NOW + 3600 * hours)
+        scheduled.now = began + 3600 * hours
+        memory_store.add(scheduled.store, 0, revision)
+        scheduled.keeper.step()
+        found = metrics.render(scheduled.config, scheduled.keeper.status, None, scheduled.now)
         assert f"etcd_archive_proven_age_seconds {age}\n" in found
 
 

@@ -57,7 +57,7 @@ def test_latest_follows_the_archive_as_far_as_possible(store, backups, segments,
     for each in segments:
         archive(store, *each)
     target = latest.choose(backups)
-    assert (target.plan.revision, any(latest.doubts(target))) == (revision, warns)
+    assert (target.plan.revision, bool(target.warnings)) == (revision, warns)
     assert " 0 later" not in latest.describe(target)
 
 
@@ -72,7 +72,7 @@ def test_unverified_backup_is_used_only_if_it_adds_data(store, backups, first, u
 def test_newer_unsigned_backup_is_named_but_not_used(store, backups):
     unsigned = memory_store.add(store, 0, 99)
     target = latest.choose(backups)
-    assert target.plan.revision == 10 and unsigned.id in next(latest.doubts(target))
+    assert target.plan.revision == 10 and unsigned.id in target.warnings[0]
 
 
 def test_reverted_cluster_is_restored_from_one_history(store, backups):
@@ -92,7 +92,37 @@ def test_empty_folder_is_rejected(store, backups):
         latest.choose(backups)
 
 
-def test_plain_backup_leaves_out_the_archive(store, backups):
+@pytest.mark.parametrize("explicit", [True, False])
+def test_plain_backup_leaves_out_the_archive(store, backups, explicit):
     archive(store, 11, 30)
-    listing = memory_store.folder(store, KEYS).read()
-    assert latest.count_left_out(backups, listing, listing.newest) == latest.LeftOut(20, 20)
+    left_out = latest.find_left_out(backups, *backups.find("latest"), explicit=explicit)
+    assert (left_out.revisions, bool(left_out.warnings)) == (20, not explicit)
+
+
+UNSOUND = {
+    "failed verification": {"damage": "its hash differs"},
+    "outvoted": {"confirmed_members": ("a", "b"), "differing_members": ("c",)},
+    "tie": {"differing_members": ("a", "b")},
+}
+
+
+@pytest.mark.parametrize("fields", UNSOUND.values(), ids=UNSOUND)
+def test_unsound_backup_is_restored_only_by_its_id(store, backups, fields):
+    unsound = memory_store.add(store, 0, 20, KEYS, verified_at=None, **fields)
+    target, (found, plain) = latest.choose(backups), backups.find("latest")
+    assert target.plan.revision == plain.revision == 10 and unsound.id in target.warnings[0]
+    assert unsound.id in latest.find_left_out(backups, found, plain, explicit=False).warnings[0]
+    assert latest.find_left_out(backups, *backups.find(unsound.id), explicit=True).warnings
+    with pytest.raises(LookupError):
+        found.points.plan_rebuild(20)
+    memory_store.folder(store).delete(plain)
+    for choose in (latest.choose, lambda each: each.find("latest")):
+        with pytest.raises(BackupError, match=unsound.id):
+            choose(backups)
+
+
+def test_backup_of_the_majority_is_sound_although_another_member_differs(store, backups):
+    fields = UNSOUND["outvoted"] | {"source_confirmed": True}
+    memory_store.add(store, 0, 20, KEYS, verified_at=None, **fields)
+    target = latest.choose(backups)
+    assert (target.plan.revision, target.warnings) == (20, ())

@@ -11,7 +11,7 @@ from backup.catalog import owner
 from backup.catalog.listing import Listing, build_listing
 from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
-from backup.catalog.write_access import Claimant
+from backup.catalog.write_access import Claimant, find_access
 from backup.remote import lsjson
 from support import memory_store
 from unit.backup.catalog.test_catalog import NOW, manifest
@@ -21,12 +21,16 @@ THEIRS = owner.Owner("etcd", "stage", "76543210-89ab", "abc", "theirs")
 NOBODYS = Listing(())
 
 
+def denial(claimant: Claimant, listing: Listing, folder: str, cluster_id: int) -> str:
+    return find_access(claimant, listing, folder, cluster_id).denial
+
+
 def listed(*manifests: Manifest, by: owner.Owner | None = None) -> Listing:
     return Listing(manifests, owner=by, has_owner_file=by is not None, listed_at=NOW + 86400)
 
 
 def test_error_for_foreign_folder_suggests_take_over():
-    refused = OURS.denial_reason(listed(by=THEIRS), "shared", 0xDEF)
+    refused = denial(OURS, listed(by=THEIRS), "shared", 0xDEF)
     assert "application etcd of model stage (76543210)" in refused
     assert "juju run etcd/leader create-backup take-over=true" in refused
     assert "cluster-name" in refused
@@ -43,13 +47,13 @@ def test_error_for_foreign_folder_suggests_take_over():
 def test_own_or_continued_folder_is_writable(changes):
     heir = dataclasses.replace(OURS, continues="c0de")
     by = dataclasses.replace(THEIRS, **changes)
-    assert heir.denial_reason(listed(by=by), "shared", 0xDEF) == ""
+    assert denial(heir, listed(by=by), "shared", 0xDEF) == ""
 
 
 def may_inherit(listing: Listing, at: float, owner_wrote_at: int = int(NOW)) -> bool:
     """Return whether an application that restored a backup of `THEIRS` may write at a time."""
     heir = dataclasses.replace(OURS, continues="abc", owner_wrote_at=owner_wrote_at)
-    return not heir.denial_reason(dataclasses.replace(listing, listed_at=at), "shared", 0xDEF)
+    return not denial(heir, dataclasses.replace(listing, listed_at=at), "shared", 0xDEF)
 
 
 def beating(at: float) -> Listing:
@@ -99,26 +103,26 @@ def test_heartbeat_is_listed(text, expected):
 
 def test_newest_backup_determines_owner_if_owner_file_is_missing():
     other = manifest(NOW, token="x")
-    assert OURS.denial_reason(NOBODYS, "shared", 1) == ""
-    assert "another cluster" in OURS.denial_reason(listed(other), "shared", 1)
-    assert OURS.denial_reason(listed(other), "prod-01234567/etcd", 1) == "", (
-        "the folder is named after this application"
-    )
-    assert OURS.denial_reason(listed(other), "shared", other.cluster_id) == ""
-    assert OURS.denial_reason(listed(dataclasses.replace(other, token="token")), "shared", 1) == ""
+    assert denial(OURS, NOBODYS, "shared", 1) == ""
+    assert "another cluster" in denial(OURS, listed(other), "shared", 1)
+    assert denial(OURS, listed(other), "prod-01234567/etcd", 1), "a name is not an identity"
+    restored = dataclasses.replace(OURS, generation=other.generation + 1)
+    assert not denial(restored, listed(other), "prod-01234567/etcd", 1), "from the first release"
+    assert denial(OURS, listed(other), "shared", other.cluster_id) == ""
+    assert denial(OURS, listed(dataclasses.replace(other, token="token")), "shared", 1) == ""
     sealed = dataclasses.replace(listed(other), authentic=frozenset({other.id}))
-    assert OURS.denial_reason(sealed, "shared", 1) == ""
+    assert denial(OURS, sealed, "shared", 1) == ""
     continuing = dataclasses.replace(OURS, continues=f"{other.cluster_id:x}")
-    assert continuing.denial_reason(listed(other), "shared", 1) == ""
+    assert denial(continuing, listed(other), "shared", 1) == ""
 
 
 def test_unreadable_owner_file_denies_access():
     unknown = Listing((), has_owner_file=True)
-    assert OURS.denial_reason(unknown, "shared", 1)
+    assert denial(OURS, unknown, "shared", 1)
 
 
 def test_unknown_application_is_not_checked():
-    assert Claimant().denial_reason(listed(by=THEIRS), "shared", 1) == ""
+    assert denial(Claimant(), listed(by=THEIRS), "shared", 1) == ""
 
 
 def test_owner_round_trip():

@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from backup import keeper_files, schedule
+from backup import keeper_files
 from backup.catalog.signing import Keys
 from backup.pitr import index, journal
 from backup.pitr.archive import Archive, Segment
@@ -16,8 +16,9 @@ from backup.remote.error_map import RemoteError
 from backup.standby import mirror, tracker
 from backup.standby.credentials import Primary
 from keeper.archiver.recorder import RecordingUploader
-from keeper.backups.replicator import CopyJob, Replicator
+from keeper.backups.replicator import Replicator
 from support import keeper_config, memory_store
+from support.scheduled_unit import build_copy_job
 
 KEYS = Keys().rotated(1.0)
 INDEX = f"here/archive/{index.FILE}"
@@ -167,8 +168,7 @@ def test_standby_follows_the_copy_without_listings(site, tmp_path, monkeypatch):
     config = keeper_config.build(
         folder=tmp_path, interval=60.0, copy="far", export_fingerprint="x"
     )
-    listing = memory_store.folder(site.store, KEYS).read()
-    job = CopyJob(config, listing, schedule.Retention(), 7, elected=True)
+    job = build_copy_job(config, site.store)
     replicator = Replicator(tmp_path / "copies")
     for _ in range(25):
         site.write()

@@ -86,7 +86,7 @@ def _copies(monkeypatch):
         ((8, 7, 7), {0}, False, 7),
         ((7, 8, 7), {1}, False, 7),
         ((None, 7, 7), {0}, False, 7),
-        ((8, 7, ""), set(), True, 7),
+        ((8, 7, ""), set(), True, None),
         ((8, "", ""), set(), False, None),
         ((7, None, None), set(), True, None),
         ((None, None, None), set(), False, None),

@@ -76,7 +76,7 @@ def test_failed_archive_replay_falls_back_to_the_backup(tmp_path, monkeypatch):
     monkeypatch.setattr(Backups, "remote", lambda _: store)
     peers = fake_unit.Peers(published=Unit("etcd/0"), keys=keys)
     mine = Backups(fake_unit.create(tmp_path, peers), selection.OFF, "here")
-    found = mine._latest_source(mine._listing())
+    found = mine._latest_source(mine._assess())
     assert (found.source, found.revision) == ("moment", 20)
 
     def damaged(*_: object, **__: object) -> None:
@@ -88,9 +88,9 @@ def test_failed_archive_replay_falls_back_to_the_backup(tmp_path, monkeypatch):
     with pytest.raises(restore.ReplayFailedError) as caught:
         restore.prepare(mine._node, proposal, initial_member, mine)
     peers.published = Unit("etcd/0", failure=Failure("x", str(caught.value)))
-    assert mine._latest_source(mine._listing()).revision == 20, "the wording is ignored"
+    assert mine._latest_source(mine._assess()).revision == 20, "the wording is ignored"
     peers.published = dataclasses.replace(peers.published, replay_failed=True)
-    found = mine._latest_source(mine._listing())
+    found = mine._latest_source(mine._assess())
     assert (found.source, found.revision) == ("remote", 10)
 
 
@@ -120,7 +120,7 @@ def test_recovery_ignores_unsigned_segments(tmp_path, monkeypatch):
     monkeypatch.setattr(Backups, "remote", lambda _: store)
     peers = fake_unit.Peers(published=Unit("etcd/0"), keys=keys)
     mine = Backups(fake_unit.create(tmp_path, peers), selection.OFF, "here")
-    assert mine._latest_source(mine._listing()).segments == archive.chain_digest([ours])
+    assert mine._latest_source(mine._assess()).segments == archive.chain_digest([ours])
 
 
 def test_unreadable_manifest_blocks_bootstrap(tmp_path, monkeypatch):

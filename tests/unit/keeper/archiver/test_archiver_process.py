@@ -22,6 +22,7 @@ from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from keeper.archiver import process as archiver_process
 from keeper.archiver.process import Archiver
+from keeper.archiver.start import Base
 from support import keeper_config
 from support.watch_messages import put, response
 
@@ -91,7 +92,7 @@ def archiving(store: Any, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(worker, "cluster_from_config", lambda _: Etcd())
     monkeypatch.setattr(watch_stream, "WatchStream", watch)
     config = keeper_config.build(archive_interval=1.0)
-    made = Archiver(config, tmp_path / "spool", (10, 1.0, 3, 8, False), lambda _: None)
+    made = Archiver(config, tmp_path / "spool", Base(10, 1.0, 3, 8, False), lambda _: None)
     minute = time.time_ns() - 60 * 10**9
     monkeypatch.setattr(archiver_process.poller, "_MAX_LAG", 30.0)
     made._poller._samples.append(RevisionReading(minute, 12, minute))
@@ -150,18 +151,19 @@ def test_stalled_watch_requests_backup(archiving, monkeypatch):
     archiving._checked_at = 0.0
     with pytest.raises(errors.GapError, match="revisions behind"):
         archiving._watch(archiving._choose_start(), "here")
-    assert archiving._choose_start() == 15 and archiving.status.wanted
+    assert archiving._choose_start() == 15 == archiving.status.gap_end
 
 
 def test_clock_moving_backwards_requests_one_backup(archiving, monkeypatch):
     now = time.time()
     monkeypatch.setattr(time, "time", lambda: now + 86400)
-    archiving._update_status(gap="some", wanted=time.time())
+    archiving._poller.auth = auth.AuthState(4, False)
+    archiving._check_auth()
     monkeypatch.setattr(time, "time", lambda: now)
-    archiving._update_status()
+    archiving._publish_status()
     assert archiving.status.wanted == now
     monkeypatch.setattr(time, "time", lambda: now + 1)
-    archiving._update_status()
+    archiving._publish_status()
     assert archiving.status.wanted == now
 
 
@@ -184,6 +186,15 @@ def test_truncated_segment_is_archived_again(archiving, store):
         store.child("here/archive").put_bytes(segment.name, stored)
     assert archiving._choose_start() == 5
     assert [segment.last for segment in archive.Archive(store, "here").list_segments()] == [5]
+
+
+@pytest.mark.parametrize(("resumed", "gap_end"), [(11, 0), (14, 13)])
+def test_gap_of_a_predecessor_requests_backup(archiving, store, resumed, gap_end):
+    digest = hashlib.sha256(b"changes").hexdigest()[:32]
+    stored = archive.Segment(7, resumed, 14, 1.0, 2.0, digest)
+    store.child("here/archive").put_bytes(stored.name, b"changes")
+    assert archiving._choose_start() == 14
+    assert archiving.status.gap_end == gap_end
 
 
 def test_archiver_does_not_resume_from_unsigned_segment(archiving, store):
@@ -278,7 +289,7 @@ def test_uploading_segment_is_not_deleted(archiving, store, monkeypatch):
 
 def test_future_end_time_is_corrected(archiving):
     """The clock was ahead and was set back. No segment would cover the time in between."""
-    archiving._base = 10, time.time() + 3600
+    archiving._base = archiving._base._replace(taken_at=time.time() + 3600)
     with pytest.raises(errors.UnreachableError):
         archiving._watch(archiving._choose_start(), "here")
     (segment,) = archiving._spool.waiting()
@@ -307,7 +318,7 @@ def test_archiver_skips_oversized_revision_and_asks_for_backup(archiving, monkey
     archiving.drain()  # makes `run` return after one attempt
     archiving.run()
     assert archiving._choose_start() == Etcd.newest
-    assert archiving.status.gap and archiving.status.wanted
+    assert archiving.status.gap and archiving.status.gap_end
 
 
 def test_archiver_finishes_full_segments_while_catching_up(archiving, monkeypatch):
@@ -361,4 +372,4 @@ def test_large_backlog_is_left_to_a_backup(archiving, monkeypatch):
     monkeypatch.setattr(archiver_process.blocking, "SMALL_DATABASE", 0)
     monkeypatch.setattr(archiver_process.backlog, "is_too_large", lambda *_: True)
     assert archiving._choose_start() == 20
-    assert archiving.status.gap and archiving.status.wanted
+    assert archiving.status.gap and archiving.status.gap_end

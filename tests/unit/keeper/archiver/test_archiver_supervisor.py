@@ -1,14 +1,14 @@
-"""Pruning the archive by local and remote clocks, and the archiver's requests for backups."""
+"""Pruning the archive by local and remote clocks."""
 
 from __future__ import annotations
 
 import time
 from typing import TYPE_CHECKING
 
-from backup import archiver_status
 from backup.catalog import listing
+from backup.continuity.assessment import Stored, assess
 from backup.pitr import archive
-from keeper.backups.archiver_supervisor import ArchiverSupervisor
+from keeper.backups.archive_pruner import ArchivePruner
 from support import keeper_config, memory_store
 
 if TYPE_CHECKING:
@@ -20,8 +20,8 @@ DAY = memory_store.DAY
 def prune_week(store: memory_store.Store, folder: pathlib.Path) -> list[int]:
     """Prune to one week of changes, and return the remaining revisions."""
     config = keeper_config.build(folder=folder, archive_retention=7 * DAY)
-    listing = memory_store.folder(store).read()
-    ArchiverSupervisor(folder / "archive.json").prune(config, listing, store)  # type: ignore[arg-type]
+    stored = Stored("here", memory_store.folder(store).read(), has_keys=False)
+    ArchivePruner(folder / "uploads").prune(config, assess(stored, config.claimant, 7), store)
     return [segment.first for segment in archive.Archive(store, "here").list_segments()]  # type: ignore[arg-type]
 
 
@@ -54,16 +54,6 @@ def test_unreadable_manifest_blocks_pruning(tmp_path, monkeypatch):
     assert prune_week(store, tmp_path) == [11, 12, 13, 14]  # no error, so backups are still pruned
     monkeypatch.undo()
     assert prune_week(store, tmp_path) == [11, 12, 13, 14]
-
-
-def test_backup_request_survives_restart(tmp_path):
-    """Every configuration change restarts the archiver, and only that backup fills the gap."""
-    now, file = time.time(), tmp_path / "archive.json"
-    keeper = ArchiverSupervisor(file)
-    keeper._process = object()  # type: ignore[assignment]
-    for wanted in (now - 10, 0.0):
-        file.write_text(archiver_status.Status(at=now, wanted=wanted).to_json())
-        assert keeper.needs_backup(now - 100) and not keeper.needs_backup(now)
 
 
 def test_old_partial_uploads_are_deleted(tmp_path, monkeypatch):

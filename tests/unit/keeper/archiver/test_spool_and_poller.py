@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from backup import archiver_status
+from backup.keeper_status import Status
 from backup.pitr import archive
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
@@ -157,12 +158,13 @@ def test_segment_header_stays_small_after_outage():
         ({"head": 9, "stored": 4, "waiting_since": 95.0}, "is 5.0 s and 5 revisions behind"),
         ({"head": 9, "stored": 4, "error": "the store is away"}, r"behind \(the store is away\)"),
         ({"gap": "revisions 3 to 5 were not archived", "gap_at": 40.0}, "not archived, 60 s ago"),
+        ({"head": 9, "stored": 9, "gap_end": 5}, "cannot be restored until the next backup"),
     ],
 )
 def test_status_is_summarised_for_health(status, words):
     reported = archiver_status.Status(at=100.0, interval=1.0, **status)
-    assert re.search(words, reported.summary(100.0))
-    assert reported.summary(time.time()) == "" and reported.problem_message(100.0) == ""
+    assert re.search(words, reported.summary(100.0, Status()))
+    assert reported.summary(time.time(), Status()) == "" and reported.problem_message(100.0) == ""
 
 
 def test_late_archive_shows_in_juju_status():

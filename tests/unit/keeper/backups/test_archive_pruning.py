@@ -2,21 +2,26 @@
 
 from __future__ import annotations
 
+import io
 import time
+import types
 from typing import TYPE_CHECKING
 
 import pytest
 
 from backup import archiver_status
+from backup.catalog.write_access import Claimant
+from backup.continuity.assessment import Stored, assess
 from backup.pitr import archive
 from backup.pitr.recovery_points import RecoveryPoints
+from backup.remote.error_map import RemoteError
 from keeper import metrics
+from keeper.backups.archive_pruner import ArchivePruner
+from machine import processes
 from support import keeper_config, memory_store
 
 if TYPE_CHECKING:
-    import pathlib
-
-    from keeper.backups.scheduler import BackupScheduler
+    pass
 
 DAY = memory_store.DAY
 
@@ -28,38 +33,36 @@ def record(store: memory_store.Store, first: int, last: int, days: float) -> Non
     store.child("here/archive").put_bytes(made.name, b"changes")
 
 
-def test_pruning_keeps_older_segments_after_base_backup_is_deleted(
-    store: memory_store.Store, keeper: BackupScheduler, tmp_path: pathlib.Path
-):
+def assess_folder(store: memory_store.Store):
+    stored = Stored("here", memory_store.folder(store).read(), has_keys=False)
+    return assess(stored, Claimant(), 7)
+
+
+def test_pruning_keeps_older_segments_after_base_backup_is_deleted(store, tmp_path):
     """Deleting that backup is allowed, because the archive continues from the previous backup."""
     _, deleted, _ = (memory_store.add(store, *each) for each in ((5, 10), (3, 20), (0, 40)))
     record(store, 11, 20, 4)
     record(store, 21, 40, 0.5)
-    config = keeper_config.build(workdir=str(tmp_path / "backup"), archive_retention=DAY)
-    keeper._config, keeper._listing = config, memory_store.folder(store).read()
+    config, outdated = keeper_config.build(archive_retention=DAY), assess_folder(store)
     memory_store.folder(store).delete(deleted)
-    keeper._prune(config)
-    recorded = archive.Archive(store, "here").list_segments()  # type: ignore[arg-type]
+    with pytest.raises(RemoteError, match="no longer exists"):
+        ArchivePruner(tmp_path / "uploads").prune(config, outdated, store)
+    recorded = archive.Archive(store, "here").list_segments()
     found = RecoveryPoints(memory_store.folder(store).read(), recorded)
     assert len(found.plan_rebuild(30).segments) == 2
 
 
 @pytest.mark.parametrize(("second", "days"), [(21, 4), (26, 2)], ids=["whole", "gap"])
-def test_pruning_reports_restorable_window(
-    store: memory_store.Store, keeper: BackupScheduler, tmp_path: pathlib.Path, second, days
-):
+def test_pruning_reports_restorable_window(scheduled, monkeypatch, second, days):
     for each in ((4, 10), (2, 25)):
-        memory_store.add(store, *each)
-    record(store, 11, 20, 4)
-    record(store, second, 40, 2)
-    config = keeper_config.build(
-        workdir=str(tmp_path / "backup"), remote="remote", interval=60.0, archive_interval=1.0
-    )
-    keeper._config, keeper._listing = config, memory_store.folder(store).read()
-    keeper._prune(config)
-    now = time.time()
-    assert round((now - keeper.status.window_since) / DAY) == days
+        memory_store.add(scheduled.store, *each)
+    record(scheduled.store, 11, 20, 4)
+    record(scheduled.store, second, 101, 2)
+    started = types.SimpleNamespace(stdin=io.BytesIO(), poll=lambda: None)
+    monkeypatch.setattr(processes, "start", lambda *_, **__: started)
+    status, now = scheduled.prune(archive_interval=1.0), scheduled.now
+    assert round((now - status.window_since) / DAY) == days
     archived = archiver_status.Status(at=now)
-    assert "without a gap" in archived.summary(now, keeper.status.window_since)
-    page = metrics.render(config, keeper.status, None, now, archived=archived)
+    assert "without a gap" in archived.summary(now, status)
+    page = metrics.render(scheduled.config, status, None, now, archived=archived)
     assert "\netcd_archive_window_seconds " in page

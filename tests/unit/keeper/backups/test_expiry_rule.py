@@ -12,13 +12,13 @@ from backup import keeper_files
 from backup.catalog.owner import Heartbeat
 from backup.catalog.pins import Pin
 from backup.catalog.write_access import Claimant
+from backup.continuity.assessment import Stored, assess
 from backup.remote.error_map import Kind, RemoteError
 from backup.remote.settings import Settings
-from keeper.backups.replicator import CopyJob, Replicator
-from keeper.backups.retention import retention_policy
+from keeper.backups.replicator import Replicator
 from support import memory_store
 from support.memory_store import DAY
-from unit.keeper.backups.test_folder_guard import KEYS, Owner
+from support.scheduled_unit import KEYS, Owner, build_copy_job
 
 OWNER = "here/snapshots/owner.json"
 SHARE = Settings(config="", path="/store")
@@ -65,8 +65,7 @@ class Site(Owner):
         return self.advance(1)
 
     def replicate(self) -> None:
-        policy = retention_policy(self.config)
-        self.replicator._sync(CopyJob(self.config, self.catalog.read(), policy, 7, elected=True))
+        self.replicator._sync(build_copy_job(self.config, self.store))
 
 
 @pytest.fixture
@@ -116,6 +115,7 @@ def test_empty_folder_that_may_be_the_wrong_place_gets_nothing(site, before, aft
     site.store.settings = before
     site.wait(0)
     site.store.settings = after
+    site.reconfigure(remote_fingerprint=after.fingerprint)
     assert site.wait(45).mismatch == "missing" and not site.store.objects
 
 
@@ -148,7 +148,7 @@ def test_previous_owner_does_not_regain_its_folder_when_the_owner_file_expires(s
     memory_store.add(site.store, 0, 10)
     site.catalog.write_heartbeat(Heartbeat(site.now, 120.0))
     previous = Claimant("etcd", "model", "01234567", "other token")
-    assert previous.denial_reason(site.catalog.read(), "model-01234567/etcd", 8)
+    assert assess(Stored("model-01234567/etcd", site.catalog.read()), previous, 8).denial
 
 
 def test_pin_outlives_its_backup_and_keeps_the_copy(site):
@@ -164,6 +164,28 @@ def test_pin_outlives_its_backup_and_keeps_the_copy(site):
         site.wait(days)
         site.replicate()
     assert pinned in memory_store.ids(site.copy) and not site.catalog.read().pins
+
+
+def test_pin_is_renewed_although_the_keeper_restarts_and_writes_fail(site, monkeypatch):
+    pinned = site.wait(0).newest
+    site.catalog.pin(pinned, Pin("audit", "etcd/0", site.now))
+    name, put = f"here/snapshots/{pinned}.pin.json", ExpiringStore.put_bytes
+
+    def reject_pins(store, name, data):
+        if name.endswith(".pin.json"):
+            raise RemoteError(Kind.SERVER, "try later")
+        put(store, name, data)
+
+    site.start()
+    with monkeypatch.context() as patch:
+        patch.setattr(ExpiringStore, "put_bytes", reject_pins)
+        site.wait(0.6)
+    site.wait(0.05)
+    assert site.now - site.store.times[name] < 120
+    site.now += 0.6 * DAY
+    site.start()
+    site.wait(0)
+    assert site.now - site.store.times[name] < 120
 
 
 def test_revert_marker_does_not_expire(site):

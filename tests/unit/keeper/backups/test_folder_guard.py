@@ -19,37 +19,10 @@ from backup.remote import error_map
 from backup.remote.settings import Settings
 from backup.standby.mirror import Point
 from backup.standby.survey import Survey
-from keeper.backups import folder_guard
 from keeper.backups.archiver_supervisor import ArchiverSupervisor
-from keeper.backups.replicator import CopyJob, Replicator
-from keeper.backups.retention import retention_policy
+from keeper.backups.replicator import Replicator
 from support import keeper_config, memory_store
-from unit.keeper.backups import test_scheduler
-
-KEYS = Keys().rotated(1.0)
-INTERVAL = 120.0
-
-
-class Owner(test_scheduler.Unit):
-    """A scheduler that owns its folder, signs its backups, and keeps two of them."""
-
-    def configure(self, **changes) -> None:
-        (self.folder / "keys").write_text(KEYS.to_json())
-        config = keeper_config.build(folder=self.folder, interval=INTERVAL, retention="last=2")
-        self.config = dataclasses.replace(
-            config, application="etcd", keys=str(self.folder / "keys"), **changes
-        )
-        (self.folder / "config").write_text(self.config.to_json())
-
-    def take(self):
-        return memory_store.add(self.store, 0, self.etcd.written, KEYS)
-
-    def reach(self, revision: int) -> keeper_files.Status:
-        self.etcd.written = revision
-        return self.advance(2 * INTERVAL)
-
-    def revisions(self) -> list[int]:
-        return [each.revision for each in self.backups]
+from support.scheduled_unit import INTERVAL, KEYS, Owner, build_copy_job
 
 
 @pytest.fixture
@@ -145,7 +118,7 @@ def test_resumed_machine_is_compared_with_the_signed_archive(unit, monkeypatch, 
     unit.reach(200)
     later = Segment(7, 201, 260, unit.now, unit.now, "0" * 32).signed(keys, unit.now)
     unit.store.put_bytes(f"here/archive/{later.name}", b"")
-    monkeypatch.setattr(folder_guard, "_CLOCK_STEP", 10.0)
+    unit.jumped += 600
     assert unit.reach(230).mismatch == cause
 
 
@@ -170,7 +143,7 @@ def test_one_member_that_lost_writes_is_no_revert(monkeypatch, other, behind):
         types.SimpleNamespace(revision=lambda: 150),
         worker.Cluster(("a", "b"), "a", None),
     )
-    assert reverted.is_behind(own, cluster, 200) is behind
+    assert reverted.is_reverted(own, cluster, [reverted.Tip(200)]) is behind
 
 
 def test_standby_reports_both_causes(unit):
@@ -187,8 +160,7 @@ def test_secondary_remote_records_a_revert_and_notices_an_unmount(unit, monkeypa
     copy.objects.update(unit.store.objects)
     monkeypatch.setattr(keeper_files.Config, "copy_root", lambda _: copy)
     unit.reach(50)
-    primary = memory_store.folder(unit.store, KEYS).read()
-    job = CopyJob(unit.config, primary, retention_policy(unit.config), 7, elected=False)
+    job = build_copy_job(unit.config, unit.store, elected=False)
     replicator._sync(job)
     assert memory_store.folder(copy).read().reverted == {7}
     copy.objects.clear()
@@ -198,11 +170,10 @@ def test_secondary_remote_records_a_revert_and_notices_an_unmount(unit, monkeypa
 
 
 def test_foreign_data_root_triggers_one_hook(unit, monkeypatch):
-    hooks, other_user = [], os.geteuid() + 1
-    unit.keeper._trigger_hook = lambda: hooks.append(unit.now)
+    other_user = os.geteuid() + 1
     monkeypatch.setattr(os, "geteuid", lambda: other_user)
     unit.reach(200)
-    assert len(hooks) == 1
+    assert len(unit.hooks) == 1
 
 
 @pytest.mark.parametrize("fault", [{"error": "x"}, {"verification_error": "x"}, {"interval": 30}])

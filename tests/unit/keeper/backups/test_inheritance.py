@@ -9,8 +9,8 @@ import pytest
 from backup import keeper_files
 from backup.catalog.owner import Heartbeat, Owner
 from support import memory_store
+from support.scheduled_unit import HOUR, Unit
 from unit.keeper.backups.test_replicator import Copied
-from unit.keeper.backups.test_scheduler import HOUR, Unit
 
 IDENTITY = {"application": "second", "model": "test", "model_uuid": "0123"}
 PRODUCTION = Owner("etcd", "prod", "7654", "abc", "theirs")
@@ -62,7 +62,9 @@ def test_secondary_folder_is_inherited_only_if_primary_is(
 ):
     remotes = Copied(tmp_path, monkeypatch)
     for store in (remotes.second, remotes.first)[: 1 + primary_inherited]:
-        memory_store.add(store, 0, 10, cluster_id=0xABC)
+        memory_store.add(store, 0, 10, cluster_id=0xABC, token="theirs")
+    heir = Owner(**IDENTITY, cluster_id="7", token="t")
+    memory_store.folder(remotes.first).write_owner(heir)
     memory_store.folder(remotes.second).write_owner(PRODUCTION)
     remotes.round(restored_from=PRODUCTION.cluster_id, **IDENTITY)
     assert (memory_store.folder(remotes.second).read().owner != PRODUCTION) == primary_inherited

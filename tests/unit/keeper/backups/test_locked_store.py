@@ -7,11 +7,12 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from backup import keeper_files, schedule
+from backup import keeper_files
 from backup.catalog import pins
 from backup.pitr import archive
-from keeper.backups.replicator import CopyJob, Replicator
+from keeper.backups.replicator import Replicator
 from support import keeper_config, memory_store
+from support.scheduled_unit import build_copy_job
 
 if TYPE_CHECKING:
     import pathlib
@@ -43,13 +44,13 @@ def config(tmp_path: pathlib.Path) -> keeper_files.Config:
     )  # fmt: skip
 
 
-def test_locked_archive_does_not_block_pruning(store, keeper, config):
-    _, new = memory_store.add(store, 9, 10), memory_store.add(store, 0, 100)
+def test_locked_archive_does_not_block_pruning(scheduled):
+    store = scheduled.store
+    memory_store.add(store, 9, 10)
     segments = record(store, 50)
     store.locked.append("archive/")
-    keeper._config, keeper._listing = config, memory_store.folder(store).read()
-    keeper._prune(config)
-    assert memory_store.ids(store) == [new.id]
+    newest = scheduled.prune(retention="last=1", archive_retention=7 * DAY).newest
+    assert memory_store.ids(store) == [newest]
     assert store.refused == [segments[0].name], "the newer segments are locked too"
 
 
@@ -57,10 +58,7 @@ def copied(
     store: memory_store.Store, config: keeper_files.Config, tmp_path: pathlib.Path
 ) -> dict[str, object]:
     """Run one round of copying, and return its status fields."""
-    listing = memory_store.folder(store).read()
-    retention = schedule.Retention.parse(config.retention)
-    order = CopyJob(config, listing, retention, 7, elected=True)
-    return Replicator(tmp_path / "copies")._sync(order)
+    return vars(Replicator(tmp_path / "copies")._sync(build_copy_job(config, store)))
 
 
 def test_locked_pin_does_not_block_copies(store, second, config, tmp_path):

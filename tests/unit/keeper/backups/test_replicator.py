@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-import dataclasses
 import hashlib
 import time
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from backup import keeper_files, schedule
+from backup import keeper_files
 from backup.pitr import archive
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
-from keeper.backups.replicator import CopyJob, Replicator
+from keeper.backups.replicator import Replicator
 from support import keeper_config, memory_store
+from support.scheduled_unit import build_copy_job
 
 if TYPE_CHECKING:
     import pathlib
@@ -36,11 +36,8 @@ class Copied:
         """Run one round, and return its status fields."""
         given = {"interval": 3600.0, "copy": "far", "archive_retention": 7 * DAY, **changes}
         config = keeper_config.build(folder=self.folder, **given)
-        listing = memory_store.folder(self.first).read()
-        listing = dataclasses.replace(listing, archive_bases=needed)
-        retention = schedule.Retention.parse(config.retention)
-        self.copying._run_round(CopyJob(config, listing, retention, 7, elected=True))
-        return self.copying._status_fields
+        self.copying._run_round(build_copy_job(config, self.first, needed=needed))
+        return vars(self.copying._status)
 
     @property
     def revisions(self) -> list[int]:

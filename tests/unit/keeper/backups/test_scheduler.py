@@ -2,168 +2,29 @@
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 import errno
-import math
 import pathlib
 import tempfile
-import threading
-import time
-import types
 from typing import TYPE_CHECKING
 
 import pytest
 
 import errors
-from backup import archiver_status, create, keeper_files, worker
+from backup import archiver_status, create, keeper_files
 from backup.catalog.signing import Keys
+from backup.keeper_status import LocalStatus
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
-from backup.verify import InconclusiveError, Verification, VerificationError
-from keeper.backups import folder_guard, scheduler
+from backup.verify import InconclusiveError, VerificationError
+from keeper.backups import scheduler
 from keeper.backups.scheduler import BackupScheduler
 from machine import processes
 from support import dead_process, keeper_config, memory_store
+from support.scheduled_unit import HOUR, Unit
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Iterator
-
-    from backup.catalog.manifest import Manifest
-
-HOUR = 3600.0
-
-
-class Etcd:
-    """A fake cluster and its election."""
-
-    rank = 0
-
-    def __init__(self) -> None:
-        self.written = 100
-        self.created = {b"/key": 2}  # the revision at which each key was created
-        self.version = "3.5.16"
-        self.silent = False
-        self.leader = 1
-        self.held = True
-        self.renewing = False  # whether the lease is being renewed
-
-    def status(self, _: str) -> types.SimpleNamespace:
-        if self.silent:
-            raise errors.UnreachableError("the member does not respond")
-        return types.SimpleNamespace(cluster_id=7, version=self.version, leader=self.leader)
-
-    def members(self, **_: bool) -> types.SimpleNamespace:
-        return types.SimpleNamespace(members=())
-
-    def get_prefix(self, *_: object) -> list[types.SimpleNamespace]:
-        return [types.SimpleNamespace(key=k, create_revision=r) for k, r in self.created.items()]
-
-    def auth_enabled(self) -> bool:
-        return False
-
-    def revision(self) -> int:
-        return self.written
-
-    def connect(self, *_: object) -> Etcd:
-        return self
-
-    def run_election(self, *_: object) -> tuple[bool, bool]:
-        if not self.leader:
-            raise errors.NoQuorumError("the cluster has no leader")
-        return self.held, False
-
-    def take_forged_value(self) -> str:
-        return ""
-
-    def elected_member(self) -> str:
-        return "etcd-1"
-
-    def resign(self) -> None:
-        pass
-
-    def disconnect(self) -> None:
-        pass
-
-    @contextlib.contextmanager
-    def keep_alive(self) -> Generator[None]:
-        self.renewing = True
-        yield
-        self.renewing = False
-
-
-class Child:
-    """A verification process that runs until it is killed."""
-
-    def __init__(self) -> None:
-        self.killed = threading.Event()
-
-    def kill(self) -> None:
-        self.killed.set()
-
-
-class Unit:
-    """A scheduler with a simulated clock."""
-
-    def __init__(self, folder: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.now = time.time()
-        self.etcd, self.store = Etcd(), memory_store.Store()
-        self.verifications: list[int] = []
-        self.refusal: errors.EtcdError | None = None
-        self.endless = self.closed = self.down = False
-        self.verifying = threading.Event()  # a verification is running
-        self.children: list[Child] = []
-        monkeypatch.setattr(time, "time", lambda: self.now)
-        monkeypatch.setattr(folder_guard, "_CLOCK_STEP", math.inf)  # This clock always jumps.
-        monkeypatch.setattr(keeper_files.Config, "root", lambda _: self.store)
-        monkeypatch.setattr(scheduler, "back_up", lambda *_: self.take())
-        monkeypatch.setattr(worker, "verify_backup", self.fake_verify)
-        config = keeper_config.build(folder=folder, interval=6 * HOUR)
-        (folder / "config").write_text(config.to_json())
-        self.folder = folder
-        self.start()
-
-    def start(self) -> None:
-        """Replace the scheduler with a new one."""
-        places = (self.folder / name for name in ("config", "status", "cache", "lock"))
-        self.keeper = BackupScheduler(
-            lambda: None, *places, closed=lambda: self.closed, down=lambda: self.down
-        )
-        self.keeper._election = self.etcd  # type: ignore[assignment]
-
-    def take(self) -> Manifest:
-        """Store a scheduled or manual backup."""
-        fields = {"verified_at": None, "etcd_version": self.etcd.version}
-        return memory_store.add(self.store, 0, self.etcd.written, **fields)
-
-    def fake_verify(
-        self, _: object, manifest: Manifest, *given: Callable[[Child], None]
-    ) -> Verification:
-        self.verifications.append(manifest.revision)
-        if self.endless:
-            self.children.append(Child())
-            given[-1](self.children[-1])
-            self.verifying.set()
-            self.children[-1].killed.wait()
-            self.verifying.clear()
-            raise InconclusiveError("it was killed")
-        if self.refusal:
-            raise self.refusal
-        return Verification(manifest.revision, 1, 9, 1, matched=True, seconds=1.0, memory=0)
-
-    def advance(self, seconds: float, every: float = 60.0) -> keeper_files.Status:
-        """Run the scheduler's steps, at least a simulated minute apart."""
-        until = self.now + seconds
-        while self.now < until:
-            self.keeper.step()
-            while self.keeper._verifier._task.running and not self.verifying.wait(0.01):
-                pass
-            self.now += every
-        return self.keeper.status
-
-    @property
-    def backups(self) -> tuple[Manifest, ...]:
-        return memory_store.folder(self.store).read().manifests
+    from collections.abc import Iterator
 
 
 @pytest.fixture
@@ -247,6 +108,17 @@ def test_damaged_newest_backup_is_replaced(unit):
     )
 
 
+def test_damage_is_stored_for_the_next_elected_unit(unit):
+    unit.etcd.written += 1
+    unit.take()
+    unit.refusal = VerificationError("the data differs")
+    assert unit.advance(HOUR).newest_revision == 100
+    (unit.folder / "status").unlink()
+    unit.start()
+    assert unit.advance(120).verification_error == "the data differs"
+    assert unit.verifications == [100, 101] and unit.backups[0].doubt
+
+
 def test_inconclusive_verification_backs_off(unit):
     unit.etcd.written += 1
     unit.take()
@@ -266,8 +138,7 @@ def write(unit: Unit, times: int) -> keeper_files.Status:
 
 
 def test_slow_verification_delays_no_backup(unit):
-    config = dataclasses.replace(unit.keeper._config, retention="last=1")
-    unit.keeper._config_file.write_text(config.to_json())
+    unit.reconfigure(retention="last=1")
     unit.endless = True
     assert write(unit, 4).problem_message(unit.now) == ""
     assert [m.revision for m in unit.backups] == [104, 101, 100], "verified backups are kept"
@@ -306,8 +177,7 @@ def test_backups_continue_when_status_disk_is_full(unit, monkeypatch, archived):
     def refuse_copies(*_: object) -> None:
         raise RemoteError(error_map.Kind.FULL, "no room on this unit")
 
-    config = dataclasses.replace(unit.keeper._config, archive_interval=archived)
-    unit.keeper._config_file.write_text(config.to_json())
+    unit.reconfigure(archive_interval=archived)
     monkeypatch.setattr(processes, "start", dead_process.KilledProcess)
     with monkeypatch.context() as full:
         unit.advance(60)
@@ -324,7 +194,7 @@ def test_backups_start_when_cache_disk_is_full(unit, monkeypatch):
     mirror = memory_store.Store.mirror
 
     def refuse(store: memory_store.Store, pattern: str, local: pathlib.Path, most: int) -> None:
-        if unit.keeper._config.own_workdir not in local.parents:
+        if unit.config.own_workdir not in local.parents:
             raise RemoteError(error_map.Kind.FULL, "no room on this unit")
         mirror(store, pattern, local, most)
 
@@ -341,18 +211,18 @@ def test_backups_start_when_cache_disk_is_full(unit, monkeypatch):
 
 
 def test_config_change_keeps_files_of_copy_in_progress(unit):
-    config = unit.keeper._config
+    config = unit.config
     half = config.own_workdir / "copy" / "backup.db.part"
     half.parent.mkdir(parents=True)
     half.touch()
-    unit.keeper._config_file.write_text(dataclasses.replace(config, is_leader=True).to_json())
+    unit.reconfigure(is_leader=True)
     unit.advance(60)
-    assert unit.keeper._config.is_leader and half.exists()
+    assert half.exists()
 
 
 def test_files_of_killed_action_are_removed(unit):
     """The files are as large as the database and on etcd's disk. No later action may clean up."""
-    work = pathlib.Path(unit.keeper._config.workdir)
+    work = pathlib.Path(unit.config.workdir)
     with create.work_directory(work) as living:
         (living / "snapshot.db").touch()
         killed = work / "etcd-backup-killed"
@@ -363,26 +233,20 @@ def test_files_of_killed_action_are_removed(unit):
     assert not killed.exists()
 
 
-def test_large_pruning_backlog_delays_no_backup(store, keeper, tmp_path, monkeypatch):
-    for days in range(200):
-        memory_store.add(store, days, 1000 - days)
-    clock, delete = [0.0], memory_store.Store.delete
+def test_large_pruning_backlog_delays_no_backup(tmp_path, monkeypatch):
+    unit, delete = Unit(tmp_path, monkeypatch), memory_store.Store.delete
+    for days in range(1, 200):
+        memory_store.add(unit.store, days, 1000 - days)
 
     def slowly(there: memory_store.Store, name: str) -> bool:
-        clock[0] += 5
+        unit.now += 5
         return delete(there, name)
 
     monkeypatch.setattr(memory_store.Store, "delete", slowly)
-    monkeypatch.setattr(time, "monotonic", lambda: clock[0])
-    config = keeper_config.build(folder=tmp_path, interval=HOUR, retention="last=1")
-    left: list[int] = []
-    for _ in range(3):
-        began, keeper._config = clock[0], config
-        keeper._listing = memory_store.folder(store).read()
-        keeper._prune(config)
-        assert clock[0] - began < HOUR / 3
-        left.append(len(memory_store.ids(store)))
-    assert left == [97, 1, 1], "the rest is deleted after the next backup"
+    unit.reconfigure(interval=HOUR, retention="last=1")
+    unit.etcd.written, began = 1000, unit.now
+    assert 50 < unit.advance(1).count < 150 and unit.now - began < HOUR / 3
+    assert unit.advance(2 * HOUR).count == 1, "the rest is deleted when the next backup is due"
 
 
 def test_status_is_written_before_first_listing(tmp_path, monkeypatch):
@@ -412,8 +276,7 @@ def test_lease_is_renewed_during_slow_remote(unit, monkeypatch):
 
     monkeypatch.setattr(memory_store.Store, "list", listed)
     monkeypatch.setattr(processes, "start", dead_process.KilledProcess)
-    config = dataclasses.replace(unit.keeper._config, archive_interval=1.0)
-    unit.keeper._config_file.write_text(config.to_json())
+    unit.reconfigure(archive_interval=1.0)
     unit.advance(2 * HOUR)
     assert held and all(held)
 
@@ -422,23 +285,19 @@ def test_idle_cluster_is_still_pruned(unit, monkeypatch):
     """The policy may just have changed, or an earlier pruning may have run out of time."""
     for days in range(1, 6):
         memory_store.add(unit.store, days, 100 - days)
-    config = dataclasses.replace(unit.keeper._config, retention="last=1")
-    unit.keeper._config_file.write_text(config.to_json())
+    unit.reconfigure(retention="last=1")
     unit.advance(7 * HOUR)
     assert len(unit.backups) == 1
 
 
-def test_archive_lag_triggers_hook_at_start_and_end(tmp_path, monkeypatch):
+def test_archive_lag_triggers_hook_at_start_and_end(unit):
     """Otherwise `juju status` would change only at the next `update-status`."""
-    unit, triggered = Unit(tmp_path, monkeypatch), []
-    unit.keeper._trigger_hook = lambda: triggered.append(unit.now)
-    assert unit.keeper._read_config()
     for behind in (False, True, True, False, False):
         since = unit.now - 900 if behind else 0.0
         status = archiver_status.Status(at=unit.now, interval=10.0, waiting_since=since)
-        (tmp_path / keeper_files.ARCHIVE_STATUS.name).write_text(status.to_json())
-        unit.keeper._update_status(unit.now, role="holder", interval=HOUR)
-    assert len(triggered) == 2
+        (unit.folder / keeper_files.ARCHIVE_STATUS.name).write_text(status.to_json())
+        unit.advance(1)
+    assert len(unit.hooks) == 2
 
 
 def test_status_shows_new_backup_at_once(unit):
@@ -446,11 +305,6 @@ def test_status_shows_new_backup_at_once(unit):
     while len(unit.backups) < 2:
         unit.advance(1, every=600)
     assert keeper_files.Status.read(unit.folder / "status").newest == unit.backups[0].id
-
-
-def reconfigure(unit: Unit, **changes: object) -> None:
-    config = dataclasses.replace(unit.keeper._config, **changes)
-    unit.keeper._config_file.write_text(config.to_json())
 
 
 @pytest.mark.parametrize("cause", ["no quorum", "member down", "clients blocked"])
@@ -492,7 +346,7 @@ def test_error_clears_although_no_backup_is_due(unit, event):
     if event == "restart":
         unit.start()
     else:
-        reconfigure(unit, is_leader=True)
+        unit.reconfigure(is_leader=True)
     status = unit.advance(1)
     assert (status.error, status.failures, len(unit.backups)) == ("", 0, 1)
 
@@ -504,7 +358,7 @@ def test_new_generation_clears_errors(unit):
     assert unit.advance(HOUR).verification_error
     unit.etcd.silent = True
     assert unit.advance(600).failures >= 3
-    reconfigure(unit, generation=unit.keeper._config.generation + 1)
+    unit.reconfigure(generation=unit.config.generation + 1)
     assert unit.advance(1).problem_message(unit.now) == ""
 
 
@@ -523,7 +377,7 @@ def test_first_data_is_backed_up_within_ten_minutes(tmp_path, monkeypatch, cron)
     unit = Unit(tmp_path, monkeypatch)
     unit.etcd.created = {}
     unit.advance(60)
-    reconfigure(unit, cron=cron)
+    unit.reconfigure(cron=cron)
     for key, count in ((b"/etcd-charm/keeper", 1), (b"/first", 2), (b"/second", 2)):
         unit.etcd.written += 1
         unit.etcd.created = {key: unit.etcd.written}
@@ -533,12 +387,11 @@ def test_first_data_is_backed_up_within_ten_minutes(tmp_path, monkeypatch, cron)
 @pytest.mark.parametrize("keys_arrive", [True, False])
 def test_first_backup_waits_for_the_signing_keys(tmp_path, monkeypatch, keys_arrive):
     unit = Unit(tmp_path, monkeypatch)
-    unit.keeper._read_config()
-    reconfigure(unit, units=3)
+    unit.reconfigure(units=3)
     assert not unit.advance(300).problem_message(unit.now) and not unit.backups
     if keys_arrive:
         (tmp_path / "keys").write_text(Keys().rotated(1.0).to_json())
-        reconfigure(unit, keys=str(tmp_path / "keys"))
+        unit.reconfigure(keys=str(tmp_path / "keys"))
     assert not unit.advance(1 if keys_arrive else 420).error and unit.backups
 
 
@@ -564,15 +417,15 @@ def test_health_says_if_a_backup_was_only_restored(unit, compared):
 def test_lasting_failure_of_local_snapshots_triggers_a_hook_and_a_note(tmp_path, monkeypatch):
     monkeypatch.setattr(keeper_files, "STATUS", tmp_path / "status")
     (tmp_path / "config").write_text(keeper_config.build(folder=tmp_path, remote="").to_json())
-    notes, fields = [], {"local_error": "no space"}
+    notes, stuck = [], False
     keeper = BackupScheduler(
         lambda: notes.append(keeper_files.Status.read(keeper_files.STATUS).local_stuck),
         tmp_path / "config",
         keeper_files.STATUS,
-        local_status=lambda: fields,
+        local_status=lambda: LocalStatus("no space", stuck),
     )
-    for stuck in (False, True, True, False):
-        fields["local_stuck"] = stuck
+    for each in (False, True, True, False):
+        stuck = each
         keeper.step()
     assert notes == [True, False]
 

@@ -1,0 +1,75 @@
+"""Brings the keeper's status up to date for `health`.
+
+A keeper lists the remote only every few minutes, and only the elected one knows the archive.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import time
+from typing import TYPE_CHECKING
+
+import background
+from backup import keeper_files
+from backup.continuity import summary
+from backup.continuity.assessment import Assessment, Stored, assess
+from backup.continuity.missing import FolderMemory
+from backup.pitr.archive import Archive
+from backup.remote.error_map import RemoteError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from backup.keeper_files import Config, Status
+
+_TIMEOUT = 5.0  # seconds; `health` must respond while the remote does not
+
+
+@dataclasses.dataclass(frozen=True)
+class CurrentStatus:
+    """The keeper's status, with the backups that the remote has now if it responded in time.
+
+    Attributes:
+        archived_until: the Unix time up to which the archive continues the newest backup, or 0.
+    """
+
+    status: Status
+    archived_until: float = 0.0
+
+
+def read(config: Config, status: Status, cluster_id: int, *, with_archive: bool) -> CurrentStatus:
+    """List the remote, unless the keeper already reports that backups are stopped or failing."""
+    if config.off or not cluster_id or status.role == "off" or status.error or status.write_denial:
+        return CurrentStatus(status)
+    readings: list[Assessment] = []
+
+    def collect() -> None:
+        with contextlib.suppress(RemoteError, OSError):
+            for each in _assess(config, cluster_id, with_archive=with_archive):
+                readings.append(each)  # noqa: PERF402 - the caller may stop waiting at any time
+
+    task = background.Task("list-backups")
+    task.start(collect)
+    task.wait(_TIMEOUT)
+    if not readings:
+        return CurrentStatus(status)
+    found = readings[-1]
+    return CurrentStatus(summary.summarise(status, found, time.time()), found.archived_until)
+
+
+def _assess(config: Config, cluster_id: int, *, with_archive: bool) -> Iterator[Assessment]:
+    """Yield the assessment of the backups, and then one with the archive, which takes longer."""
+    remote = config.root()
+    memory = FolderMemory(keeper_files.FOLDERS, remote.settings, config.folder)
+    stored = Stored(
+        config.folder,
+        config.catalog(remote).read(),
+        memory=memory.read(remote.location),
+        has_keys=bool(config.keys),
+    )
+    found = assess(stored, config.claimant, cluster_id)
+    yield found
+    if with_archive and config.archive_interval:
+        archive = Archive(remote, config.folder, keys=config.signing_keys())
+        yield found.with_segments(archive.list_segments(cluster_id))

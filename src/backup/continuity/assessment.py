@@ -1,0 +1,241 @@
+"""Says what the stored backups mean for one application. There is no I/O here.
+
+`assess` takes everything that is stored: the listings of both remotes, their archives, the local
+snapshots, and what this unit remembers of the folder. Its result answers these questions:
+
+- Whose is each backup, and may this application write here? See `backup.catalog.write_access`.
+- Which backups are sound? One that is damaged or in doubt is restored only by its ID.
+- What continues what? Segments of another history are left out of the recovery points.
+- Does the archive have a gap that only a new backup can close?
+
+The right to write, retention, `latest`, `list-backups` and `health` all use that result.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+from typing import TYPE_CHECKING
+
+from backup import schedule
+from backup.catalog import write_access
+from backup.catalog.listing import Listing
+from backup.catalog.write_access import Claimant
+from backup.continuity import missing, reverted
+from backup.continuity.missing import Remembered
+from backup.pitr import archive, recovery_points
+from backup.pitr.archive import Place, Segment
+from backup.pitr.recovery_points import RecoveryPoints
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Sequence
+
+    from backup.catalog.manifest import Manifest
+    from backup.catalog.owner import Owner
+
+
+@dataclasses.dataclass(frozen=True)
+class Stored:
+    """Everything that is stored for one backup folder.
+
+    Attributes:
+        folder: the folder's name.
+        listing: its backups. With two remotes, this is the result of `secondary.merge_listings`.
+        segments: its archive, as far as the caller has listed it.
+        local: the units' local snapshots.
+        memory: what this unit has seen in the folder before.
+        has_keys: the application has signing keys, so an unsigned backup may be forged.
+        secondary: `listing` is of the secondary remote alone.
+    """
+
+    folder: str
+    listing: Listing
+    segments: Sequence[Segment] = ()
+    local: Listing = dataclasses.field(default_factory=lambda: Listing(()))
+    memory: Remembered = dataclasses.field(default_factory=Remembered)
+    has_keys: bool = True
+    secondary: bool = False
+
+
+@dataclasses.dataclass(frozen=True)
+class Assessment:
+    """What the stored backups mean for one application.
+
+    Attributes:
+        cluster_id: the ID of the application's running cluster, or 0 if it is unknown.
+        points: what can be restored. Its listing marks foreign and forked backups.
+        own_clusters: the IDs of the clusters whose backups are this application's.
+        denial: why the application may not write or delete in the folder, or "" if it may.
+        mismatch: `missing.CAUSE` or `reverted.CAUSE` if that is the reason, or "". The application
+            then still owns the folder.
+        forked: the IDs of the clusters of which the two remotes hold different histories.
+    """
+
+    stored: Stored
+    claimant: Claimant
+    cluster_id: int
+    points: RecoveryPoints
+    own_clusters: frozenset[int]
+    denial: str = ""
+    mismatch: str = ""
+    forked: frozenset[int] = frozenset()
+
+    @property
+    def listing(self) -> Listing:
+        """The backups, with those of other clusters and other histories marked."""
+        return self.points.listing
+
+    @property
+    def is_owner(self) -> bool:
+        """Whether the folder is this application's, even if it does not match the cluster."""
+        return not self.denial or bool(self.mismatch)
+
+    @property
+    def is_emptied(self) -> bool:
+        """Whether the folder has lost its backups, but is certainly the right place."""
+        return not self.denial and self.stored.memory.lacks_backups(self.listing)
+
+    @functools.cached_property
+    def current(self) -> tuple[Manifest, ...]:
+        """The backups that this application took of the running cluster, newest first.
+
+        Unsigned backups do not count, because anyone with write access to the remote can upload a
+        valid snapshot. No backup counts while the folder does not match the cluster.
+        """
+        found = self.listing.signed if self.stored.has_keys else self.listing.manifests
+        return () if self.mismatch else tuple(m for m in found if m.cluster_id == self.cluster_id)
+
+    @functools.cached_property
+    def newest(self) -> Manifest | None:
+        """The newest sound backup among `current`."""
+        return next((m for m in self.current if not self.listing.doubt(m)), None)
+
+    def with_segments(self, segments: Sequence[Segment]) -> Assessment:
+        """Return the assessment of the same listing together with its archive."""
+        stored = dataclasses.replace(self.stored, segments=segments)
+        return assess(stored, self.claimant, self.cluster_id)
+
+    def taken_at(self, backup: Manifest, unit: str, now: float) -> float:
+        """Return the Unix time at which a backup was taken, as the unit `unit` should count it.
+
+        A unit's schedule follows its own clock, even if the store's clock differs.
+        """
+        if backup.taken_by == unit and backup.taken_at <= now + schedule.MAX_CLOCK_SKEW:
+            return backup.taken_at
+        return self.listing.time_of(backup)
+
+    @property
+    def gap_end(self) -> int:
+        """The revision that a backup must have to close the archive's last gap, or 0."""
+        if self.newest is None:
+            return 0
+        segments = self.points.timelines.get(self.cluster_id, ())
+        return recovery_points.find_gap_end(segments, self.newest.revision)
+
+    @property
+    def archived_until(self) -> float:
+        """The Unix time up to which the archive continues the newest sound backup, or 0."""
+        if self.newest is None:
+            return 0.0
+        segments = self.points.timelines.get(self.cluster_id, ())
+        reach = recovery_points.find_reach(segments, self.newest.revision)
+        return max((each.ended for each in segments if each.last == reach), default=0.0)
+
+    @property
+    def owner_record(self) -> Owner:
+        """The owner record that names this application and its clusters."""
+        clusters = self.own_clusters & self.listing.cluster_ids
+        return self.claimant.to_owner(self.cluster_id, clusters)
+
+    @property
+    def is_claimed(self) -> bool:
+        """Whether the owner file names the running cluster, or ownership is not recorded."""
+        owner, wanted = self.listing.owner, self.claimant.to_owner(self.cluster_id)
+        same = owner is not None and dataclasses.replace(owner, clusters=()) == wanted
+        return same or not self.claimant.application
+
+    @property
+    def fork_message(self) -> str:
+        """The cause and the way out, for two remotes that hold different histories."""
+        name, cluster_id = self.claimant.application, self.cluster_id
+        command = write_access.name_new_folder(name, self.stored.folder, cluster_id)
+        return (
+            "the secondary remote has another history of this cluster, from before it went back "
+            f"in time. To keep both, and resume the copies, run {command}"
+        )
+
+
+def assess(
+    stored: Stored, claimant: Claimant, cluster_id: int = 0, known: Collection[int] = ()
+) -> Assessment:
+    """Return what the stored backups mean for an application. See `write_access.find_access`."""
+    listing, segments = stored.listing, tuple(stored.segments)
+    access = write_access.find_access(
+        claimant, listing, stored.folder, cluster_id, known, secondary=stored.secondary
+    )
+
+    # The primary remote has the history that the cluster continues.
+    forked = _find_forks(listing, segments)
+    on_copy = (m for m in listing.manifests if m.id in listing.secondary_only)
+    listing = dataclasses.replace(
+        listing,
+        foreign=listing.cluster_ids - access.clusters,
+        forked=frozenset(m.id for m in on_copy if m.cluster_id in forked),
+        reverted=listing.reverted - forked,
+    )
+    segments = tuple(s for s in segments if s.cluster_id not in forked or s.place != Place.COPY)
+    for each in listing.reverted:
+        segments = archive.without_fork(segments, each)
+
+    denial, mismatch = access.denial, ""
+    if not denial and cluster_id in listing.reverted:
+        mismatch = reverted.CAUSE
+        denial = reverted.describe(claimant.application, stored.folder, cluster_id)
+    elif not denial and not listing.primary_error and stored.memory.is_lost(listing):
+        mismatch = missing.CAUSE
+        denial = missing.describe(stored.memory.location, claimant.application)
+    points = RecoveryPoints(listing, segments)
+    return Assessment(
+        stored, claimant, cluster_id, points, access.clusters, denial, mismatch, forked
+    )
+
+
+def _find_forks(listing: Listing, segments: Sequence[Segment]) -> frozenset[int]:
+    """Return the IDs of the clusters of which the two remotes hold different histories.
+
+    That happens if the primary remote is lost and the cluster goes back in time, because the
+    keeper then finds nothing to compare the cluster with.
+    """
+    if listing.copied is None:
+        return frozenset()
+    clusters = listing.cluster_ids | {each.cluster_id for each in segments}
+    return frozenset(
+        each
+        for each in clusters
+        if _is_forked(listing, [s for s in segments if s.cluster_id == each], each)
+    )
+
+
+def _is_forked(listing: Listing, segments: Sequence[Segment], cluster_id: int) -> bool:
+    """Return whether a cluster's data on the primary remote repeats revisions of the copy.
+
+    In one history, the remotes have a backup or the copy's last segment in common. Or else the
+    primary remote was emptied, and everything in it is newer than the copy.
+    """
+    backups = [m for m in listing.manifests if m.cluster_id == cluster_id]
+    primary = [m.revision for m in backups if m.id not in listing.secondary_only]
+    copied = [m.revision for m in backups if m.id in (listing.copied or ())]
+    copied_segments = [s for s in segments if s.place != Place.PRIMARY]
+    revisions = [*copied, *(r for s in copied_segments for r in (s.first - 1, s.last))]
+    if not primary or not revisions or len(primary) + len(copied) > len(backups):
+        return False
+    if cluster_id in listing.reverted:  # The marker has outlived the primary remote's backups.
+        return True
+    if any(s.place == Place.BOTH and s.last == max(revisions) for s in segments):
+        return False
+    archived = [s for s in segments if s.place != Place.COPY]
+    return any(
+        revision < max(revisions)
+        and recovery_points.find_reach(archived, revision) >= min(revisions)
+        for revision in primary
+    )

@@ -1,0 +1,110 @@
+"""Chooses the newest sound data in an assessment, and says what that passes over. No I/O."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from backup.catalog import listing as backup_listing
+from backup.catalog import write_access
+from backup.pitr import auth_history, recovery_points
+from backup.pitr.recovery_points import RebuildPlan
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from backup.catalog.manifest import Manifest
+    from backup.continuity.assessment import Assessment
+
+
+def choose_backup(found: Assessment) -> Manifest:
+    """Return the newest sound backup. Unsigned ones count only if this application signed none.
+
+    Raises:
+        LookupError: no backup is sound.
+    """
+    listing = found.listing
+    return backup_listing.select_sound(listing, listing.signed or listing.own or listing.manifests)
+
+
+def plan_rebuild(found: Assessment, newest: Manifest, revision: int) -> RebuildPlan:
+    """Return the plan for a revision to which the archive continues the backup `newest`.
+
+    It starts from the last verified backup if that gives the same data, or else from `newest`.
+    """
+    segments = found.points.timelines.get(newest.cluster_id, [])
+    backups = found.points.trusted_backups(newest.cluster_id)
+    verified = [m for m in backups if m.verified_at and m.revision <= revision]
+    if verified and newest.verified_at is None:
+        base = verified[-1]
+        chain = recovery_points.segment_chain(segments, base.revision, revision)
+        # If the archive ends at `newest` or earlier, its last segment has not been checked.
+        complete = chain[-1].last >= revision > newest.revision if chain else False
+        same_users = auth_history.state_of(base) == auth_history.state_of(newest)
+        if same_users and (complete or base.revision == revision):
+            return RebuildPlan(revision, base, chain)
+    chain = recovery_points.segment_chain(segments, newest.revision, revision)
+    return RebuildPlan(revision, newest, chain)
+
+
+def list_passed_over(found: Assessment, base: Manifest, revision: int) -> Iterator[str]:
+    """Yield a warning for each kind of data that is stored, but that `latest` does not use.
+
+    `base` is the backup that the charm chose, and `revision` the one that it restores.
+    """
+    listing = found.listing
+    newer = listing.manifests[: listing.manifests.index(base)]
+    if unsound := next((m for m in newer if listing.doubt(m)), None):
+        yield f"WARNING: the newer backup {unsound.id} is not used: {listing.doubt(unsound)}"
+    if (unreadable := max(listing.unreadable, default="")) > base.id:
+        yield f"WARNING: the newer backup {unreadable} is not used: its manifest cannot be read"
+    unsigned = (m for m in newer if m.id not in listing.authentic and m in listing.own)
+    if base.id in listing.authentic and (first := next(unsigned, None)):
+        yield f"WARNING: the newer backup {first.id} is not used: this application did not sign it"
+    if other := _find_other_cluster(found, base, revision):
+        yield (
+            "WARNING: the folder also has backups of another cluster. To restore its newest one "
+            f"instead, give backup-id={other.id}"
+        )
+    if base.cluster_id in listing.reverted:
+        yield "WARNING: the cluster went back in time, and its writes since then are left out"
+    if base.cluster_id in found.forked:
+        yield (
+            "WARNING: the cluster went back in time, and the secondary remote has its earlier "
+            "history, which is not used. list-backups shows those backups"
+        )
+    yield from _compare_with_cluster(found, base, revision)
+
+
+def _find_other_cluster(found: Assessment, base: Manifest, revision: int) -> Manifest | None:
+    """Return the newest backup of a cluster that did not lead to `base`, or None."""
+    listing = found.listing
+    family = write_access.find_family(listing, base.cluster_id)
+    if base.cluster_id not in listing.foreign:
+        family = found.own_clusters
+    # A restore starts above all earlier revisions, so a higher one shows a folder that was taken
+    # over rather than inherited.
+    signer = listing.signer_of(base)
+    adopted = (m for m in listing.manifests if m.revision > revision)
+    adopted = {m.cluster_id for m in adopted if listing.signer_of(m) != signer} - {base.cluster_id}
+    adopted -= {m.cluster_id for m in listing.signed}
+    others = (
+        m for m in listing.manifests if m.cluster_id in adopted or m.cluster_id not in family
+    )
+    return next(others, None)
+
+
+def _compare_with_cluster(found: Assessment, base: Manifest, revision: int) -> Iterator[str]:
+    """Yield a warning if the application has, or had, other data than the stored history."""
+    token, local = found.claimant.token, found.stored.local
+    if base.cluster_id in found.listing.foreign and not found.claimant.continues:
+        if token:
+            yield "WARNING: this data is from another cluster, and replaces this cluster's own"
+        return
+    if token and base.token and base.token != token:
+        yield "WARNING: this data is from before the last restore or recovery"
+    snapshot = max(local.sound, key=lambda each: each.revision, default=None)
+    if snapshot and snapshot.revision > revision:
+        yield (
+            f"WARNING: {local.local[snapshot.id].unit} has a snapshot with later data. To use it, "
+            f"give backup-id={snapshot.id} instead"
+        )

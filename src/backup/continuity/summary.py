@@ -1,0 +1,48 @@
+"""Puts what an assessment says into the keeper's status, for the keeper and for `health`."""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from backup.catalog.manifest import Manifest
+    from backup.continuity.assessment import Assessment
+    from backup.keeper_status import Status
+
+
+def summarise(status: Status, found: Assessment, now: float) -> Status:
+    """Return `status`, with the fields that describe the stored backups taken from `found`."""
+    listing, newest = found.listing, found.newest
+
+    def taken_at(backup: Manifest | None) -> float:
+        return found.taken_at(backup, status.unit, now) if backup else 0.0
+
+    verified = listing.newest_verified if found.stored.has_keys else listing.protected_backup
+    if found.mismatch:
+        verified = None
+    # A newer verified backup, from any unit, makes an earlier failure irrelevant.
+    newer = verified is not None and verified.id != status.verified_id
+    newer = newer and taken_at(verified) > status.verified_at
+    same = newest is not None and newest.id == status.newest
+    return dataclasses.replace(
+        status,
+        listed_at=listing.listed_at or now,
+        count=len(listing.manifests),
+        unsigned=len(listing.manifests) - len(listing.authentic),
+        problems=listing.problems,
+        write_denial=found.denial,
+        mismatch=found.mismatch,
+        emptied_at=now if found.is_emptied else status.emptied_at,
+        newest=newest.id if newest else "",
+        newest_at=taken_at(newest),
+        newest_revision=newest.revision if newest else 0,
+        newest_seconds=newest.duration if newest else 0.0,
+        unchanged_at=status.unchanged_at if same else 0.0,
+        verified_id=verified.id if verified else "",
+        verified_at=taken_at(verified),
+        uncompared=verified is not None and verified.compared is False,
+        verification_error="" if newer else status.verification_error,
+        inconclusive_error="" if newer else status.inconclusive_error,
+        archive_verified_at=taken_at(listing.newest_archive_verified),
+    )

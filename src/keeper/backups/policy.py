@@ -1,0 +1,444 @@
+"""Decides the backup scheduler's next step. There is no I/O here.
+
+In each poll the scheduler builds a `View`, performs `next_step(view)`, and repeats until the step
+is `Wait`. Every duty follows from stored facts (`backup.continuity.assessment`) and from the
+cluster, so a newly elected unit continues where another one stopped. The `Timers` only limit how
+often something is tried, and can be lost at any time.
+
+Times are Unix times, and durations are in seconds.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import TYPE_CHECKING
+
+from backup import schedule
+from backup.catalog import listing, pins, write_access
+from backup.continuity import missing
+
+if TYPE_CHECKING:
+    from backup import archiver_status
+    from backup.catalog.manifest import Manifest
+    from backup.continuity.assessment import Assessment
+    from backup.keeper_files import Config, Status
+
+POLL_INTERVAL = 5.0
+RECENT = 2 * POLL_INTERVAL
+"""The age up to which a listing is good enough to start work as the elected unit."""
+_MIN_LISTING_INTERVAL = 60.0
+_MAX_LISTING_INTERVAL = 600.0
+_PRUNING_INTERVAL = 3600.0  # for the archive, and for the files of interrupted uploads
+_MIN_BACKUP_GAP = 60.0  # between a backup and an extra one that the archive needs
+_RENEWAL_AGE = 12 * 3600.0  # the shortest expiry rule of a store is a day
+_RENEWAL_RETRY = 3600.0
+_FREQUENT = 3600.0  # backups at this interval or a longer one are all compared with the members
+
+
+@dataclasses.dataclass(frozen=True)
+class Timers:
+    """When this keeper process last did or tried something, with 0 for never.
+
+    Attributes:
+        elected_at: when this unit was elected, or 0 if it is not.
+        backup_failed_at: when a backup failed, unless none is due any more.
+        uncompared_at: when the newest backup was taken without a comparison with the members.
+    """
+
+    listed_at: float = 0.0
+    elected_at: float = 0.0
+    heartbeat_at: float = 0.0
+    renewed_at: float = 0.0
+    pruned_at: float = 0.0
+    swept_at: float = 0.0
+    backup_failed_at: float = 0.0
+    uncompared_at: float = 0.0
+
+
+@dataclasses.dataclass(frozen=True)
+class Poll:
+    """What etcd and the election said at the start of this poll.
+
+    Attributes:
+        version: the etcd version of this unit's member.
+        elected: this unit may take backups. During an alarm that holds for every voter.
+        rank: this unit's place among those, 0 for the first. See `BackupElection.rank`.
+        writes_blocked: an alarm prevents the election.
+        elected_member: the member that holds the election key, or "".
+    """
+
+    cluster_id: int
+    revision: int
+    version: str
+    elected: bool = False
+    rank: int = 0
+    writes_blocked: bool = False
+    elected_member: str = ""
+
+
+@dataclasses.dataclass(frozen=True)
+class Verifying:
+    """The state of this unit's verifier.
+
+    Attributes:
+        in_use: the IDs of the backups that a verification is reading, or empty if none runs.
+        attempted_id: the backup whose verification was last started, and is not to be repeated.
+        failed_id: the last backup that failed. Some stores reject the update of its manifest.
+        not_before: the end of the delay after a verification that could not finish.
+    """
+
+    in_use: frozenset[str] = frozenset()
+    attempted_id: str = ""
+    failed_id: str = ""
+    not_before: float = 0.0
+
+
+@dataclasses.dataclass(frozen=True)
+class ArchiveSummary:
+    """What the last listing of the archive showed.
+
+    Attributes:
+        bases: the IDs of the backups onto which a point-in-time restore replays the archive.
+        restorable_since: the time from which every point can be restored, or 0.
+        gap_end: see `Assessment.gap_end`.
+    """
+
+    bases: frozenset[str] = frozenset()
+    restorable_since: float = 0.0
+    gap_end: int = 0
+
+
+@dataclasses.dataclass(frozen=True)
+class ListFolder:
+    """List the folder, compare it with the cluster, and assess it."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Supervise:
+    """Start or stop the work that runs in the background.
+
+    Attributes:
+        archive_from: the backup that the archiver can continue, or None to stop the archiver.
+        verifies: a running verification may continue.
+        copies: this unit copies to the secondary remote, rather than only listing it.
+        uploads: segments that an earlier archiver left on this unit may be uploaded.
+    """
+
+    archive_from: Manifest | None
+    verifies: bool
+    copies: bool
+    uploads: bool
+
+
+@dataclasses.dataclass(frozen=True)
+class Claim:
+    """Write the owner file. If that is `required`, a backup waits for it."""
+
+    required: bool
+
+
+@dataclasses.dataclass(frozen=True)
+class Renew:
+    """Write these pins again, and the revert marker if `marker` is set.
+
+    A store's expiry rule deletes them like any other object. They cannot be written again once
+    they are gone, because the operator may have deleted them on purpose.
+    """
+
+    backup_ids: tuple[str, ...]
+    marker: bool
+
+
+@dataclasses.dataclass(frozen=True)
+class SendHeartbeat:
+    """Signal to other applications that the folder's owner is running. See `write_access`."""
+
+    period: float
+
+
+@dataclasses.dataclass(frozen=True)
+class CheckAuth:
+    """Ask etcd whether users or authentication have changed since a backup."""
+
+    since: Manifest
+
+
+@dataclasses.dataclass(frozen=True)
+class Skip:
+    """Record that the newest backup still has every write."""
+
+
+@dataclasses.dataclass(frozen=True)
+class BackUp:
+    """Take a backup, and with `compare`, compare it with the members."""
+
+    compare: bool
+
+
+@dataclasses.dataclass(frozen=True)
+class PruneArchive:
+    """List the archive, delete its expired segments, and find the backups that it needs."""
+
+
+@dataclasses.dataclass(frozen=True)
+class DeleteBackups:
+    """Delete these backups, and the files of interrupted uploads."""
+
+    ids: frozenset[str]
+
+
+@dataclasses.dataclass(frozen=True)
+class Verify:
+    """Start verifying a backup in the background."""
+
+    backup: Manifest
+
+
+@dataclasses.dataclass(frozen=True)
+class Wait:
+    """End this poll."""
+
+    seconds: float = POLL_INTERVAL
+
+
+Step = (
+    ListFolder | Supervise | Claim | Renew | SendHeartbeat | CheckAuth | Skip | BackUp
+    | PruneArchive | DeleteBackups | Verify | Wait
+)  # fmt: skip
+
+
+@dataclasses.dataclass(frozen=True)
+class View:
+    """Everything that the next step depends on.
+
+    Attributes:
+        stored: the assessment of the last listing, or None if there is none for this folder and
+            this cluster.
+        status: what the keeper last reported.
+        archiver: the status of this unit's archiver, or None if it runs none.
+        archive: what this unit last found in the archive. It is None if the last attempt failed.
+        first_data_at: see `schedule.Progress`.
+        restoring: a restore is being prepared, so units may still download any backup.
+        auth_changed: the result of `CheckAuth` in this poll.
+        done: the steps that this poll has performed, in order.
+    """
+
+    now: float
+    config: Config
+    poll: Poll
+    stored: Assessment | None
+    status: Status
+    timers: Timers = Timers()
+    archiver: archiver_status.Status | None = None
+    archive: ArchiveSummary | None = ArchiveSummary()
+    verifying: Verifying = Verifying()
+    first_data_at: float = 0.0
+    restoring: bool = False
+    auth_changed: bool = False
+    done: tuple[type[Step], ...] = ()
+
+    @property
+    def is_fresh(self) -> bool:
+        """Whether this poll has listed the folder, and has done nothing slow since."""
+        slow = (ListFolder, BackUp, PruneArchive, DeleteBackups)
+        return [each for each in self.done if each in slow][-1:] == [ListFolder]
+
+
+def may_campaign(stored: Assessment | None) -> bool:
+    """Return False if the folder is missing here, because another unit may have it mounted."""
+    return stored is None or stored.mismatch != missing.CAUSE
+
+
+def next_step(view: View) -> Step:
+    """Return what the scheduler does next."""
+    stored = view.stored
+    if stored is None or (ListFolder not in view.done and _is_listing_due(view, stored)):
+        return ListFolder()
+    if not view.done or view.done[-1] is ListFolder:
+        return _supervise(view, stored)
+    if not view.poll.elected:
+        return _follow(view, stored)
+    if step := _maintain_records(view, stored):
+        return step
+    if stored.denial:
+        return Wait()
+    return _back_up(view, stored) or _prune(view, stored) or _verify(view, stored) or _wait(view)
+
+
+def next_backup_at(view: View, stored: Assessment) -> float:
+    """Return when the next backup is due.
+
+    A damaged backup counts here. Otherwise a lasting fault would cause one backup after another.
+    """
+    config, newest = view.config, next(iter(stored.current), None)
+    progress = schedule.Progress(
+        taken_at=stored.taken_at(newest, config.unit, view.now) if newest else 0.0,
+        unchanged_at=view.status.unchanged_at,
+        first_data_at=view.first_data_at,
+        requested=_is_backup_requested(view, stored),
+        failed_at=view.timers.backup_failed_at,
+        failures=view.status.failures,
+    )
+    wanted = schedule.Schedule(config.interval, config.cron)
+    due = wanted.due_at(progress, f"{view.poll.cluster_id:x}", view.now)
+    return due + view.poll.rank * max(_MIN_LISTING_INTERVAL, config.interval / 2)
+
+
+def find_expired(view: View, stored: Assessment) -> frozenset[str]:
+    """Return the IDs of the backups that retention deletes, and that nothing else needs."""
+    if stored.denial or view.archive is None:
+        return frozenset()
+    expired = stored.listing.expired_ids(view.config.retention_policy, view.now)
+    return expired - view.archive.bases - view.verifying.in_use
+
+
+def _is_listing_due(view: View, stored: Assessment) -> bool:
+    status, interval = view.status, view.config.interval
+    wait = min(max(interval, _MIN_LISTING_INTERVAL), _MAX_LISTING_INTERVAL)
+    # List more often while the folder is expected to change: a denial can end at any time, and
+    # another unit is about to store or verify the first backup.
+    if stored.denial:
+        wait = _MIN_LISTING_INTERVAL
+    elif view.poll.elected:
+        if view.timers.listed_at < view.timers.elected_at - RECENT:
+            return True
+    elif not status.newest:
+        wait = _MIN_LISTING_INTERVAL / 4
+    elif not status.verified_id or view.now - status.covered_at(view.now) >= 2 * interval:
+        # In the second case, the status is about to call the backup late.
+        wait = _MIN_LISTING_INTERVAL
+    return view.now - view.timers.listed_at >= wait
+
+
+def _supervise(view: View, stored: Assessment) -> Supervise:
+    writes = view.poll.elected and not stored.denial
+    first = writes and not view.poll.rank
+    base = stored.newest if first else None
+    return Supervise(archive_from=base, verifies=writes, copies=first, uploads=not stored.denial)
+
+
+def _follow(view: View, stored: Assessment) -> Step:
+    """Return the step of a unit that is not elected.
+
+    The elected unit does not report that it has skipped a backup, so this unit works that out.
+    """
+    due = view.now - view.status.covered_at(view.now) >= view.config.interval
+    return Skip() if due and Skip not in view.done and _is_unchanged(view, stored) else Wait()
+
+
+def _maintain_records(view: View, stored: Assessment) -> Step | None:
+    """Keep the folder's small objects from expiring. A reverted cluster still owns its folder."""
+    if not stored.is_owner or stored.mismatch == missing.CAUSE:
+        return None
+    folder, now = stored.listing, view.now
+    if view.is_fresh and now - view.timers.renewed_at >= _RENEWAL_RETRY:
+        aged = {name for name, at in folder.written_at.items() if 0 < at < now - _RENEWAL_AGE}
+        pinned = (each for each, pin in folder.pins.items() if pin.label)
+        ids = tuple(i for i in pinned if i in folder.stored_ids and i + pins.SUFFIX in aged)
+        marker = listing.REVERTED.format(stored.cluster_id) in aged
+        if ids or marker:
+            return Renew(ids, marker)
+    expired = folder.manifests and not folder.has_owner_file and not stored.is_claimed
+    if expired and view.is_fresh and Claim not in view.done:
+        return Claim(required=False)
+    period = min(view.config.interval, write_access.HEARTBEAT)
+    named = folder.owner is not None and stored.claimant.has_name_of(folder.owner)
+    if named and now - view.timers.heartbeat_at >= period and SendHeartbeat not in view.done:
+        return SendHeartbeat(period)
+    return None
+
+
+def _back_up(view: View, stored: Assessment) -> Step | None:
+    """Return the next step towards a backup that is due, or None."""
+    if BackUp in view.done or Skip in view.done or view.now < next_backup_at(view, stored):
+        return None
+    # While an alarm prevents the election, a unit of an earlier rank may just have taken it.
+    if view.poll.writes_blocked and not view.is_fresh:
+        return ListFolder()
+    newest = stored.newest
+    if newest and _is_unchanged(view, stored) and not _is_backup_requested(view, stored):
+        # Enabling authentication creates no revision.
+        if CheckAuth not in view.done:
+            return CheckAuth(newest)
+        if newest.has_same_minor(view.poll.version) and not view.auth_changed:
+            return Skip()
+    # The folder or the cluster may have gone back in time since the last listing.
+    if not view.is_fresh:
+        return ListFolder()
+    if not stored.is_claimed:
+        return Claim(required=True)
+    # If backups come faster than they are verified, comparing them all would only load the
+    # cluster. The next verification then waits for a compared backup, unless none follows.
+    interval = view.config.interval
+    busy = view.verifying.in_use or view.verifying.not_before > view.now + interval
+    return BackUp(compare=not busy or interval >= _FREQUENT)
+
+
+def _is_unchanged(view: View, stored: Assessment) -> bool:
+    """Return whether the last backup is sound, and still has the cluster's revision."""
+    newest = stored.newest
+    if newest is None or newest is not stored.current[0]:
+        return False
+    if newest.id == view.verifying.failed_id and newest.verified_at is None:
+        return False
+    before = newest.cluster_id, newest.revision
+    here = view.poll.cluster_id, view.poll.revision
+    taken = stored.taken_at(newest, view.config.unit, view.now)
+    return schedule.can_skip_backup(before, here, taken, view.now)
+
+
+def _is_backup_requested(view: View, stored: Assessment) -> bool:
+    """Return whether the archive needs a backup: after a gap, or after a change to the users."""
+    if view.archiver is None or not stored.current:
+        return False
+    last = stored.current[0]
+    taken = stored.taken_at(last, view.config.unit, view.now)
+    gap_end = view.archive.gap_end if view.archive else 0
+    needed = last.revision < gap_end <= view.poll.revision
+    needed = needed or view.archiver.awaits_backup(last.revision, taken)
+    return needed and view.now - taken >= _MIN_BACKUP_GAP
+
+
+def _prune(view: View, stored: Assessment) -> Step | None:
+    """Prune the archive and then the backups, because the archive decides which it still needs."""
+    if view.restoring or DeleteBackups in view.done:
+        return None
+    if PruneArchive not in view.done:
+        # Expired backups remain if the policy has changed, or if pruning ran out of time.
+        left_over = Skip in view.done and view.status.overdue
+        hourly = view.archiver and view.now - view.timers.pruned_at > _PRUNING_INTERVAL
+        return PruneArchive() if BackUp in view.done or left_over or hourly else None
+    expired = find_expired(view, stored)
+    sweep = view.now - view.timers.swept_at > _PRUNING_INTERVAL
+    if view.archive is None or not (expired or sweep):
+        return None
+    # Another unit or an operator may have changed the folder.
+    return DeleteBackups(expired) if view.is_fresh else ListFolder()
+
+
+def _verify(view: View, stored: Assessment) -> Step | None:
+    verifying, config = view.verifying, view.config
+    if not stored.current or verifying.in_use or view.now < verifying.not_before:
+        return None
+    backup = stored.current[0]
+    if backup.verified_at is not None or backup.damage or backup.id == verifying.attempted_id:
+        return None
+    if view.poll.rank and backup.taken_by != config.unit:
+        return None  # The unit that took the backup verifies it.
+    # A backup from another minor etcd version could fail verification although it is good.
+    if not backup.has_same_minor(view.poll.version):
+        return None
+    if view.now < view.timers.uncompared_at + 2 * config.interval:
+        return None
+    # Count all backups since the last verified one, whichever unit or operator took them.
+    verified = (n for n, each in enumerate(stored.current) if each.verified_at is not None)
+    since, any_verified = next(verified, len(stored.current)), bool(view.status.verified_id)
+    due = schedule.is_verification_due(config.verify_every, since, any_verified)
+    return Verify(backup) if due and Verify not in view.done else None
+
+
+def _wait(view: View) -> Wait:
+    if BackUp in view.done:
+        return Wait(0.1)  # Start the archiver, which may have waited for this backup.
+    assert view.stored  # noqa: S101
+    return Wait(min(max(next_backup_at(view, view.stored) - view.now, 0.1), POLL_INTERVAL))

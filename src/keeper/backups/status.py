@@ -1,0 +1,117 @@
+"""Derives the keeper's next status from its last one, and from what happened. No I/O."""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import TYPE_CHECKING
+
+from backup.continuity import summary
+from keeper.backups import pauses, policy
+
+if TYPE_CHECKING:
+    from backup.continuity.assessment import Assessment
+    from backup.keeper_status import Status
+    from keeper.backups.policy import View
+
+
+@dataclasses.dataclass(frozen=True)
+class CopyStatus:
+    """The fields of `Status` about the secondary remote."""
+
+    copies: int = 0
+    copied_at: float = 0.0
+    uncopied: int = 0
+    changes_copied_at: float = 0.0
+    copy_error: str = ""
+
+
+def switch_off(status: Status) -> Status:
+    """Return the status of a keeper that takes no scheduled backups."""
+    return dataclasses.replace(
+        succeed(status),
+        role="off",
+        interval=0.0,
+        verification_error="",
+        archive_since=0.0,
+        write_denial="",
+        mismatch="",
+    )
+
+
+def follow_generation(status: Status, generation: int, now: float) -> Status:
+    """Forget the errors of the previous generation after a restore or a recovery."""
+    if status.generation in (0, generation):
+        return dataclasses.replace(status, generation=generation)
+    return dataclasses.replace(
+        succeed(status),
+        generation=generation,
+        verification_error="",
+        inconclusive_error="",
+        write_denial="",
+        mismatch="",
+        paused_at=now,
+    )
+
+
+def pause(status: Status, reason: str, now: float) -> Status:
+    """Return the status of a keeper that cannot attempt a backup. See `pauses`."""
+    return dataclasses.replace(status, role="blind", error=reason, failures=0, paused_at=now)
+
+
+def fail(status: Status, message: str) -> Status:
+    """Return the status after an error. Only the elected unit counts its failures."""
+    if status.role == "holder":
+        return dataclasses.replace(status, error=message, failures=status.failures + 1)
+    failures = max(status.failures, 1)
+    return dataclasses.replace(status, role="blind", error=message, failures=failures)
+
+
+def succeed(status: Status) -> Status:
+    """Return the status without any earlier failure."""
+    return dataclasses.replace(status, error="", failures=0)
+
+
+def describe_poll(view: View, stored: Assessment, copies: CopyStatus) -> Status:
+    """Return the status after a successful poll of etcd and of the background work."""
+    status, poll = view.status, view.poll
+    status = dataclasses.replace(
+        status,
+        role="holder" if poll.elected else "candidate",
+        elected_member=poll.elected_member,
+        interval=view.config.interval,
+        revision=poll.revision,
+        writes_blocked=poll.writes_blocked,
+        error="" if status.error in pauses.ALL else status.error,
+        window_since=view.archive.restorable_since if view.archive and view.archiver else 0.0,
+        **vars(copies),
+    )
+    if not poll.elected:  # Only the elected unit reports these.
+        return dataclasses.replace(
+            status,
+            verification_error="",
+            inconclusive_error="",
+            delete_error="",
+            overdue=0,
+            overdue_at=0.0,
+        )
+    damage = stored.current[0].damage if stored.current else ""
+    return dataclasses.replace(status, verification_error=damage) if damage else status
+
+
+def describe_folder(view: View, stored: Assessment) -> Status:
+    """Return the status after the folder was listed or changed."""
+    status, now = summary.summarise(view.status, stored, view.now), view.now
+    # Verifying the archive needs two backups with different revisions.
+    verifiable = len({each.revision for each in stored.current}) > 1
+    archive_since = (status.archive_since or now) if verifiable else now
+    # Only the elected unit knows which expired backups the archive still needs.
+    overdue = len(policy.find_expired(view, stored)) if view.poll.elected else 0
+    shrinking = not 0 < status.least_overdue <= overdue
+    return dataclasses.replace(
+        status,
+        archive_since=archive_since if view.config.archive_interval else 0.0,
+        overdue=overdue,
+        least_overdue=overdue if shrinking else status.least_overdue,
+        overdue_at=(now if shrinking else status.overdue_at or now) if overdue else 0.0,
+        delete_error=status.delete_error if overdue or view.archive is None else "",
+    )

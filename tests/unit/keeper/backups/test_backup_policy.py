@@ -1,0 +1,40 @@
+"""Single decisions of the backup scheduler's policy."""
+
+from __future__ import annotations
+
+import dataclasses
+import time
+
+import pytest
+
+from backup.catalog.listing import Listing
+from backup.continuity.assessment import Stored, assess
+from backup.keeper_status import Status
+from keeper.backups import policy
+from keeper.backups.policy import Poll, Timers, Verifying, View
+from support import keeper_config, memory_store
+
+NOW = time.time()
+
+
+def decide(age: float, interval: float = 30.0, **changes) -> policy.Step:
+    """Return the elected unit's step after a listing with one unverified backup of this age."""
+    config = keeper_config.build(interval=interval)
+    listing = Listing((memory_store.manifest(NOW - age, 5),))
+    stored = assess(Stored("here", listing, has_keys=False), config.claimant, 7)
+    poll, done = Poll(7, 9, "3.5.16", elected=True), (policy.ListFolder, policy.Supervise)
+    view = View(NOW, config, poll, stored, Status(), done=done)
+    return policy.next_step(dataclasses.replace(view, **changes))
+
+
+@pytest.mark.parametrize(
+    ("interval", "delay", "compare"), [(30.0, 0, True), (30.0, 31, False), (3600.0, 3601, True)]
+)
+def test_frequent_backup_is_compared_only_if_it_can_be_verified(interval, delay, compare):
+    verifying = Verifying(not_before=NOW + delay)
+    assert decide(interval, interval, verifying=verifying) == policy.BackUp(compare)
+
+
+@pytest.mark.parametrize(("ago", "step"), [(59, policy.Wait), (61, policy.Verify)])
+def test_verification_waits_for_a_compared_backup(ago, step):
+    assert isinstance(decide(1, timers=Timers(uncompared_at=NOW - ago)), step)
