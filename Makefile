@@ -10,6 +10,7 @@ AS_OWNER := scripts/as-owner
 AS_TESTER = $(if $(shell scripts/check-machines),$(AS_OWNER),$(AS_ROOT))
 PYTEST :=
 CHECK :=
+BACKUP_CHECK :=
 BENCH :=
 # Only the benchmark `upgrade` needs other etcd releases, which take long to build.
 BENCH_NEEDS_RELEASES = $(filter upgrade o,$(or $(filter-out --%,$(BENCH)),upgrade))
@@ -57,8 +58,9 @@ unit: setup ## Run all unit tests (PYTEST="-k word" passes arguments to pytest)
 coverage: setup ## Run the unit tests and print the branch coverage of src/
 	@$(AS_OWNER) $(PYTHON) scripts/suite.py run coverage $(PYTEST)
 
-histories: setup ## Run 100,000 random histories against the planner (CHECK="--show 7" prints one)
-	@PYTHONPATH=src:tests $(PYTHON) -m model.check $(CHECK)
+histories: setup ## Run 100,000 random histories each of membership and of backups
+	$(if $(BACKUP_CHECK),,@PYTHONPATH=src:tests $(PYTHON) -m model.check $(CHECK))
+	$(if $(CHECK),,@PYTHONPATH=src:tests $(PYTHON) -m model.backups $(BACKUP_CHECK))
 
 functional: setup-tests ## Run all tests against real etcd and rclone, without Juju
 	@$(AS_TESTER) $(PYTHON) scripts/suite.py run functional $(PYTEST)
