@@ -15,10 +15,12 @@ import pytest
 
 from backup.pitr import tail
 from backup.standby import follower as followers
+from cluster.model.generation import Generation, Source
 from commands.roles import standby as promote
 from etcd import proto, protowire
 from etcd.datadir.stamp import Stamp
 from etcd.storage import bbolt
+from relations.peer import schema
 from support import fake_unit
 
 pytestmark = pytest.mark.slow
@@ -197,6 +199,29 @@ def test_later_upload_does_not_change_a_planned_restore(site, method):
     assert count_ttls(second_unit) == count_ttls(first_unit) == {3600: 1}
     assert second_unit.read_bytes() == first_unit.read_bytes()
     assert count_ttls(site.snapshot_of(plan())) == {DAY: 1}
+
+
+@pytest.mark.parametrize("method", ["replay", "truncation"])
+def test_restore_planned_by_release_1_2_is_carried_out(site, method):
+    """Its record has `segment_set` in place of `segment_list`."""
+    site.start_archiver(base := site.back_up())
+    site.wait_archived(revision := site.online.put("/key", "x", lease := site.online.grant(DAY)))
+    if method == "truncation":
+        site.online.revoke(lease)  # Only the archive then has its TTL.
+        site.back_up()
+        site.catalog.delete(base)
+    detail, _, _ = site.backups.select_point_in_time(revision, "")
+    assert bool(detail.segments) == (method == "replay")
+    record = json.loads(
+        schema.encode_generation(Generation(2, "t", Source.BACKUP, (), detail=detail))
+    )
+    record["detail"].pop("segment_list")
+    record["detail"]["segment_set"] = "1f" * 256
+
+    stored = schema.decode_generation(json.dumps(record)).detail
+    assert stored == dataclasses.replace(detail, segment_list="")
+    assert site.snapshot_of(stored).read_bytes() == site.snapshot_of(detail).read_bytes()
+    assert count_ttls(site.snapshot_of(stored)) == {DAY: 1}
 
 
 @pytest.mark.parametrize("in_backup", [False, True])

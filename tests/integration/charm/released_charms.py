@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 ROOT = pathlib.Path(__file__).parents[3]
 CACHE = ROOT / "build" / "released-charms"
-RELEASED = ("1175b61", "efea249", "d4dee071", "d2d8de25", "6c38938e", "6d034506")
+RELEASED = ("1175b61", "efea249", "d4dee071", "d2d8de25", "6c38938e", "6d034506", "68350faf")
 """The released commits, oldest first. `juju refresh` from each must need no manual step."""
 _FROM_COMMIT = ("src", "lib", "actions.yaml", "config.yaml", "metadata.yaml")
 _UNIT_IS_CURRENT = (

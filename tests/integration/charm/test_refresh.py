@@ -14,7 +14,7 @@ import released_charms
 from cluster_under_test import Cluster, eventually
 
 CHARMS = pathlib.Path(__file__).parents[2] / "charms"
-FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH = released_charms.RELEASED
+FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH = released_charms.RELEASED
 OPTIONS = {
     # Every earlier release accepted these spellings, so they must keep working.
     FIRST: {"backup-interval": "20 S"},
@@ -31,7 +31,7 @@ OPTIONS = {
         "archive-retention": "2h",
     },
 }
-OPTIONS[FOURTH] = OPTIONS[FIFTH] = OPTIONS[SIXTH] = OPTIONS[THIRD]
+OPTIONS[FOURTH] = OPTIONS[FIFTH] = OPTIONS[SIXTH] = OPTIONS[SEVENTH] = OPTIONS[THIRD]
 
 
 @pytest.fixture(scope="module")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import math
 import pathlib
 from typing import Any
 
@@ -24,13 +23,16 @@ def publish(peers: Any) -> None:
     peers.set_state(load("hook.backups.manager").FOLDER_KEY, build_memory().name)
 
 
-def save_files(work: pathlib.Path) -> None:
-    """Save a local snapshot, a folder memory and the name of a revert marker."""
+def save_files(work: pathlib.Path, *pacing: Any) -> None:
+    """Save a local snapshot, a folder memory and the name of a revert marker.
+
+    `pacing` holds the further arguments that the commit's `LocalStore.add` needs.
+    """
     listing = load("backup.catalog.listing")
     text = (HERE / "manifest.json").read_text()
     manifest = load("backup.catalog.manifest").Manifest.from_json(text)
     size = (work / "packed").write_text("PLACEHOLDER\n")
     local = dataclasses.replace(manifest, stored_size=size)
-    load("backup.local.store").LocalStore(HERE).add(local, work / "packed", math.inf, lambda: None)
+    load("backup.local.store").LocalStore(HERE).add(local, work / "packed", *pacing)
     build_memory().remember(listing.Listing((), has_owner_file=True).with_backup(manifest))
     save("reverted-name.txt", listing.REVERTED.format(manifest.cluster_id))

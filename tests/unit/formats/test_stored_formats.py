@@ -43,6 +43,7 @@ from etcd.usage import trend
 from hook.access import passwords
 from hook.access import record as access_record
 from hook.backups import manager as backups_manager
+from hook.backups import snapshot_sharing
 from hook.certificates import db_clients, old_ca
 from hook.context import (
     client_endpoints,
@@ -394,6 +395,11 @@ def test_stored_generation_record_of_each_kind_is_read_back(kind):
 def test_stored_generation_records_are_read_back(path):
     stored = load(path)
     written = {k: schema.encode_generation(schema.decode_generation(v)) for k, v in stored.items()}
+    if path.parent.name == "68350faf" and "moment" in stored:
+        # A restore does without this field. See `test_backup_formats.py`.
+        stored["moment"] = json.loads(stored["moment"])
+        del stored["moment"]["detail"]["segment_set"]
+        stored["moment"] = json.dumps(stored["moment"])
     assert_kept(stored, written)
 
 
@@ -406,6 +412,7 @@ PLAIN_KEYS = {
     deployment: "default-common-name inherited-client-trust",
     load_balancer: "load-balancer drained covers drains client-ip",
     repair_log: "repairs",
+    snapshot_sharing: "local-snapshots",
 }
 
 
@@ -554,7 +561,7 @@ def test_stored_cluster_keeps_its_source_of_etcd(commit):
     app = load(SAMPLES / commit / "databag-cluster-app.json")
     state = testing.State(relations=[testing.PeerRelation("cluster", local_app_data=app)])
     source, _ = run_hook(state, lambda c: Peers(c).default_source())
-    assert source == (BUNDLED if commit in ("d2d8de25", "6c38938e", "6d034506") else PACKAGE)
+    assert source == (PACKAGE if commit in ("1175b61", "efea249", "d4dee071") else BUNDLED)
 
 
 @samples("source")
@@ -563,7 +570,7 @@ def test_stored_installation_source_still_matches(path):
     assert path.read_text() == BUNDLED
 
 
-@pytest.mark.parametrize("commit", ["d4dee071", "d2d8de25", "6c38938e", "6d034506"])
+@pytest.mark.parametrize("commit", sorted(set(COMMITS) - {"1175b61", "efea249"}))
 def test_stored_agreed_and_rejected_options_are_read_back(commit, monkeypatch):
     monkeypatch.setattr(goal_state, "goal_state", lambda: {"etcd/0": "active"})
     app = load(SAMPLES / commit / "databag-cluster-app.json")

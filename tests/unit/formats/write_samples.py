@@ -14,7 +14,9 @@ Python names in `RENAMED`. Write the new formats in a module such as `added_in_d
 from __future__ import annotations
 
 import dataclasses
+import functools
 import json
+import math
 import os
 import pathlib
 import sys
@@ -24,6 +26,7 @@ from typing import Any
 
 import added_in_6c38938e
 import added_in_6d034506
+import added_in_68350faf
 import added_in_d2d8de25
 import ops
 import yaml
@@ -78,6 +81,7 @@ RENAMED["6c38938e"] = RENAMED["d2d8de25"]
 RENAMED["6d034506"] = RENAMED["d2d8de25"] | {
     "hook.certificates.ca_migration": "relations.peer.external_cas"
 }
+RENAMED["68350faf"] = RENAMED["6d034506"]
 
 
 def renamed(name: str) -> str:
@@ -136,7 +140,10 @@ def save_segment(segment: Any, cluster: bytes) -> str:
     message = b"\x0a" + bytes([len(cluster)]) + cluster + b"\x5a" + bytes([len(event)]) + event
     writer = segment.Writer(pathlib.Path("segment.seg"), CLUSTER_ID, 77)
     writer.add(int(NOW) * 10**9, message)
-    return writer.finish(filled(segment.Header, member_id=MEMBER_ID, previous="d" * 64))[1]
+    given = {"ended_leases": ("7b",)} if hasattr(segment.Header, "ended_leases") else {}
+    return writer.finish(filled(segment.Header, member_id=MEMBER_ID, previous="d" * 64, **given))[
+        1
+    ]
 
 
 def write_1175b61(work: pathlib.Path) -> None:
@@ -517,7 +524,16 @@ def write_6d034506(work: pathlib.Path) -> None:
     write_d4dee071(work, added_in_d2d8de25.OPTIONS, added_in_6d034506.publish)
     added_in_d2d8de25.save_files(work)
     added_in_6c38938e.save_files()
+    added_in_6d034506.save_files(work, math.inf, lambda: None)
+
+
+def write_68350faf(work: pathlib.Path) -> None:
+    publish = functools.partial(added_in_68350faf.publish, work=work)
+    write_d4dee071(work, added_in_d2d8de25.OPTIONS, publish)
+    added_in_d2d8de25.save_files(work)
+    added_in_6c38938e.save_files()
     added_in_6d034506.save_files(work)
+    added_in_68350faf.save_files()
 
 
 WRITERS = {
@@ -527,6 +543,7 @@ WRITERS = {
     "d2d8de25": write_d2d8de25,
     "6c38938e": write_6c38938e,
     "6d034506": write_6d034506,
+    "68350faf": write_68350faf,
 }
 
 if __name__ == "__main__":

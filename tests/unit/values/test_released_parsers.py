@@ -50,6 +50,7 @@ MODULES = {
         "renderer": "etcd.server.config",
     },
 }
+MODULES["68350faf"] = MODULES["d4dee071"]
 
 
 def load(commit: str, folder: pathlib.Path) -> types.SimpleNamespace:
@@ -250,13 +251,13 @@ FIRST_OPTIONS = (
     ("commit", "key"),
     [("1175b61", key) for key in FIRST_OPTIONS]
     + [("efea249", key) for key in (*STRINGS, *INTEGERS)]
-    + [("d4dee071", key) for key in D4DEE071],
+    + [(commit, key) for commit in ("d4dee071", "68350faf") for key in D4DEE071],
 )
 def test_option_keeps_meaning(releases, commit, key):
     accepted = []
 
     @settings(max_examples=100 if key in STRINGS else 20)
-    @given((D4DEE071 if commit == "d4dee071" else {**STRINGS, **INTEGERS})[key])
+    @given(({**STRINGS, **INTEGERS} if commit in ("1175b61", "efea249") else D4DEE071)[key])
     @example(DEFAULTS.get(key, False))
     def check(value):
         accepted.append(compare(releases[commit], {key: value}))
@@ -266,7 +267,10 @@ def test_option_keeps_meaning(releases, commit, key):
 
 
 @pytest.mark.parametrize("lease_checkpoints", [False, True])
-def test_non_default_options_keep_fingerprint_of_released_commit(releases, lease_checkpoints):
+@pytest.mark.parametrize("commit", ["d4dee071", "68350faf"])
+def test_non_default_options_keep_fingerprint_of_released_commit(
+    releases, commit, lease_checkpoints
+):
     change = {
         "port": 12379, "peer-port": 12380, "heartbeat-interval": 200, "election-timeout": 3000,
         "quota-backend-bytes": 1 << 30, "auto-compaction-retention": "2 days", "max-txn-ops": 7,
@@ -274,7 +278,7 @@ def test_non_default_options_keep_fingerprint_of_released_commit(releases, lease
         "watch-progress-notify-interval": "1 min", "tls-min-version": "1.3",
         "lease-checkpoints": lease_checkpoints, "s3-encryption": "aws:kms", "s3-kms-key-id": " k ",
     }  # fmt: skip
-    assert compare(releases["d4dee071"], change)
+    assert compare(releases[commit], change)
 
 
 @pytest.mark.parametrize("commit", MODULES)
@@ -322,9 +326,10 @@ def test_time_keeps_meaning(releases, text):
     assert history.parse_time(text, NOW) == before
 
 
+@pytest.mark.parametrize("commit", ["d4dee071", "68350faf"])
 @given(text=ISO | DURATION | joined(LOOSE_DURATION, one_of("", " ago")))
-def test_time_keeps_meaning_of_d4dee071(releases, text):
-    old = releases["d4dee071"].history
+def test_time_keeps_meaning_of_later_release(releases, commit, text):
+    old = releases[commit].history
     try:
         before = old.parse_time(text, NOW)
     except old.RecoveryPointError:
@@ -349,7 +354,7 @@ def test_member_keeps_meaning(releases, commit, ids, data):
 
 @pytest.mark.parametrize("version", [(3, 4, 30), (3, 5, 16), (3, 6, 5)], ids=str)
 @pytest.mark.parametrize("changed", [False, True])
-@pytest.mark.parametrize("commit", ["efea249", "d4dee071"])
+@pytest.mark.parametrize("commit", ["efea249", "d4dee071", "68350faf"])
 def test_rendered_file_is_unchanged(releases, commit, version, changed):
     """Any difference would restart every member at a refresh."""
     urls = [(f"https://10.0.0.1:{port}",) for port in range(2379, 2383)]
@@ -359,7 +364,7 @@ def test_rendered_file_is_unchanged(releases, commit, version, changed):
         "max_request_bytes": 1 << 20, "max_txn_ops": 7, "snapshot_count": 9, "watch_progress": 60,
         "log_level": "warn", "tls_min_version": "TLS1.3",
     }  # fmt: skip
-    if commit == "d4dee071":
+    if commit != "efea249":
         values["lease_checkpoints"] = True
     before, after = (
         module.render(
@@ -370,4 +375,4 @@ def test_rendered_file_is_unchanged(releases, commit, version, changed):
         for module in (releases[commit].renderer, etcd_config)
     )
     # `service.needs_restart` accepts these differences.
-    assert etcd_config.with_earlier_defaults(after) == before
+    assert before == (after if commit == "68350faf" else etcd_config.with_earlier_defaults(after))
