@@ -150,7 +150,7 @@ class Status:
         """Return the Unix time up to which all writes are backed up, or 0 if it is unknown."""
         return schedule.latest_past_time((self.newest_at, self.unchanged_at), now) or 0.0
 
-    def vouches_for_archive(self, now: float) -> bool:
+    def has_compared_archive(self, now: float) -> bool:
         """Return whether a running keeper has found that the cluster continues the archive."""
         running = self.role in ("holder", "candidate") and abs(now - self.at) < _OUTDATED
         return running and bool(self.listed_at) and not (self.error or self.write_denial)

@@ -105,6 +105,7 @@ def merge_listings(primary: Listing, copy: Listing) -> Listing:
         primary,
         manifests=listing.sort_newest_first(both, times, time.time(), signers),
         signers=signers,
+        written_at={**copy.written_at, **primary.written_at},
         reverted=primary.reverted | copy.reverted,
         times=times,
         authentic=primary.authentic | copy.authentic,

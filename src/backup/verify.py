@@ -130,7 +130,7 @@ def verify_backup(
     """
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
         live = pool.submit(lambda: manifest.agreed_hash or cluster(manifest.revision))
-        fetched = download()
+        fetched = _download_twice(download)
         return verify_snapshot(
             fetched.path,
             directory,
@@ -139,6 +139,16 @@ def verify_backup(
             limits,
             trailer_checked=fetched.trailer_checked,
         )
+
+
+def _download_twice(download: Callable[[], Fetched]) -> Fetched:
+    """Repeat a download that is damaged, because the connection may be at fault."""
+    try:
+        return download()
+    except RemoteError as error:
+        if error.kind is not error_map.Kind.CORRUPT:
+            raise
+    return download()
 
 
 def verify_snapshot(

@@ -18,7 +18,7 @@ from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
 from backup.catalog.write_access import Claimant
-from backup.continuity import missing, reverted
+from backup.continuity import forks, missing, reverted
 from backup.continuity.assessment import Assessment, Stored, assess
 from backup.continuity.missing import FolderMemory, Remembered
 from backup.local.catalog import LocalCatalog
@@ -212,7 +212,7 @@ class Operations:
         tips = reverted.find_backup_tips(found.listing, found.cluster_id)
         # A large archive takes long to list, and the keeper has normally done that.
         keeper = keeper_files.Status.read(keeper_files.STATUS)
-        if self.archives and not keeper.vouches_for_archive(time.time()):
+        if self.archives and not keeper.has_compared_archive(time.time()):
             primary = archive.Archive(self.require_remote(), self.folder)
             # A broken archive must not stop the backups.
             with contextlib.suppress(RemoteError), create.work_directory(self.workdir) as folder:
@@ -241,9 +241,12 @@ class Operations:
         copy = self._catalog(self.copy, cluster_name) if self.copy else None
         listing = secondary.read(self._catalog(self.remote, cluster_name), copy)
         found = assess(self._gather(listing, cluster_name), self.claimant)
-        # Only the archives show whether two remotes without a common backup share one history.
-        if with_archive or (listing.secondary_only and not listing.primary_error):
+        if with_archive:
             return self.add_archive(found, cluster_name)
+        if listing.secondary_only and not listing.cluster_ids <= forks.list_shared(listing):
+            # The archives help to show whether the remotes share one history.
+            with contextlib.suppress(RemoteError):
+                return self.add_archive(found, cluster_name)
         return found
 
     def add_archive(self, found: Assessment, cluster_name: str = "") -> Assessment:

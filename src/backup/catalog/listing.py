@@ -73,7 +73,7 @@ class Listing:
         reverted: IDs of the clusters that went back in time. See `backup.continuity.reverted`.
         local: the location of each local snapshot, by ID. It is empty for a folder on a remote.
         signers: the name of the key that each backup claims to be signed with, by ID.
-        written_at: when each pin and revert marker was last written, by object name.
+        written_at: when each object was last written by the store's clock, or 0, by its name.
         foreign: IDs of the clusters whose backups are not this application's. Retention never
             deletes them. Only `backup.continuity.assessment` sets this and `forked`.
         forked: IDs of the backups on the secondary remote that belong to another history.
@@ -336,11 +336,7 @@ def build_listing(
     problems: list[str] = []
     unread: list[str] = []
     owner: catalog_owner.Owner | None = None
-    written_at = {
-        name: entry.modified
-        for name, entry in objects.items()
-        if name.endswith(catalog_pins.SUFFIX) or _REVERTED.fullmatch(name)
-    }
+    written_at = {name: entry.modified for name, entry in objects.items()}
     pins = catalog_pins.pop_pins(objects, texts)
     reverted = _pop_reverted(objects)
     if claimed:

@@ -101,15 +101,15 @@ def find_access(
     named = _is_named_after(claimant, listing, folder)
     made = (m.cluster_id for m in listing.manifests if _is_made_by(claimant, listing, m, named))
     own = frozenset({cluster_id, *made, *known})
-    source = find_family(listing, int(claimant.continues or "0", 16))
-    if _is_owner(claimant, listing, own, {cluster_id, *known}):
+    source = find_family(listing, _parse_id(claimant.continues))
+    if _is_owner(claimant, listing, own, source, certain={cluster_id, *known}):
         return Access(own | source | _recorded_clusters(listing.owner))
     new_folder = name_new_folder(claimant.application, folder, cluster_id)
-    if claimant.continues and _owner_cluster(listing) in source:
-        # A model has one application of each name, so a namesake is certainly gone.
-        denial = "" if named else _describe_living_owner(claimant, listing, folder, new_folder)
+    restored_here = _owner_cluster(listing) in source or (named and source & listing.cluster_ids)
+    if claimant.continues and restored_here:
+        denial = _describe_living_owner(claimant, listing, folder, new_folder, named=named)
         return Access(own if denial else own | source, denial)
-    # A restore is the way out only if `latest` means the namesake's data.
+    # Advise a restore only if `latest` would choose the namesake's data, and not our own.
     if named and listing.manifests and not listing.signed and not secondary:
         return Access(own, _describe_namesake(claimant.application, new_folder))
     return Access(own, _describe_foreign(claimant, _name_owner(listing, folder), new_folder))
@@ -125,9 +125,10 @@ def find_family(listing: Listing, cluster_id: int) -> frozenset[int]:
     family = {m.cluster_id for m in listing.manifests if listing.signer_of(m) in keys}
     family.add(cluster_id)
     recorded, owner = _recorded_clusters(listing.owner), _owner_cluster(listing)
-    # An owner that has just been restored has no backup yet, and so no known key.
-    if owner in family or (owner not in listing.cluster_ids and cluster_id in recorded):
+    if owner in family:
         family |= recorded
+    elif cluster_id in recorded and owner not in listing.cluster_ids:
+        family.add(owner)  # It has just been restored, and has no backup that names its key.
     return frozenset(family)
 
 
@@ -168,20 +169,34 @@ def _is_made_by(claimant: Claimant, listing: Listing, backup: Manifest, named: b
 
 
 def _is_owner(
-    claimant: Claimant, listing: Listing, own: Collection[int], running: Collection[int]
+    claimant: Claimant,
+    listing: Listing,
+    own: frozenset[int],
+    source: frozenset[int],
+    certain: Collection[int],
 ) -> bool:
-    """Return whether the folder is this application's, or is unused."""
+    """Return whether the folder is this application's, or is unused.
+
+    Args:
+        claimant: the application.
+        listing: the folder.
+        own: the clusters that the application has backed up.
+        source: the clusters of the application whose backup it last restored.
+        certain: the clusters that are its own even if the owner file names another application.
+    """
     owner, cluster = listing.owner, _owner_cluster(listing)
     if owner is None:
         return not listing.has_owner_file and (not listing.manifests or cluster in own)
-    if cluster and cluster in running:
+    if cluster and cluster in certain:
         return True
     if not claimant.has_name_of(owner):
         return False
-    if owner.token == claimant.token or cluster in listing.cluster_ids:
-        return owner.token == claimant.token or cluster in own
-    # The owner's cluster was replaced before its first backup.
-    return listing.newest is None or listing.newest.cluster_id in own
+    if owner.token == claimant.token or cluster in own:
+        return True
+    if cluster in listing.cluster_ids:
+        return False  # Another application signed the backups of the owner's cluster.
+    # The owner's cluster was replaced before its first backup, so the newest backup decides.
+    return listing.newest is None or listing.newest.cluster_id in own | source
 
 
 def _owner_cluster(listing: Listing) -> int:
@@ -211,13 +226,15 @@ def _describe_namesake(application: str, new_folder: str) -> str:
 
 
 def _describe_living_owner(
-    claimant: Claimant, listing: Listing, folder: str, new_folder: str
+    claimant: Claimant, listing: Listing, folder: str, new_folder: str, *, named: bool
 ) -> str:
     """Return why the restored backup's owner may still be running, or "" if it is gone."""
     if 0 < claimant.owner_wrote_at < listing.last_written:
         cause = f"{_name_owner(listing, folder)}, which has written there since the restore"
         return _describe_foreign(claimant, cause, new_folder)
-    if listing.listed_at >= (deadline := gone_at(listing)):
+    # A model has one application of each name, so a namesake has been removed.
+    deadline = gone_at(listing)
+    if named or listing.listed_at >= deadline:
         return ""
     return (
         f"{_name_owner(listing, folder)}, which may still be running. If it writes nothing more, "

@@ -6,4 +6,5 @@ newest data from it. Both are pure.
 The folder and the cluster can each go back in time. `missing` remembers what a folder held, and
 `reverted` asks the cluster whether it has the stored writes. In both cases the charm stores no
 backup and no segment in the folder, and deletes nothing there, until the cause is gone.
+`forks` finds a secondary remote that has another history than the primary.
 """

@@ -21,7 +21,7 @@ from backup import schedule
 from backup.catalog import write_access
 from backup.catalog.listing import Listing
 from backup.catalog.write_access import Claimant
-from backup.continuity import missing, reverted
+from backup.continuity import forks, missing, reverted
 from backup.continuity.missing import Remembered
 from backup.pitr import archive, recovery_points
 from backup.pitr.archive import Place, Segment
@@ -175,7 +175,7 @@ def assess(
     )
 
     # The primary remote has the history that the cluster continues.
-    forked = _find_forks(listing, segments)
+    forked = forks.find(listing, segments)
     on_copy = (m for m in listing.manifests if m.id in listing.secondary_only)
     listing = dataclasses.replace(
         listing,
@@ -197,45 +197,4 @@ def assess(
     points = RecoveryPoints(listing, segments)
     return Assessment(
         stored, claimant, cluster_id, points, access.clusters, denial, mismatch, forked
-    )
-
-
-def _find_forks(listing: Listing, segments: Sequence[Segment]) -> frozenset[int]:
-    """Return the IDs of the clusters of which the two remotes hold different histories.
-
-    That happens if the primary remote is lost and the cluster goes back in time, because the
-    keeper then finds nothing to compare the cluster with.
-    """
-    if listing.copied is None:
-        return frozenset()
-    clusters = listing.cluster_ids | {each.cluster_id for each in segments}
-    return frozenset(
-        each
-        for each in clusters
-        if _is_forked(listing, [s for s in segments if s.cluster_id == each], each)
-    )
-
-
-def _is_forked(listing: Listing, segments: Sequence[Segment], cluster_id: int) -> bool:
-    """Return whether a cluster's data on the primary remote repeats revisions of the copy.
-
-    In one history, the remotes have a backup or the copy's last segment in common. Or else the
-    primary remote was emptied, and everything in it is newer than the copy.
-    """
-    backups = [m for m in listing.manifests if m.cluster_id == cluster_id]
-    primary = [m.revision for m in backups if m.id not in listing.secondary_only]
-    copied = [m.revision for m in backups if m.id in (listing.copied or ())]
-    copied_segments = [s for s in segments if s.place != Place.PRIMARY]
-    revisions = [*copied, *(r for s in copied_segments for r in (s.first - 1, s.last))]
-    if not primary or not revisions or len(primary) + len(copied) > len(backups):
-        return False
-    if cluster_id in listing.reverted:  # The marker has outlived the primary remote's backups.
-        return True
-    if any(s.place == Place.BOTH and s.last == max(revisions) for s in segments):
-        return False
-    archived = [s for s in segments if s.place != Place.COPY]
-    return any(
-        revision < max(revisions)
-        and recovery_points.find_reach(archived, revision) >= min(revisions)
-        for revision in primary
     )

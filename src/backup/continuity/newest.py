@@ -81,16 +81,15 @@ def _find_other_cluster(found: Assessment, base: Manifest, revision: int) -> Man
     family = write_access.find_family(listing, base.cluster_id)
     if base.cluster_id not in listing.foreign:
         family = found.own_clusters
-    # A restore starts above all earlier revisions, so a higher one shows a folder that was taken
-    # over rather than inherited.
-    signer = listing.signer_of(base)
-    adopted = (m for m in listing.manifests if m.revision > revision)
-    adopted = {m.cluster_id for m in adopted if listing.signer_of(m) != signer} - {base.cluster_id}
-    adopted -= {m.cluster_id for m in listing.signed}
-    others = (
-        m for m in listing.manifests if m.cluster_id in adopted or m.cluster_id not in family
-    )
-    return next(others, None)
+    related = {base.cluster_id, *(m.cluster_id for m in listing.signed)}
+    for each in listing.manifests:
+        # A restore starts above all earlier revisions. So a higher revision under another key is
+        # from a folder that was taken over rather than inherited.
+        other_key = listing.signer_of(each) != listing.signer_of(base)
+        taken_over = other_key and each.revision > revision and each.cluster_id not in related
+        if taken_over or each.cluster_id not in family:
+            return each
+    return None
 
 
 def _compare_with_cluster(found: Assessment, base: Manifest, revision: int) -> Iterator[str]:

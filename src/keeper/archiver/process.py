@@ -193,7 +193,7 @@ class Archiver:
         chosen = start.choose_start(end, self._base, self._head, self._can_watch, now)
         self._last, self._until = chosen.last, chosen.until
         self._behind = False
-        if chosen.gap_end == chosen.last:
+        if chosen.gap_end == chosen.last:  # The next segment is the first after a gap.
             self._previous = ""
             self._header_due = True
         if chosen.gap:

@@ -30,6 +30,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("etcd-keeper")
 
+_ARCHIVE_TRIES = 3  # attempts to read the archive before backups continue without that check
+
 
 class BackupFolder:
     """One cluster's view of one folder. Its methods raise `RemoteError` if the remote fails.
@@ -50,7 +52,13 @@ class BackupFolder:
         self._cache = cache
         self._memory = FolderMemory(memories, self.remote.settings, config.folder)
         self._archive_compared = False
+        self._archive_failures = 0
         self._unrecorded_revert = False
+
+    def continue_from(self, previous: BackupFolder) -> None:
+        """Keep a revert that the remote refused to record, if only the credentials are new."""
+        if (previous._memory.name, previous.cluster_id) == (self._memory.name, self.cluster_id):
+            self._unrecorded_revert = previous._unrecorded_revert
 
     def is_for(self, config: Config, cluster_id: int) -> bool:
         """Return whether a configuration names the same folder, for the same cluster."""
@@ -64,6 +72,7 @@ class BackupFolder:
         An archive can take long to list, so that is otherwise done only once.
         """
         self._archive_compared = False
+        self._archive_failures = 0
 
     def read(self, client: Client) -> None:
         """List the folder, compare it with the cluster, and assess it.
@@ -170,7 +179,9 @@ class BackupFolder:
             with create.work_directory(pathlib.Path(config.workdir)) as folder:
                 return reverted.read_archive_tips(archive, self.cluster_id, keys, folder)
         except (RemoteError, OSError) as error:
-            if isinstance(error, RemoteError) and error.transient:
+            self._archive_failures += 1
+            transient = isinstance(error, RemoteError) and error.transient
+            if transient and self._archive_failures < _ARCHIVE_TRIES:
                 raise
             # A broken archive must not stop the backups.
             log.warning("Cannot compare the archive with the cluster: %s", error)

@@ -32,7 +32,7 @@ _PRUNING_INTERVAL = 3600.0  # for the archive, and for the files of interrupted 
 _MIN_BACKUP_GAP = 60.0  # between a backup and an extra one that the archive needs
 _RENEWAL_AGE = 12 * 3600.0  # the shortest expiry rule of a store is a day
 _RENEWAL_RETRY = 3600.0
-_FREQUENT = 3600.0  # backups at this interval or a longer one are all compared with the members
+_ALWAYS_COMPARED = 3600.0  # the interval from which every backup is compared with the members
 
 
 @dataclasses.dataclass(frozen=True)
@@ -101,11 +101,13 @@ class ArchiveSummary:
         bases: the IDs of the backups onto which a point-in-time restore replays the archive.
         restorable_since: the time from which every point can be restored, or 0.
         gap_end: see `Assessment.gap_end`.
+        outdated: the last attempt to list the archive failed, so it may need other backups.
     """
 
     bases: frozenset[str] = frozenset()
     restorable_since: float = 0.0
     gap_end: int = 0
+    outdated: bool = False
 
 
 @dataclasses.dataclass(frozen=True)
@@ -212,11 +214,11 @@ class View:
     """Everything that the next step depends on.
 
     Attributes:
-        stored: the assessment of the last listing, or None if there is none for this folder and
+        folder: the assessment of the last listing, or None if there is none for this folder and
             this cluster.
         status: what the keeper last reported.
         archiver: the status of this unit's archiver, or None if it runs none.
-        archive: what this unit last found in the archive. It is None if the last attempt failed.
+        archive: what this unit last found in the archive.
         first_data_at: see `schedule.Progress`.
         restoring: a restore is being prepared, so units may still download any backup.
         auth_changed: the result of `CheckAuth` in this poll.
@@ -226,11 +228,11 @@ class View:
     now: float
     config: Config
     poll: Poll
-    stored: Assessment | None
+    folder: Assessment | None
     status: Status
     timers: Timers = Timers()
     archiver: archiver_status.Status | None = None
-    archive: ArchiveSummary | None = ArchiveSummary()
+    archive: ArchiveSummary = ArchiveSummary()
     verifying: Verifying = Verifying()
     first_data_at: float = 0.0
     restoring: bool = False
@@ -244,38 +246,39 @@ class View:
         return [each for each in self.done if each in slow][-1:] == [ListFolder]
 
 
-def may_campaign(stored: Assessment | None) -> bool:
+def may_campaign(folder: Assessment | None) -> bool:
     """Return False if the folder is missing here, because another unit may have it mounted."""
-    return stored is None or stored.mismatch != missing.CAUSE
+    return folder is None or folder.mismatch != missing.CAUSE
 
 
 def next_step(view: View) -> Step:
     """Return what the scheduler does next."""
-    stored = view.stored
-    if stored is None or (ListFolder not in view.done and _is_listing_due(view, stored)):
+    folder = view.folder
+    if folder is None or (ListFolder not in view.done and _is_listing_due(view, folder)):
         return ListFolder()
     if not view.done or view.done[-1] is ListFolder:
-        return _supervise(view, stored)
+        return _supervise(view, folder)
     if not view.poll.elected:
-        return _follow(view, stored)
-    if step := _maintain_records(view, stored):
+        return _follow(view, folder)
+    if step := _maintain_records(view, folder):
         return step
-    if stored.denial:
+    if folder.denial:
         return Wait()
-    return _back_up(view, stored) or _prune(view, stored) or _verify(view, stored) or _wait(view)
+    work = _back_up(view, folder) or _prune(view, folder) or _verify(view, folder)
+    return work or _wait(view, folder)
 
 
-def next_backup_at(view: View, stored: Assessment) -> float:
+def next_backup_at(view: View, folder: Assessment) -> float:
     """Return when the next backup is due.
 
     A damaged backup counts here. Otherwise a lasting fault would cause one backup after another.
     """
-    config, newest = view.config, next(iter(stored.current), None)
+    config, newest = view.config, next(iter(folder.current), None)
     progress = schedule.Progress(
-        taken_at=stored.taken_at(newest, config.unit, view.now) if newest else 0.0,
+        taken_at=folder.taken_at(newest, config.unit, view.now) if newest else 0.0,
         unchanged_at=view.status.unchanged_at,
         first_data_at=view.first_data_at,
-        requested=_is_backup_requested(view, stored),
+        requested=_is_backup_requested(view, folder),
         failed_at=view.timers.backup_failed_at,
         failures=view.status.failures,
     )
@@ -284,20 +287,20 @@ def next_backup_at(view: View, stored: Assessment) -> float:
     return due + view.poll.rank * max(_MIN_LISTING_INTERVAL, config.interval / 2)
 
 
-def find_expired(view: View, stored: Assessment) -> frozenset[str]:
+def find_expired(view: View, folder: Assessment) -> frozenset[str]:
     """Return the IDs of the backups that retention deletes, and that nothing else needs."""
-    if stored.denial or view.archive is None:
+    if folder.denial:
         return frozenset()
-    expired = stored.listing.expired_ids(view.config.retention_policy, view.now)
+    expired = folder.listing.expired_ids(view.config.retention_policy, view.now)
     return expired - view.archive.bases - view.verifying.in_use
 
 
-def _is_listing_due(view: View, stored: Assessment) -> bool:
+def _is_listing_due(view: View, folder: Assessment) -> bool:
     status, interval = view.status, view.config.interval
     wait = min(max(interval, _MIN_LISTING_INTERVAL), _MAX_LISTING_INTERVAL)
     # List more often while the folder is expected to change: a denial can end at any time, and
     # another unit is about to store or verify the first backup.
-    if stored.denial:
+    if folder.denial:
         wait = _MIN_LISTING_INTERVAL
     elif view.poll.elected:
         if view.timers.listed_at < view.timers.elected_at - RECENT:
@@ -310,53 +313,63 @@ def _is_listing_due(view: View, stored: Assessment) -> bool:
     return view.now - view.timers.listed_at >= wait
 
 
-def _supervise(view: View, stored: Assessment) -> Supervise:
-    writes = view.poll.elected and not stored.denial
+def _supervise(view: View, folder: Assessment) -> Supervise:
+    writes = view.poll.elected and not folder.denial
     first = writes and not view.poll.rank
-    base = stored.newest if first else None
-    return Supervise(archive_from=base, verifies=writes, copies=first, uploads=not stored.denial)
+    base = folder.newest if first else None
+    return Supervise(archive_from=base, verifies=writes, copies=first, uploads=not folder.denial)
 
 
-def _follow(view: View, stored: Assessment) -> Step:
+def _follow(view: View, folder: Assessment) -> Step:
     """Return the step of a unit that is not elected.
 
     The elected unit does not report that it has skipped a backup, so this unit works that out.
     """
     due = view.now - view.status.covered_at(view.now) >= view.config.interval
-    return Skip() if due and Skip not in view.done and _is_unchanged(view, stored) else Wait()
+    return Skip() if due and Skip not in view.done and _is_unchanged(view, folder) else Wait()
 
 
-def _maintain_records(view: View, stored: Assessment) -> Step | None:
+def _maintain_records(view: View, folder: Assessment) -> Step | None:
     """Keep the folder's small objects from expiring. A reverted cluster still owns its folder."""
-    if not stored.is_owner or stored.mismatch == missing.CAUSE:
+    if not folder.is_owner or folder.mismatch == missing.CAUSE:
         return None
-    folder, now = stored.listing, view.now
-    if view.is_fresh and now - view.timers.renewed_at >= _RENEWAL_RETRY:
-        aged = {name for name, at in folder.written_at.items() if 0 < at < now - _RENEWAL_AGE}
-        pinned = (each for each, pin in folder.pins.items() if pin.label)
-        ids = tuple(i for i in pinned if i in folder.stored_ids and i + pins.SUFFIX in aged)
-        marker = listing.REVERTED.format(stored.cluster_id) in aged
-        if ids or marker:
-            return Renew(ids, marker)
-    expired = folder.manifests and not folder.has_owner_file and not stored.is_claimed
-    if expired and view.is_fresh and Claim not in view.done:
+    if view.is_fresh and (renewal := _renew(view, folder)):
+        return renewal
+    contents, now = folder.listing, view.now
+    owner_file_gone = contents.manifests and not contents.has_owner_file and not folder.is_claimed
+    if owner_file_gone and view.is_fresh and Claim not in view.done:
         return Claim(required=False)
     period = min(view.config.interval, write_access.HEARTBEAT)
-    named = folder.owner is not None and stored.claimant.has_name_of(folder.owner)
+    named = contents.owner is not None and folder.claimant.has_name_of(contents.owner)
     if named and now - view.timers.heartbeat_at >= period and SendHeartbeat not in view.done:
         return SendHeartbeat(period)
     return None
 
 
-def _back_up(view: View, stored: Assessment) -> Step | None:
+def _renew(view: View, folder: Assessment) -> Renew | None:
+    contents, now = folder.listing, view.now
+    # If the store reports no times, every object looks old, and only the timer limits the writes.
+    if now - view.timers.renewed_at < (_RENEWAL_RETRY if contents.store_time else _RENEWAL_AGE):
+        return None
+
+    def is_old(name: str) -> bool:
+        return contents.written_at.get(name, now) < now - _RENEWAL_AGE
+
+    pinned = (each for each, pin in contents.pins.items() if pin.label)
+    ids = tuple(i for i in pinned if i in contents.stored_ids and is_old(i + pins.SUFFIX))
+    marker = is_old(listing.REVERTED.format(folder.cluster_id))
+    return Renew(ids, marker) if ids or marker else None
+
+
+def _back_up(view: View, folder: Assessment) -> Step | None:
     """Return the next step towards a backup that is due, or None."""
-    if BackUp in view.done or Skip in view.done or view.now < next_backup_at(view, stored):
+    if BackUp in view.done or Skip in view.done or view.now < next_backup_at(view, folder):
         return None
     # While an alarm prevents the election, a unit of an earlier rank may just have taken it.
     if view.poll.writes_blocked and not view.is_fresh:
         return ListFolder()
-    newest = stored.newest
-    if newest and _is_unchanged(view, stored) and not _is_backup_requested(view, stored):
+    newest = folder.newest
+    if newest and _is_unchanged(view, folder) and not _is_backup_requested(view, folder):
         # Enabling authentication creates no revision.
         if CheckAuth not in view.done:
             return CheckAuth(newest)
@@ -365,41 +378,40 @@ def _back_up(view: View, stored: Assessment) -> Step | None:
     # The folder or the cluster may have gone back in time since the last listing.
     if not view.is_fresh:
         return ListFolder()
-    if not stored.is_claimed:
+    if not folder.is_claimed:
         return Claim(required=True)
     # If backups come faster than they are verified, comparing them all would only load the
     # cluster. The next verification then waits for a compared backup, unless none follows.
     interval = view.config.interval
     busy = view.verifying.in_use or view.verifying.not_before > view.now + interval
-    return BackUp(compare=not busy or interval >= _FREQUENT)
+    return BackUp(compare=not busy or interval >= _ALWAYS_COMPARED)
 
 
-def _is_unchanged(view: View, stored: Assessment) -> bool:
+def _is_unchanged(view: View, folder: Assessment) -> bool:
     """Return whether the last backup is sound, and still has the cluster's revision."""
-    newest = stored.newest
-    if newest is None or newest is not stored.current[0]:
+    newest = folder.newest
+    if newest is None or newest is not folder.current[0]:
         return False
     if newest.id == view.verifying.failed_id and newest.verified_at is None:
         return False
     before = newest.cluster_id, newest.revision
     here = view.poll.cluster_id, view.poll.revision
-    taken = stored.taken_at(newest, view.config.unit, view.now)
+    taken = folder.taken_at(newest, view.config.unit, view.now)
     return schedule.can_skip_backup(before, here, taken, view.now)
 
 
-def _is_backup_requested(view: View, stored: Assessment) -> bool:
+def _is_backup_requested(view: View, folder: Assessment) -> bool:
     """Return whether the archive needs a backup: after a gap, or after a change to the users."""
-    if view.archiver is None or not stored.current:
+    if view.archiver is None or not folder.current:
         return False
-    last = stored.current[0]
-    taken = stored.taken_at(last, view.config.unit, view.now)
-    gap_end = view.archive.gap_end if view.archive else 0
-    needed = last.revision < gap_end <= view.poll.revision
+    last = folder.current[0]
+    taken = folder.taken_at(last, view.config.unit, view.now)
+    needed = last.revision < view.archive.gap_end <= view.poll.revision
     needed = needed or view.archiver.awaits_backup(last.revision, taken)
     return needed and view.now - taken >= _MIN_BACKUP_GAP
 
 
-def _prune(view: View, stored: Assessment) -> Step | None:
+def _prune(view: View, folder: Assessment) -> Step | None:
     """Prune the archive and then the backups, because the archive decides which it still needs."""
     if view.restoring or DeleteBackups in view.done:
         return None
@@ -408,19 +420,19 @@ def _prune(view: View, stored: Assessment) -> Step | None:
         left_over = Skip in view.done and view.status.overdue
         hourly = view.archiver and view.now - view.timers.pruned_at > _PRUNING_INTERVAL
         return PruneArchive() if BackUp in view.done or left_over or hourly else None
-    expired = find_expired(view, stored)
+    expired = find_expired(view, folder)
     sweep = view.now - view.timers.swept_at > _PRUNING_INTERVAL
-    if view.archive is None or not (expired or sweep):
+    if view.archive.outdated or not (expired or sweep):
         return None
     # Another unit or an operator may have changed the folder.
     return DeleteBackups(expired) if view.is_fresh else ListFolder()
 
 
-def _verify(view: View, stored: Assessment) -> Step | None:
+def _verify(view: View, folder: Assessment) -> Step | None:
     verifying, config = view.verifying, view.config
-    if not stored.current or verifying.in_use or view.now < verifying.not_before:
+    if not folder.current or verifying.in_use or view.now < verifying.not_before:
         return None
-    backup = stored.current[0]
+    backup = folder.current[0]
     if backup.verified_at is not None or backup.damage or backup.id == verifying.attempted_id:
         return None
     if view.poll.rank and backup.taken_by != config.unit:
@@ -431,14 +443,13 @@ def _verify(view: View, stored: Assessment) -> Step | None:
     if view.now < view.timers.uncompared_at + 2 * config.interval:
         return None
     # Count all backups since the last verified one, whichever unit or operator took them.
-    verified = (n for n, each in enumerate(stored.current) if each.verified_at is not None)
-    since, any_verified = next(verified, len(stored.current)), bool(view.status.verified_id)
+    verified = (n for n, each in enumerate(folder.current) if each.verified_at is not None)
+    since, any_verified = next(verified, len(folder.current)), bool(view.status.verified_id)
     due = schedule.is_verification_due(config.verify_every, since, any_verified)
     return Verify(backup) if due and Verify not in view.done else None
 
 
-def _wait(view: View) -> Wait:
+def _wait(view: View, folder: Assessment) -> Wait:
     if BackUp in view.done:
         return Wait(0.1)  # Start the archiver, which may have waited for this backup.
-    assert view.stored  # noqa: S101
-    return Wait(min(max(next_backup_at(view, view.stored) - view.now, 0.1), POLL_INTERVAL))
+    return Wait(min(max(next_backup_at(view, folder) - view.now, 0.1), POLL_INTERVAL))

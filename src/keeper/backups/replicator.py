@@ -19,6 +19,7 @@ from backup.catalog import compression
 from backup.catalog.listing import SNAPSHOTS, Listing
 from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
+from backup.continuity import forks
 from backup.continuity import missing as missing_folder
 from backup.continuity.assessment import Assessment, Stored, assess
 from backup.continuity.missing import FolderMemory, Remembered
@@ -247,11 +248,10 @@ def _find_forks(
     """
     primary = job.primary
     both = secondary.merge_listings(primary.listing, copies)
-    shared = {m.cluster_id for m in primary.listing.manifests if m.id in (both.copied or ())}
-    if primary.listing.cluster_ids <= shared:
-        return frozenset()
-    archives = read_archives()
-    segments = archive.merge_segments(archives.primary, archives.copy)
+    segments: list[archive.Segment] = []
+    if not primary.listing.cluster_ids <= forks.list_shared(both):
+        archives = read_archives()
+        segments = archive.merge_segments(archives.primary, archives.copy)
     stored = dataclasses.replace(primary.stored, listing=both, segments=segments)
     found = assess(stored, primary.claimant, primary.cluster_id)
     if primary.cluster_id in found.forked:

@@ -134,7 +134,7 @@ class BackupScheduler:
 
         self._config: keeper_files.Config | None = None
         self._folder: BackupFolder | None = None
-        self._archive: ArchiveSummary | None = ArchiveSummary()
+        self._archive = ArchiveSummary()
         self._reported: tuple[object, ...] = (None,)  # the inputs of `_report_folder`
         self._timers = Timers()
         self._clock_offset = time.time() - time.monotonic()
@@ -264,7 +264,10 @@ class BackupScheduler:
         if self._folder is None or not self._folder.is_for(config, cluster_id):
             self._verifier.close()
             memories = self._status_file.with_name(keeper_files.FOLDERS.name)
-            self._folder = BackupFolder(config, cluster_id, self._cache, memories)
+            folder = BackupFolder(config, cluster_id, self._cache, memories)
+            if self._folder:
+                folder.continue_from(self._folder)
+            self._folder = folder
             self._archive = ArchiveSummary()
         self._folder.config = config
         return self._folder
@@ -286,13 +289,13 @@ class BackupScheduler:
 
     def _build_view(self, poll: Poll, done: tuple[type[Step], ...], auth_changed: bool) -> View:
         assert self._folder  # noqa: S101
-        config, stored = self._folder.config, self._folder.assessment
-        last = stored.current[0] if stored and stored.current else None
+        config, found = self._folder.config, self._folder.assessment
+        last = found.current[0] if found and found.current else None
         return View(
             now=time.time(),
             config=config,
             poll=poll,
-            stored=stored,
+            folder=found,
             status=self.status,
             timers=self._timers,
             archiver=self._archiver.status,
@@ -331,8 +334,8 @@ class BackupScheduler:
                 self.status = dataclasses.replace(self.status, unchanged_at=view.now)
                 self._set_timers(backup_failed_at=0.0)
             case policy.Verify():
-                assert view.stored  # noqa: S101
-                self._verifier.start(view.config, view.stored.listing, step.backup)
+                assert view.folder  # noqa: S101
+                self._verifier.start(view.config, view.folder.listing, step.backup)
             case _:
                 # Work on a slow remote can outlast the election's lease.
                 elected = view.poll.elected
@@ -362,11 +365,11 @@ class BackupScheduler:
             case policy.BackUp():
                 self._back_up(folder, client, compare=step.compare)
             case policy.PruneArchive():
-                assert view.stored  # noqa: S101
+                assert view.folder  # noqa: S101
                 self._set_timers(pruned_at=view.now)
-                self._archive = None
+                self._archive = dataclasses.replace(self._archive, outdated=True)
                 with _optional("prune the archive", logging.WARNING):
-                    self._archive = self._pruner.prune(view.config, view.stored, folder.remote)
+                    self._archive = self._pruner.prune(view.config, view.folder, folder.remote)
             case policy.DeleteBackups():
                 self._set_timers(swept_at=view.now)
                 with _optional("delete expired backups", logging.WARNING):
@@ -381,7 +384,7 @@ class BackupScheduler:
         self._set_timers(listed_at=began)
 
     def _supervise(self, step: policy.Supervise, view: View) -> None:
-        assert view.stored  # noqa: S101
+        assert view.folder  # noqa: S101
         config = view.config
         if not step.verifies:
             self._verifier.close()
@@ -391,9 +394,9 @@ class BackupScheduler:
             self._archiver.upload_leftovers(config)
         else:
             self._archiver.clear_status()
-        needed = view.verifying.in_use | (view.archive or ArchiveSummary()).bases
-        copies = self._replicator.poll(CopyJob(config, view.stored, step.copies, needed), view.now)
-        self._publish(statuses.describe_poll(view, view.stored, copies))
+        needed = view.verifying.in_use | view.archive.bases
+        copies = self._replicator.poll(CopyJob(config, view.folder, step.copies, needed), view.now)
+        self._publish(statuses.describe_poll(view, view.folder, copies))
 
     def _back_up(self, folder: BackupFolder, client: Client, *, compare: bool) -> None:
         if cancelled := self._verifier.free_disk_for_backup():
@@ -421,20 +424,20 @@ class BackupScheduler:
 
     def _report_folder(self, view: View) -> View:
         """Update the status, and the view of it, if what is known of the folder has changed."""
-        stored, inputs = view.stored, (view.stored, view.archive, view.poll.elected)
-        if stored is None or all(map(operator.is_, inputs, self._reported)):
+        found, inputs = view.folder, (view.folder, view.archive, view.poll.elected)
+        if found is None or all(map(operator.is_, inputs, self._reported)):
             return view
         self._reported = inputs
-        taken = ((m, stored.taken_at(m, view.config.unit, view.now)) for m in stored.current)
+        taken = ((m, found.taken_at(m, view.config.unit, view.now)) for m in found.current)
         shared_checks.write(self._status_file, taken)
-        self.status = statuses.describe_folder(view, stored)
+        self.status = statuses.describe_folder(view, found)
         return dataclasses.replace(view, status=self.status)
 
     def _finish(self, view: View) -> None:
         """Publish the result of a poll that had no error."""
-        stored, status = view.stored, self.status
-        if stored and view.poll.elected and not stored.denial:
-            due = max(policy.next_backup_at(view, stored), view.now)
+        found, status = view.folder, self.status
+        if found and view.poll.elected and not found.denial:
+            due = max(policy.next_backup_at(view, found), view.now)
             status = dataclasses.replace(status, next_at=due)
         else:
             self._set_timers(backup_failed_at=0.0)

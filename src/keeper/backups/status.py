@@ -71,7 +71,7 @@ def succeed(status: Status) -> Status:
     return dataclasses.replace(status, error="", failures=0)
 
 
-def describe_poll(view: View, stored: Assessment, copies: CopyStatus) -> Status:
+def describe_poll(view: View, folder: Assessment, copies: CopyStatus) -> Status:
     """Return the status after a successful poll of etcd and of the background work."""
     status, poll = view.status, view.poll
     status = dataclasses.replace(
@@ -82,7 +82,7 @@ def describe_poll(view: View, stored: Assessment, copies: CopyStatus) -> Status:
         revision=poll.revision,
         writes_blocked=poll.writes_blocked,
         error="" if status.error in pauses.ALL else status.error,
-        window_since=view.archive.restorable_since if view.archive and view.archiver else 0.0,
+        window_since=view.archive.restorable_since if view.archiver else 0.0,
         **vars(copies),
     )
     if not poll.elected:  # Only the elected unit reports these.
@@ -94,24 +94,25 @@ def describe_poll(view: View, stored: Assessment, copies: CopyStatus) -> Status:
             overdue=0,
             overdue_at=0.0,
         )
-    damage = stored.current[0].damage if stored.current else ""
+    damage = folder.current[0].damage if folder.current else ""
     return dataclasses.replace(status, verification_error=damage) if damage else status
 
 
-def describe_folder(view: View, stored: Assessment) -> Status:
+def describe_folder(view: View, folder: Assessment) -> Status:
     """Return the status after the folder was listed or changed."""
-    status, now = summary.summarise(view.status, stored, view.now), view.now
+    status, now = summary.summarise(view.status, folder, view.now), view.now
     # Verifying the archive needs two backups with different revisions.
-    verifiable = len({each.revision for each in stored.current}) > 1
+    verifiable = len({each.revision for each in folder.current}) > 1
     archive_since = (status.archive_since or now) if verifiable else now
     # Only the elected unit knows which expired backups the archive still needs.
-    overdue = len(policy.find_expired(view, stored)) if view.poll.elected else 0
-    shrinking = not 0 < status.least_overdue <= overdue
+    overdue = len(policy.find_expired(view, folder)) if view.poll.elected else 0
+    # A backlog is a problem only if it stays above its lowest value for long.
+    new_low = not status.least_overdue or overdue < status.least_overdue
     return dataclasses.replace(
         status,
         archive_since=archive_since if view.config.archive_interval else 0.0,
         overdue=overdue,
-        least_overdue=overdue if shrinking else status.least_overdue,
-        overdue_at=(now if shrinking else status.overdue_at or now) if overdue else 0.0,
-        delete_error=status.delete_error if overdue or view.archive is None else "",
+        least_overdue=overdue if new_low else status.least_overdue,
+        overdue_at=(now if new_low else status.overdue_at or now) if overdue else 0.0,
+        delete_error=status.delete_error if overdue else "",
     )

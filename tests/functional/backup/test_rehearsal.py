@@ -13,6 +13,7 @@ from backup import keeper_files, verify
 from backup.admin import operations
 from backup.catalog import owner
 from backup.catalog.signing import Keys
+from backup.continuity.assessment import Stored, assess
 from backup.remote import selection
 from backup.restore import fetch
 from cluster.model.generation import Generation, Source
@@ -95,5 +96,5 @@ def test_restored_application_does_not_take_folder_from_running_owner(production
 
     production.catalog.write_heartbeat(owner.Heartbeat(time.time() + 1, 120.0))
     backups.configure_keeper()
-    reason = configured[-1].claimant.denial_reason(production.catalog.read(), "here", 1)
+    reason = assess(Stored("here", production.catalog.read()), configured[-1].claimant, 1).denial
     assert "since the restore" in reason

@@ -9,7 +9,7 @@ from backup import keeper_files
 from backup.catalog import listing, write_access
 from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
-from backup.continuity import assessment, newest
+from backup.continuity import forks, newest
 from backup.pitr import recovery_points
 from etcd.changelog import last_write
 from etcd.faults import consistency
@@ -30,9 +30,9 @@ class Bug(NamedTuple):
 _is_owner, _judge, _sort = write_access._is_owner, consistency.judge, listing.sort_newest_first
 
 
-def _is_owner_by_name(claimant, found, *rest) -> bool:
+def _is_owner_by_name(claimant, found, *rest, **options) -> bool:
     named = found.owner is not None and claimant.has_name_of(found.owner)
-    return named or _is_owner(claimant, found, *rest)
+    return named or _is_owner(claimant, found, *rest, **options)
 
 
 def _judge_by_opponent(result, subject):
@@ -94,7 +94,7 @@ BUGS = {
         "a restore mixes two histories",
     ),
     "two remotes always continue each other": Bug(
-        [(assessment, "_find_forks", lambda *_: frozenset())],
+        [(forks, "find", lambda *_: frozenset())],
         "write wait wait empty_store revert wait",
         "a restore mixes two histories",
     ),

@@ -56,6 +56,8 @@ class History:
             "archive_retention": r.choice((3600.0, 7 * 86400.0)),
             "copy": r.choice(("", "copy")),
         }
+        if self._options["interval"] == 600:  # Verification cannot keep up with a large database.
+            self._options["verify_every"] = r.choice((1, 3))
         self._highest = 0  # the highest first revision of any generation
         self._saved: tuple | None = None  # a snapshot of the machines
         self._tampered_at = 0.0  # when something last took objects from a store
@@ -332,7 +334,7 @@ class History:
         world = self.world
         cluster, options, disks = self._saved
         world.reverted = True
-        world.now += 60
+        world.now += 120
         world.app.cluster, world.app.options = dataclasses.replace(cluster), options
         for machine, disk in zip(world.visit(), disks, strict=True):
             machine.disk = dict(disk)

@@ -89,6 +89,7 @@ def test_backup_of_a_tie_is_verified_only_by_a_later_majority():
 def test_copy_does_not_continue_a_refilled_remote_that_repeats_its_revisions(refilled_at, forked):
     first, second = memory_store.Store(), memory_store.Store()
     memory_store.add(second, 1, 10, OLD_KEYS)
+    second.times.update(dict.fromkeys(second.objects, time.time() - 86400))
     memory_store.add(first, 0, refilled_at, OLD_KEYS)
     copied = Segment(7, 11, 50, 1.0, 2.0, "0" * 32)
     segments = archive.merge_segments(
@@ -98,3 +99,13 @@ def test_copy_does_not_continue_a_refilled_remote_that_repeats_its_revisions(ref
     found = assess(Stored("here", secondary.merge_listings(*listings), segments), OLD, 7)
     assert bool(found.forked) is forked is (copied not in found.points.segments)
     assert newest.choose_backup(found).revision == refilled_at
+
+
+def test_remotes_that_kept_different_backups_of_one_history_are_no_fork():
+    """Only verified backups are copied, and each remote has its own retention."""
+    first, second = memory_store.Store(), memory_store.Store()
+    for days, store in enumerate((first, second, first, second)):
+        made = memory_store.add(store, days, 100 - days, OLD_KEYS)
+        store.times[f"here/snapshots/{made.file}"] = made.taken_at + 600
+    listings = (memory_store.folder(each, OLD_KEYS).read() for each in (first, second))
+    assert not assess(Stored("here", secondary.merge_listings(*listings)), OLD, 7).forked

@@ -101,6 +101,7 @@ def test_revert_is_remembered_while_the_remote_rejects_the_record(unit, monkeypa
     with monkeypatch.context() as patch:
         patch.setattr(Catalog, "mark_reverted", reject)
         unit.reach(50)
+    unit.reconfigure(remote_fingerprint="new credentials")
     assert unit.reach(900).mismatch == "reverted"
     assert memory_store.folder(unit.store).read().reverted == {7}
 
@@ -120,6 +121,18 @@ def test_resumed_machine_is_compared_with_the_signed_archive(unit, monkeypatch, 
     unit.store.put_bytes(f"here/archive/{later.name}", b"")
     unit.jumped += 600
     assert unit.reach(230).mismatch == cause
+
+
+def test_archive_that_cannot_be_listed_does_not_stop_the_backups(unit, monkeypatch):
+    def time_out(*_):
+        raise error_map.RemoteError(error_map.Kind.TIMEOUT, "the listing took too long")
+
+    monkeypatch.setattr(ArchiverSupervisor, "_start", lambda *_: None)
+    monkeypatch.setattr(memory_store.Store, "scan", time_out)
+    unit.configure(archive_interval=10.0)
+    unit.start()
+    status = unit.reach(300)
+    assert status.newest_revision == 300 and status.overdue, "nothing is known to be unneeded"
 
 
 def test_unsigned_backup_does_not_stop_the_backups(unit):
