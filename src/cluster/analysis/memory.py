@@ -29,9 +29,9 @@ class Memory(NamedTuple):
         return 0 < self.total < self.database * _PER_DATABASE_BYTE + min(_RESERVE, self.total / 2)
 
     def describe(self) -> str:
-        """Return both sizes, such as `2,048 MiB of memory for a database of 12 MiB`."""
+        """Return both sizes, such as `2,048 MiB of memory for a database file of 12 MiB`."""
         database = math.ceil(self.database / (1 << 20))
-        return f"{self.total >> 20:,} MiB of memory for a database of {database:,} MiB"
+        return f"{self.total >> 20:,} MiB of memory for a database file of {database:,} MiB"
 
 
 def describe_shortage(memory: Memory, unit: str) -> Advisory:

@@ -36,15 +36,15 @@ def health(host: Host) -> CommandResult:
     extra = {"role": mode.role.value, "operations": mode.summary}
     extra |= {"paused": "true"} if mode.paused else {}
     if mode.stage is Stage.STANDBY:
-        return _standby_health(now, extra)
+        return _standby_health(host, now, extra)
     if mode.stage is Stage.PROMOTION or (mode.orders and not host.config.endpoints):
         text = "No member serves clients. See juju status"
         keys = {"healthy": "false", "reason": keeper_files.read_reason(), **extra}
-        return CommandResult(text, keys, {**keys, "summary": text}, ok=False)
+        return health_report.build_without_cluster(host, text, keys, ok=False)
     return health_report.build(host, extra, now)
 
 
-def _standby_health(now: float, extra: dict[str, str]) -> CommandResult:
+def _standby_health(host: Host, now: float, extra: dict[str, str]) -> CommandResult:
     found = StandbyStatus.read()
     reason, text = standby_unit.describe(found, now)
     ok = reason == standby_unit.READY
@@ -55,7 +55,7 @@ def _standby_health(now: float, extra: dict[str, str]) -> CommandResult:
         keys["lag-seconds"] = f"{found.lag(now):.1f}"
     if found.proven_at:
         keys["proven-at"] = manifest.format_time(found.proven_at)
-    return CommandResult(text, keys, {**keys, "summary": text}, ok=ok)
+    return health_report.build_without_cluster(host, text, keys, ok=ok)
 
 
 @registry.shared("member-list", "member list")

@@ -55,15 +55,31 @@ def build(host: Host, mode_keys: Mapping[str, str], now: float) -> CommandResult
     remedy = describe_upgrade(found.version, host.application)
     found = dataclasses.replace(found, upgrade_remedy=remedy, memory=etcd_host.measure_memory())
     saved = unit_status.read_saved()
-    advice = [each.full_text for each in _list_advisories(found, saved, unit)]
+    # The advice on the version also covers the other members, and names the risk.
+    advice = [each for each in saved.advisories if each.topic is not Topic.OUTDATED]
+    advice += [Advisory(Topic.OUTDATED, found.version_advice), *advisories.check_machine(unit)]
     verdict, *facts = found.to_text().split("\n")
-    lines = [verdict, *_list_next_steps(found, saved, unit)]
-    lines += [*(f"attention: {each}" for each in advice), *facts, *_describe_extra(extra)]
-    text = "\n".join(lines)
     keys = {**found.to_results(), **extra, "reason": found.reason(keeper_files.read_reason())}
-    if advice:
-        keys["advisories"] = "\n".join(advice)
-    return CommandResult(text, keys, {**keys, "summary": text}, ok=found.healthy)
+    head = [verdict, *_list_next_steps(found, saved, unit)]
+    return _to_result(head, advice, [*facts, *_describe_extra(extra)], keys, ok=found.healthy)
+
+
+def build_without_cluster(
+    host: Host, verdict: str, keys: Mapping[str, str], *, ok: bool
+) -> CommandResult:
+    """Return the report of a unit that has no cluster to check, such as a standby."""
+    unit = generation.unit_name(host.config.member)
+    advice = [*unit_status.read_saved().advisories, *advisories.check_machine(unit)]
+    return _to_result([verdict], advice, [], keys, ok=ok)
+
+
+def _to_result(
+    head: list[str], advice: list[Advisory], facts: list[str], keys: Mapping[str, str], *, ok: bool
+) -> CommandResult:
+    lines = [each.full_text for each in advisory.rank(advice)]
+    text = "\n".join([*head, *(f"attention: {line}" for line in lines), *facts])
+    data = {**keys, "advisories": "\n".join(lines)} if lines else dict(keys)
+    return CommandResult(text, data, {**data, "summary": text}, ok=ok)
 
 
 def _describe_backups(config: keeper_files.Config | None, cluster_id: int) -> dict[str, str]:
@@ -86,14 +102,6 @@ def _describe_extra(extra: Mapping[str, str]) -> Iterator[str]:
         # The line on local snapshots says that there is no remote.
         if value not in (_ORDINARY.get(key), _NO_REMOTE):
             yield from (f"{key}: {line}" for line in value.split("\n"))
-
-
-def _list_advisories(found: Health, saved: UnitStatus, unit: str) -> tuple[Advisory, ...]:
-    """Return the last hook's advisories, with those that can be checked now."""
-    # The advice on the version also covers the other members, and names the risk.
-    stored = [each for each in saved.advisories if each.topic is not Topic.OUTDATED]
-    outdated = Advisory(Topic.OUTDATED, found.version_advice)
-    return advisory.rank([*stored, outdated, *advisories.check_machine(unit)])
 
 
 def _list_next_steps(found: Health, saved: UnitStatus, unit: str) -> Iterator[str]:

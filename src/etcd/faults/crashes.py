@@ -13,6 +13,7 @@ import dataclasses
 import re
 from typing import TYPE_CHECKING, NamedTuple
 
+import errors
 from cluster.analysis import wording
 from cluster.model.advisory import Advisory, Topic
 from etcd.server import exit_reason, service
@@ -103,9 +104,10 @@ def find(since: float) -> list[Crash]:
     failures = [each.at for each in events if each.at > since and _is_failure(each.text)]
     if not failures:
         return []
-    fatal = _read_journal(
-        failures[0] - _MAX_RUN_UP, f"--unit={service.UNIT}", f"--grep={_FATAL_LINES}"
-    )
+    fatal: list[Entry] = []
+    with contextlib.suppress(errors.ToolError):  # Searching a large log may time out.
+        start = failures[0] - _MAX_RUN_UP
+        fatal = _read_journal(start, f"--unit={service.UNIT}", f"--grep={_FATAL_LINES}")
     return [each for each in parse(events, fatal) if each.at > since]
 
 

@@ -84,7 +84,22 @@ def test_backup_verification_and_restore_need_less_than_a_gibibyte(cluster):
     peak = max(map(int, samples)) >> 10
     print(f"At most {peak} MiB in {len(samples)} samples")
     assert peak < 1024
+    cluster.juju.config("etcd", reset="backup-remote")
     await_plain_status(cluster)  # The restore killed etcd, but that was no crash.
+
+
+def test_machine_that_is_too_small_for_its_database_is_told(cluster):
+    # LXD shows a container its limit in the same way.
+    cluster.shell(
+        UNIT,
+        "sed 's/^MemTotal:.*/MemTotal: 131072 kB/' /proc/meminfo >/root/meminfo; "
+        "mount --bind /root/meminfo /proc/meminfo",
+    )
+    try:
+        assert read_summary(cluster)[1].startswith("attention: only 128 MiB of memory")
+        assert "Give the machine" in cluster.run("check-machine", duration="1s").results["summary"]
+    finally:
+        cluster.shell(UNIT, "umount /proc/meminfo")
 
 
 def test_crashes_stay_visible_with_their_cause(cluster):

@@ -82,7 +82,7 @@ def test_healthy_summary_is_short_and_keeps_its_keys(check):
     found = check(HEALTHY)
     assert len(found.text.splitlines()) == 10
     assert "the server certificate, in 90 days" in found.text
-    assert "1,024 MiB of memory for a database of 1 MiB" in found.text
+    assert "1,024 MiB of memory for a database file of 1 MiB" in found.text
     assert "Backups are off" not in str(found.results)
     assert {"role", "operations", "backups", "local-snapshots", "repairs"} <= found.data.keys()
     assert found.data["certificate-days.peer"] == "364"
@@ -114,3 +114,9 @@ def test_every_advisory_is_listed_in_order_with_its_remedy(check):
 def test_next_step_follows_the_verdict(check, found, saved, second_line):
     saved.save()
     assert second_line in check(found).text.splitlines()[1]
+
+
+def test_standby_lists_its_advisories_too():
+    UnitStatus("standby", "active", "Standby", (Advisory(Topic.SLIP, "a slip"),)).save()
+    found = cluster_commands.health(fake_host.create(mode=Mode(Stage.STANDBY)))
+    assert found.text.endswith("attention: a slip")
