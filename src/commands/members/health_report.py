@@ -112,14 +112,14 @@ def _list_next_steps(found: Health, saved: UnitStatus, unit: str) -> Iterator[st
         if "`" in saved.message:
             return
     if not found.healthy:
-        yield f"next step: {_suggest_command(found, unit)}"
+        yield f"next step: {_suggest_command(found, found.reason(saved.reason), unit)}"
 
 
-def _suggest_command(found: Health, unit: str) -> str:
+def _suggest_command(found: Health, reason: str, unit: str) -> str:
     """Return the next step for an unhealthy cluster. None of these commands changes anything."""
     application = unit.partition("/")[0]
     status = f"`juju status {application}`"
-    if not found.quorum:
+    if reason == "quorum-lost":  # A restore or a restart has another reason.
         return (
             f"start the machines that are down, or fix the network. {status} shows them. If most "
             f"are lost for good, preview a recovery with {juju_run.quoted(application, 'recover')}"

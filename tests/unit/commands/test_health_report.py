@@ -116,6 +116,12 @@ def test_next_step_follows_the_verdict(check, found, saved, second_line):
     assert second_line in check(found).text.splitlines()[1]
 
 
+def test_restore_in_progress_gets_no_advice_to_recover(check):
+    UnitStatus("restoring", "maintenance", "Starting the restored cluster").save()
+    text = check(NO_QUORUM).text
+    assert "Starting the restored cluster" in text and "recover" not in text
+
+
 def test_standby_lists_its_advisories_too():
     UnitStatus("standby", "active", "Standby", (Advisory(Topic.SLIP, "a slip"),)).save()
     found = cluster_commands.health(fake_host.create(mode=Mode(Stage.STANDBY)))
