@@ -178,7 +178,10 @@ def _check_clock(view: View) -> Status | None:
             "Correct the clock. If it is right, a clock was ahead at deployment, and etcd cannot "
             f"serve until {wording.format_time(start)}. The data is unchanged"
         )
-    if not view.etcd.clock_skewed or not queries.quorum_timed_out(view):
+    # etcd keeps its peer connections, and so its quorum, when the clock is set back.
+    voters = queries.voters(view)
+    behind = 2 * sum(member.clock_ahead for member in voters) > len(voters)
+    if not behind and not (view.etcd.clock_skewed and queries.quorum_timed_out(view)):
         return None
     return State.CLOCK, (
         "Peer certificates are not valid at this machine's time, "

@@ -30,7 +30,7 @@ def test_copied_file_is_restored_by_its_name(cluster: Cluster, tmp_path):
     copy.write_bytes(copy.read_bytes() + b"Connection closed.\r\n")
     cluster.juju.scp(str(copy), "etcd/leader:")
 
-    refusal = cluster.refusal("restore", path="bakup.db")
+    refusal = cluster.refusal("restore", path="snapshot.db")
     assert "/home/ubuntu/backup.db" in refusal and saved in refusal
     preview = cluster.run("restore", path="backup.db", dry_run=True).results
     assert "20 extra bytes" in preview["message"]

@@ -66,7 +66,7 @@ def test_configuration_that_may_work_is_unchanged(config: str):
     [
         ("type = s3\n", "", "no type"),
         ("access_key_id", "acces_key_id", "acces_key_id. Write access_key_id"),
-        ("endpoint", "endpont", "endpont. Write endpoint"),
+        ("endpoint", "end_point", "end_point. Write endpoint"),
         ("secret_access_key", "password", "no secret_access_key"),
         ("[store]", "[default]", r"It has \[default\], \[safe\]"),
     ],

@@ -285,6 +285,11 @@ def test_member_with_a_future_certificate_is_told_to_correct_its_clock(confirmed
     assert state is State.DEGRADED and message.endswith("the clock of etcd/2")
 
 
+def test_own_clock_is_suspected_if_most_certificates_are_not_valid_yet():
+    others = (member(n, healthy=False, peer_port=PeerPort.OPEN, clock_ahead=True) for n in (1, 2))
+    assert messages.describe(view(etcd=etcd(0, 0, *others)))[0] is State.CLOCK
+
+
 def test_member_that_serves_on_a_full_disk_is_not_down():
     assert messages.describe(view(disk=Disk("one", full="full")))[0] is State.HEALTHY
 
