@@ -142,7 +142,7 @@ def _action(unit: str, action: str, *parameters: str) -> str:
         return f"{action} takes no {given - known}"
     if needed - given:
         return f"{action} lacks {needed - given}"
-    source = SOURCES.get(action)
+    source = None if "value" in given else SOURCES.get(action)  # It may be added at run time.
     return f"{action} lacks one of {source}" if source and not source & given else ""
 
 
