@@ -86,7 +86,8 @@ def check_change(world: World, verb: str, name: str, bucket: Bucket) -> None:
         if snapshot.deployment not in heir_of:
             raise Violation(f"retention deletes another cluster's backup: {backup_id}")
         others = {each for each, _ in _stored(world, bucket, folder)} - {backup_id}
-        if not snapshot.damaged and others <= world.known_damaged:
+        sound = not snapshot.damaged and backup_id not in world.tied
+        if sound and others <= world.known_damaged:
             raise Violation(f"retention deletes the last sound backup: {backup_id}")
     elif verb == "put" and file == "owner.json" and name in bucket.objects:
         deployments = {each.deployment for _, each in _stored(world, bucket, folder)}

@@ -220,6 +220,8 @@ def _create_backup(_: Etcd, __: object, catalog: Catalog, *___: object, **given:
         comparison._run = types.SimpleNamespace(
             task=idle, verdict=_compare_members(snapshot.state)
         )
+        if not comparison._run.verdict.confirmed:
+            world.tied.add(manifest.id)
         if snapshot.damaged:
             world.known_damaged.add(manifest.id)
     world.log(f"takes {manifest.id} of {snapshot}")

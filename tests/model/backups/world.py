@@ -132,6 +132,7 @@ class World:
         self.segments: dict[str, State] = {}  # the last state of each, by file name
         self.deployments: dict[str, int] = {}  # by the token of each generation
         self.known_damaged: set[str] = set()
+        self.tied: set[str] = set()  # the backups for which no majority could vouch
         self.reverted = False
         self.machines: list[Machine] = []
         self.machine = Machine("nobody/0")
