@@ -30,6 +30,7 @@ _MIN_LISTING_INTERVAL = 60.0
 _MAX_LISTING_INTERVAL = 600.0
 _PRUNING_INTERVAL = 3600.0  # for the archive, and for the files of interrupted uploads
 _MIN_BACKUP_GAP = 60.0  # between a backup and an extra one that the archive needs
+_REPLACEMENT_DELAY = 3600.0  # between an unsound backup and an extra one that replaces it
 _RENEWAL_AGE = 12 * 3600.0  # the shortest expiry rule of a store is a day
 _RENEWAL_RETRY = 3600.0
 _ALWAYS_COMPARED = 3600.0  # the interval from which every backup is compared with the members
@@ -401,11 +402,18 @@ def _is_unchanged(view: View, folder: Assessment) -> bool:
 
 
 def _is_backup_requested(view: View, folder: Assessment) -> bool:
-    """Return whether the archive needs a backup: after a gap, or after a change to the users."""
-    if view.archiver is None or not folder.current:
+    """Return whether an extra backup is needed.
+
+    That is so after an unsound backup, a gap in the archive, or a change to the users.
+    """
+    if not folder.current:
         return False
     last = folder.current[0]
     taken = folder.taken_at(last, view.config.unit, view.now)
+    if last.doubt and view.now - taken >= _REPLACEMENT_DELAY:
+        return True
+    if view.archiver is None:
+        return False
     needed = last.revision < view.archive.gap_end <= view.poll.revision
     needed = needed or view.archiver.awaits_backup(last.revision, taken)
     return needed and view.now - taken >= _MIN_BACKUP_GAP

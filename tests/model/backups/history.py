@@ -418,16 +418,15 @@ class History:
     def check_archive_resumes(self) -> None:
         """Check that the newest changes can be restored within minutes, whatever the interval."""
         world = self.world
+        unsound = world.known_damaged or world.tied  # Such a backup is replaced within an hour.
         for _ in range(6):
-            self.poll_all(1, 300.0)
+            self.poll_all(1, 1200.0 if unsound else 300.0)
             statuses = [each.keeper.status for each in world.machines]
             if any(each.write_denial or each.copy_error for each in statuses):
                 return
             target = invariants.choose_latest()
             if target and invariants.rebuild(world, target.plan) is world.app.cluster.head:
                 return
-            if target and any(m.doubt for m in target.found.listing.manifests[:1]):
-                return  # A damaged backup is replaced only when the next one is due.
         raise Violation(f"the archive does not resume: {target and target.plan}")
 
     def find_problem(self) -> str:

@@ -101,7 +101,7 @@ def test_damaged_newest_backup_is_replaced(unit):
     unit.refusal = VerificationError("the data differs")
     assert unit.advance(HOUR).verification_error
     unit.refusal = None
-    status = unit.advance(6 * HOUR)
+    status = unit.advance(HOUR + 300)
     assert (
         status.verified_id == status.newest != damaged.id
         and status.problem_message(unit.now) == ""
@@ -112,7 +112,7 @@ def test_damage_is_stored_for_the_next_elected_unit(unit):
     unit.etcd.written += 1
     unit.take()
     unit.refusal = VerificationError("the data differs")
-    assert unit.advance(HOUR).newest_revision == 100
+    assert unit.advance(1200).newest_revision == 100
     (unit.folder / "status").unlink()
     unit.start()
     assert unit.advance(120).verification_error == "the data differs"
