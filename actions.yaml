@@ -330,8 +330,9 @@ endpoint-status:
   description: Show each member's version, size and raft state.
   x-help: |
     Show the status of each endpoint: member ID, version, storage version (etcd 3.6 and later),
-    database size and bytes in use, raft role, term, index and applied index, and errors. Also
-    returns cluster-version. To check whether the cluster is healthy, use health.
+    database size and bytes in use, raft role, applied index, and errors. With format=json, also
+    the raft term and index. Also returns cluster-version. To check whether the cluster is healthy,
+    use health.
   params:
     format:
       type: string

@@ -142,7 +142,9 @@ def _changes_result(
     names = ("revision", "at", "what", "key")
     records = [dict[str, Any](zip(names, row, strict=True)) for row in rows]
     table = formatting.format_table(columns, rows)
-    return CommandResult(f"{table}\n{text}", _with_summary(records, summary), results, "changes")
+    return CommandResult(
+        f"{table}\n{formatting.wrap(text)}", _with_summary(records, summary), results, "changes"
+    )
 
 
 @registry.shared("diff-backup", "backup diff PREFIX")
@@ -217,7 +219,7 @@ def _diff_result(outcome: DiffSummary, source: str, revision: int, saved_to: str
     records = _with_summary([{"what": what, "key": key} for what, key in rows], summary)
     results = {**{what: str(number) for what, number in counts.items()}, "moment": text}
     table = formatting.format_table(("CHANGE", "KEY"), rows)
-    return CommandResult(f"{table}\n{text}", records, results, "differences")
+    return CommandResult(f"{table}\n{formatting.wrap(text)}", records, results, "differences")
 
 
 def _decode_key(key: bytes) -> str:

@@ -12,7 +12,7 @@ from backup.catalog.listing import format_duration
 from commands.framework import registry
 from commands.framework.host import Host
 from commands.framework.result import CommandResult
-from etcd.admin.formatting import format_size, format_table
+from etcd.admin.formatting import format_size, format_table, wrap
 from etcd.datadir import space
 from etcd.server import config as etcd_config
 from etcd.usage import forecast, scan, trend
@@ -151,7 +151,7 @@ def run(
             "more."
         )
     outlook = list(_describe_forecast(database))
-    lines += [*_describe_database(database), *outlook]
+    lines += map(wrap, [*_describe_database(database), *outlook])
     summary = {
         "revision": found.revision,
         "db-size": found.file_bytes,

@@ -41,8 +41,7 @@ def result_key_labels(names: Sequence[str]) -> list[str]:
 
 
 _STATUS_COLUMNS = (
-    "ENDPOINT", "ID", "VERSION", "STORAGE VERSION", "DB SIZE", "IN USE", "IS LEADER",
-    "IS LEARNER", "RAFT TERM", "RAFT INDEX", "RAFT APPLIED INDEX", "ERRORS",
+    "ENDPOINT", "ID", "VERSION", "STORAGE VERSION", "DB SIZE", "IN USE", "ROLE", "APPLIED",
 )  # fmt: skip
 _MEMBER_COLUMNS = ("ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LEARNER")
 
@@ -55,10 +54,15 @@ class Endpoints:
     cluster_version: str = ""
 
     def table(self) -> str:
-        """Return a table like that of `etcdctl endpoint status`."""
-        drawn = format_table(_STATUS_COLUMNS, [_status_row(probe) for probe in self.probes])
-        version = self.cluster_version
-        return f"{drawn}\ncluster version {version}" if version else drawn
+        """Return a short form of `etcdctl endpoint status`, followed by each member's errors."""
+        lines = [format_table(_STATUS_COLUMNS, [_status_row(probe) for probe in self.probes])]
+        for probe in self.probes:
+            error = ", ".join(probe.status.errors) if probe.status else probe.error
+            line = f"{probe.endpoint}: {untrusted.printable(error, len(error))}"
+            lines += [wrap(line)] if error else []
+        if self.cluster_version:
+            lines.append(f"cluster version {self.cluster_version}")
+        return "\n".join(lines)
 
     def records(self) -> list[dict[str, Any]]:
         """Return JSON records. IDs are hexadecimal, sizes are bytes, and latency is seconds."""
@@ -89,7 +93,7 @@ def query_endpoints(client: Client) -> Endpoints:
 
 
 def member_table(members: Sequence[Member], zones: Mapping[int, str] | None = None) -> str:
-    """Return a table like that of `etcdctl member list`, and each member's zone if any has one."""
+    """Return a table like that of `etcdctl member list`, followed by the members' zones."""
     rows = [
         (
             f"{m.id:x}",
@@ -98,11 +102,14 @@ def member_table(members: Sequence[Member], zones: Mapping[int, str] | None = No
             ",".join(m.peer_urls),
             ",".join(m.client_urls),
             str(m.learner).lower(),
-            *([zones.get(m.id, "")] if zones else []),
         )
         for m in members
     ]
-    return format_table((*_MEMBER_COLUMNS, "ZONE") if zones else _MEMBER_COLUMNS, rows)
+    table = format_table(_MEMBER_COLUMNS, rows)
+    placed = ", ".join(f"{m.name} in {zones[m.id]}" for m in members if zones and zones.get(m.id))
+    if not placed:
+        return table
+    return f"{table}\n{wrap(f'Zones: {untrusted.printable(placed, len(placed))}')}"
 
 
 def member_records(members: Sequence[Member]) -> list[dict[str, Any]]:
@@ -200,7 +207,8 @@ def format_size(count: int) -> str:
 def _status_row(probe: responses.Probe) -> tuple[str, ...]:
     status = probe.status
     if status is None:
-        return (probe.endpoint, *[""] * (len(_STATUS_COLUMNS) - 2), probe.error)
+        return (probe.endpoint, *["-"] * (len(_STATUS_COLUMNS) - 1))
+    role = "learner" if status.learner else "follower"
     return (
         probe.endpoint,
         f"{status.member_id:x}",
@@ -208,10 +216,6 @@ def _status_row(probe: responses.Probe) -> tuple[str, ...]:
         status.storage_version,
         format_size(status.db_size),
         format_size(status.db_in_use),
-        str(status.leader == status.member_id).lower(),
-        str(status.learner).lower(),
-        str(status.raft_term),
-        str(status.raft_index),
+        "leader" if status.leader == status.member_id else role,
         str(status.raft_applied),
-        ", ".join(status.errors),
     )

@@ -120,7 +120,7 @@ def test_member_list_shows_zones_and_warns_about_quorum_risk(cluster: Cluster):
     results = cluster.run("member-list", format="json").results
     assert [each["zone"] for each in json.loads(results["members"])] == ["a", "b"]
     table = cluster.shell(UNIT, "etcd-admin member list")
-    assert "ZONE" in table and " ".join(results["warning"].split()) in table
+    assert "Zones:" in table and " ".join(results["warning"].split()) in table
 
 
 def test_debug_and_usage_work_while_etcd_is_stopped(cluster: Cluster, tmp_path):

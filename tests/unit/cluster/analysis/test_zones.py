@@ -58,4 +58,4 @@ def test_member_list_shows_zones_if_any(layout, shown):
         fake_host.create(client, config=AdminConfig((), units=units))
     )
     assert [each["zone"] for each in result.data] == shown
-    assert ("ZONE" in result.text) == ("warning" in result.results) == any(shown)
+    assert ("Zones:" in result.text) == ("warning" in result.results) == any(shown)

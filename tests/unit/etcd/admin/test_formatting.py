@@ -16,15 +16,27 @@ STATUS = responses.EndpointStatus(
 )
 
 
-def test_endpoint_table_matches_etcdctl():
+def test_endpoint_table_shows_roles_and_errors():
     probes = (responses.Probe(STATUS.endpoint, STATUS), responses.Probe("x", None, "dead"))
-    lines = Endpoints(probes).table().splitlines()
+    *lines, error = Endpoints(probes).table().splitlines()
     assert len({len(line) for line in lines}) == 1
     assert lines[1].split("|")[1].strip() == "ENDPOINT"
-    assert "| 20 kB" in lines[3] and "| true " in lines[3]
-    assert "dead" in lines[4]
+    assert "| 20 kB" in lines[3] and "| leader " in lines[3]
+    assert error == "x: dead"
     assert formatting.member_table([MEMBER, MEMBER]).count("started") == 2
     assert formatting.member_table(()).count("\n") == 3
+
+
+def test_member_tables_fit_a_terminal():
+    url, member_id = "https://172.31.100.100:2379", 2**64 - 1
+    status = dataclasses.replace(
+        STATUS, member_id=member_id, db_size=10**8, db_in_use=10**8, raft_applied=10**7
+    )
+    probes = (responses.Probe(url, status), responses.Probe(url, None, "a long error " * 20))
+    members = [Member(member_id, "etcd-10", (url,), (url,))] * 7
+    zoned = formatting.member_table(members, {member_id: "eu-central-1a"})
+    assert "etcd-10 in eu-central-1a" in zoned
+    assert max(map(len, f"{Endpoints(probes).table()}\n{zoned}".splitlines())) <= 120
 
 
 def test_endpoint_table_shows_versions():
