@@ -56,8 +56,9 @@ class History:
             "archive_retention": r.choice((3600.0, 7 * 86400.0)),
             "copy": r.choice(("", "copy")),
         }
-        if self._options["interval"] == 600:  # Verification cannot keep up with a large database.
-            self._options["verify_every"] = r.choice((1, 3))
+        if self._options["interval"] == 600 and self._options["retention"] != "last=1":
+            self._options["verify_every"] = r.choice((1, 2))  # Verification may not keep up.
+        self._tried: list[str] = []  # the advised commands that the operator has run
         self._highest = 0  # the highest first revision of any generation
         self._saved: tuple | None = None  # a snapshot of the machines
         self._tampered_at = 0.0  # when something last took objects from a store
@@ -452,7 +453,8 @@ class History:
         world.log(f"problem: {message}")
         if not (commands := re.findall(r"`(juju [^`]+)`", message)):
             return
-        command = self.random.choice(commands)
+        command = self.random.choice([c for c in commands if c not in self._tried] or commands)
+        self._tried.append(command)
         world.log(f"EVENT {command}")
         if folder := re.search(r"cluster-name=(\S+)", command):
             self.configure(folder=folder[1])
