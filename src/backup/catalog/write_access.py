@@ -102,7 +102,7 @@ def find_access(
     made = (m.cluster_id for m in listing.manifests if _is_made_by(claimant, listing, m, named))
     own = frozenset({cluster_id, *made, *known})
     source = find_family(listing, _parse_id(claimant.continues))
-    if _is_owner(claimant, listing, own, source, certain={cluster_id, *known}):
+    if _is_owner(claimant, listing, own, certain={cluster_id, *known}):
         return Access(own | source | _recorded_clusters(listing.owner))
     new_folder = name_new_folder(claimant.application, folder, cluster_id)
     restored_here = _owner_cluster(listing) in source or (named and source & listing.cluster_ids)
@@ -172,7 +172,6 @@ def _is_owner(
     claimant: Claimant,
     listing: Listing,
     own: frozenset[int],
-    source: frozenset[int],
     certain: Collection[int],
 ) -> bool:
     """Return whether the folder is this application's, or is unused.
@@ -181,7 +180,6 @@ def _is_owner(
         claimant: the application.
         listing: the folder.
         own: the clusters that the application has backed up.
-        source: the clusters of the application whose backup it last restored.
         certain: the clusters that are its own even if the owner file names another application.
     """
     owner, cluster = listing.owner, _owner_cluster(listing)
@@ -196,7 +194,7 @@ def _is_owner(
     if cluster in listing.cluster_ids:
         return False  # Another application signed the backups of the owner's cluster.
     # The owner's cluster was replaced before its first backup, so the newest backup decides.
-    return listing.newest is None or listing.newest.cluster_id in own | source
+    return listing.newest is None or listing.newest.cluster_id in own
 
 
 def _owner_cluster(listing: Listing) -> int:
@@ -229,6 +227,8 @@ def _describe_living_owner(
     claimant: Claimant, listing: Listing, folder: str, new_folder: str, *, named: bool
 ) -> str:
     """Return why the restored backup's owner may still be running, or "" if it is gone."""
+    if named and _owner_cluster(listing) not in listing.cluster_ids:
+        return ""  # It has no backup. It may be this application, before a recovery.
     if 0 < claimant.owner_wrote_at < listing.last_written:
         cause = f"{_name_owner(listing, folder)}, which has written there since the restore"
         return _describe_foreign(claimant, cause, new_folder)

@@ -60,6 +60,13 @@ def test_restored_namesake_inherits_every_generation_at_once(store, source):
     assert not found.denial and found.owner_record.clusters == ("6", "7")
 
 
+def test_heir_that_is_recovered_before_its_first_backup_keeps_the_folder(store):
+    heir = dataclasses.replace(NEW, continues="7", owner_wrote_at=1)
+    memory_store.folder(store).write_owner(heir.to_owner(8, [6, 7]))
+    found = read(store, dataclasses.replace(heir, token="recovered"), cluster_id=9)
+    assert not found.denial and not found.listing.foreign
+
+
 def test_namesake_that_release_1_2_let_in_spares_the_earlier_backups(store):
     for days, revision in ((1, 2), (0, 3)):
         memory_store.add(store, days, revision, NEW_KEYS, cluster_id=8, token="new")
