@@ -242,6 +242,12 @@ def _needing_archive(backups: operations.Operations) -> Generator[None]:
     try:
         yield
     except (operations.BackupError, RemoteError) as error:
+        if backups.is_local_only:
+            raise operations.BackupError(
+                "This command needs the change archive, and so a remote for backups and the "
+                "option archive=true. Without them, undelete still finds deleted keys, and "
+                "diff-backup compares the cluster with a revision from list-backups"
+            ) from error
         if not backups.local.read().manifests:
             raise
         raise operations.BackupError(

@@ -159,7 +159,8 @@ def backup_diff(
     target = restore_target.choose(backups, revision, time)
     with diff.read_target(backups, target, prefix) as then, backups.cluster.client() as now:
         outcome = _compare(then, now, prefix, count, save_to)
-    return _diff_result(outcome, target.description, target.plan.revision, save_to)
+    source = "; ".join(filter(None, (f"backup {target.plan.description}", target.fallback)))
+    return _diff_result(outcome, source, target.plan.revision, save_to)
 
 
 def file_diff(
@@ -176,7 +177,7 @@ def file_diff(
         diff.read_file(pathlib.Path(path), workdir, prefix) as (revision, then),
     ):
         outcome = _compare(then, now, prefix, count, save_to)
-    return _diff_result(outcome, f"revision {revision} in {path}", revision, save_to)
+    return _diff_result(outcome, path, revision, save_to)
 
 
 def _compare(
@@ -213,7 +214,8 @@ def _diff_result(outcome: DiffSummary, source: str, revision: int, saved_to: str
     rows = [(each.change, _decode_key(each.key)) for each in outcome.first]
     counts = {what: outcome.counts[what] for what in ("added", "changed", "deleted")}
     text = ", ".join(f"{number} {what}" for what, number in counts.items())
-    text = f"Since {source}: {text}" + (f". The full list is in {saved_to}" if saved_to else "")
+    text = f"Since revision {revision}: {text}. That revision was read from {source}"
+    text += f". The full list is in {saved_to}" if saved_to else ""
     truncated = len(rows) < sum(counts.values())
     summary = {"counts": counts, "moment-revision": revision, "truncated": truncated}
     records = _with_summary([{"what": what, "key": key} for what, key in rows], summary)
@@ -236,7 +238,13 @@ def backup_verify(host: Host, backup_id: str) -> CommandResult:
     }
     proof = keys["proof"]
     text = f"Verified {manifest.id} in {proof['seconds']} s. Its hash is {proof['hash']}"
-    return CommandResult(text, keys, keys)
+    if not found.matched:
+        text = (
+            f"{manifest.id} passed a test restore in {proof['seconds']} s. Its data was not "
+            "compared with the cluster's, because the members gave no hash for its revision. That "
+            "is normal after a compaction or a restore"
+        )
+    return CommandResult(text, keys, {**keys, "message": text})
 
 
 @registry.shared("delete-backup", "backup delete BACKUP-ID")

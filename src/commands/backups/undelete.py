@@ -132,7 +132,7 @@ def _summary(outcome: Outcome, request: Request, *, truncated: bool) -> str:
     if outcome.found and (deletes := outcome.found.deletes):
         sentences[0] += ", the last revision before the most recent deletion"
         if deletes.first < deletes.last:
-            sentences.append(f"That deletion took from revision {deletes.first} to {deletes.last}")
+            sentences.append(f"That deletion spans revisions {deletes.first} to {deletes.last}")
     elif request.namespace and not request.revision and not request.time_text:
         sentences[0] += ", the last revision before the deletion of the namespace began"
     if outcome.backup:

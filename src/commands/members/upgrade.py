@@ -62,7 +62,12 @@ def pre_upgrade_check(view: View, local: Sequence[preflight.Check] = ()) -> Comm
     `local` has the results of checks that need this machine as well as the view.
     """
     found, record = (*preflight.run_checks(view), *local), rollout.new_record(view)
-    rows = [(gate.name, gate.problem or gate.repair or "yes") for gate in found]
+    rows = [(gate.name, "no" if gate.problem else "yes") for gate in found]
+    notes = [
+        f"Failed: {gate.problem}" if gate.problem else f"Note: {gate.repair}"
+        for gate in found
+        if gate.problem or gate.repair
+    ]
     data = [{"gate": gate.name, "problem": gate.problem} for gate in found]
     results = {
         "from": upgrade_record.version_of(record.previous),
@@ -74,9 +79,8 @@ def pre_upgrade_check(view: View, local: Sequence[preflight.Check] = ()) -> Comm
     blocked = conflicts.list_obstacles(record.action, view.mode)
     if not blocked and not any(gate.problem for gate in found):
         results["run"] = juju_run.command(view.application, f"{record.action} confirm=true")
-    return CommandResult(
-        formatting.format_table(("CHECK", "PASSED"), rows), data, results, "gates"
-    )
+    table = formatting.format_table(("CHECK", "PASSED"), rows)
+    return CommandResult("\n".join([table, *notes]), data, results, "gates")
 
 
 def plan_release_change(view: View, verb: str, local: Sequence[preflight.Check] = ()) -> Upgrade:

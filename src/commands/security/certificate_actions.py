@@ -206,9 +206,9 @@ def _finish_rotation(host: ActionHost) -> dict[str, Any]:
     node.peers.end_overlap(time.time())
     fast_path.reconcile_soon(node)
     return {
-        "message": "The wait for clients is over, and members will now stop trusting "
-        "the old CAs and replaced client certificates. This also ends any reminder to restart "
-        "clients for a renewed CA. Follow the progress with juju status"
+        "message": "If a rotation was waiting for clients, that wait is over, and members will "
+        "now stop trusting the old CAs and replaced client certificates. This also ends any "
+        "reminder to restart clients for a renewed CA. Follow the progress with juju status"
     }
 
 

@@ -89,8 +89,8 @@ def _describe_clients(issued: list[str], overlap: float) -> str:
     return "\n".join(
         (
             "Once every member trusts the new CA, run generate-client-certificates again for each "
-            f"certificate below. The option authority-overlap gives you {_duration(overlap)} "
-            f"for that, and juju status shows the deadline. {automatic}",
+            f"certificate below.\nThe option authority-overlap gives you {_duration(overlap)} "
+            f"for that, and juju status shows the deadline.\n{automatic}.",
             *issued,
         )
     )

@@ -172,10 +172,14 @@ def defrag_records(done: Sequence[DefragResult]) -> list[dict[str, Any]]:
 def format_table(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
     """Return a table in etcdctl's style.
 
-    Cells may hold untrusted text. Control characters are replaced, so each row is one line.
+    Cells may hold untrusted text. Control characters are replaced, so each row is one line. A
+    last cell that does not fit in `WIDTH`, such as a long key, widens only its own row.
     """
     rows = [[untrusted.printable(cell, len(cell)) for cell in row] for row in rows]
     widths = [max(map(len, cells)) for cells in zip(columns, *rows, strict=True)]
+    room = WIDTH - sum(widths[:-1]) - 3 * len(widths) - 1
+    if room >= len(columns[-1]):
+        widths[-1] = min(widths[-1], room)
     rule = "+" + "+".join("-" * (width + 2) for width in widths) + "+"
 
     def line(cells: Sequence[str]) -> str:

@@ -73,8 +73,8 @@ def test_client_rotation_lists_issued_certificates(tmp_path):
     node = unit(tmp_path, ours=ours, handed=issued.to_text(handed))
     found = rotate_ca_preview.describe_rotation(node, "client")
     assert ": server, client, gateway." in found["certificates"]
-    first, *people = found["clients"].splitlines()
-    assert "gives you 1d " in first
+    _, deadline, _, *people = found["clients"].splitlines()
+    assert "gives you 1d " in deadline
     assert "gives you 1d " in found["client-restarts"]
     assert people == ["operator, 12 days old, serial ab"]
 

@@ -45,6 +45,12 @@ def test_endpoint_table_shows_versions():
     assert "| 3.6.8   | 3.6.0 " in table and table.endswith("\ncluster version 3.5.0")
 
 
+def test_long_key_widens_only_its_own_row():
+    table = formatting.format_table(("REVISION", "KEY"), [("7", "short"), ("8", "k" * 200)])
+    (wide,) = (line for line in table.splitlines() if len(line) > formatting.WIDTH)
+    assert "k" * 200 in wide
+
+
 def test_table_cell_cannot_add_rows():
     """Otherwise a key's name could forge a row, such as a revision to restore."""
     rows = [("7", "a |\n| 3 | the last good one"), ("8", "b\tc\x1b[2J")]
