@@ -244,10 +244,8 @@ def test_full_disk_during_verification_does_not_mark_backup_as_bad(unit, monkeyp
 
 
 def test_backup_dated_in_the_future_is_reported(unit, etcd, remote):
+    unit.write(dataclasses.replace(unit.config, verify_every=0))  # That rewrites the manifest.
     first = unit.until(lambda s: s.newest)
-    assert not unit.keeper._verifier.state.in_use, (
-        "the backup must not be verified, because that would rewrite its manifest"
-    )
     backups = Catalog(remote, "here")
     (manifest,) = backups.read().manifests
     late = time.time() + 30 * 86400
@@ -263,6 +261,7 @@ def test_backup_dated_in_the_future_is_reported(unit, etcd, remote):
 
 
 def test_age_of_backup_dated_in_the_future_is_its_real_age(unit, remote):
+    unit.write(dataclasses.replace(unit.config, verify_every=0))
     unit.until(lambda s: s.newest)
     backups = Catalog(remote, "here")
     (manifest,) = backups.read().manifests

@@ -133,7 +133,7 @@ def test_remote_or_option_stops_snapshots(unit, change):
 @pytest.mark.slow
 def test_snapshots_resume_if_the_remote_has_lost_its_folder(unit):
     unit.configure(remote="remote.json")
-    status = keeper_config.healthy_status(time.time(), mismatch="missing")
+    status = keeper_config.healthy_status(time.time(), mismatch="missing", write_denial="gone")
     unit.paths.status.write_text(status.to_json())
     assert len(unit.poll()) == 1
 
