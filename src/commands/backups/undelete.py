@@ -135,7 +135,9 @@ def _summary(outcome: Outcome, request: Request, *, truncated: bool) -> str:
             sentences.append(f"That deletion spans revisions {deletes.first} to {deletes.last}")
     elif request.namespace and not request.revision and not request.time_text:
         sentences[0] += ", the last revision before the deletion of the namespace began"
-    if outcome.backup:
+    if outcome.findings.existed and not outcome.restored and not outcome.skipped:
+        sentences.append("All selected keys exist now, with the same values")
+    elif outcome.backup:
         sentences.append(f"The keys come from backup {outcome.backup}")
     sentences += [
         f"Skipped {_count_keys(count)} {_EXPLANATIONS[reason]}"

@@ -153,7 +153,7 @@ class Search:
         for each in sources:
             own = [w for w in each.windows if w.cluster_id == cluster_id and w.first <= limit]
             revisions.update(min(window.last, limit) for window in own)
-            taken = (m.revision for m in each.listing.manifests if m.cluster_id == cluster_id)
+            taken = (m.revision for m in each.listing.sound if m.cluster_id == cluster_id)
             revisions.update(revision for revision in taken if revision <= limit)
         return sorted(revisions, reverse=True)
 
