@@ -388,6 +388,11 @@ class History:
         world.app.cluster.alarm = False
         for bucket in world.buckets.values():
             bucket.down = bucket.read_only = False
+            # A known limit: a cluster that was reverted to before it knew its share can archive
+            # under the mount point, and then into the share until the keeper's next listing.
+            archived = any("/archive/" in name for name in bucket.objects)
+            if world.reverted and (archived or any(each.archiver for each in world.machines)):
+                bucket.unmounted = None
             if bucket.unmounted is not None:
                 bucket.objects, bucket.unmounted = bucket.unmounted, None
                 self._tampered_at = world.now
