@@ -139,6 +139,9 @@ def test_gap_in_the_archive_is_closed_after_a_reboot(cluster):
     eventually(lambda: is_archived(cluster), every=3)
     keys, stored = read_keys(cluster, "/gap/"), max(list_revisions(cluster, folder))
 
+    # This file has the request for a backup. The unit that is elected next would not have it.
+    forget = "rm /var/lib/etcd-keeper/archive.json && sync --file-system /var/lib/etcd-keeper"
+    cluster.shell(unit, f"systemctl kill --signal=STOP etcd-keeper && {forget}")
     cluster.kill(unit)
     cluster.start(unit)
     cluster.wait_healthy(1)
