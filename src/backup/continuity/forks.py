@@ -5,14 +5,15 @@ then finds nothing to compare the cluster with. In one history, revisions never 
 evidence is a backup on the primary remote that is later than the end of the copy, but has a lower
 revision. The stores' clocks count as well as the units', because a revert often sets those back.
 
-A backup that both remotes have shows that they share its cluster's history.
+Only data that the primary remote lacks counts as the end of the copy. So clocks that differ a
+little do no harm while the primary is intact. A backup that both remotes have shows that they
+share its cluster's history.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from backup import schedule
 from backup.pitr.archive import Place
 
 if TYPE_CHECKING:
@@ -43,13 +44,13 @@ def find(listing: Listing, segments: Iterable[Segment]) -> frozenset[int]:
     forked: set[int] = set()
     for backup in (m for m in unshared if m.id not in listing.secondary_only):
         uploaded_at = listing.written_at.get(backup.file, 0.0)
-        began = uploaded_at - backup.duration if uploaded_at else backup.taken_at
+        began = max(uploaded_at - backup.duration, listing.time_of(backup))
         for cluster_id, end in ends.items():
             # Another of this application's clusters is ahead after a revert to before a restore.
             related = cluster_id == backup.cluster_id or {cluster_id, backup.cluster_id} <= signed
             marked = cluster_id == backup.cluster_id and cluster_id in listing.reverted
             behind = backup.revision < end.revision or marked
-            if related and behind and began > end.stored_at + schedule.MAX_CLOCK_SKEW:
+            if related and behind and began > end.stored_at:
                 forked |= {cluster_id, backup.cluster_id}
     return frozenset(forked)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import collections
+import gc
 import multiprocessing
 import sys
 import time
@@ -43,6 +44,7 @@ def main() -> int:
     began, broken = time.monotonic(), []
     seeds = range(options.first, options.first + options.histories)
     blocks = [seeds[at : at + _BLOCK] for at in range(0, len(seeds), _BLOCK)]
+    gc.freeze()  # The imported modules would otherwise be scanned again and again.
     with multiprocessing.Pool(options.workers) as pool:
         for found in pool.imap_unordered(_play_block, blocks):
             for seed, why in found[: max(_PRINTED - len(broken), 0)]:

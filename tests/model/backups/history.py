@@ -335,7 +335,7 @@ class History:
         world = self.world
         cluster, options, disks = self._saved
         world.reverted = True
-        world.now += 120
+        world.now += 35
         world.app.cluster, world.app.options = dataclasses.replace(cluster), options
         for machine, disk in zip(world.visit(), disks, strict=True):
             machine.disk = dict(disk)

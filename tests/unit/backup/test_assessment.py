@@ -96,9 +96,9 @@ def test_backup_of_a_tie_is_verified_only_by_a_later_majority():
 def test_copy_does_not_continue_a_refilled_remote_that_repeats_its_revisions(refilled_at, forked):
     first, second = memory_store.Store(), memory_store.Store()
     memory_store.add(second, 1, 10, OLD_KEYS)
-    second.times.update(dict.fromkeys(second.objects, time.time() - 86400))
+    second.times.update(dict.fromkeys(second.objects, time.time() - 10))
     memory_store.add(first, 0, refilled_at, OLD_KEYS)
-    copied = Segment(7, 11, 50, 1.0, 2.0, "0" * 32)
+    copied = Segment(7, 11, 50, 1.0, time.time() - 10, "0" * 32)
     segments = archive.merge_segments(
         [Segment(7, refilled_at + 1, 70, 3.0, 4.0, "1" * 32)], [copied]
     )
