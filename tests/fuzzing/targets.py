@@ -284,7 +284,7 @@ def _read_chain(raw: bytes, _: pathlib.Path) -> None:
 
 
 def _configs() -> list[bytes]:
-    return [b"[s3]\ntype = s3\nregion = x\nsecret_access_key = y\n\n[b]\ntype = crypt\n"]
+    return [b"[s3]\ntype = s3\naccess_key_id = x\nsecret_access_key = y\n\n[b]\ntype = crypt\n"]
 
 
 def _read_config(raw: bytes, _: pathlib.Path) -> None:

@@ -60,7 +60,7 @@ BUGS = {
     "a restored cluster inherits nothing": Bug(
         [(write_access, "find_family", lambda *_: frozenset())],
         "redeploy restore wait",
-        "backups do not resume",
+        "a restored cluster does not inherit",
     ),
     "a denied cluster takes no local snapshots": Bug(
         [(keeper_files.Config, "takes_local_snapshots", lambda config, _: not config.remote)],

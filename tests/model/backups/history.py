@@ -440,6 +440,9 @@ class History:
         world = self.world
         for _ in world.visit():
             status = world.machine.keeper.status
+            only_redeployed = set(self.script) <= {*ORDINARY, "redeploy"}
+            if only_redeployed and status.write_denial and world.app.options.get("restored_from"):
+                raise Violation(f"a restored cluster does not inherit: {status.write_denial}")
             if problem := status.problem_message(world.now) or status.copy_error:
                 return problem
         target = invariants.choose_latest()
