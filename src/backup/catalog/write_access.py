@@ -107,7 +107,8 @@ def find_access(
     new_folder = name_new_folder(claimant.application, folder, cluster_id)
     restored_here = _owner_cluster(listing) in source or (named and source & listing.cluster_ids)
     if claimant.continues and restored_here:
-        denial = _describe_living_owner(claimant, listing, folder, new_folder, named=named)
+        # A model has one application of each name, so a namesake has been removed.
+        denial = "" if named else _describe_living_owner(claimant, listing, folder, new_folder)
         return Access(own if denial else own | source, denial)
     # Advise a restore only if `latest` would choose the namesake's data, and not our own.
     if named and listing.manifests and not listing.signed and not secondary:
@@ -224,17 +225,14 @@ def _describe_namesake(application: str, new_folder: str) -> str:
 
 
 def _describe_living_owner(
-    claimant: Claimant, listing: Listing, folder: str, new_folder: str, *, named: bool
+    claimant: Claimant, listing: Listing, folder: str, new_folder: str
 ) -> str:
     """Return why the restored backup's owner may still be running, or "" if it is gone."""
-    if named and _owner_cluster(listing) not in listing.cluster_ids:
-        return ""  # It has no backup. It may be this application, before a recovery.
     if 0 < claimant.owner_wrote_at < listing.last_written:
         cause = f"{_name_owner(listing, folder)}, which has written there since the restore"
         return _describe_foreign(claimant, cause, new_folder)
-    # A model has one application of each name, so a namesake has been removed.
     deadline = gone_at(listing)
-    if named or listing.listed_at >= deadline:
+    if listing.listed_at >= deadline:
         return ""
     return (
         f"{_name_owner(listing, folder)}, which may still be running. If it writes nothing more, "
