@@ -335,7 +335,7 @@ def test_revisions_that_depend_on_a_single_backup_are_listed():
 def test_oldest_segments_expire_when_segment_limit_is_exceeded(monkeypatch):
     monkeypatch.setattr(recovery_points, "MAX_SEGMENTS", 3)
     parts = [segment(n, n + 9) for n in range(51, 111, 10)]
-    _, old = held(base(50), base(80), *parts).plan_pruning(since=0)
+    _, old = held(base(80), base(50), *parts).plan_pruning(since=0)
     assert [s.last for s in old] == [60, 70, 80]
 
 
