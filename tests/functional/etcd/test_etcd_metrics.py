@@ -31,6 +31,7 @@ LATER = {
     "etcd_backup_last_error",
     "etcd_charm_data_check_problem",
     "etcd_charm_deadline_days",
+    "etcd_charm_last_crash_timestamp_seconds",
     "etcd_charm_status",
     "etcd_network_peer_round_trip_time_seconds_bucket",
     "etcd_network_peer_round_trip_time_seconds_count",
