@@ -4,6 +4,7 @@ That happens if the primary remote is lost and the cluster goes back in time, be
 then finds nothing to compare the cluster with. In one history, revisions never fall. So the
 evidence is a backup on the primary remote that is later than the end of the copy, but has a lower
 revision. The stores' clocks count as well as the units', because a revert often sets those back.
+Two backups of one revision with different last writes are evidence too.
 
 Only data that the primary remote lacks counts as the end of the copy. So clocks that differ a
 little do no harm while the primary is intact. A backup that both remotes have shows that they
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from backup.catalog.listing import Listing
+    from backup.catalog.manifest import Manifest
     from backup.pitr.archive import Segment
 
 
@@ -41,8 +43,11 @@ def find(listing: Listing, segments: Iterable[Segment]) -> frozenset[int]:
     unshared = [m for m in listing.manifests if m.cluster_id not in shared]
     signed = {m.cluster_id for m in listing.signed}
     ends = _find_ends(listing, segments)
+    on_copy = [m for m in unshared if m.id in listing.secondary_only]
     forked: set[int] = set()
     for backup in (m for m in unshared if m.id not in listing.secondary_only):
+        if any(_contradict(backup, each) for each in on_copy):
+            forked.add(backup.cluster_id)
         uploaded_at = listing.written_at.get(backup.file, 0.0)
         began = max(uploaded_at - backup.duration, listing.time_of(backup))
         for cluster_id, end in ends.items():
@@ -59,6 +64,15 @@ def list_shared(listing: Listing) -> set[int]:
     """Return the IDs of the clusters that have a backup on both remotes."""
     on_both = (listing.copied or frozenset()) - listing.secondary_only
     return {m.cluster_id for m in listing.manifests if m.id in on_both}
+
+
+def _contradict(one: Manifest, other: Manifest) -> bool:
+    """Return whether two backups hold different data for the same revision of a cluster."""
+    if (one.cluster_id, one.revision) != (other.cluster_id, other.revision):
+        return False
+    # A compaction up to that revision can remove the last write.
+    known = all(m.last_write and m.compacted < m.revision for m in (one, other))
+    return known and one.last_write != other.last_write
 
 
 def _find_ends(listing: Listing, segments: Iterable[Segment]) -> dict[int, _End]:

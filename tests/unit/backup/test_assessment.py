@@ -15,6 +15,7 @@ from backup.continuity.assessment import Stored, assess
 from backup.pitr import archive
 from backup.pitr.archive import Segment
 from backup.verify import InconclusiveError, Verification
+from etcd.changelog.last_write import LastWrite
 from support import memory_store
 
 OLD_KEYS, NEW_KEYS = Keys().rotated(1.0), Keys().rotated(2.0)
@@ -106,6 +107,19 @@ def test_copy_does_not_continue_a_refilled_remote_that_repeats_its_revisions(ref
     found = assess(Stored("here", secondary.merge_listings(*listings), segments), OLD, 7)
     assert bool(found.forked) is forked is (copied not in found.points.segments)
     assert newest.choose_backup(found).revision == refilled_at
+
+
+@pytest.mark.parametrize(
+    ("key", "compacted", "forked"), [("62", 1, True), ("61", 1, False), ("62", 10, False)]
+)
+def test_backups_of_one_revision_with_different_last_writes_are_a_fork(key, compacted, forked):
+    first, second = memory_store.Store(), memory_store.Store()
+    memory_store.add(second, 1, 10, OLD_KEYS, compacted=1, last_write=LastWrite("61", ""))
+    memory_store.add(first, 0, 10, OLD_KEYS, compacted=compacted, last_write=LastWrite(key, ""))
+    listings = (memory_store.folder(each, OLD_KEYS).read() for each in (first, second))
+    assert (
+        bool(assess(Stored("here", secondary.merge_listings(*listings)), OLD, 7).forked) is forked
+    )
 
 
 def test_remotes_that_kept_different_backups_of_one_history_are_no_fork():
