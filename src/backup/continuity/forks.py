@@ -71,7 +71,7 @@ def _contradict(one: Manifest, other: Manifest) -> bool:
     if (one.cluster_id, one.revision) != (other.cluster_id, other.revision):
         return False
     # A compaction up to that revision can remove the last write.
-    known = all(m.last_write and m.compacted < m.revision for m in (one, other))
+    known = all(m.last_write and m.oldest_revision < m.revision for m in (one, other))
     return known and one.last_write != other.last_write
 
 
