@@ -17,7 +17,7 @@ _QUOTED = re.compile(r"""(?:"([^"]*)"|'([^']*)'|\u201c([^"]*)\u201d)[,;]?(?:\s+[
 _COMMENT = re.compile(r"\s[#;].*")
 _KEYS = ("access_key_id", "secret_access_key")
 _PUBLIC = ("type", "provider", "endpoint", "region", "env_auth")
-"""Options whose value has no spaces, so that a comment after it can be told apart."""
+"""Options whose value has no spaces, so a comment that follows it can safely be removed."""
 _REQUIRED = ("type", "account", "host", "url", "remote", "password")
 """Options without which their backend fails, so that correcting the name cannot break it."""
 _UNQUOTED = (*_PUBLIC, *_REQUIRED, *_KEYS, "session_token", "pass", "password2")

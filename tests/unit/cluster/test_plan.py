@@ -427,9 +427,9 @@ class TestBootstrapAgain:
         assert found.state is planner.State.BOOTSTRAPPING
         assert "`juju remove-unit --force etcd/7`" in found.message
         assert "recover" not in found.message
-        told = dataclasses.replace(v, units=(left,))
-        assert do(told) == ["Commit"]
-        assert "recover" not in planner.plan(told).message
+        reported = dataclasses.replace(v, units=(left,))
+        assert do(reported) == ["Commit"]
+        assert "recover" not in planner.plan(reported).message
 
 
 class TestRestore:
@@ -877,8 +877,8 @@ class TestLeaving:
         assert "`juju show-status-log etcd/3`" in planner.plan(v).message
         both = planner.plan(dataclasses.replace(v, units=(*v.units, Unit("etcd/4"))))
         assert "etcd/3 and etcd/4" in both.message
-        told = changed(v, 3, known_token="one")
-        assert planner.plan(told).steps == (steps.RemoveMember(102),)
+        reported = changed(v, 3, known_token="one")
+        assert planner.plan(reported).steps == (steps.RemoveMember(102),)
         heir = changed(v, 3, token="one", member="etcd-2")
         assert do(heir) == []
         assert "was removed" not in planner.plan(heir).message
@@ -900,8 +900,8 @@ class TestLeaving:
         assert do(v) == []
         # etcd rejects AddLearner. That ends the hook, which publishes the unit's state.
         assert do(own) == ["AddLearner", "Join", "CatchUp"]
-        told = dataclasses.replace(v, units=own.units)
-        assert planner.plan(told).steps == (steps.RemoveMember(102),)
+        reported = dataclasses.replace(v, units=own.units)
+        assert planner.plan(reported).steps == (steps.RemoveMember(102),)
         removed = dataclasses.replace(own, etcd=etcd(0, 0, 1, **nowhere))
         assert do(removed) == ["AddLearner", "Join", "CatchUp"]
         # If the new unit is the Juju leader, it removes the dead voter before it joins.
@@ -1273,10 +1273,10 @@ class TestQuorumLost:
         v = dataclasses.replace(v, units=tuple(emptied(n) for n in range(3)))
         asked = (("silent:1", 10_000.0 - 61),)
         lost = dataclasses.replace(v, timers=asked)
-        for told in (changed(lost, 2, no_quorum=False), v):
-            assert planner.plan(told).state is not planner.State.DATA_LOST
-            assert "recover" not in planner.plan(told).message.partition("lost for good")[0]
-            assert "restore" not in planner.plan(told).message
+        for reported in (changed(lost, 2, no_quorum=False), v):
+            assert planner.plan(reported).state is not planner.State.DATA_LOST
+            assert "recover" not in planner.plan(reported).message.partition("lost for good")[0]
+            assert "restore" not in planner.plan(reported).message
         assert planner.plan(lost).state is planner.State.DATA_LOST
 
     def test_no_total_loss_while_retained_data_exists(self) -> None:
@@ -1680,9 +1680,9 @@ def test_initial_member_prepared_for_any_generation_may_still_start() -> None:
         record(1), source=generation_model.Source.SURVIVOR, number=2, token="two", confirmed=False
     )
     v = dataclasses.replace(view(0, etcd=etcd(0)), generation=survivor)
-    told = {"token": None, "last_started": 1, "known_token": "two"}
+    reported = {"token": None, "last_started": 1, "known_token": "two"}
     for prepared, may in ((None, False), ("two", True), ("three", True)):
-        unit = changed(v, 1, prepared=prepared, **told).unit("etcd/1")
+        unit = changed(v, 1, prepared=prepared, **reported).unit("etcd/1")
         assert unit is not None
         assert queries.may_start(v, unit) is may
 

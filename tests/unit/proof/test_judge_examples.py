@@ -471,13 +471,19 @@ def test_destructive_advice_is_reported_if_wrong(
     assert verdicts(*given, ended=220.0) == ({Verdict.ADVICE} if bad else set())
 
 
-@pytest.mark.parametrize(("unit", "bad"), [("etcd/1", False), ("etcd/2", True)])
-def test_advice_may_replace_only_the_member_that_is_down(unit: str, bad: bool) -> None:
+def steady_writes() -> list[records.Record]:
+    """Return one successful write per second, up to second 199."""
     given: list[records.Record] = []
     prev = None
     for revision in range(2, 200):
         given.append(put(float(revision), revision, f"v{revision}", prev))
         prev = kv(f"v{revision}", revision, version=revision - 1, created=2)
+    return given
+
+
+@pytest.mark.parametrize(("unit", "bad"), [("etcd/1", False), ("etcd/2", True)])
+def test_advice_may_replace_only_the_member_that_is_down(unit: str, bad: bool) -> None:
+    given = steady_writes()
     advice = (
         "etcd-1 is not responding. Start the machine of etcd/1, or fix the network. If the "
         f"machine is lost for good, run `juju remove-unit --force {unit}`, then "
@@ -492,11 +498,7 @@ def test_advice_may_replace_only_the_member_that_is_down(unit: str, bad: bool) -
 
 @pytest.mark.parametrize(("params", "bad"), [("", False), (" confirm=true", True)])
 def test_unit_that_is_cut_off_may_advise_only_a_preview(params: str, bad: bool) -> None:
-    given: list[records.Record] = []
-    prev = None
-    for revision in range(2, 200):
-        given.append(put(float(revision), revision, f"v{revision}", prev))
-        prev = kv(f"v{revision}", revision, version=revision - 1, created=2)
+    given = steady_writes()
     advice = (
         "No quorum. If a machine is lost for good, first preview a recovery with "
         f"`juju run etcd/leader recover{params}`"

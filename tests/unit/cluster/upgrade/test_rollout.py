@@ -322,8 +322,8 @@ def test_late_failure_keeps_others_upgraded() -> None:
     view = small.changed(view, 2, upgrade_failure=Failure("1", "no room"))
     (step,) = planner.plan(view).steps
     assert isinstance(step, steps.RecordUpgrade) and step.record.phase is Phase.FINISHED
-    told = planner.plan(dataclasses.replace(view, upgrade=step.record)).advisories[0].message
-    assert "etcd/2: no room" in told
+    reported = planner.plan(dataclasses.replace(view, upgrade=step.record)).advisories[0].message
+    assert "etcd/2: no room" in reported
 
 
 def test_downgrade_converts_storage_first() -> None:
@@ -342,8 +342,8 @@ def test_downgrade_converts_storage_first() -> None:
         (("3.4.0",) * 3, steps.RecordUpgrade(dataclasses.replace(record, phase=Phase.ROLLING))),
     ):
         members = zip(view.etcd.members or (), stores, strict=True)
-        told = tuple(dataclasses.replace(m, storage_version=store) for m, store in members)
-        seen = dataclasses.replace(view, etcd=dataclasses.replace(view.etcd, members=told))
+        reported = tuple(dataclasses.replace(m, storage_version=store) for m, store in members)
+        seen = dataclasses.replace(view, etcd=dataclasses.replace(view.etcd, members=reported))
         assert planner.plan(seen).steps == (wanted,)
     late = ((rollout.preparation_timer_key(step.record), view.now - rollout.DRY_RUN_TIMEOUT - 1),)
     (step,) = planner.plan(dataclasses.replace(view, timers=late)).steps
