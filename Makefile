@@ -26,10 +26,10 @@ help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 demo: check-machines ## Deploy three units of etcd on this machine and show how to use them
-	@$(AS_ROOT) tests/demo/demo up
+	@$(AS_ROOT) demo/demo up
 
 demo-down: ## Remove the demo
-	@$(if $(wildcard build/demo),$(AS_ROOT)) tests/demo/demo down
+	@$(if $(wildcard build/demo),$(AS_ROOT)) demo/demo down
 
 quick: setup ## Run ruff and the fast unit tests (about a minute)
 	@$(AS_OWNER) $(PYTHON) -m ruff check --quiet .

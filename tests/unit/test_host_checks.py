@@ -20,7 +20,7 @@ UBUNTU = {
     "scripts/as-root": 'ELEVATED=1 exec "$@"',
     "scripts/as-owner": 'exec "$@"',
     "scripts/setup": RECORD,
-    "tests/demo/demo": RECORD,
+    "demo/demo": RECORD,
     "bin/make": f"shift; {RECORD}",
     "bin/setsid": 'exec "$@"',
     ".venv/bin/python": "",

@@ -18,7 +18,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
-ROOT = pathlib.Path(__file__).resolve().parents[2]
+ROOT = pathlib.Path(__file__).resolve().parents[1]
 DEMO = ROOT / "build" / "demo"
 HOME = DEMO / "home"
 LOG = DEMO / "demo.log"
