@@ -94,7 +94,6 @@ nav:
       - reference/ports.md
       - reference/formats.md
       - reference/compatibility.md
-      - proof.md
       - reference/glossary.md
   - Explanation:
       - explanation/architecture.md
@@ -107,4 +106,9 @@ nav:
       - explanation/security.md
       - explanation/testing.md
       - explanation/comparison.md
-      - decisions.md
+  - Contributing:
+      - contributing/testing.md
+      - contributing/proof.md
+      - contributing/decisions.md
+      - contributing/formats.md
+      - contributing/publishing.md

@@ -7,7 +7,13 @@ import os
 import pathlib
 import subprocess
 
-_WITHOUT_RESULTS = ("--", ".", ":!docs/proof.md", ":!docs/proof.svg", ":!tests/results")
+_WITHOUT_RESULTS = (
+    "--",
+    ".",
+    ":!docs/contributing/proof.md",
+    ":!docs/contributing/proof.svg",
+    ":!tests/results",
+)
 """Selects all files except the results that tests write."""
 
 

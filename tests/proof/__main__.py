@@ -2,8 +2,8 @@
 
 `make proof` runs a sample of the scripted cases and of the pairs, which `SEED` determines. A pair
 combines an action with a fault at one point of that action. With `EXHAUSTIVE=1`, it runs all cases
-and a fixed set of pairs, and writes docs/proof.md. To run something else, set `PROOF` to these, in
-any order:
+and a fixed set of pairs, and writes docs/contributing/proof.md. To run something else, set `PROOF`
+to these, in any order:
 
     seed N        run only pairs, drawn with this seed
     pairs N       draw this many pairs
@@ -130,7 +130,7 @@ def main() -> int:
             subprocess.run(["minijuju", "down"], check=False, timeout=600, capture_output=True)
     if wanted.whole:
         titles = {name: case.title for name, case in cases.CASES.items()}
-        page.write(runner.ROOT / "docs", rows, titles)
+        page.write(runner.ROOT / "docs/contributing", rows, titles)
     return 1 if any(row.findings for row in rows) else 0
 
 

@@ -126,7 +126,7 @@ def write(docs: pathlib.Path, rows: Sequence[Row], titles: Mapping[str, str]) ->
         "- The *longest gap* is the longest time without an acknowledged write, for clients\n"
         "  that can use every member.\n\n"
         "The times depend on load, because all machines, clients and parallel runs share one\n"
-        "host. For speed, see [Performance](reference/performance.md).\n\n"
+        "host. For speed, see [Performance](../reference/performance.md).\n\n"
         f"{len(rows)} runs took {minutes:.0f} minutes in total, and {faulty} of them found an "
         "error.\n\n"
         "![Longest gap of each run, seconds](proof.svg)\n\n"

@@ -244,8 +244,8 @@ def test_bad_variable_keeps_the_results(project: Project):
 def test_default_seed_ignores_written_results(project: Project, monkeypatch):
     monkeypatch.delenv("SEED", raising=False)
     before = sampling.read_seed(project.root)
-    (project.root / "docs").mkdir()
-    (project.root / "docs/proof.md").touch()
+    (project.root / "docs/contributing").mkdir(parents=True)
+    (project.root / "docs/contributing/proof.md").touch()
     assert sampling.read_seed(project.root) == before
     (project.root / "test_a.py").write_text("")
     assert sampling.read_seed(project.root) != before

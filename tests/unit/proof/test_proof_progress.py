@@ -31,7 +31,7 @@ class FakeRuns:
 @pytest.fixture
 def runs(tmp_path, monkeypatch) -> FakeRuns:
     fake = FakeRuns()
-    (tmp_path / "docs").mkdir()
+    (tmp_path / "docs/contributing").mkdir(parents=True)
     (tmp_path / "etcd_test.charm").touch()
     monkeypatch.setenv(journal.VARIABLE, str(tmp_path / "proof.jsonl"))
     monkeypatch.setenv("MINIJUJU_HOME", str(tmp_path / "absent"))
@@ -56,12 +56,13 @@ def test_resumed_exhaustive_run_writes_all_rows(runs: FakeRuns, tmp_path, monkey
     with pytest.raises(KeyboardInterrupt):
         command.main()
     assert "lost: a write" in (tmp_path / "proof.failures.txt").read_text()
-    assert not (tmp_path / "docs/proof.md").exists()
+    assert not (tmp_path / "docs/contributing/proof.md").exists()
     runs.stop_after = math.inf
     assert command.main() == 0
     total = len(cases.CASES) + matrix.FIXED
     assert len(runs.played) == total + 1
-    assert (tmp_path / "docs/proof.md").read_text().count("| clear | never | 1 of 9 |") == total
+    written = (tmp_path / "docs/contributing/proof.md").read_text()
+    assert written.count("| clear | never | 1 of 9 |") == total
 
 
 def test_sample_does_not_write_the_page(runs: FakeRuns, tmp_path, monkeypatch):
@@ -69,7 +70,7 @@ def test_sample_does_not_write_the_page(runs: FakeRuns, tmp_path, monkeypatch):
     monkeypatch.delenv(journal.VARIABLE)
     assert command.main() == 1
     assert len(runs.played) == command.SAMPLED_CASES + command.SAMPLED_PAIRS
-    assert not (tmp_path / "docs/proof.md").exists()
+    assert not (tmp_path / "docs/contributing/proof.md").exists()
 
 
 def test_every_run_has_its_own_journal_key():
