@@ -22,7 +22,7 @@ jobs:
       matrix:
         check: [patches, vulnerabilities, rebuild]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: python3 scripts/audit.py ${{ matrix.check }}
@@ -32,7 +32,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: pipx run uv export --quiet --frozen --no-dev --no-emit-workspace --output-file charm.txt
@@ -43,7 +43,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       # Some tool is newer almost every week. A failure for that would hide the other jobs'.

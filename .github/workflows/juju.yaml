@@ -19,13 +19,13 @@ jobs:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: sudo snap install --classic concierge
       - run: sudo concierge prepare --preset crafts
       - run: charmcraft pack --platform "ubuntu@24.04:$(dpkg --print-architecture)"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: charm-${{ matrix.runner }}
           path: "*.charm"
@@ -53,17 +53,19 @@ jobs:
           - covers: cos-agent
             tests: test_observability.py::test_agent_scrapes_cluster_metrics
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the refresh test packs a released commit
           persist-credentials: false
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: charm-${{ matrix.runner }}
       - name: Bootstrap Juju on LXD
         run: |
           sudo snap install --classic concierge
           sudo concierge prepare --preset machine --juju-channel 3.6/stable --extra-debs etcd-client
+          # The preset turns retries off. The charm is written for Juju's default.
+          juju model-defaults automatically-retry-hooks=true
       - run: make setup
       - name: Run the tests
         env:

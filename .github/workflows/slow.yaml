@@ -18,14 +18,14 @@ jobs:
       matrix:
         target: [unit, functional, clouds, releases, core-package, integration, juju-four, faults, histories, proof]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the refresh tests pack the released commits
           persist-credentials: false
       - run: sudo make ${{ matrix.target }} EXHAUSTIVE=1 COMPLETE=1
       - name: Keep the reports
         if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: reports-${{ matrix.target }}
           path: build/reports
