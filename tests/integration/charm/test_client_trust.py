@@ -84,7 +84,7 @@ def test_credentials_from_classic_action_can_connect_to_etcd(clusters, tmp_path)
     cluster = clusters["twice"]
     results = cluster.run("package-client-credentials").results
     assert fetch(cluster, results, tmp_path) == "etcd_credentials.tar.gz"
-    etcdctl = shlex.quote(str(release.PACKAGED / "etcdctl"))
+    etcdctl = shlex.quote(str(release.BUNDLED / "etcdctl"))
     command = ["sh", "-c", f". ./env && {etcdctl} put greeting hello"]
     subprocess.run(command, cwd=tmp_path / "etcd_credentials", check=True, timeout=60)
     assert cluster.get("greeting") == "hello"
