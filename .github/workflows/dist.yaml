@@ -1,7 +1,9 @@
+# Each push to main is released to edge, as a public listing requires. A tag is released to beta.
 name: Release to Charmhub
 
 on:
   push:
+    branches: [main]
     tags: ["*"]
   workflow_dispatch:
     inputs:
@@ -12,9 +14,14 @@ on:
 permissions:
   contents: read
 
+# One run at a time, so that an older commit cannot replace a newer one on edge.
+concurrency: release-${{ github.ref }}
+
 jobs:
   dist:
     name: make dist on ${{ matrix.runner }}
+    # Until the charm has a name, a push to main only runs the tests.
+    if: github.ref_type == 'tag' || vars.CHARM_NAME != ''
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 45
     strategy:
@@ -25,9 +32,12 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
+      - name: Tag this checkout, because the tag becomes the charm's version
+        if: github.ref == 'refs/heads/main'
+        run: git tag "edge-${GITHUB_SHA::8}"
       - run: sudo make dist "NAME=$CHARM_NAME" "ALLOW_OUTDATED=$ALLOW_OUTDATED"
         env:
-          ALLOW_OUTDATED: ${{ inputs.allow-outdated && 'yes' || 'no' }}
+          ALLOW_OUTDATED: ${{ (inputs.allow-outdated || github.ref_type != 'tag') && 'yes' || 'no' }}
           CHARM_NAME: ${{ vars.CHARM_NAME }}
       - uses: actions/upload-artifact@v7
         with:
@@ -38,7 +48,7 @@ jobs:
     uses: ./.github/workflows/juju.yaml
 
   release:
-    name: Release to edge
+    name: Release
     needs: [dist, juju]
     runs-on: ubuntu-24.04
     timeout-minutes: 45
@@ -51,6 +61,7 @@ jobs:
       - name: Upload and release
         shell: bash # with pipefail
         env:
+          CHANNEL: ${{ github.ref_type == 'tag' && 'beta' || 'edge' }}
           CHARM_NAME: ${{ vars.CHARM_NAME }}
           CHARMCRAFT_AUTH: ${{ secrets.CHARMCRAFT_AUTH }}
         run: |
@@ -63,6 +74,6 @@ jobs:
           etcd=$(revision_of upload-resource "$CHARM_NAME" etcd --filepath=etcd.tar.gz)
           snapshot=$(revision_of upload-resource "$CHARM_NAME" snapshot --filepath=snapshot.db)
           for revision in "${revisions[@]}"; do
-            charmcraft release "$CHARM_NAME" --revision="$revision" --channel=edge \
+            charmcraft release "$CHARM_NAME" --revision="$revision" --channel="$CHANNEL" \
               --resource="etcd:$etcd" --resource="snapshot:$snapshot"
           done

@@ -1,10 +1,8 @@
 name: Real Juju
 
 on:
-  push:
-    branches: [main]
   pull_request:
-  workflow_call:
+  workflow_call: # dist.yaml calls this for each push to main and for each tag
   workflow_dispatch:
 
 permissions:

@@ -23,6 +23,14 @@ def test_real_juju_workflow_covers_every_endpoint():
         assert "pytestmark = pytest.mark.minijuju" not in source
 
 
+def test_push_to_main_is_released_after_real_juju_tests():
+    workflow = yaml.safe_load((ROOT / ".github/workflows/dist.yaml").read_text())
+    triggers = workflow[True]  # YAML reads the key `on` as a boolean.
+    assert triggers["push"]["branches"] == ["main"]
+    assert workflow["jobs"]["juju"]["uses"].endswith("/juju.yaml")
+    assert "juju" in workflow["jobs"]["release"]["needs"]
+
+
 def test_lock_names_only_the_public_index():
     """`uv lock` records the URLs of a configured mirror, which other people cannot reach."""
     hosts = set(re.findall(r"://([^/]+)", (ROOT / "uv.lock").read_text()))
