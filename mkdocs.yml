@@ -61,6 +61,7 @@ nav:
           - how-to/backups.md
           - how-to/cloud-backups.md
           - how-to/local-snapshots.md
+          - how-to/choose-recovery.md
           - how-to/undelete.md
           - how-to/restore.md
           - how-to/recover-quorum-loss.md
@@ -110,5 +111,6 @@ nav:
       - contributing/testing.md
       - contributing/proof.md
       - contributing/decisions.md
+      - contributing/backups.md
       - contributing/formats.md
       - contributing/publishing.md

@@ -10,6 +10,7 @@ import pytest
 DOCS = pathlib.Path(__file__).parents[2] / "docs"
 GUIDES = sorted([*DOCS.glob("how-to/*.md"), *DOCS.glob("troubleshooting/*.md")])
 RECOVERY_GUIDES = (
+    "backups",
     "full-database",
     "local-snapshots",
     "recover-quorum-loss",
@@ -57,3 +58,12 @@ def test_recovery_guide_has_numbered_steps(name: str):
 def test_quorum_guide_previews_before_removing_units():
     text = (DOCS / "how-to/recover-quorum-loss.md").read_text()
     assert text.index("juju run etcd/leader recover") < text.index("juju remove-unit")
+
+
+def test_table_of_recoveries_has_only_previews():
+    text = (DOCS / "how-to/choose-recovery.md").read_text()
+    commands = [each.split() for each in re.findall(r"`juju run \S+ ([^`]*)`", text)]
+    assert {words[0] for words in commands} == {"undelete", "restore", "recover", "promote"}
+    for words in commands:
+        assert "confirm=true" not in words
+        assert words[0] != "restore" or "dry-run=true" in words

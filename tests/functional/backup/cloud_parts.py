@@ -12,12 +12,13 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Generator, Mapping
 
-_GUIDE = pathlib.Path(__file__).parents[3] / "docs" / "how-to" / "cloud-backups.md"
+_GUIDES = pathlib.Path(__file__).parents[3] / "docs" / "how-to"
 
 
-def read_example(heading: str, endpoint: str, **values: str) -> str:
-    """Return the guide's rclone.conf with its placeholders filled in, and a local endpoint."""
-    (text,) = re.findall(rf"(?s)## {heading}\n\n```ini\n(.*?)```", _GUIDE.read_text())
+def read_example(kind: str, endpoint: str, **values: str) -> str:
+    """Return the manual's rclone.conf of this type, filled in and with a local endpoint."""
+    guides = "".join((_GUIDES / name).read_text() for name in ("backups.md", "cloud-backups.md"))
+    (text,) = re.findall(rf"(?s)```ini\n(\[store\]\ntype = {kind}\n.*?)```", guides)
     text = re.sub(r"(?m)(?<== )\w+$", lambda match: values.pop(match[0], match[0]), text)
     assert not values, "the guide no longer has these placeholders"
     return f"{text}endpoint = {endpoint}\n"

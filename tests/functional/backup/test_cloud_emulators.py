@@ -52,7 +52,7 @@ def running(command: list[object], port: int, log, **variables: str):
 def aws(s3_server, bucket) -> str:
     keys = {"KEY_ID": parts.ACCESS, "SECRET": parts.SECRET}
     url = f"https://127.0.0.1:{s3_server.port}"
-    example = cloud_parts.read_example("AWS", url, REGION="us-east-1", **keys)
+    example = cloud_parts.read_example("s3", url, REGION="us-east-1", **keys)
     # For the provider AWS, rclone would put the bucket into the host name.
     return example.replace("provider = AWS", "provider = Other")
 
@@ -66,7 +66,7 @@ def azure(tmp_path, authority):
     command += ["--cert", pair.cert, "--key", pair.key]
     with running(command, port, tmp_path / "server.log", AZURITE_ACCOUNTS=f"127:{key}"):
         # rclone connects to https://ACCOUNT.ENDPOINT, and Azurite wants the account in the path.
-        yield cloud_parts.read_example("Azure", f"0.0.1:{port}/127", ACCOUNT="127", KEY=key)
+        yield cloud_parts.read_example("azureblob", f"0.0.1:{port}/127", ACCOUNT="127", KEY=key)
 
 
 @pytest.fixture
@@ -87,7 +87,7 @@ def google(tmp_path, bucket_name):
         key = {"type": "service_account", "client_email": "etcd@example.com"}
         key |= {"private_key": pem.decode(), "token_uri": f"{issuer}/token"}
         endpoint = f"{url}/storage/v1/"
-        yield cloud_parts.read_example("Google Cloud", endpoint, JSON_KEY=json.dumps(key))
+        yield cloud_parts.read_example("google cloud storage", endpoint, JSON_KEY=json.dumps(key))
 
 
 @pytest.mark.parametrize("cloud", ["aws", "azure", "google"])

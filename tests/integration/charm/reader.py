@@ -76,6 +76,13 @@ class Shell:
         eventually(lambda: re.search(pattern, self.run(commands, check=False)), 240, every=10)
 
 
+def find_preview(action: str) -> str:
+    """Return the command for an action, with any first parameter, in the table of recoveries."""
+    text = (DOCS / "how-to/choose-recovery.md").read_text()
+    (command,) = re.findall(rf"`(juju run \S+ {action} [^`]*)`", text)
+    return command
+
+
 def follow(page: str, shell: Shell, cluster: Cluster, section: str = "") -> None:
     """Run the blocks of a page, or only those between the heading `section` and the next."""
     text = (DOCS / page).read_text()

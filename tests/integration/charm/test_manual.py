@@ -31,5 +31,6 @@ def test_tutorial_suggests_no_fault(juju: jubilant.Juju):
 @pytest.mark.minijuju
 def test_quorum_loss_guide_recovers_the_tutorial_cluster(juju: jubilant.Juju, shell: Shell):
     cluster = Cluster(juju)
+    shell.run("juju chaos kill 1 2")
     follow("how-to/recover-quorum-loss.md", shell, cluster)
     assert cluster.get("/shop/plums") == "30"

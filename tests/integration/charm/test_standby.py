@@ -14,7 +14,7 @@ import jubilant
 import load
 import pytest
 from cluster_under_test import ETCDCTL, Cluster, eventually
-from reader import Shell, follow
+from reader import Shell, find_preview, follow
 
 import errors
 from etcd.client.api import Client
@@ -123,6 +123,12 @@ def test_standby_proves_itself_and_serves_nobody(sites: Sites):
     assert "/standby/snapshots" not in sites.stored_files()
     for juju in (sites.primary.juju, sites.standby.juju):
         assert "etcd-export-1:" not in juju.debug_log()
+
+
+def test_promote_preview_says_what_is_lost(sites: Sites):
+    output = sites.shell.run(f"JUJU_MODEL=$second {find_preview('promote')}")
+    assert "restorable-to" in output
+    assert "nothing was changed" in output
 
 
 def test_lag_stays_below_three_intervals(sites: Sites):
