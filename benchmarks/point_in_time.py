@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
 import os
 import pathlib
@@ -11,6 +10,8 @@ import sys
 import tempfile
 import time
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 from benchmarks import ROOT
 from benchmarks.support.figures import MIB, Benchmark, Figure, log, stopwatch
@@ -94,7 +95,7 @@ def _empty_snapshot(folder: pathlib.Path) -> tuple[pathlib.Path, int, int]:
     config = temporary.make_config("bench", folder, token="bench")
     initial = f"bench={config.advertise_peer_urls[0]}"
     member = temporary.start(
-        dataclasses.replace(config, initial_cluster=initial, initial=InitialClusterState.NEW)
+        structs.replace(config, initial_cluster=initial, initial=InitialClusterState.NEW)
     )
     try:
         with member.client() as client:

@@ -8,7 +8,6 @@ have valid names and one byte of content, because nothing replays them.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import hashlib
 import os
 import pathlib
@@ -20,6 +19,7 @@ from unittest import mock
 
 import archive_site
 import backup_parts as parts
+from msgspec import structs
 
 from backup.catalog import write_access
 from backup.catalog.owner import Heartbeat
@@ -70,13 +70,13 @@ class _Run:
             at = self._began - (number + 1) * _INTERVAL
             old = archive.Segment(cluster, 2, 1, at - _INTERVAL, at, digest)
             store.objects[f"{folder}/{old.signed(site.keys, at).name}"] = b"x", at
-        site.config = dataclasses.replace(site.config, export_fingerprint="export")
+        site.config = structs.replace(site.config, export_fingerprint="export")
         site.online.put("/first", "x")
         self._documents.write_notice(Notice("export", sequence=1))
         update = updates.Update(1, "export", site.keys, _INTERVAL, "", (), os.urandom(1000))
         updates.upload(site.remote.child(archive_site.FOLDER), update)
         site.archiving.ensure(
-            dataclasses.replace(site.config, archive_interval=0.01), site.back_up(verified=True)
+            structs.replace(site.config, archive_interval=0.01), site.back_up(verified=True)
         )
         self._archive_write()
 
@@ -104,7 +104,7 @@ class _Run:
         listing, pruner = catalog.read(), ArchivePruner(self._journal)
 
         def prune(retention: float) -> None:
-            config = dataclasses.replace(site.config, archive_retention=retention)
+            config = structs.replace(site.config, archive_retention=retention)
             pruner.prune(
                 config, assess(Stored(config.folder, listing), config.claimant), site.remote
             )

@@ -16,7 +16,7 @@ ROOT = pathlib.Path(__file__).resolve().parents[1]
 # A module may import from its own layer and from any lower layer. `*` is every other module.
 LAYERS = {
     "": "charm, launch > commands > hook > keeper > relations > backup > etcd > tls > cluster"
-    " > machine > progress > background > values > errors",
+    " > machine > progress > background > values > errors, records",
     "commands": "actions, etcd_admin > classic, diagnostics, roles, security"
     " > backups, members, recovery > framework",
     "hook": "run, failures, process > advisories, maintenance > reconcile, unit_status"

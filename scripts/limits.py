@@ -40,6 +40,7 @@ Rows = list[tuple[str, str]]
 GIB = 1 << 30
 EXAMPLE_SIZE = 8 * GIB
 """The database size for which the page works out the timeouts that depend on the size."""
+POLICY = Policy()
 
 
 def size(count: float) -> str:
@@ -159,7 +160,7 @@ def backups() -> Rows:
         ),
         (
             "Memory of a verification",
-            f"{size(verify.Limits.memory)} for the temporary etcd. It is the first process that "
+            f"{size(verify.Limits().memory)} for the temporary etcd. It is the first process that "
             "the kernel kills when memory is short.",
         ),
         (
@@ -199,15 +200,15 @@ def timeouts() -> Rows:
     return [
         (
             "For the units of a new deployment, before the cluster bootstraps without the rest",
-            duration(Policy.bootstrap_wait),
+            duration(POLICY.bootstrap_wait),
         ),
         (
             "For a quorum, before it counts as lost",
-            f"{duration(Policy.quorum_wait)}, or three times `election-timeout` if that is longer",
+            f"{duration(POLICY.quorum_wait)}, or three times `election-timeout` if that is longer",
         ),
         (
             "For a learner that makes no progress, before it is removed and added again",
-            scaled(Policy.learner_deadline, queries.TRANSFER_RATE),
+            scaled(POLICY.learner_deadline, queries.TRANSFER_RATE),
         ),
         (
             "For the last backup, before a unit is removed without it",
@@ -220,19 +221,19 @@ def timeouts() -> Rows:
         ),
         (
             "For all units to prepare a restore",
-            f"{scaled(Policy.prepare_deadline, restore._SLOWEST_DOWNLOAD)}. Once the first unit "
+            f"{scaled(POLICY.prepare_deadline, restore._SLOWEST_DOWNLOAD)}. Once the first unit "
             f"is ready, the limit drops to twice that unit's time plus "
-            f"{duration(Policy.prepare_lag)}, but not below {duration(Policy.prepare_deadline)}.",
+            f"{duration(POLICY.prepare_lag)}, but not below {duration(POLICY.prepare_deadline)}.",
         ),
         (
             "For a unit without a healthy member to prepare a restore, once the first unit has",
-            f"{duration(Policy.prepare_lag)}, or as long as the first unit took if that is longer",
+            f"{duration(POLICY.prepare_lag)}, or as long as the first unit took if that is longer",
         ),
         (
             "For the confirmation of a restore, before the members restart to let the charm in",
             scaled(restore.HOLD_TIMEOUT, disk),
         ),
-        ("For a restored cluster to become healthy", scaled(Policy.confirm_deadline, disk)),
+        ("For a restored cluster to become healthy", scaled(POLICY.confirm_deadline, disk)),
         ("For the verification of a backup", scaled(verification, disk / verify._PASSES)),
         (
             "For all units to test a new etcd release",
@@ -267,8 +268,8 @@ def timeouts() -> Rows:
 def repairs() -> Rows:
     """Return how often the charm repeats each automatic repair on one member."""
     return [
-        ("Failed attempts to join the cluster", f"{Policy.join_limit} times an hour"),
-        ("Replacing a member's data", f"{Policy.join_limit} times an hour"),
+        ("Failed attempts to join the cluster", f"{POLICY.join_limit} times an hour"),
+        ("Replacing a member's data", f"{POLICY.join_limit} times an hour"),
         ("Restarting a hung member", f"{stalls.RESTART_LIMIT} times an hour"),
         (
             "Freeing space in a full database",

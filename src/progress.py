@@ -15,12 +15,13 @@ from __future__ import annotations
 
 import collections
 import contextlib
-import dataclasses
 import math
 import os
 import threading
 import time
 from typing import TYPE_CHECKING, TypeVar
+
+import msgspec
 
 import background
 from values import durations, sizes
@@ -35,8 +36,7 @@ _RATE_WINDOW = 30.0  # seconds of recent progress from which the time left is es
 _MIN_WINDOW = 1.0  # seconds of progress before the first estimate
 
 
-@dataclasses.dataclass(frozen=True)
-class Report:
+class Report(msgspec.Struct, frozen=True):
     """The state of a phase at one time.
 
     Attributes:

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 _SCRIPT = "/tmp/routine.py"
 _PRELUDE = """\
-import dataclasses
+from msgspec import structs
 from backup import keeper_files, worker
 from machine import processes
 processes.lower_priority()
@@ -26,7 +26,7 @@ config = keeper_files.Config.read()
 # folder is separate, or the real keeper would verify the backup a second time.
 _BACK_UP = """\
 from keeper.backups import scheduler, verifier
-config = dataclasses.replace(config, workdir="/var/lib/etcd/due", folder="due", interval=600)
+config = structs.replace(config, workdir="/var/lib/etcd/due", folder="due", interval=600)
 with worker.cluster_from_config(config).client() as client:
     manifest = scheduler.back_up(config, client, config.root())
 verifier.verify_backup(config, config.catalog(config.root()), manifest)
@@ -35,7 +35,7 @@ _LOCAL_SNAPSHOT = """\
 import pathlib, shutil, time
 from keeper import local_snapshots
 paths = local_snapshots.Paths(config=pathlib.Path("/run/no-remote.json"))
-paths.config.write_text(dataclasses.replace(config, remote="").to_json())
+paths.config.write_text(structs.replace(config, remote="").to_json())
 task, store = local_snapshots.LocalSnapshots(paths), local_snapshots.LocalStore(config.data_root)
 shutil.rmtree(store.path, ignore_errors=True)
 while not store.read():

@@ -14,13 +14,14 @@ if TYPE_CHECKING:
 FILE = "/tmp/scheduler.py"
 # A resident process that takes a scheduled backup, as the keeper does, whenever it is asked to.
 _SCHEDULER = """\
-import dataclasses, pathlib
+import pathlib
+from msgspec import structs
 from keeper.backups import scheduler
 from backup import keeper_files, worker
 while True:
     interval = float(pathlib.Path("/tmp/due").read_text())
     config = keeper_files.Config.read()
-    config = dataclasses.replace(config, workdir="/var/lib/etcd/due", interval=interval)
+    config = structs.replace(config, workdir="/var/lib/etcd/due", interval=interval)
     with worker.cluster_from_config(config).client() as client:
         manifest = scheduler.back_up(config, client, config.root())
     pathlib.Path("/tmp/done").write_text(manifest.id)

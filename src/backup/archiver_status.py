@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import dataclasses
 import pathlib
+
+import msgspec
 
 from backup import keeper_files
 from backup.catalog import listing
@@ -13,8 +14,7 @@ _STALE_AFTER = 60.0  # seconds after which a status is out of date
 _MAX_LAG = 300.0  # seconds of unarchived changes that count as a fault
 
 
-@dataclasses.dataclass(frozen=True)
-class Status:
+class Status(msgspec.Struct, frozen=True):
     """The archiver's progress. Times are in seconds since the epoch, with 0 for never.
 
     Attributes:

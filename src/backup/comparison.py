@@ -8,8 +8,9 @@ where it serves the verification, the keepers of those members and the archiver.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 import background
 from backup import worker
@@ -44,7 +45,7 @@ class BackupComparison:
         self.close()
         if self._wait:
             source = cluster.local if self._pace else cluster.endpoints[0]
-            self._run = _Run(dataclasses.replace(cluster, local=source), folder, self._pace)
+            self._run = _Run(structs.replace(cluster, local=source), folder, self._pace)
 
     def provide(self, path: pathlib.Path) -> None:
         """Give the complete snapshot to the comparison. The caller may then delete `path`."""
@@ -67,7 +68,7 @@ class BackupComparison:
             self._say("The members hold different data. Run the `health` action for details")
         elif verdict.hash is None:
             self._say(f"The backup was not compared with the members: {verdict.problem}")
-        return dataclasses.replace(
+        return structs.replace(
             manifest,
             cluster_hash=verdict.hash,
             confirmed_members=tuple(f"{id_:x}" for id_ in verdict.confirmed),

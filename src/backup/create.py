@@ -7,7 +7,6 @@ a snapshot, so a slow remote must not prolong the stream.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import fcntl
 import math
 import os
@@ -16,6 +15,9 @@ import shutil
 import tempfile
 import time
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 import errors
 from backup import source, verify, worker
@@ -51,8 +53,7 @@ _PROGRESS_INTERVAL = 5.0  # seconds between progress messages
 _PREFIX = "etcd-backup-"
 
 
-@dataclasses.dataclass(frozen=True)
-class Origin:
+class Origin(msgspec.Struct, frozen=True):
     """The unit that takes a backup.
 
     Attributes:
@@ -168,7 +169,7 @@ def create_backup(
         if no_room and say:
             say(f"The backup is not compressed or compacted, because {no_room}")
         if compact and not no_room:
-            manifest = dataclasses.replace(manifest, full_size=manifest.size)
+            manifest = structs.replace(manifest, full_size=manifest.size)
             manifest, path = _without_free_pages(manifest, path, say)
         comparison.provide(path)
         if not no_room and (method := compression.choose(path)):
@@ -263,7 +264,7 @@ def compress_snapshot(
     stored = path.with_name("packed")
     found = compression.compress(path, stored, method)
     path.unlink()
-    manifest = dataclasses.replace(
+    manifest = structs.replace(
         manifest,
         file=manifest.id + backup_manifest.SUFFIXES[method],
         stored_size=found.size,
@@ -320,8 +321,7 @@ def _directory_lock(folder: pathlib.Path, *, wait: bool = False) -> Generator[bo
         os.close(descriptor)
 
 
-@dataclasses.dataclass(frozen=True)
-class _Facts:
+class _Facts(msgspec.Struct, frozen=True):
     revision: int
     storage_version: str
     extra_state: str
@@ -412,7 +412,7 @@ def _without_free_pages(
             )
         return manifest, path
     path.unlink()
-    manifest = dataclasses.replace(
+    manifest = structs.replace(
         manifest, size=size, sha256=sha256, stored_size=size, stored_sha256=sha256
     )
     return manifest, live

@@ -15,9 +15,11 @@ Packages below this one also use a few shared files, and so must name them thems
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import functools
 import pathlib
+
+import msgspec
+from msgspec import structs
 
 from backup import keeper_status, schedule
 from backup.catalog.repository import Catalog
@@ -84,8 +86,11 @@ def read_reason() -> str:
     return untrusted.printable(files.read_or_empty(REASON), 40)
 
 
-@dataclasses.dataclass(frozen=True)
-class Config:
+DEFAULT_MEMORY = 1 << 30
+"""The default of `Config.memory`, in bytes."""
+
+
+class Config(msgspec.Struct, frozen=True):
     """The keeper's configuration, written by the charm. It contains no secrets.
 
     Attributes:
@@ -152,14 +157,14 @@ class Config:
     verify_every: int = 1
     workdir: str = "/var/lib/etcd-keeper/work"
     charm_dir: str = ""
-    memory: int = 1 << 30
+    memory: int = DEFAULT_MEMORY
     highest_revision: int = 0
     remote: str = str(REMOTE)
     remote_fingerprint: str = ""
     units: int = 0
     is_leader: bool = False
-    certificates: dict[str, float] = dataclasses.field(default_factory=dict[str, float])
-    certificates_from: dict[str, float] = dataclasses.field(default_factory=dict[str, float])
+    certificates: dict[str, float] = msgspec.field(default_factory=dict[str, float])
+    certificates_from: dict[str, float] = msgspec.field(default_factory=dict[str, float])
     ca_fingerprint: str = ""
     metrics_port: int = 0
     tls_min_version: str = "TLS1.2"
@@ -234,7 +239,7 @@ class Config:
         Raises:
             RemoteError: its settings cannot be read.
         """
-        return dataclasses.replace(self, remote=self.copy).root() if self.copy else None
+        return structs.replace(self, remote=self.copy).root() if self.copy else None
 
     def signing_keys(self) -> Keys:
         """Return the application's signing keys, which are empty until it has some.

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 import pathlib
 from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
 
 from backup import schedule
 from backup.catalog import listing
@@ -32,8 +33,7 @@ class LocalStatus(NamedTuple):
     stuck: bool = False
 
 
-@dataclasses.dataclass(frozen=True)
-class Status:
+class Status(msgspec.Struct, frozen=True):
     """The keeper's status. Times are in seconds since the epoch, with 0 for never.
 
     Attributes:

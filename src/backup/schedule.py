@@ -6,12 +6,13 @@ All times are Unix times, and all durations are in seconds.
 
 from __future__ import annotations
 
-import dataclasses
 import datetime
 import hashlib
 import math
 import re
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from machine.waiting import Backoff
 from values import cron as values_cron
@@ -51,8 +52,7 @@ class ScheduleError(InvalidValueError):
     """`backup-retention` cannot be parsed."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Progress:
+class Progress(msgspec.Struct, frozen=True):
     """The events that decide when the next backup is due. A time of 0 means never.
 
     Attributes:
@@ -72,8 +72,7 @@ class Progress:
     failures: int = 0
 
 
-@dataclasses.dataclass(frozen=True)
-class Schedule:
+class Schedule(msgspec.Struct, frozen=True):
     """When backups are taken.
 
     Attributes:
@@ -125,8 +124,7 @@ class Schedule:
         return values_cron.gap_range(self.cron)[0] if self.cron else self.interval
 
 
-@dataclasses.dataclass(frozen=True)
-class RateLimits:
+class RateLimits(msgspec.Struct, frozen=True):
     """The rate limits of a scheduled backup, in bytes per second.
 
     Attributes:
@@ -213,8 +211,7 @@ def is_verification_due(every_nth: int, since: int, any_verified: bool) -> bool:
     return every_nth > 0 and (not any_verified or since >= every_nth)
 
 
-@dataclasses.dataclass(frozen=True)
-class Point:
+class Point(msgspec.Struct, frozen=True):
     """The facts about a backup that retention needs. A test restore makes it `verified`."""
 
     id: str
@@ -222,8 +219,7 @@ class Point:
     verified: bool = False
 
 
-@dataclasses.dataclass(frozen=True)
-class Retention:
+class Retention(msgspec.Struct, frozen=True):
     """Which backups are kept. If every field is zero, all backups are kept.
 
     Attributes:

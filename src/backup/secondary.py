@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import dataclasses
 import itertools
 import time
 from typing import NamedTuple
+
+from msgspec import structs
 
 from backup import schedule
 from backup.catalog import listing
@@ -73,14 +74,14 @@ def read(primary: Catalog, copy: Catalog | None) -> Listing:
             f"listed: {error}"
         )
         problems = (problem, *copied.problems)
-        return dataclasses.replace(
+        return structs.replace(
             merge_listings(Listing(()), copied), problems=problems, primary_error=str(error)
         )
     try:
         return merge_listings(found, copy.read())
     except RemoteError as error:
         problem = f"cannot tell which backups have a copy on the secondary remote: {error}"
-        return dataclasses.replace(found, problems=(*found.problems, problem))
+        return structs.replace(found, problems=(*found.problems, problem))
 
 
 def check_visible(found: Listing, primary: rclone.Remote, copy: rclone.Remote | None) -> None:
@@ -101,7 +102,7 @@ def merge_listings(primary: Listing, copy: Listing) -> Listing:
     alone = tuple(manifest for manifest in copy.manifests if manifest.id not in known)
     times = {m.id: each.time_of(m) for each in (copy, primary) for m in each.manifests}
     signers, both = {**copy.signers, **primary.signers}, (*primary.manifests, *alone)
-    return dataclasses.replace(
+    return structs.replace(
         primary,
         manifests=listing.sort_newest_first(both, times, time.time(), signers),
         signers=signers,
@@ -129,7 +130,7 @@ def backups_to_copy(
     verified = {m.id for m in primary.sound if m.verified_at is not None and m.id in trusted}
     have = {manifest.id for manifest in copy.manifests}
     both = merge_listings(primary, copy)
-    both = dataclasses.replace(both, foreign=primary.foreign | copy.foreign)
+    both = structs.replace(both, foreign=primary.foreign | copy.foreign)
     after_copying = both.without({m.id for m in both.manifests} - have - verified)
     wanted = verified - have - after_copying.expired_ids(retention, now)
     return tuple(manifest for manifest in primary.manifests if manifest.id in wanted)

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 import errors
 from backup import worker
@@ -63,4 +64,4 @@ def restrict(cluster: worker.Cluster, membership: responses.Membership) -> worke
         return cluster
     good.sort(key=lambda m: (m.client_urls[0] != cluster.local, m.id == membership.leader))
     urls = tuple(m.client_urls[0] for m in good)
-    return dataclasses.replace(cluster, endpoints=urls, local=urls[0])
+    return structs.replace(cluster, endpoints=urls, local=urls[0])

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import concurrent.futures
 import contextlib
-import dataclasses
 import os
 import secrets
 import shutil
@@ -12,6 +11,9 @@ import signal
 import subprocess
 import time
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 import errors
 import progress
@@ -41,8 +43,7 @@ _POLL_TIMEOUT = 5.0  # seconds
 _PASSES = 8  # times that a verification reads or writes the whole snapshot; used for the timeout
 
 
-@dataclasses.dataclass(frozen=True)
-class Limits:
+class Limits(msgspec.Struct, frozen=True):
     """Resource limits for a verification.
 
     Attributes:
@@ -57,11 +58,10 @@ class Limits:
     @classmethod
     def of(cls, size: int, memory: int = memory) -> Limits:
         """Return limits that suit a snapshot of `size` bytes on a slow disk."""
-        return cls(memory, cls.seconds + _PASSES * size / snapshot.SLOW_DISK)
+        return cls(memory, cls().seconds + _PASSES * size / snapshot.SLOW_DISK)
 
 
-@dataclasses.dataclass(frozen=True)
-class Verification:
+class Verification(msgspec.Struct, frozen=True):
     """The result of a successful verification.
 
     Attributes:
@@ -94,7 +94,7 @@ class Verification:
                 f"backup {manifest.id} can be restored, but the members held different data when "
                 "it was taken, and no majority can be compared with it now"
             )
-        return dataclasses.replace(
+        return structs.replace(
             manifest,
             verified_at=float(int(at)),
             keys=self.keys,
@@ -331,7 +331,7 @@ def _temporary_etcd(
             election_ms=100,
         )
         peer_url = config.advertise_peer_urls[0]
-        for each in dataclasses.astuple(config.server_tls):
+        for each in structs.astuple(config.server_tls):
             each.chmod(0o644)
         folder = stack.enter_context(files.open_directory(etcd_directory))
         # The temporary etcd runs as `etcd-worker` and must be able to write here. This is safe

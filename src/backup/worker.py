@@ -10,7 +10,6 @@ last its result.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import functools
 import json
 import math
@@ -19,6 +18,9 @@ import pathlib
 import sys
 import time
 from typing import TYPE_CHECKING, Any
+
+import msgspec
+from msgspec import structs
 
 import background
 import errors
@@ -54,8 +56,7 @@ _INCONCLUSIVE = "hindered"
 _VERDICT = codec.Codec(Verdict, check_reports.FORMS)
 
 
-@dataclasses.dataclass(frozen=True)
-class Cluster:
+class Cluster(msgspec.Struct, frozen=True):
     """The connection settings for etcd.
 
     `local` is the client URL of the member to work on, normally this unit's.
@@ -177,7 +178,7 @@ def verify_backup(
         "directory": str(directory),
         "config": config.to_json(),
         "manifest": manifest.to_json(),
-        "limits": dataclasses.asdict(limits),
+        "limits": structs.asdict(limits),
     }
     seconds = limits.seconds + manifest.size / _MIN_DOWNLOAD_RATE
     result = _child(request, cluster_from_config(config), seconds, started=started)
@@ -211,7 +212,7 @@ def verify_archive(
         "segments": {each.name: each.size for each in segments},
         "manifest": target.to_json(),
     }
-    seconds = Limits.seconds + cost / _MIN_DOWNLOAD_RATE
+    seconds = Limits().seconds + cost / _MIN_DOWNLOAD_RATE
     _checked(_child(request, cluster_from_config(config), seconds, started=started))
 
 
@@ -231,7 +232,7 @@ def _child(
     started: Started | None = None,
 ) -> dict[str, Any]:
     """Run a request in a child process. On a timeout, kill the child and its descendants."""
-    tls = [str(path) for path in dataclasses.astuple(cluster.tls)]
+    tls = [str(path) for path in structs.astuple(cluster.tls)]
     request |= {"endpoints": cluster.endpoints, "local": cluster.local, "tls": tls}
     process = processes.start(
         processes.python("backup.worker"),
@@ -300,7 +301,7 @@ def _work(request: dict[str, Any], send: Callable[[dict[str, Any]], None]) -> di
         functools.partial(cluster.majority_hash, manifest.cluster_id),
         Limits(**request["limits"]),
     )
-    return dataclasses.asdict(found)
+    return structs.asdict(found)
 
 
 def _download(
@@ -322,7 +323,7 @@ def _download(
             download = client.snapshot(path, source, _SNAPSHOT_TIMEOUT, progress, durable=False)
         except snapshot_pace.CancelledError as error:
             return {"error": str(error), "cancelled": True}
-    return {**dataclasses.asdict(download), "path": str(path)}
+    return {**structs.asdict(download), "path": str(path)}
 
 
 def _hash_local(cluster: Cluster, cluster_id: int) -> responses.HashKV:

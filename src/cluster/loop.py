@@ -6,8 +6,10 @@ drives it against the real machine, and the tests drive the same loop against a 
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING, Any
+
+import msgspec
+from msgspec import structs
 
 from cluster import plan as planner
 from cluster.model import generation, steps
@@ -30,13 +32,11 @@ RECORD_MAX_AGE = 60.0
 """Seconds for which a hook trusts the generation record enough to start etcd on new data."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Observe:
+class Observe(msgspec.Struct, frozen=True):
     """Request to observe everything. The driver sends back a `View`."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Planned:
+class Planned(msgspec.Struct, frozen=True):
     """Notification of a new plan. The driver updates its timers.
 
     Timers that the plan does not list are dropped. New timers start at `now`, in Unix seconds.
@@ -46,27 +46,23 @@ class Planned:
     now: float
 
 
-@dataclasses.dataclass(frozen=True)
-class ReadClock:
+class ReadClock(msgspec.Struct, frozen=True):
     """Request for the time. The driver sends back monotonic seconds."""
 
 
-@dataclasses.dataclass(frozen=True)
-class ShowStatus:
+class ShowStatus(msgspec.Struct, frozen=True):
     """Request to show a status at once, because this hook may run for a long time."""
 
     message: str
 
 
-@dataclasses.dataclass(frozen=True)
-class Execute:
+class Execute(msgspec.Struct, frozen=True):
     """Request to execute a step. The driver sends back "" or an error message."""
 
     step: steps.Step
 
 
-@dataclasses.dataclass(frozen=True)
-class ScheduleHook:
+class ScheduleHook(msgspec.Struct, frozen=True):
     """Request to schedule another hook.
 
     Unless `exactly` is set, the delay grows while hooks are slow and nothing changes.
@@ -90,8 +86,7 @@ _OBSERVE, _READ_CLOCK = Observe(), ReadClock()
 Request = Observe | Planned | ReadClock | ShowStatus | Execute | ScheduleHook
 
 
-@dataclasses.dataclass(frozen=True)
-class Outcome:
+class Outcome(msgspec.Struct, frozen=True):
     """The result of one hook's loop.
 
     Attributes:
@@ -149,7 +144,7 @@ def run(
         acted = not error and any(not isinstance(step, steps.ScheduleReconcile) for step in done)
         progress = progress + 1 if acted else 0
         if error:
-            plan = dataclasses.replace(plan, message=error)
+            plan = structs.replace(plan, message=error)
             yield ScheduleHook(RETRY_DELAY)
             if not leaves:
                 break

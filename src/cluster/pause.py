@@ -8,8 +8,9 @@ clients are blocked while it is half done.
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 from cluster.analysis import queries, quorum_loss, wording
 from cluster.ca import rotation
@@ -95,7 +96,7 @@ def release_lock(view: View) -> Steps | None:
 
 def list_withheld(view: View, rules_of: Callable[[View], tuple[Rule, ...]]) -> tuple[str, ...]:
     """Return what this unit would do now without the pause."""
-    free = dataclasses.replace(view, policy=dataclasses.replace(view.policy, paused=False))
+    free = structs.replace(view, policy=structs.replace(view.policy, paused=False))
     held = [rule for rule in rules_of(free) if rule not in rules_of(view)]
     found = [WOULD[rule] for rule in held if _acts(free, rule(free) or ())]
     # These two are known before any rule returns a step, because they first wait for other units.

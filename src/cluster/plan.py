@@ -7,9 +7,10 @@ order listed here. The plan is the result of the first rule whose steps keep quo
 
 from __future__ import annotations
 
-import dataclasses
 import functools
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from cluster import pause
 from cluster.analysis import data_gate, queries
@@ -83,8 +84,7 @@ _SLOW_POLL_STATES = (
 )
 
 
-@dataclasses.dataclass(frozen=True)
-class Plan:
+class Plan(msgspec.Struct, frozen=True):
     """The steps to execute now, and the status to show meanwhile.
 
     Attributes:

@@ -9,8 +9,9 @@ each phrase is derived from the action's own result, so it appears only when it 
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 from typing import TYPE_CHECKING, Any
+
+from msgspec import structs
 
 import errors
 from cluster.model import versions
@@ -64,7 +65,7 @@ def add_results(host: ActionHost, result: CommandResult) -> CommandResult:
                 results["snapshot"] = {**results["snapshot"], "version": client.status().version}
         case _:
             return result
-    return dataclasses.replace(result, results=results)
+    return structs.replace(result, results=results)
 
 
 def _describe_channel(channel: str, running: str) -> str:

@@ -22,12 +22,13 @@ A request for a load balancer's drain is not repeated. If it is lost, the unit l
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import logging
 import os
 from typing import TYPE_CHECKING, Protocol
 
+import msgspec
 import ops
+from msgspec import structs
 
 import errors
 from backup import keeper_files
@@ -132,8 +133,7 @@ def observe(charm: Charm, node: Node) -> tuple[PreparedNode, View, Certificates]
     return node, observer.build_view(leader=node.peers.is_leader()), certs
 
 
-@dataclasses.dataclass(frozen=True)
-class Certificates:
+class Certificates(msgspec.Struct, frozen=True):
     """The result of `update_certificates`.
 
     Attributes:
@@ -177,7 +177,7 @@ def configure_etcd(node: Node, certs: Certificates) -> tuple[PreparedNode, Probl
             node.root.check_fits_in(DataRoot(node.move_to))
     except errors.TargetError as error:
         # Cancel the move. Otherwise etcd would be stopped again and again for a move that fails.
-        return dataclasses.replace(node, storage=None), Problem(str(error), reason="configuration")
+        return structs.replace(node, storage=None), Problem(str(error), reason="configuration")
     return node, None
 
 
@@ -201,16 +201,15 @@ def run_planner(
     if recover is not None and node.peers.proposal() is not None:
         # The plan's status is from before the proposal, and would still ask for `recover`.
         message = f"Preparing the recovery from {recover}"
-        plan = dataclasses.replace(plan, state=State.RECOVERING, message=message)
+        plan = structs.replace(plan, state=State.RECOVERING, message=message)
         node.schedule_reconcile_exactly(0)
     etcd, before, now = view.etcd, view.generation, node.peers.generation()
     if before and now and before.token != now.token:  # This hook has replaced those members.
-        etcd = dataclasses.replace(etcd, members=None)
+        etcd = structs.replace(etcd, members=None)
     return unit_context.with_observation(node, etcd, view.disk), plan
 
 
-@dataclasses.dataclass(frozen=True)
-class Clients:
+class Clients(msgspec.Struct, frozen=True):
     """The result of `serve_clients`.
 
     Attributes:
@@ -309,7 +308,7 @@ def report_status(
     if node.peers.is_leader():
         withdrawn = node.peers.state().get("withdrawn", "")
         failure = messages.describe_last_failure(plan.state, withdrawn, node.peers.generation())
-    plan = dataclasses.replace(plan, message=join_progress.add_to_message(node, plan.message))
+    plan = structs.replace(plan, message=join_progress.add_to_message(node, plan.message))
     found = [
         *plan.advisories,
         *clients.expiries,
@@ -326,7 +325,7 @@ def report_status(
         upgrade.clean_up(node)
         fast_path.record_idle_state(node, status.message, clients.relations)
     status = maintenance.amend_status(node, status)
-    return dataclasses.replace(status, advisories=advisory.rank(found))
+    return structs.replace(status, advisories=advisory.rank(found))
 
 
 def describe_standby(plan: Plan) -> Plan:
@@ -334,14 +333,14 @@ def describe_standby(plan: Plan) -> Plan:
     if plan.state is not State.STANDBY:
         return plan
     reason, message = standby_unit.describe(StandbyStatus.read())
-    return dataclasses.replace(plan, state=State(reason), message=message)
+    return structs.replace(plan, state=State(reason), message=message)
 
 
 def describe_pause(node: Node, plan: Plan, status: UnitStatus) -> UnitStatus:
     """Return the status with the pause, and with what the pause holds back."""
     withheld = (*plan.withheld, *maintenance.list_withheld(node.settings))
     message = pause.describe(node.application, withheld, status.message)
-    return dataclasses.replace(status, message=message)
+    return structs.replace(status, message=message)
 
 
 def _build_keyring(charm: Charm, node: Node, pinned: bytes) -> Keyring:

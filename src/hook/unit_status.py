@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 from typing import TYPE_CHECKING
+
+import msgspec
 
 import errors
 from backup import keeper_files
@@ -31,8 +32,7 @@ ERROR_REASONS: dict[type[Exception], str] = {
 """The errors that block the unit, and their reason keys. Subclasses come before their bases."""
 
 
-@dataclasses.dataclass(frozen=True)
-class UnitStatus:
+class UnitStatus(msgspec.Struct, frozen=True):
     """A unit status. This is a stored record.
 
     Attributes:

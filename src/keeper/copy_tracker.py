@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 from etcd.client import metrics
 from etcd.datadir import copy_record, inspection
@@ -40,13 +41,13 @@ class CopyTracker:
         with contextlib.suppress(OSError):
             if replaced or self._transfers not in ("", before.checked):
                 self._mark(root, unchecked=True)
-            now = dataclasses.replace(before, started=started, inode=inode)
+            now = structs.replace(before, started=started, inode=inode)
             copy_record.write(root.current, now)
 
     def confirm(self, root: DataRoot) -> None:
         """Record that all voters were equal, in a comparison that began after the last poll."""
         with contextlib.suppress(OSError):
-            now = dataclasses.replace(copy_record.read(root.current), checked=self._transfers)
+            now = structs.replace(copy_record.read(root.current), checked=self._transfers)
             copy_record.write(root.current, now)
             self._mark(root, unchecked=False)
 

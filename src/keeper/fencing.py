@@ -13,13 +13,14 @@ Fencing deletes nothing. It writes a file next to the data that keeps systemd fr
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import datetime
 import json
 import logging
 import pathlib
 import time
 from typing import TYPE_CHECKING
+
+import msgspec
 
 import errors
 from backup import keeper_files
@@ -44,8 +45,7 @@ REMOVAL_GRACE = 3.0  # seconds for which the unit's directory must be missing to
 _ETCD_TIMEOUT = 2.0  # seconds for a request to this unit's etcd
 
 
-@dataclasses.dataclass(frozen=True)
-class KnownPeers:
+class KnownPeers(msgspec.Struct, frozen=True):
     """The current and former members, which the keeper asks whether the cluster was restored.
 
     The charm writes this file. The keeper uses it to stop an etcd whose data is outdated or whose

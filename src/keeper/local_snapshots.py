@@ -7,13 +7,15 @@ because the operator did not ask for these snapshots.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import logging
 import math
 import pathlib
 import shutil
 import time
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 import errors
 from backup import create, keeper_files, schedule, worker
@@ -52,8 +54,7 @@ class _CancelledError(Exception):
     """A snapshot in progress gives way to a restore, a restart or an upgrade."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Paths:
+class Paths(msgspec.Struct, frozen=True):
     """The files that the task shares with the charm and the other tasks."""
 
     config: pathlib.Path = keeper_files.CONFIG
@@ -203,7 +204,7 @@ class LocalSnapshots:
                 ):
                     self._first_data.poll(client, last, now)
             unsaved = self._first_data.unsaved_since(last)
-            progress = dataclasses.replace(progress, taken_at=last.taken_at, first_data_at=unsaved)
+            progress = structs.replace(progress, taken_at=last.taken_at, first_data_at=unsaved)
         return _read_schedule(config).due_at(progress, seed, now)
 
     def _must_wait(self, client: Client, status: EndpointStatus) -> bool:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import math
 import re
 import types
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 import errors
 from backup import archiver_status, keeper_files, schedule
@@ -33,8 +35,7 @@ _MAX_ERROR_LENGTH = 200  # characters of an error message that go into a label
 _VERSION = re.compile(r'^etcd_server_version\{server_version="([^"]+)"\} 1$', re.MULTILINE)
 
 
-@dataclasses.dataclass(frozen=True)
-class EtcdMetrics:
+class EtcdMetrics(msgspec.Struct, frozen=True):
     """The data that one scrape gets from this unit's etcd.
 
     Attributes:
@@ -59,10 +60,10 @@ def scrape_etcd(config: keeper_files.Config) -> EtcdMetrics | None:
         seen = EtcdMetrics(client.metrics(config.local))
         members = client.members(linearizable=False).members
         learners = sum(member.learner for member in members)
-        seen = dataclasses.replace(seen, members=len(members), learners=learners)
+        seen = structs.replace(seen, members=len(members), learners=learners)
         kinds = [alarm.kind for alarm in client.alarms()]
         alarms = {kind: kinds.count(kind) for kind in ("CORRUPT", "NOSPACE")}
-        seen = dataclasses.replace(seen, alarms=alarms)
+        seen = structs.replace(seen, alarms=alarms)
     return seen
 
 

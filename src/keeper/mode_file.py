@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import functools
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 from backup import keeper_files
 from cluster.model.mode import Mode, Operation, Stage
@@ -17,16 +19,14 @@ if TYPE_CHECKING:
     import pathlib
 
 
-@dataclasses.dataclass(frozen=True)
-class Content:
+class Content(msgspec.Struct, frozen=True):
     """The content of the file."""
 
     mode: Mode
     record: RoleRecord
 
 
-@dataclasses.dataclass(frozen=True)
-class _Stored:
+class _Stored(msgspec.Struct, frozen=True):
     """`Content` as it is stored. The field names are storage keys.
 
     The keeper of 1.0 ignores the whole file if `mode` has an operation that it does not know. So
@@ -46,7 +46,7 @@ def write(mode: Mode, record: RoleRecord) -> None:
     """Write the file, if its content has changed."""
     files.ensure_dir(keeper_files.MODE.parent)
     names = tuple(each.value for each in mode.operations)
-    stored = _Stored(dataclasses.replace(mode, operations=()), record, names)
+    stored = _Stored(structs.replace(mode, operations=()), record, names)
     files.write(keeper_files.MODE, _CODEC.to_json(stored), 0o644)
 
 
@@ -55,7 +55,7 @@ def read(config: pathlib.Path = keeper_files.CONFIG) -> Content:
     with contextlib.suppress(OSError, ValueError):
         stored = _parse(config.with_name(keeper_files.MODE.name).read_text())
         known = tuple(o for o in Operation if o.value in stored.operations or stored.mode.has(o))
-        return Content(dataclasses.replace(stored.mode, operations=known), stored.record)
+        return Content(structs.replace(stored.mode, operations=known), stored.record)
     standby = config.with_name(keeper_files.STANDBY.name).exists()
     stage = Stage.STANDBY if standby else Stage.OWN_CLUSTER
     with contextlib.suppress(ValueError):

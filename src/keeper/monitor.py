@@ -7,10 +7,11 @@ that unit stays in the peer relation.
 
 from __future__ import annotations
 
-import dataclasses
 import math
 import time
 from typing import TYPE_CHECKING
+
+import msgspec
 
 import errors
 from backup import keeper_files
@@ -37,8 +38,7 @@ _RECHECK_INTERVAL = 40.0  # seconds between hooks on the Juju leader while a mem
 _RECHECK_PERIOD = 3600.0
 
 
-@dataclasses.dataclass(frozen=True)
-class Reachability:
+class Reachability(msgspec.Struct, frozen=True):
     """Which members respond to this unit.
 
     A member that is hidden for its defragmentation still votes, so it counts as responding. It is

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import threading
 from typing import TYPE_CHECKING
+
+import msgspec
 
 import background
 from backup import archiver_status, keeper_files
@@ -17,11 +18,10 @@ if TYPE_CHECKING:
 _IDLE_WAIT = 60.0  # seconds after which `deliver` returns, so that its task does not look hung
 
 
-@dataclasses.dataclass(frozen=True)
-class _FailingTasks:
+class _FailingTasks(msgspec.Struct, frozen=True):
     """The content of `keeper_files.TASKS`: the problem of each failing task, by task name."""
 
-    failing: dict[str, str] = dataclasses.field(default_factory=dict[str, str])
+    failing: dict[str, str] = msgspec.field(default_factory=dict[str, str])
 
 
 _TASKS = codec.Codec(_FailingTasks, {"failing": codec.Form(sanitize=True, max_length=300)})

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 import pathlib
 import shlex
+
+from msgspec import structs
 
 from backup import keeper_files
 from backup.catalog.signing import Keys
@@ -40,7 +41,7 @@ def install(charm_dir: pathlib.Path) -> None:
     if keeper_files.CONFIG.exists():
         return
     workdir = str(service.DATA_ROOT / "backup")
-    systemd.ensure_services({UNIT: unit_text(charm_dir, keeper_files.Config.memory, workdir)})
+    systemd.ensure_services({UNIT: unit_text(charm_dir, keeper_files.DEFAULT_MEMORY, workdir)})
 
 
 def ensure(
@@ -70,7 +71,7 @@ def ensure(
     _write_settings(keeper_files.COPY, copy)
     if keys:
         files.write(keeper_files.KEYS, keys.to_json(), 0o600)
-    config = dataclasses.replace(
+    config = structs.replace(
         config,
         charm_dir=str(charm_dir),
         keys=str(keeper_files.KEYS) if keys else "",

@@ -1,6 +1,6 @@
 """Convert stored records to and from JSON: databags, state files and manifests.
 
-A record is a frozen dataclass, stored as a JSON object. A `NamedTuple` inside a record is stored
+A record is a frozen `Struct`, stored as a JSON object. A `NamedTuple` inside a record is stored
 as an array. msgspec checks the types and gives a missing field its default. It also ignores
 unknown keys, which a later charm revision may have added.
 
@@ -11,12 +11,13 @@ msgspec can express neither "printable" nor an unsigned 64-bit maximum.
 
 from __future__ import annotations
 
-import dataclasses
+import functools
 import json
 import re
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 import msgspec
+from msgspec import structs
 
 from machine import untrusted
 from machine.untrusted import InputError
@@ -25,9 +26,7 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Mapping
 
-    from _typeshed import DataclassInstance
-
-_Record = TypeVar("_Record", bound="DataclassInstance")
+_Record = TypeVar("_Record", bound=msgspec.Struct)
 _HEXADECIMAL = re.compile(r"[0-9a-f]{1,16}")
 # msgspec's error messages may quote the rejected value, which must not appear in our errors.
 # These patterns extract only the field's name from such a message.
@@ -35,8 +34,7 @@ _MISSING_FIELD = re.compile(r"Object missing required field `(\w+)`")
 _INVALID_FIELD = re.compile(r"\.(\w+)(?:\[[0-9.]+\])*`$")
 
 
-@dataclasses.dataclass(frozen=True)
-class Form:
+class Form(msgspec.Struct, frozen=True):
     """The limits on one field of a stored record, such as its maximum length.
 
     If the field is a tuple or a dict, the limits also apply to each value in it.
@@ -81,10 +79,10 @@ _DEFAULT_FORM = Form()
 
 
 class Codec(Generic[_Record]):
-    """Reads and writes the records of one dataclass.
+    """Reads and writes the records of one class.
 
     Args:
-        kind: the dataclass. Its annotations must be importable at run time.
+        kind: the class. Its annotations must be importable at run time.
         forms: bounds by field name. They apply to nested fields of that name too.
         otherwise: the bounds of all other fields.
         names: the JSON key of each top-level field that is stored under another name.
@@ -107,7 +105,7 @@ class Codec(Generic[_Record]):
         self._forms = dict(forms or {})
         self._otherwise = otherwise
         self._sparse = sparse
-        stored = (field.name for field in dataclasses.fields(kind) if field.name not in without)
+        stored = (name for name in kind.__struct_fields__ if name not in without)
         self._keys = {name: (names or {}).get(name, name) for name in stored}
 
     def to_object(self, record: _Record) -> dict[str, Any]:
@@ -170,9 +168,9 @@ class Codec(Generic[_Record]):
 
     def _bounded(self, name: str, value: Any) -> Any:
         """Check a field's value recursively against its bounds, and return the sanitized value."""
-        if hasattr(value, "__dataclass_fields__"):
+        if isinstance(value, msgspec.Struct):
             checked = {key: self._bounded(key, each) for key, each in _non_defaults(value).items()}
-            return dataclasses.replace(value, **checked)
+            return structs.replace(value, **checked)
         if hasattr(value, "_fields"):  # a NamedTuple
             return value._make(map(self._bounded, value._fields, value))
         form, kind = self._forms.get(name, self._otherwise), cast("object", type(value))
@@ -188,16 +186,23 @@ class Codec(Generic[_Record]):
         return InputError(f"field {self._keys.get(name, name)} is {problem}")
 
 
-def _non_defaults(record: DataclassInstance) -> dict[str, Any]:
+def _non_defaults(record: msgspec.Struct) -> dict[str, Any]:
     """Return the values of the fields that differ from their default."""
-    values: dict[str, Any] = {}
-    for field in dataclasses.fields(record):
+    defaults = _defaults(type(record))
+    return {
+        name: value for name, value in structs.asdict(record).items() if value != defaults[name]
+    }
+
+
+@functools.cache
+def _defaults(kind: type[msgspec.Struct]) -> dict[str, object]:
+    """Return the default of each field, or `msgspec.NODEFAULT` if it has none."""
+    defaults: dict[str, object] = {}
+    for field in structs.fields(kind):
         factory = field.default_factory
-        default = field.default if factory is dataclasses.MISSING else factory()
-        if (value := getattr(record, field.name)) != default:
-            values[field.name] = value
-    return values
+        defaults[field.name] = field.default if factory is msgspec.NODEFAULT else factory()
+    return defaults
 
 
-def _to_builtins(record: DataclassInstance, sparse: bool) -> dict[str, Any]:
+def _to_builtins(record: msgspec.Struct, sparse: bool) -> dict[str, Any]:
     return msgspec.to_builtins(_non_defaults(record) if sparse else record)

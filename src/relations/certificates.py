@@ -13,13 +13,13 @@ publishes the certificate under `certificates` in its application databag.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import enum
 import json
 import math
 import time
 from typing import TYPE_CHECKING, Any, cast
 
+import records
 from machine import untrusted
 from machine.untrusted import InputError
 from relations import liveness
@@ -49,8 +49,7 @@ class State(enum.Enum):
     FAILED = "failed"
 
 
-@dataclasses.dataclass(frozen=True)
-class Response:
+class Response(records.Redacted, frozen=True):
     """The CA's response to this unit's request.
 
     Attributes:
@@ -62,12 +61,14 @@ class Response:
         ca: the CA's PEM certificates.
     """
 
+    REDACTED = ("key",)
+
     state: State
     message: str = ""
     remedy: str = ""
     remove_command: str = ""
     cert: bytes = b""
-    key: bytes = dataclasses.field(default=b"", repr=False)
+    key: bytes = b""
     ca: bytes = b""
 
 

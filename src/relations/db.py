@@ -11,10 +11,12 @@ number to find a unit that still exists.
 
 from __future__ import annotations
 
-import dataclasses
 import re
 from typing import TYPE_CHECKING
 
+from msgspec import structs
+
+import records
 from relations import liveness
 from relations.peer import network
 
@@ -32,8 +34,7 @@ def is_remote_application(name: str) -> bool:
     return _REMOTE_APPLICATION.fullmatch(name) is not None
 
 
-@dataclasses.dataclass(frozen=True)
-class Credentials:
+class Credentials(records.Redacted, frozen=True):
     """Everything that a client application needs to connect to the cluster.
 
     Attributes:
@@ -44,8 +45,10 @@ class Credentials:
         version: etcd's version, such as `3.5.16`.
     """
 
+    REDACTED = ("client_key",)
+
     client_cert: str
-    client_key: str = dataclasses.field(repr=False)
+    client_key: str
     client_ca: str
     connection_string: str
     version: str
@@ -56,7 +59,7 @@ class Credentials:
         Raises:
             ValueError: a value is empty. A client must never see incomplete credentials.
         """
-        bag = dataclasses.asdict(self)
+        bag = structs.asdict(self)
         empty = sorted(key for key, value in bag.items() if not value)
         if empty:
             raise ValueError(f"cannot publish credentials without {', '.join(empty)}")
@@ -122,7 +125,7 @@ class Db:
     def published(self, relation_id: int) -> Credentials | None:
         """Return the credentials that this unit last published on a relation, or None."""
         bag = self._databag(relation_id)
-        values = {each.name: bag.get(each.name, "") for each in dataclasses.fields(Credentials)}
+        values = {name: bag.get(name, "") for name in Credentials.__struct_fields__}
         return Credentials(**values) if all(values.values()) else None
 
     def publish(self, credentials: Credentials, relation_id: int) -> None:

@@ -6,11 +6,12 @@ JSON list of requests, and the provider answers with a list that is matched to i
 
 from __future__ import annotations
 
-import dataclasses
 import hashlib
 import json
 import re
 from typing import TYPE_CHECKING, Any, cast
+
+import msgspec
 
 from machine import untrusted
 from machine.untrusted import InputError
@@ -30,8 +31,7 @@ SECRET_GROUPS = {"user": ("username", "uris"), "tls": ("tls", "tls-ca")}
 _SECRET_FIELDS = frozenset(field for fields in SECRET_GROUPS.values() for field in fields)
 
 
-@dataclasses.dataclass(frozen=True)
-class RawRequest:
+class RawRequest(msgspec.Struct, frozen=True):
     """A request as the application wrote it.
 
     Attributes:
@@ -52,8 +52,7 @@ class RawRequest:
     secret_fields: frozenset[str] = _SECRET_FIELDS
 
 
-@dataclasses.dataclass(frozen=True)
-class Answer:
+class Answer(msgspec.Struct, frozen=True):
     """A complete answer to one request.
 
     Attributes:

@@ -8,13 +8,13 @@ from __future__ import annotations
 import base64
 import binascii
 import contextlib
-import dataclasses
 import json
 import logging
 import os
 from typing import TYPE_CHECKING, Any, cast
 
 import ops
+from msgspec import structs
 
 from backup.remote import selection
 from backup.remote import settings as remote_settings
@@ -77,7 +77,7 @@ class S3:
         if not encryption or offered.settings is None:
             return offered
         wanted = remote_settings.with_encryption(offered.settings, encryption, kms_key)
-        return dataclasses.replace(offered, settings=wanted)
+        return structs.replace(offered, settings=wanted)
 
     def _offered(self) -> Choice:
         relations = liveness.live_relations(self._charm.model, ENDPOINT)

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import dataclasses
 import re
+
+import msgspec
 
 from backup.remote import settings as remote_settings
 from machine import untrusted
@@ -27,8 +28,7 @@ _UPLOAD_HEADER = re.compile(
 )
 
 
-@dataclasses.dataclass(frozen=True)
-class Attributes:
+class Attributes(msgspec.Struct, frozen=True):
     """The provider's headers, grouped by how rclone applies them. A missing header is "".
 
     Attributes:

@@ -20,7 +20,6 @@ the CA that it replaces.
 
 from __future__ import annotations
 
-import dataclasses
 import datetime
 import enum
 import hashlib
@@ -31,6 +30,10 @@ import secrets
 import time
 from typing import TYPE_CHECKING
 
+import msgspec
+from msgspec import structs
+
+import records
 from cluster.model import rotation_record
 from cluster.model.rotation_record import Rotation, Stage, short_fingerprint
 from machine import codec, untrusted
@@ -80,16 +83,16 @@ class Usage(enum.Enum):
     BOTH = "both"  # for peers, and for servers: etcd's HTTP gateway connects to etcd as a client
 
 
-@dataclasses.dataclass(frozen=True)
-class Pair:
+class Pair(records.Redacted, frozen=True):
     """A PEM certificate and its unencrypted PEM private key."""
 
+    REDACTED = ("key",)
+
     cert: bytes
-    key: bytes = dataclasses.field(repr=False)
+    key: bytes
 
 
-@dataclasses.dataclass(frozen=True)
-class CA:
+class CA(records.Redacted, frozen=True):
     """A CA with its private key.
 
     Attributes:
@@ -102,8 +105,10 @@ class CA:
         earlier: the PEM certificates that a trusted CA had before its renewals, oldest first.
     """
 
+    REDACTED = ("key",)
+
     cert: bytes
-    key: bytes = dataclasses.field(repr=False)
+    key: bytes
     trust: bytes = b""
     rotation: Rotation | None = None
     successor: Pair | None = None
@@ -146,7 +151,7 @@ class CA:
         extensions = [(each.value, each.critical) for each in old.extensions]
         key = self.signing_key()
         cert = build_certificate(name, name, key.public_key(), period, extensions, key)
-        return dataclasses.replace(self, cert=cert, earlier=self.earlier + self.cert)
+        return structs.replace(self, cert=cert, earlier=self.earlier + self.cert)
 
     def with_links(self, cert: bytes) -> bytes:
         """Return the first certificate in `cert`, followed by this CA's link certificates."""
@@ -188,9 +193,7 @@ class CA:
             successor = Pair(new.cert, new.key)
             return CA(self.cert, self.key, new.cert, record, successor, self.links, self.earlier)
         if again:
-            return dataclasses.replace(
-                self, rotation=dataclasses.replace(self.rotation, since=now)
-            )
+            return structs.replace(self, rotation=structs.replace(self.rotation, since=now))
         after = self.rotation.next_stage(now)
         if after is None:
             return CA(self.cert, self.key, links=self.links)
@@ -199,8 +202,8 @@ class CA:
             successor = self.successor
             return CA(successor.cert, successor.key, self.cert, after, None, links, self.earlier)
         if after.stage is Stage.FORGET:
-            return dataclasses.replace(self, trust=b"", earlier=b"", rotation=after)
-        return dataclasses.replace(self, rotation=after)
+            return structs.replace(self, trust=b"", earlier=b"", rotation=after)
+        return structs.replace(self, rotation=after)
 
     def _common_name(self) -> str:
         return certificate.common_name_of(certificate.load_all(self.cert, "the CA")[0].subject)
@@ -313,8 +316,7 @@ class CA:
         return Pair(cert, key_pem(key))
 
 
-@dataclasses.dataclass(frozen=True)
-class ClusterCAs:
+class ClusterCAs(msgspec.Struct, frozen=True):
     """The application's peer CA and client CA."""
 
     peer: CA
@@ -339,7 +341,7 @@ class ClusterCAs:
         """
         own: CA = getattr(self, domain)
         after = own.rotated(domain, done, _name(application, domain), now, again=again)
-        return dataclasses.replace(self, **{domain: after})
+        return structs.replace(self, **{domain: after})
 
     def renewed(self, now: float) -> ClusterCAs:
         """Return both CAs after renewing those that are due."""
@@ -403,8 +405,8 @@ def is_due(expires_at: float, now: float) -> bool:
 
 def encode_rotations(rotations: Iterable[Rotation]) -> str:
     """Return the rotation records, which hold no secrets, for the databag; "" for none."""
-    records = [ROTATION.to_object(each) for each in rotations]
-    return json.dumps(records, sort_keys=True) if records else ""
+    stored = [ROTATION.to_object(each) for each in rotations]
+    return json.dumps(stored, sort_keys=True) if stored else ""
 
 
 def decode_rotations(text: str) -> tuple[Rotation, ...]:

@@ -9,12 +9,13 @@ from __future__ import annotations
 import base64
 import binascii
 import contextlib
-import dataclasses
 import hashlib
 import ipaddress
 import re
 import time
 from typing import TYPE_CHECKING
+
+import msgspec
 
 import errors
 
@@ -37,8 +38,7 @@ class CertificateError(errors.Error):
     """A certificate, key or CA cannot be used."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Facts:
+class Facts(msgspec.Struct, frozen=True):
     """The properties of a certificate and of the CA bundle that is published with it.
 
     Times are Unix seconds, and hashes are hexadecimal.

@@ -7,9 +7,10 @@ client that trusts the root can then verify the server, even after an intermedia
 
 from __future__ import annotations
 
-import dataclasses
 import functools
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from tls import certificate
 
@@ -19,8 +20,7 @@ if TYPE_CHECKING:
 _MAX_ISSUERS = 8  # CAs above one certificate
 
 
-@dataclasses.dataclass(frozen=True)
-class Chain:
+class Chain(msgspec.Struct, frozen=True, dict=True):
     """A certificate and its issuers.
 
     Attributes:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import io
 import os
 import pathlib
@@ -17,6 +16,7 @@ import urllib.parse
 from typing import TYPE_CHECKING
 
 import errors
+import records
 from tls.ca import Pair
 
 if TYPE_CHECKING:
@@ -86,12 +86,13 @@ class BundleError(errors.Error):
     """The client credentials cannot be issued or revoked as requested. Nothing was changed."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Login:
+class Login(records.Redacted, frozen=True):
     """The etcd user and password of a client whose certificate has no common name."""
 
+    REDACTED = ("password",)
+
     user: str
-    password: str = dataclasses.field(repr=False)
+    password: str
 
 
 def parse_common_name(text: str) -> str:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
 from typing import TYPE_CHECKING, Any
 
+import records
 from machine import files
 from tls import ca, certificate
 from tls.ca import KeyType
@@ -21,12 +21,13 @@ etcd signs with this key in every client handshake, and larger keys are several 
 """
 
 
-@dataclasses.dataclass(frozen=True)
-class Request:
+class Request(records.Redacted, frozen=True):
     """A PEM signing request and its PEM private key."""
 
+    REDACTED = ("key",)
+
     csr: bytes
-    key: bytes = dataclasses.field(repr=False)
+    key: bytes
 
 
 class Requests:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -19,8 +18,7 @@ NOTICE_DAYS = 35
 SHORT_NOTICE = 0.2  # fraction of a lifetime; less than `renewal.FRACTION`
 
 
-@dataclasses.dataclass(frozen=True, order=True)
-class Deadline:
+class Deadline(msgspec.Struct, frozen=True, order=True):
     """One expiry. This is a stored record.
 
     Attributes:

@@ -16,13 +16,14 @@ verified proves nothing, and is ignored.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import re
 import socket
 import ssl
 import urllib.parse
 from concurrent import futures
 from typing import TYPE_CHECKING, Any, cast
+
+import msgspec
 
 if TYPE_CHECKING:
     import pathlib
@@ -37,8 +38,7 @@ _MAX_PARALLEL_PROBES = 32
 _REQUEST = b"GET /version HTTP/1.1\r\nHost: peer\r\nConnection: close\r\n\r\n"
 
 
-@dataclasses.dataclass(frozen=True)
-class GenerationId:
+class GenerationId(msgspec.Struct, frozen=True):
     """Identifies a generation in a certificate.
 
     Attributes:

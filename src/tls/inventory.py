@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 import time
 from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 from tls import certificate, renewal, store
 
@@ -25,8 +26,7 @@ _NEEDED_BY = {
 }
 
 
-@dataclasses.dataclass(frozen=True)
-class Details:
+class Details(msgspec.Struct, frozen=True):
     """The fields of one certificate. Times are Unix seconds.
 
     Attributes:
@@ -93,8 +93,7 @@ def _usages(cert: x509.Certificate) -> tuple[str, ...]:
     return tuple(usages)
 
 
-@dataclasses.dataclass(frozen=True)
-class Entry:
+class Entry(msgspec.Struct, frozen=True):
     """One certificate or CA in the listing.
 
     Attributes:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
 import re
 from typing import TYPE_CHECKING, Any, NamedTuple
+
+import msgspec
 
 from machine import untrusted
 from machine.untrusted import InputError
@@ -51,8 +52,7 @@ class Access(NamedTuple):
 FULL_ACCESS = Access()
 
 
-@dataclasses.dataclass(frozen=True)
-class IssuedCertificate:
+class IssuedCertificate(msgspec.Struct, frozen=True):
     """A client certificate that was issued to an operator.
 
     Attributes:

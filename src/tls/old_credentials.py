@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import dataclasses
 import re
 import time
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from tls import certificate, inventory
 from tls.ca import CA, Pair
@@ -20,8 +21,7 @@ _OWNERS = (_CA, _PEER_CA, PEER, SERVER, CLIENT)
 _KEY = re.compile(rb"-----BEGIN ([A-Z ]*PRIVATE KEY)-----.*?-----END \1-----", re.DOTALL)
 
 
-@dataclasses.dataclass(frozen=True)
-class OldCredentials:
+class OldCredentials(msgspec.Struct, frozen=True):
     """The old cluster's CAs, and the means to present certificates that they have signed.
 
     Attributes:
@@ -35,8 +35,8 @@ class OldCredentials:
 
     client_ca: bytes
     peer_ca: bytes
-    signers: Mapping[str, CA] = dataclasses.field(default_factory=dict[str, CA])
-    pairs: Mapping[str, Pair] = dataclasses.field(default_factory=dict[str, Pair])
+    signers: Mapping[str, CA] = msgspec.field(default_factory=dict[str, CA])
+    pairs: Mapping[str, Pair] = msgspec.field(default_factory=dict[str, Pair])
     peer_problem: str = ""
 
 

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
+
+import msgspec
 
 if TYPE_CHECKING:
     import pathlib
 
 
-@dataclasses.dataclass(frozen=True)
-class TLSFiles:
+class TLSFiles(msgspec.Struct, frozen=True):
     """Paths of PEM files: the CA bundle to trust, and a certificate with its key."""
 
     ca: pathlib.Path

@@ -7,9 +7,10 @@ charm does.
 
 from __future__ import annotations
 
-import dataclasses
 import datetime
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from tls import ca, certificate
 from tls.certificate import CertificateError
@@ -23,8 +24,7 @@ MAX_NAME_BYTES = 512  # limit on each of a certificate's subject and issuer, enc
 _WHAT = "the client certificate"
 
 
-@dataclasses.dataclass(frozen=True)
-class Leaf:
+class Leaf(msgspec.Struct, frozen=True):
     """A client certificate that is safe to trust directly, without trusting its CA.
 
     Attributes:

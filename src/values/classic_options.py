@@ -8,9 +8,10 @@ one name to the other restarts nothing.
 
 from __future__ import annotations
 
-import dataclasses
 import re
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 from values import durations
 from values.invalid import InvalidValueError
@@ -42,7 +43,7 @@ def translate(raw: Raw, declared: Iterable[Option]) -> Raw:
         if (value := _read_alias(raw, option)) is None:
             continue
         alias, own = ALIASES[option.name], raw.get(option.name, option.default)
-        dataclasses.replace(option, name=alias).check(value, option.parse)
+        structs.replace(option, name=alias).check(value, option.parse)
         if own not in (option.default, value):
             raise InvalidValueError(
                 f"{alias}={value} conflicts with {option.name}={own}. They are two names for one "

@@ -11,9 +11,10 @@ is left out of the fingerprint and the file while it has its default, which must
 
 from __future__ import annotations
 
-import dataclasses
 import re
 from typing import Any
+
+import msgspec
 
 from values import durations, extra_settings, options
 from values.invalid import InvalidValueError
@@ -77,8 +78,7 @@ def _normalize_extra(text: str, raw: Raw) -> str:
     return extra_settings.to_text(extra_settings.parse(text, names))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class EtcdOptions:
+class EtcdOptions(msgspec.Struct, frozen=True, kw_only=True):
     """The values of the options that etcd reads. `config.yaml` explains each option."""
 
     heartbeat_ms: int = options.integer("heartbeat-interval", 100, 10, 10_000)

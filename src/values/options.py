@@ -1,13 +1,14 @@
-"""Declares a charm option as a field of a dataclass, together with the way to parse it.
+"""Declares a charm option as a field of a Struct, together with the way to parse it.
 
-Each function returns a dataclass field. Its `default` argument is the default in `config.yaml`,
+Each function returns a Struct field. Its `default` argument is the default in `config.yaml`,
 and a test checks that the two agree.
 """
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+
+import msgspec
 
 from values import choices
 from values.invalid import InvalidValueError, quote
@@ -21,8 +22,7 @@ Raw: TypeAlias = "Mapping[str, Value]"
 """Options by their names in `config.yaml`, as `config-get` prints them."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Option:
+class Option(msgspec.Struct, frozen=True):
     """One option in `config.yaml`.
 
     Attributes:
@@ -99,10 +99,29 @@ def text(
     return _field(Option(name, default, parse, normalize, fallback=fallback))
 
 
-def declared(cls: type[Any]) -> dict[str, Option]:
-    """Return the options of a dataclass, each by the name of its field."""
-    fields = dataclasses.fields(cls)
-    return {field.name: field.metadata["option"] for field in fields if field.metadata}
+def declared(cls: type[msgspec.Struct]) -> dict[str, Option]:
+    """Return the options of a Struct, each by the name of its field."""
+    # `structs.fields` would evaluate every annotation. Defaults belong to the last fields.
+    defaults = zip(
+        reversed(cls.__struct_fields__), reversed(cls.__struct_defaults__), strict=False
+    )
+    factories = {name: getattr(default, "factory", None) for name, default in defaults}
+    return {
+        name: factory.option
+        for name in cls.__struct_fields__
+        if isinstance(factory := factories.get(name), _Default)
+    }
+
+
+class _Default:
+    """The default factory of a field, which also links the field to its option."""
+
+    def __init__(self, option: Option):
+        self.option = option
+        self._value = option.read({})
+
+    def __call__(self) -> Any:
+        return self._value
 
 
 def _unchanged(value: T) -> T:
@@ -110,4 +129,4 @@ def _unchanged(value: T) -> T:
 
 
 def _field(option: Option) -> Any:
-    return dataclasses.field(default=option.read({}), metadata={"option": option})
+    return msgspec.field(default_factory=_Default(option))

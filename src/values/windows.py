@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import dataclasses
 import datetime
 import re
 import zoneinfo
+
+import msgspec
 
 from values import times
 from values.invalid import InvalidValueError
@@ -17,8 +18,7 @@ _WINDOW = re.compile(rf"([a-z ,-]*?) ?(?:{_TIME}-{_TIME})? ?(?:utc|z)?")
 _EXAMPLES = "Use a window such as 01:00-05:00 (in UTC) or Sat,Sun 22:00-04:00 Europe/Berlin"
 
 
-@dataclasses.dataclass(frozen=True)
-class Window:
+class Window(msgspec.Struct, frozen=True):
     """A period that recurs on some days of the week. The default is always open.
 
     Attributes:

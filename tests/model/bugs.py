@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import functools
 from typing import TYPE_CHECKING, Any
 from unittest import mock
@@ -22,6 +21,7 @@ from cluster.rules import bootstrap, join, leave, local_member, restore
 from cluster.takeover import rules as takeover_rules
 from cluster.upgrade import direct_switch, preflight, release_transfer, rollout
 from model import check, simulator, takeover
+from support.any_record import replace
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -46,8 +46,8 @@ def _without(rule: Any, instead: Any = _never) -> Any:
 
 
 def _me(view: View, **values: object) -> View:
-    units = tuple(dataclasses.replace(u, **values) if u.name == view.me else u for u in view.units)
-    return dataclasses.replace(view, units=units)
+    units = tuple(replace(u, **values) if u.name == view.me else u for u in view.units)
+    return replace(view, units=units)
 
 
 def _forget_last_started(view: View) -> Plan:
@@ -58,7 +58,7 @@ def _bootstrap_alone(view: View) -> Plan:
     plan = planner.plan(view)
     own = tuple(
         steps.Bootstrap(
-            dataclasses.replace(
+            replace(
                 x.generation,
                 initial_members=tuple(
                     f for f in x.generation.initial_members if f.unit == view.me
@@ -69,19 +69,18 @@ def _bootstrap_alone(view: View) -> Plan:
         else x
         for x in plan.steps
     )
-    return dataclasses.replace(plan, steps=own)
+    return replace(plan, steps=own)
 
 
 def _prefer_oldest_disk(view: View) -> Plan:
     """Plan as if the oldest disk were the newest."""
     units = tuple(
-        dataclasses.replace(u, facts=u.facts and DiskFacts(1, -u.facts.index, 0))
-        for u in view.units
+        replace(u, facts=u.facts and DiskFacts(1, -u.facts.index, 0)) for u in view.units
     )
     disk = view.disk
     if disk.facts:
-        disk = dataclasses.replace(disk, facts=DiskFacts(1, -disk.facts.index, 0))
-    return planner.plan(dataclasses.replace(view, units=units, disk=disk))
+        disk = replace(disk, facts=DiskFacts(1, -disk.facts.index, 0))
+    return planner.plan(replace(view, units=units, disk=disk))
 
 
 @contextlib.contextmanager
@@ -124,8 +123,8 @@ def _finish_early(view: View) -> tuple[steps.Step, ...] | None:
     generation = view.generation
     if generation is None or view.disk.token != generation.token:
         return None
-    sure = dataclasses.replace(generation, confirmed=True)
-    return restore.finish(dataclasses.replace(view, generation=sure))
+    sure = replace(generation, confirmed=True)
+    return restore.finish(replace(view, generation=sure))
 
 
 def _open_early(view: View) -> tuple[steps.Step, ...] | None:
@@ -156,7 +155,7 @@ def _any_offered(here: Releases) -> str:
 
 def _straight_to_goal(view: View, right: Callable[[View], Any] = rollout.new_record) -> Any:
     record = right(view)
-    return dataclasses.replace(record, to=record.goal or record.to, goal="")
+    return replace(record, to=record.goal or record.to, goal="")
 
 
 def _patch(target: Any, value: Any) -> Any:
@@ -218,12 +217,12 @@ def _lost_by_silence(view: View) -> bool:
 
 def _lost_at_once(view: View) -> bool:
     """Declare total loss at once, without waiting for a joining unit to report its data."""
-    asked = tuple(dataclasses.replace(u, no_quorum=True) for u in view.units)
+    asked = tuple(replace(u, no_quorum=True) for u in view.units)
     since = (
         () if view.generation is None else ((queries.no_quorum_timer_key(view.generation), -1e9),)
     )
     confirming = tuple(pair for pair in view.timers if pair[0].startswith("confirm"))
-    return _ALL_LOST(dataclasses.replace(view, units=asked, timers=since + confirming))
+    return _ALL_LOST(replace(view, units=asked, timers=since + confirming))
 
 
 def _from_snapshot(*, snapshot: int = 0, **_: object) -> int:
@@ -242,13 +241,13 @@ def _undo_forgetfully(view: View) -> tuple[steps.Step, ...] | None:
     undone = restore.roll_back(view)
     for step in undone or ():
         if isinstance(step, steps.Commit):
-            old = dataclasses.replace(step.generation, detail=_unmarked(step.generation.detail))
+            old = replace(step.generation, detail=_unmarked(step.generation.detail))
             return (steps.Commit(old),)
     return undone
 
 
 def _unmarked(detail: SourceDetail) -> SourceDetail:
-    return dataclasses.replace(detail, first_revision=0)
+    return replace(detail, first_revision=0)
 
 
 def _labelled_since(backups: Any, record: Generation | None) -> list[simulator.Backup]:
@@ -688,7 +687,7 @@ def caught(name: str, limit: int, first: int | None = None) -> tuple[int, str]:
 
 
 def _may_restart_as_usual(view: View, member: Member) -> bool:
-    return _MAY_RESTART(dataclasses.replace(view, generation=None), member)
+    return _MAY_RESTART(replace(view, generation=None), member)
 
 
 def _remove_leader(view: View, _: object) -> steps.Steps:

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import argparse
 import collections
-import dataclasses
 import multiprocessing
 import random
 import re
@@ -23,6 +22,7 @@ from cluster.model.view import Policy, Releases, View
 from cluster.plan import Plan
 from cluster.upgrade import preflight, rollout
 from model import simulator
+from support.any_record import replace
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -276,7 +276,7 @@ class History:
         for machine in world.machines.values():
             here = machine.releases
             offered = bundled[-1] if here.offered in here.bundled else here.offered
-            machine.releases = dataclasses.replace(here, bundled=bundled, offered=offered)
+            machine.releases = replace(here, bundled=bundled, offered=offered)
 
     def op_move(self) -> None:
         """Run `upgrade confirm=true`, and let the upgrade get to a random point of its route."""
@@ -292,7 +292,7 @@ class History:
         world.upgrade = record = rollout.new_record(view)
         world.log(f"OPERATOR upgrade {record}")
         for machine in world.machines.values():
-            machine.releases = dataclasses.replace(
+            machine.releases = replace(
                 machine.releases, offered=record.goal or record.to, packaged=False
             )
         self.settle(self.random.randrange(30))
@@ -323,7 +323,7 @@ class History:
         number = len(world.faulty) + 1
         release = f"3.{runs[1] + minors}.{35 + number}-{number}"
         world.faulty[release] = fault
-        world.policy = dataclasses.replace(world.policy, upgrades="minor")
+        world.policy = replace(world.policy, upgrades="minor")
         world.log(f"OP attach {release} {fault}")
         for machine in world.machines.values():
             active = machine.releases.active
@@ -331,7 +331,7 @@ class History:
             fresh = not used and machine.name not in world.hooks
             if world.activates or fresh:
                 active = release
-            machine.releases = dataclasses.replace(
+            machine.releases = replace(
                 machine.releases, active=active, offered=release, packaged=False
             )
             if machine.current is None and active == release:
@@ -478,7 +478,7 @@ class History:
     def op_lose_all(self) -> None:
         """Destroy the data on every machine, with automatic recovery on."""
         self.fault("wipe all")
-        self.world.policy = dataclasses.replace(self.world.policy, recover_total_loss=True)
+        self.world.policy = replace(self.world.policy, recover_total_loss=True)
         for machine in self.world.machines.values():
             self.wipe(machine)
             machine.lost = None

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 from cluster.analysis import absence, queries
 from cluster.maintenance import blocking
 from cluster.model import steps
@@ -12,6 +10,7 @@ from cluster.model.view import Etcd
 from hook.reconcile import stop_guard
 from model import check, simulator
 from model.simulator import Hook, Machine, Refused, Violation
+from support.any_record import replace
 
 _EVENTS = (
     *("stale", "stale", "remove", "add", "release", "kill", "revive", "cut", "heal"),
@@ -65,10 +64,10 @@ class World(simulator.World):
         etcd = super().client(machine, generation)
         away = self.away and self.away.current and self.away.current.member
         members = etcd.members and tuple(
-            dataclasses.replace(m, size=2 * blocking.SMALL_DATABASE, defragmenting=m.id == away)
+            replace(m, size=2 * blocking.SMALL_DATABASE, defragmenting=m.id == away)
             for m in etcd.members
         )
-        return dataclasses.replace(etcd, members=members)
+        return replace(etcd, members=members)
 
     def step(self, machine: Machine, hook: Hook, step: steps.Step) -> None:
         own = queries.own_member(hook.view)

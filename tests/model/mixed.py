@@ -14,7 +14,6 @@ an action runs. In addition to the simulator's invariants:
 
 from __future__ import annotations
 
-import dataclasses
 import itertools
 import random
 import re
@@ -31,6 +30,7 @@ from cluster.plan import State
 from model import advice, check, pauses, rewinds, simulator, sites, takeover
 from model.simulator import Refused, Violation
 from model.sites import FOLDER
+from support.any_record import replace
 
 _ADVICE = re.compile(r"`juju run \S+ ([a-z-]+)([^`]*)")
 OPTIONS = ("paused", "standby", "take_over", "recover_quorum_loss", "recover_total_loss")
@@ -150,7 +150,7 @@ class Operator(rewinds.Rewinds):
 
     def toggle(self, option):
         world = self.world
-        policy = dataclasses.replace(world.policy, **{option: not getattr(world.policy, option)})
+        policy = replace(world.policy, **{option: not getattr(world.policy, option)})
         if not (policy.standby and policy.take_over):  # The charm rejects this pair.
             world.log(f"OP {option}={getattr(policy, option)}")
             world.policy = policy
@@ -211,7 +211,7 @@ class Operator(rewinds.Rewinds):
                 if table.describe_refusal(action, mode, "etcd", preview=preview, full=True):
                     raise Violation(f"the status advises a refused action: {plan.message}")
         if any("leader promote" in plan.message for plan in world.ended.values()):
-            world.policy = dataclasses.replace(world.policy, standby=True, take_over=False)
+            world.policy = replace(world.policy, standby=True, take_over=False)
             world.export = FOLDER
             self.act("promote", force=True)
         super().obey()
@@ -250,7 +250,7 @@ class TakingOver(Operator, takeover.History):
     def __init__(self, chance, policy, trace):
         self.random, self.decide, self.removed = chance, planner.plan, False
         values = {"decide": _checked, "trace": trace}
-        values["policy"] = dataclasses.replace(policy, take_over=True)
+        values["policy"] = replace(policy, take_over=True)
         sizes = chance.choice((1, 1, 2)), chance.choice((1, 3))
         self.world = sites.TakeoverWorld(chance, *sizes, "3.6", **values)
 
@@ -304,7 +304,7 @@ class History:
     def deploy(self, name, kind=Application):
         r = self.random
         policy = Policy(recover_quorum_loss=r.random() < 0.5, recover_total_loss=r.random() < 0.5)
-        app = kind(r, dataclasses.replace(policy, standby=name != FOLDER), self.trace)
+        app = kind(r, replace(policy, standby=name != FOLDER), self.trace)
         app.world.join(self.remote, name)
         self.apps[name] = app
         return app

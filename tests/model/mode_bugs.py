@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 from unittest import mock
 
 from cluster import pause, plan
@@ -16,6 +15,7 @@ from cluster.modes import promotion
 from cluster.modes.table import NEW, OWN, PROMOTION, REPLACED, RUNS, TAKEOVER, WAITS, Modes
 from cluster.rules import leave
 from cluster.takeover import rules as takeover
+from support.any_record import replace
 
 
 @contextlib.contextmanager
@@ -45,7 +45,7 @@ def _forget_role(record, generation, proposal, find=mode._find_stage):
 
 
 def _keep_last(field, wrap=lambda value: value):
-    return lambda record, value: dataclasses.replace(record, **{field: wrap(value)})
+    return lambda record, value: replace(record, **{field: wrap(value)})
 
 
 BUGS = {

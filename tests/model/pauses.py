@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 from cluster.analysis import queries
 from cluster.model import steps
 from cluster.model.generation import Source
@@ -11,6 +9,7 @@ from cluster.model.takeover_record import Phase
 from cluster.model.view import View
 from cluster.plan import Plan
 from model import check, simulator
+from support.any_record import replace
 
 _EVENTS = (check.VERBS, check.UPGRADES, check.MEMBER_FAULTS, check.TOTAL_LOSS, check.ROUTES)
 _NEVER = (
@@ -31,7 +30,7 @@ class History(check.History):
 
     def op_toggle(self) -> None:
         world = self.world
-        world.policy = dataclasses.replace(world.policy, paused=not world.policy.paused)
+        world.policy = replace(world.policy, paused=not world.policy.paused)
         world.log(f"OP paused={world.policy.paused}")
 
     def converge(self) -> None:

@@ -71,6 +71,7 @@ from cluster.model.view import (
 from cluster.plan import Plan
 from cluster.rules import alarms, leave
 from cluster.status import narration
+from support.any_record import replace
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable, Iterator
@@ -227,7 +228,7 @@ class Authority:
             record = Rotation(domain, self.signs, new, since=now)
             return Authority(self.signs, frozenset((self.signs, new)), self.signs, record)
         if again:
-            return dataclasses.replace(self, rotation=dataclasses.replace(record, since=now))
+            return replace(self, rotation=replace(record, since=now))
         after = record.next_stage(now)
         if after is None:
             return Authority.single(record.new)
@@ -308,7 +309,7 @@ class Machine:
         return data and data_gate.ServedData(data.token, data.number, data.base)
 
     def stop_serving(self) -> None:
-        self.offer, self.releases = None, dataclasses.replace(self.releases, served=False)
+        self.offer, self.releases = None, replace(self.releases, served=False)
 
     @property
     def connected(self) -> bool:
@@ -548,9 +549,7 @@ class World:
             return self.backup
         again = hook.restored.detail
         high = max(again.first_revision, self.known())
-        return dataclasses.replace(
-            again, first_revision=high, previous_token="", previous_number=0
-        )
+        return replace(again, first_revision=high, previous_token="", previous_number=0)
 
     def check_recovery_source(self, source: SourceDetail) -> None:
         """Check that a recovery from total loss uses the last cluster that has a backup."""
@@ -581,7 +580,7 @@ class World:
             record=self.generation,
             backups=detail.first_revision or (0 if found else self.known()),
         )
-        return dataclasses.replace(detail, first_revision=high)
+        return replace(detail, first_revision=high)
 
     def run(self, machine: Machine) -> None:
         """Start the etcd process, with the checks that etcd makes at start-up."""
@@ -842,7 +841,7 @@ class World:
         started = max(hook.me.last_started, machine.last_started, on_volume)
         ahead = data_gate.find_ahead(generation, started, machine.last_served())
         if ahead != hook.me.ahead:
-            hook.me = dataclasses.replace(hook.me, ahead=ahead)
+            hook.me = replace(hook.me, ahead=ahead)
         hook.me = unit_report.describe_unit(
             hook.me,
             etcd,
@@ -938,13 +937,13 @@ class World:
         members = None
         if etcd.members is not None and any(m.healthy and m.id not in hung for m in etcd.members):
             members = tuple(
-                dataclasses.replace(m, healthy=False, stalled=True) if m.id in hung else m
+                replace(m, healthy=False, stalled=True) if m.id in hung else m
                 for m in etcd.members
             )
         fault = Fault.NONE
         if machine in responding and (machine.hung or machine.diverged):
             fault = Fault.HUNG if machine.hung else Fault.DIVERGED
-        return dataclasses.replace(etcd, members=members, fault=fault)
+        return replace(etcd, members=members, fault=fault)
 
     def status(self, machine: Machine, generation: Generation | None) -> Etcd:
         service = self.service(machine)
@@ -1109,7 +1108,7 @@ class World:
             if machine.current is None:
                 machine.last_started = begun
             if token := loop.bootstrap_token(step):
-                hook.me = dataclasses.replace(hook.me, failure=Failure(token, str(error)))
+                hook.me = replace(hook.me, failure=Failure(token, str(error)))
             return str(error)
         if isinstance(step, steps.Restart):
             yield
@@ -1344,7 +1343,7 @@ class World:
         hook.writes["authorities"] = {**self.authorities, step.domain: after}
 
     def do_Fail(self, machine: Machine, hook: Hook, step: steps.Fail) -> None:
-        hook.me = dataclasses.replace(hook.me, failure=Failure(step.token, step.reason))
+        hook.me = replace(hook.me, failure=Failure(step.token, step.reason))
 
     def founding_records(self, g: Generation) -> tuple[Record, ...]:
         return tuple(
@@ -1493,7 +1492,7 @@ class World:
 
     def switch(self, machine: Machine, release: str) -> None:
         old = machine.releases
-        machine.releases = dataclasses.replace(old, active=release, previous=old.active)
+        machine.releases = replace(old, active=release, previous=old.active)
         machine.may_run = release
 
     def do_Switch(self, machine: Machine, hook: Hook, step: steps.Switch) -> None:
@@ -1502,12 +1501,12 @@ class World:
         self.switch(machine, step.release)
 
     def do_RequestRelease(self, machine: Machine, hook: Hook, step: steps.RequestRelease) -> None:
-        hook.me = dataclasses.replace(hook.me, requested_release=step.release)
+        hook.me = replace(hook.me, requested_release=step.release)
 
     def do_ServeRelease(self, machine: Machine, hook: Hook, step: steps.ServeRelease) -> None:
-        machine.releases = dataclasses.replace(machine.releases, served=True)
+        machine.releases = replace(machine.releases, served=True)
         machine.offer = ReleaseOffer(step.release, machine.url, 1, str(self.acts))
-        hook.me = dataclasses.replace(hook.me, release_offer=machine.offer)
+        hook.me = replace(hook.me, release_offer=machine.offer)
 
     def do_StopServingRelease(
         self, machine: Machine, hook: Hook, step: steps.StopServingRelease
@@ -1522,7 +1521,7 @@ class World:
         self.do_Switch(machine, hook, steps.Switch(step.offers[0].release))
 
     def do_SwitchBack(self, machine: Machine, hook: Hook, step: steps.SwitchBack) -> None:
-        hook.me = dataclasses.replace(
+        hook.me = replace(
             hook.me, upgrade_failure=Failure(str(step.number), step.reason), checked_upgrade=0
         )
         self.switch(machine, step.release)
@@ -1551,11 +1550,9 @@ class World:
     def do_DryRun(self, machine: Machine, hook: Hook, step: steps.DryRun) -> None:
         number = step.record.number
         if self.faulty.get(step.record.to) == "tried":
-            hook.me = dataclasses.replace(
-                hook.me, upgrade_failure=Failure(str(number), "it panics")
-            )
+            hook.me = replace(hook.me, upgrade_failure=Failure(str(number), "it panics"))
         else:
-            hook.me = dataclasses.replace(hook.me, checked_upgrade=number, upgrade_failure=None)
+            hook.me = replace(hook.me, checked_upgrade=number, upgrade_failure=None)
 
     def do_ReleaseLock(self, machine: Machine, hook: Hook, step: steps.ReleaseLock) -> None:
         machine.released_lock = hook.restart_lock.number
@@ -1773,13 +1770,12 @@ _unit, _facts, _releases = _once(Unit), _once(DiskFacts), _once(Releases)
 def _having_done(unit: Unit, last_started: int, released_lock: int) -> Unit:
     if unit.last_started == last_started and unit.released_lock == released_lock:
         return unit
-    changed = {**vars(unit), "last_started": last_started, "released_lock": released_lock}
-    return Unit(*changed.values())  # faster than `dataclasses.replace`
+    return replace(unit, last_started=last_started, released_lock=released_lock)
 
 
 @_once
 def _dying(unit: Unit) -> Unit:
-    return dataclasses.replace(unit, alive=False)
+    return replace(unit, alive=False)
 
 
 @_once

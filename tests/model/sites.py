@@ -8,8 +8,6 @@ charm's own code. The attributes that the invariants use are kept apart from the
 
 from __future__ import annotations
 
-import dataclasses
-
 from cluster import plan
 from cluster.analysis import data_gate
 from cluster.model import steps
@@ -19,6 +17,7 @@ from cluster.modes import promotion, table
 from cluster.rules import bootstrap
 from model import simulator, takeover
 from model.simulator import Refused, Violation
+from support.any_record import replace
 
 FOLDER = "primary"
 
@@ -114,13 +113,13 @@ class Site:
         label = self.readable[machine.name] = self.find_order(hook.role_record)
         if (label or not self.online) and plan.depends_on_order(view):
             if label:
-                hook.me = dataclasses.replace(hook.me, replaced_by=label)
+                hook.me = replace(hook.me, replaced_by=label)
                 view = super().observe(machine, hook)
             else:
-                view = dataclasses.replace(view, order_problem="the remote is unreachable")
+                view = replace(view, order_problem="the remote is unreachable")
         no_backups = not self.online or (self.name != FOLDER and view.generation is None)
         if no_backups and view.newest_backup:
-            view = dataclasses.replace(view, newest_backup=None)
+            view = replace(view, newest_backup=None)
         self.keepers[machine.name] = view.mode, hook.role_record
         if view.generation and (view.etcd.members or view.initial_members_started):
             self.had_quorum.add(view.generation.token)

@@ -9,7 +9,6 @@ simulator identifies a cluster by its token, so every takeover of a history uses
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import functools
 import itertools
 import random
@@ -32,6 +31,7 @@ from hook.certificates import old_ca
 from model import check, simulator
 from model.simulator import Data, Hook, Machine, Record, Refused, Violation
 from model.twin import Twin
+from support.any_record import replace
 
 TOKEN = "t0"
 OLD_CA, OWN_CA = "old", "own"
@@ -212,7 +212,7 @@ class World(simulator.World):
             examines = (waiting or joins) and not hook.dying
             problem = self.examine(machine, hook, releases)[1] if examines else ""
             report = Failure(rules.report_key(record), problem)
-            hook.me = dataclasses.replace(hook.me, takeover=report)
+            hook.me = replace(hook.me, takeover=report)
 
     def examine(
         self, machine: Machine, hook: Hook, releases: Releases
@@ -230,7 +230,7 @@ class World(simulator.World):
         errors = {m.id: "connection refused" for m in members if m.client_urls and not m.version}
         old = OldCluster(etcd.cluster_id or 0, members, etcd.leader or 0, client_errors=errors)
         available = (*releases.bundled, *(unit.release for unit in units if unit.release))
-        unit = Joiner("etcd", dataclasses.replace(releases, bundled=available), _ROOMY, _ROOMY)
+        unit = Joiner("etcd", replace(releases, bundled=available), _ROOMY, _ROOMY)
         checks = preconditions.check_all(old, unit)
         return old, next((each.message for each in checks if not each.ok), "")
 
@@ -263,7 +263,7 @@ class World(simulator.World):
             return None
         record = Takeover(Phase.JOINING, old.cluster_id, versions.dotted(old.minors[0]), ())
         record = rules.with_old_members(record, old.members)
-        return requests.started(dataclasses.replace(view, fresh_token=TOKEN), record)
+        return requests.started(replace(view, fresh_token=TOKEN), record)
 
     def _finish(self, machine: Machine, hook: Hook, view: View) -> Generation | None:
         if view.generation is None or requests.finish_obstacle(view):
@@ -405,7 +405,7 @@ class History(check.History):
     def op_start(self) -> None:
         world = self.world
         if world.generation is None or world.phase is Phase.CANCELLED:
-            world.policy = dataclasses.replace(world.policy, take_over=True)
+            world.policy = replace(world.policy, take_over=True)
             if world.minor == "3.4":
                 self.offer("3.4.37-r")
             self.settle(2)
@@ -443,7 +443,7 @@ class History(check.History):
     def op_unset(self) -> None:
         if self.world.generation is not None:
             self.world.log("OP reset take-over")
-            self.world.policy = dataclasses.replace(self.world.policy, take_over=False)
+            self.world.policy = replace(self.world.policy, take_over=False)
 
     def op_other_release(self) -> None:
         self.offer(BUNDLED[-1] if self.world.minor == "3.4" else "3.6.19-r")
@@ -451,7 +451,7 @@ class History(check.History):
     def offer(self, release: str) -> None:
         self.world.log(f"OP attach {release}")
         for machine in self.world.machines.values():
-            machine.releases = dataclasses.replace(machine.releases, offered=release)
+            machine.releases = replace(machine.releases, offered=release)
 
     def op_old_leaves(self) -> None:
         if self.world.old:

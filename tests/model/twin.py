@@ -11,6 +11,7 @@ import dataclasses
 from cluster.model import upgrade_record
 from cluster.model.view import Etcd, Member
 from model.simulator import Machine
+from support.any_record import replace
 
 
 @dataclasses.dataclass
@@ -29,7 +30,5 @@ class Twin:
         """Return what a unit sees if it takes the twin for its cluster."""
         urls, version = (self.host.url,), upgrade_record.version_of(self.host.ran)
         member = Member(self.member_id, self.host.name, urls, urls, healthy=True, version=version)
-        members = (dataclasses.replace(member, raft_index=self.index),)
-        return dataclasses.replace(
-            local, members=members, cluster_id=self.cluster_id, leader=self.member_id
-        )
+        members = (replace(member, raft_index=self.index),)
+        return replace(local, members=members, cluster_id=self.cluster_id, leader=self.member_id)

@@ -183,10 +183,12 @@ class Peers:
         return known if self.keys is None else self.keys
 
 
-class Unit(ObservedNode):
-    """A unit that uses the fake etcd client `online`. With None, the cluster is unreachable."""
+class Unit(ObservedNode, frozen=False, kw_only=True):
+    """A unit that uses the fake etcd client `online`. With None, the cluster is unreachable.
 
-    __setattr__ = object.__setattr__  # Tests replace methods and fields in place.
+    It is not frozen, because tests replace methods and fields in place.
+    """
+
     online: Any = None
 
     @contextlib.contextmanager

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import pathlib
 import threading
 import time
@@ -21,6 +20,7 @@ from keeper.backups import scheduler
 from keeper.backups.replicator import CopyJob
 from keeper.backups.scheduler import BackupScheduler
 from support import keeper_config, memory_store
+from support.any_record import replace
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
@@ -139,7 +139,7 @@ class Unit:
         return keeper_files.Config.read(self.folder / "config")
 
     def reconfigure(self, **changes: object) -> None:
-        config = dataclasses.replace(self.config, **changes)
+        config = replace(self.config, **changes)
         (self.folder / "config").write_text(config.to_json())
 
     def take(self) -> Manifest:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import dataclasses
 import runpy
 import zipfile
 
 import pytest
+from msgspec import structs
 
 from cluster.model import view
 from support import short_waits
@@ -21,6 +21,6 @@ def test_copy_changes_only_the_named_waits(tmp_path):
     with zipfile.ZipFile(short_waits.pack(charm, **waits)) as copy:
         policy = runpy.run_path(copy.extract(short_waits.POLICY, tmp_path))["Policy"]()
         assert copy.read("dispatch") == b"unchanged"
-    assert dataclasses.asdict(policy) == dataclasses.asdict(view.Policy(**waits))
+    assert structs.asdict(policy) == structs.asdict(view.Policy(**waits))
     with pytest.raises(ValueError, match="quorum_timeout"):
         short_waits.pack(charm, quorum_timeout=1)

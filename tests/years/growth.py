@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 from backup import keeper_files, schedule
 from backup.pitr import archive
 from backup.pitr.recovery_points import RecoveryPoints
 from hook.context.settings import Settings
 from keeper.backups import retention
 from support import memory_store
+from support.any_record import replace
 from years.world import DAY, Participant, World
 
 
@@ -36,7 +35,7 @@ class Backups(Participant):
         points = RecoveryPoints(listing, changes.list_segments())
         needed, old = points.plan_pruning(points.retention_cutoff(settings.archive_retention))
         changes.delete(old)
-        listing = dataclasses.replace(listing, archive_bases=needed)
+        listing = replace(listing, archive_bases=needed)
         expired = listing.expired_ids(schedule.Retention.parse(settings.backup_retention), now)
         retention.delete_backups(catalog, listing, expired)
         assert f"here/snapshots/{newest.file}" in self.store.objects

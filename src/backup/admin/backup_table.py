@@ -6,9 +6,10 @@ anything longer is a note below the table. The JSON output has the details (`out
 
 from __future__ import annotations
 
-import dataclasses
 import heapq
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from backup.catalog import manifest
 from etcd.admin import formatting
@@ -47,8 +48,7 @@ _STATE_NOTES = {
 }
 
 
-@dataclasses.dataclass(frozen=True)
-class _Row:
+class _Row(msgspec.Struct, frozen=True):
     listing: Listing
     backup: Manifest
 

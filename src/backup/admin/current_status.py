@@ -6,9 +6,10 @@ A keeper lists the remote only every few minutes, and only the elected one knows
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import time
 from typing import TYPE_CHECKING
+
+import msgspec
 
 import background
 from backup import keeper_files
@@ -26,8 +27,7 @@ if TYPE_CHECKING:
 _TIMEOUT = 5.0  # seconds; `health` must respond while the remote does not
 
 
-@dataclasses.dataclass(frozen=True)
-class CurrentStatus:
+class CurrentStatus(msgspec.Struct, frozen=True):
     """The keeper's status, with the backups that the remote has now if it responded in time.
 
     Attributes:

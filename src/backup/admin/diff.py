@@ -9,12 +9,13 @@ from __future__ import annotations
 import base64
 import collections
 import contextlib
-import dataclasses
 import errno
 import json
 import os
 import pathlib
 from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
 
 import errors
 from backup import create, verify
@@ -50,8 +51,7 @@ class Difference(NamedTuple):
         return "deleted" if self.now is None else "changed"
 
 
-@dataclasses.dataclass
-class DiffSummary:
+class DiffSummary(msgspec.Struct):
     """The number of keys for each type of change, and the first few differences."""
 
     counts: collections.Counter[str]

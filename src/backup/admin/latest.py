@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-import dataclasses
 import logging
 import math
 import sys
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from backup import create
 from backup.admin import operations, restore_target
@@ -124,8 +125,7 @@ def describe(target: RestoreTarget) -> str:
     )
 
 
-@dataclasses.dataclass(frozen=True)
-class LeftOut:
+class LeftOut(msgspec.Struct, frozen=True):
     """What a restore of a plain backup leaves out.
 
     Attributes:

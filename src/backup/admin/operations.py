@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import functools
 import time
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 import errors
 from backup import create, keeper_files, schedule, secondary, verify, worker
@@ -46,8 +48,7 @@ class BackupError(errors.Error):
     """An operation was rejected, and nothing was changed."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Operations:
+class Operations(msgspec.Struct, frozen=True):
     """Operations on one cluster's backups, run from this unit.
 
     Backups are on the remotes, or are local snapshots on the units. `find` chooses among both.
@@ -76,12 +77,12 @@ class Operations:
     workdir: pathlib.Path
     cluster: worker.Cluster
     retention: str = ""
-    keys: Keys = dataclasses.field(default_factory=Keys)
-    claimant: Claimant = dataclasses.field(default_factory=Claimant)
+    keys: Keys = msgspec.field(default_factory=Keys)
+    claimant: Claimant = msgspec.field(default_factory=Claimant)
     compact: bool = False
     archive_retention: float = 0.0
     copy: rclone.Remote | None = None
-    local: LocalCatalog = dataclasses.field(default_factory=LocalCatalog)
+    local: LocalCatalog = msgspec.field(default_factory=LocalCatalog)
     unavailable_reason: str = keeper_files.NO_REMOTE
     archives: bool = False
 
@@ -171,10 +172,10 @@ class Operations:
             known = {*listing.cluster_ids, cluster_id} if take_over else ()
             if take_over:
                 owner = self.claimant.to_owner(cluster_id, known)
-                listing = dataclasses.replace(listing, owner=owner)
+                listing = structs.replace(listing, owner=owner)
             stored = self._gather(listing)
             if start_over:
-                stored = dataclasses.replace(stored, memory=Remembered())
+                stored = structs.replace(stored, memory=Remembered())
             found = assess(stored, self.claimant, cluster_id, known)
             self._check_may_back_up(client, found)
             if self.claimant.application and (take_over or not found.is_claimed):
@@ -191,9 +192,7 @@ class Operations:
                 compact=self.compact,
             )
         if self.claimant.application:
-            self._memory.remember(
-                dataclasses.replace(listing.with_backup(taken), has_owner_file=True)
-            )
+            self._memory.remember(structs.replace(listing.with_backup(taken), has_owner_file=True))
         return taken
 
     @property
@@ -272,14 +271,14 @@ class Operations:
             return self._add_problems(found)
         if not listing.manifests and not listing.primary_error:
             problems = (self.describe_empty(cluster_name), *listing.problems)
-            listing = dataclasses.replace(listing, problems=problems)
-        return dataclasses.replace(found.points, listing=listing)
+            listing = structs.replace(listing, problems=problems)
+        return structs.replace(found.points, listing=listing)
 
     def _add_problems(self, found: Assessment) -> RecoveryPoints:
         """Return the recovery points, with what retention and the assessment have to report."""
         points, name = found.points, self.claimant.application
         needed, _ = points.plan_pruning(points.retention_cutoff(self.archive_retention))
-        listing = dataclasses.replace(points.listing, archive_bases=needed)
+        listing = structs.replace(points.listing, archive_bases=needed)
         problems = [found.denial] if found.mismatch == missing.CAUSE else []
         if listing.newest and listing.newest.cluster_id in listing.reverted:
             problems.append(reverted.describe(name, self.folder, listing.newest.cluster_id))
@@ -293,8 +292,8 @@ class Operations:
             )
         copies = listing.without({m.id for m in listing.manifests} - (listing.copied or set()))
         locked = self._undeleted(copies)
-        listing = dataclasses.replace(listing, problems=tuple(problems), locked=locked)
-        return dataclasses.replace(points, listing=listing)
+        listing = structs.replace(listing, problems=tuple(problems), locked=locked)
+        return structs.replace(points, listing=listing)
 
     def describe_empty(self, cluster_name: str = "") -> str:
         """Return the message for a cluster's folder that has no backup."""
@@ -341,7 +340,7 @@ class Operations:
             remote, _ = self.remotes_for(listing, manifest.id)
         # An unsigned manifest cannot vouch for its backup, so ask the members for their hash.
         trusted = listing.local or manifest.id in listing.authentic
-        expected = manifest if trusted else dataclasses.replace(manifest, cluster_hash=None)
+        expected = manifest if trusted else structs.replace(manifest, cluster_hash=None)
         try:
             result = self._restore_and_compare(source, remote, expected)
         except (errors.EtcdError, RemoteError) as error:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import datetime
 from typing import TYPE_CHECKING, Any
 
+from msgspec import structs
+
 from backup.catalog import manifest
 
 if TYPE_CHECKING:
@@ -32,7 +34,7 @@ def records(listing: Listing) -> list[dict[str, Any]]:
             "doubt": listing.doubt(m) or None,
             "copy": listing.copy_state(m.id) or None,
             "pinned": listing.pins[m.id].to_result() if m.id in listing.pins else None,
-            **({"local": True, **vars(listing.local[m.id])} if listing.local else {}),
+            **({"local": True, **structs.asdict(listing.local[m.id])} if listing.local else {}),
         }
         for m in listing.manifests
     ]

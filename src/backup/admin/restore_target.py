@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import time
 from typing import TYPE_CHECKING
+
+import msgspec
 
 import errors
 from backup import create
@@ -25,8 +26,7 @@ if TYPE_CHECKING:
 _UNCHANGED = ". Nothing was changed"
 
 
-@dataclasses.dataclass(frozen=True)
-class RestoreTarget:
+class RestoreTarget(msgspec.Struct, frozen=True):
     """A point in time that can be restored.
 
     Attributes:
@@ -47,7 +47,7 @@ class RestoreTarget:
     later_revisions: int
     at: float | None = None
     uncertainty: float = 0.0
-    auth: auth_history.AuthTarget = dataclasses.field(default_factory=auth_history.AuthTarget)
+    auth: auth_history.AuthTarget = msgspec.field(default_factory=auth_history.AuthTarget)
     fallback: str = ""
     warnings: tuple[str, ...] = ()
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import errno
 import fcntl
 import hashlib
@@ -12,6 +11,8 @@ import os
 import subprocess
 import zlib
 from typing import TYPE_CHECKING
+
+import msgspec
 
 import progress
 from backup.remote import error_map
@@ -34,8 +35,7 @@ _COMPRESS = {"zstd": ("-q", "-1", "-T1", "-c"), "gzip": ("-1", "-n", "-c")}
 _DECOMPRESS = {"zstd": ("-q", "-d", "-c"), "gzip": ("-d", "-c")}
 
 
-@dataclasses.dataclass(frozen=True)
-class Digest:
+class Digest(msgspec.Struct, frozen=True):
     """A file's size in bytes and its SHA-256.
 
     `trailer_checked` means that the file is a snapshot, and its trailing hash was found to match.

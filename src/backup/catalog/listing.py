@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import functools
 import math
 import os
 import re
 from typing import TYPE_CHECKING
 
+import msgspec
+from msgspec import structs
+
+import records
 from backup import schedule
 from backup.catalog import manifest as backup_manifest
 from backup.catalog import owner as catalog_owner
@@ -35,16 +38,14 @@ REVERTED = "reverted-{:x}"  # the name of the object that puts a cluster ID in `
 _REVERTED = re.compile(r"reverted-([0-9a-f]{1,16})")
 
 
-@dataclasses.dataclass(frozen=True)
-class Location:
+class Location(msgspec.Struct, frozen=True):
     """The unit that has a local snapshot, and the path of its file there."""
 
     unit: str
     path: str
 
 
-@dataclasses.dataclass(frozen=True)
-class Listing:
+class Listing(records.PartlyCompared, frozen=True, dict=True):
     """The backups in one place: a cluster's folder, or the units' disks (`backup.local.catalog`).
 
     Times are in seconds since the epoch.
@@ -79,30 +80,30 @@ class Listing:
         forked: IDs of the backups on the secondary remote that belong to another history.
     """
 
+    NOT_COMPARED = ("listed_at", "stored_ids", "signers", "written_at")
+
     manifests: tuple[Manifest, ...]
     problems: tuple[str, ...] = ()
     leftovers: tuple[str, ...] = ()
-    times: Mapping[str, float] = dataclasses.field(default_factory=dict[str, float])
+    times: Mapping[str, float] = msgspec.field(default_factory=dict[str, float])
     authentic: frozenset[str] = frozenset()
     store_time: float = 0.0
     owner: catalog_owner.Owner | None = None
     has_owner_file: bool = False
-    pins: Mapping[str, Pin] = dataclasses.field(default_factory=dict[str, Pin])
+    pins: Mapping[str, Pin] = msgspec.field(default_factory=dict[str, Pin])
     archive_bases: frozenset[str] = frozenset()
     copied: frozenset[str] | None = None
     secondary_only: frozenset[str] = frozenset()
     locked: frozenset[str] = frozenset()
     primary_error: str = ""
     unreadable: frozenset[str] = frozenset()
-    heartbeat: Heartbeat = dataclasses.field(default_factory=Heartbeat)
-    listed_at: float = dataclasses.field(default=0.0, compare=False)
-    stored_ids: frozenset[str] = dataclasses.field(default=frozenset(), compare=False)
+    heartbeat: Heartbeat = msgspec.field(default_factory=Heartbeat)
+    listed_at: float = 0.0
+    stored_ids: frozenset[str] = frozenset()
     reverted: frozenset[int] = frozenset()
-    local: Mapping[str, Location] = dataclasses.field(default_factory=dict[str, Location])
-    signers: Mapping[str, str] = dataclasses.field(default_factory=dict[str, str], compare=False)
-    written_at: Mapping[str, float] = dataclasses.field(
-        default_factory=dict[str, float], compare=False
-    )
+    local: Mapping[str, Location] = msgspec.field(default_factory=dict[str, Location])
+    signers: Mapping[str, str] = msgspec.field(default_factory=dict[str, str])
+    written_at: Mapping[str, float] = msgspec.field(default_factory=dict[str, float])
     foreign: frozenset[int] = frozenset()
     forked: frozenset[str] = frozenset()
 
@@ -144,7 +145,7 @@ class Listing:
             manifests = tuple(manifest if m.id == manifest.id else m for m in self.manifests)
         else:
             manifests = (manifest, *others)
-        return dataclasses.replace(
+        return structs.replace(
             self,
             manifests=manifests,
             authentic=self.authentic | {manifest.id},
@@ -154,7 +155,7 @@ class Listing:
     def without(self, ids: Collection[str]) -> Listing:
         """Return this listing without the given backups."""
         kept = tuple(m for m in self.manifests if m.id not in ids)
-        return dataclasses.replace(self, manifests=kept, authentic=self.authentic - frozenset(ids))
+        return structs.replace(self, manifests=kept, authentic=self.authentic - frozenset(ids))
 
     def expired_ids(self, retention: schedule.Retention, now: float) -> frozenset[str]:
         """Return the IDs of the backups that the retention policy would delete.

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-import dataclasses
 import datetime
 import json
 import re
 import secrets
 from typing import Any
+
+import msgspec
+from msgspec import structs
 
 from backup import schedule
 from backup.catalog.signing import Keys
@@ -30,8 +32,7 @@ MAX_DURATION = 100 * 86400.0  # seconds; the longest plausible time to take a ba
 FILE = re.compile(rf"({ID.pattern})(\.db|\.db\.zst|\.db\.gz|\.json|\.[0-9a-z.]{{1,60}}\.partial)")
 
 
-@dataclasses.dataclass(frozen=True)
-class Manifest:
+class Manifest(msgspec.Struct, frozen=True):
     """The description of a backup. Times are in seconds since the epoch.
 
     Attributes:
@@ -139,7 +140,7 @@ class Manifest:
     def with_damage(self, error: Exception) -> Manifest:
         """Return this manifest with the result of a verification that found the backup damaged."""
         damage = untrusted.printable(str(error), _MAX_DAMAGE) or "it is damaged"
-        return dataclasses.replace(self, damage=damage, verified_at=None, compared=None)
+        return structs.replace(self, damage=damage, verified_at=None, compared=None)
 
     @property
     def database_size(self) -> int:

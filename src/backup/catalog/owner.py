@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import dataclasses
+import msgspec
 
 from backup.catalog import manifest
 from machine import codec
@@ -13,8 +13,7 @@ FILE = "owner.json"
 HEARTBEAT_FILE = "heartbeat.json"
 
 
-@dataclasses.dataclass(frozen=True)
-class Owner:
+class Owner(msgspec.Struct, frozen=True):
     """The application that may write to a folder.
 
     `cluster_id` is hexadecimal, and `token` is the cluster's `--initial-cluster-token`.
@@ -44,8 +43,7 @@ class Owner:
         return f"application {self.application} of model {self.model} ({self.model_uuid[:8]})"
 
 
-@dataclasses.dataclass(frozen=True)
-class Heartbeat:
+class Heartbeat(msgspec.Struct, frozen=True):
     """A sign that the folder's owner was running.
 
     Attributes:

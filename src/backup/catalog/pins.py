@@ -6,8 +6,9 @@ locked the manifest, and the manifest's signature stays valid.
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from backup.catalog import manifest
 from backup.remote import lsjson
@@ -21,8 +22,7 @@ SUFFIX = ".pin.json"
 MAX_LABEL = 200  # characters
 
 
-@dataclasses.dataclass(frozen=True)
-class Pin:
+class Pin(msgspec.Struct, frozen=True):
     """Who pinned a backup to protect it from deletion, and why.
 
     Attributes:

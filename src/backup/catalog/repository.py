@@ -12,12 +12,13 @@ are ordered by generation and revision, so a wrong clock cannot reorder them.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import pathlib
 import re
 import tempfile
 import time
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 import progress
 from backup.catalog import listing, pins
@@ -135,7 +136,7 @@ class Catalog:
             took = manifest.duration or time.time() - manifest.taken_at
             # A duration outside this range means that the clock was changed during the backup.
             known = 0 <= took <= backup_manifest.MAX_DURATION
-            done = dataclasses.replace(manifest, duration=took if known else 0.0)
+            done = structs.replace(manifest, duration=took if known else 0.0)
             sent.insert(0, f"{manifest.id}.json")
             self.write_manifest(done)
         except RemoteError:

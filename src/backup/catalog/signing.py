@@ -8,13 +8,15 @@ have one key in common. A newly deployed application has different keys.
 
 from __future__ import annotations
 
-import dataclasses
 import hmac
 import json
 import re
 import secrets
 from typing import TYPE_CHECKING, Any
 
+import msgspec
+
+import records
 from machine import codec, untrusted
 
 if TYPE_CHECKING:
@@ -33,21 +35,21 @@ _SHORT_DIGITS = 32  # hexadecimal digits, or 128 bits
 _SIGNATURE_FIELD, _KEY_FIELD = "hmac_sha256", "hmac_key"
 
 
-@dataclasses.dataclass(frozen=True)
-class Key:
+class Key(records.Redacted, frozen=True):
     """A signing key.
 
     `name` is public, and is stored with each signature. `value` is the secret, in hexadecimal.
     `made_at` is a Unix time.
     """
 
+    REDACTED = ("value",)
+
     name: str
-    value: str = dataclasses.field(repr=False)
+    value: str
     made_at: float
 
 
-@dataclasses.dataclass(frozen=True)
-class Keys:
+class Keys(msgspec.Struct, frozen=True):
     """The application's signing keys, newest first. Empty until the leader creates the first."""
 
     keys: tuple[Key, ...] = ()

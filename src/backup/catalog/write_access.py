@@ -16,8 +16,9 @@ can move the folder: a later outage of the owner changes nothing.
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from backup.catalog import manifest
 from backup.catalog.listing import Listing
@@ -35,8 +36,7 @@ _MARGIN = 30.0  # seconds, for clocks that differ and for a new election of the 
 _MAX_INTERVAL = 3600.0
 
 
-@dataclasses.dataclass(frozen=True)
-class Claimant:
+class Claimant(msgspec.Struct, frozen=True):
     """An application that wants to write to a folder.
 
     Attributes:
@@ -68,8 +68,7 @@ class Claimant:
         return (owner.model_uuid, owner.application) == (self.model_uuid, self.application)
 
 
-@dataclasses.dataclass(frozen=True)
-class Access:
+class Access(msgspec.Struct, frozen=True):
     """An application's rights in a folder.
 
     Attributes:

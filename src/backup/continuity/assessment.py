@@ -13,9 +13,11 @@ The right to write, retention, `latest`, `list-backups` and `health` all use tha
 
 from __future__ import annotations
 
-import dataclasses
 import functools
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 from backup import schedule
 from backup.catalog import write_access
@@ -34,8 +36,7 @@ if TYPE_CHECKING:
     from backup.catalog.owner import Owner
 
 
-@dataclasses.dataclass(frozen=True)
-class Stored:
+class Stored(msgspec.Struct, frozen=True):
     """Everything that is stored for one backup folder.
 
     Attributes:
@@ -51,14 +52,13 @@ class Stored:
     folder: str
     listing: Listing
     segments: Sequence[Segment] = ()
-    local: Listing = dataclasses.field(default_factory=lambda: Listing(()))
-    memory: Remembered = dataclasses.field(default_factory=Remembered)
+    local: Listing = msgspec.field(default_factory=lambda: Listing(()))
+    memory: Remembered = msgspec.field(default_factory=Remembered)
     has_keys: bool = True
     secondary: bool = False
 
 
-@dataclasses.dataclass(frozen=True)
-class Assessment:
+class Assessment(msgspec.Struct, frozen=True, dict=True):
     """What the stored backups mean for one application.
 
     Attributes:
@@ -112,7 +112,7 @@ class Assessment:
 
     def with_segments(self, segments: Sequence[Segment]) -> Assessment:
         """Return the assessment of the same listing together with its archive."""
-        stored = dataclasses.replace(self.stored, segments=segments)
+        stored = structs.replace(self.stored, segments=segments)
         return assess(stored, self.claimant, self.cluster_id)
 
     def taken_at(self, backup: Manifest, unit: str, now: float) -> float:
@@ -151,7 +151,7 @@ class Assessment:
     def is_claimed(self) -> bool:
         """Whether the owner file names the running cluster, or ownership is not recorded."""
         owner, wanted = self.listing.owner, self.claimant.to_owner(self.cluster_id)
-        same = owner is not None and dataclasses.replace(owner, clusters=()) == wanted
+        same = owner is not None and structs.replace(owner, clusters=()) == wanted
         return same or not self.claimant.application
 
     @property
@@ -177,7 +177,7 @@ def assess(
     # The primary remote has the history that the cluster continues.
     forked = forks.find(listing, segments)
     on_copy = (m for m in listing.manifests if m.id in listing.secondary_only)
-    listing = dataclasses.replace(
+    listing = structs.replace(
         listing,
         foreign=listing.cluster_ids - access.clusters,
         forked=frozenset(m.id for m in on_copy if m.cluster_id in forked),

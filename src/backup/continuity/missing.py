@@ -10,10 +10,11 @@ everything if the cluster was off for long enough. It must not stop new backups.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import hashlib
 import re
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from backup import keeper_files
 from machine import codec
@@ -34,8 +35,7 @@ _ADDRESS = re.compile(
 _OBJECT_STORES = ("s3", "swift", "azureblob", "google cloud storage", "gcs", "b2")
 
 
-@dataclasses.dataclass(frozen=True)
-class _Seen:
+class _Seen(msgspec.Struct, frozen=True):
     """What a folder held.
 
     Attributes:
@@ -54,8 +54,7 @@ class _Seen:
 _SEEN = codec.Codec(_Seen)
 
 
-@dataclasses.dataclass(frozen=True)
-class Remembered:
+class Remembered(msgspec.Struct, frozen=True):
     """What a unit remembers of a folder.
 
     Attributes:

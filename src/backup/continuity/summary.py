@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 if TYPE_CHECKING:
     from backup.catalog.manifest import Manifest
@@ -25,7 +26,7 @@ def summarise(status: Status, found: Assessment, now: float) -> Status:
     newer = verified is not None and verified.id != status.verified_id
     newer = newer and taken_at(verified) > status.verified_at
     same = newest is not None and newest.id == status.newest
-    return dataclasses.replace(
+    return structs.replace(
         status,
         listed_at=listing.listed_at or now,
         count=len(listing.manifests),

@@ -9,9 +9,11 @@ against the loss of the machines, or replay another history's archive onto them.
 
 from __future__ import annotations
 
-import dataclasses
 import logging
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 from backup.catalog.listing import Listing, Location
 from backup.catalog.manifest import Manifest
@@ -27,22 +29,19 @@ log = logging.getLogger(__name__)
 _MAX_PUBLISHED = 20  # snapshots; a series of restores can leave more than the usual number
 
 
-@dataclasses.dataclass(frozen=True)
-class _Entry:
+class _Entry(msgspec.Struct, frozen=True):
     path: str
     manifest: str
 
 
-@dataclasses.dataclass(frozen=True)
-class _Published:
+class _Published(msgspec.Struct, frozen=True):
     snapshots: tuple[_Entry, ...] = ()
 
 
 _PUBLISHED = codec.Codec(_Published, {"manifest": codec.Form(any_text=True, max_length=1 << 16)})
 
 
-@dataclasses.dataclass(frozen=True)
-class LocalCatalog:
+class LocalCatalog(msgspec.Struct, frozen=True):
     """The local snapshots that one unit knows of. In its listings, IDs start with `ID_PREFIX`.
 
     Attributes:
@@ -53,7 +52,7 @@ class LocalCatalog:
 
     unit: str = ""
     root: pathlib.Path | None = None
-    others: Mapping[str, str] = dataclasses.field(default_factory=dict[str, str])
+    others: Mapping[str, str] = msgspec.field(default_factory=dict[str, str])
 
     def read_own(self) -> Listing:
         """List this unit's snapshots, newest first."""
@@ -72,7 +71,7 @@ class LocalCatalog:
         """Return this unit's snapshots for its databag, or "" if it has none."""
         own = self._read_store()[:_MAX_PUBLISHED]
         # A databag is readable by more people than a snapshot, so it names none of the keys.
-        public = {each.path: dataclasses.replace(each.manifest, last_write=None) for each in own}
+        public = {each.path: structs.replace(each.manifest, last_write=None) for each in own}
         entries = tuple(_Entry(str(path), each.to_json()) for path, each in public.items())
         return _PUBLISHED.to_json(_Published(entries)) if entries else ""
 
@@ -98,6 +97,6 @@ def _build_listing(found: list[tuple[Manifest, Location]]) -> Listing:
     for manifest, location in found:
         # Two units have the same snapshot if one of them got a copy of the other's disk.
         if (name := ID_PREFIX + manifest.id) not in locations:
-            manifests.append(dataclasses.replace(manifest, id=name))
+            manifests.append(structs.replace(manifest, id=name))
             locations[name] = location
     return Listing(tuple(manifests), local=locations)

@@ -8,9 +8,10 @@ give the order. Times and revisions cannot, because a clock or a disk may go bac
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import os
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from backup.catalog.manifest import Manifest
 from backup.local import policy
@@ -27,8 +28,7 @@ _INTERVAL = "interval"
 _DEFAULT_INTERVAL = 6 * 3600  # seconds; assumed for a snapshot of an earlier charm revision
 
 
-@dataclasses.dataclass(frozen=True)
-class LocalSnapshot:
+class LocalSnapshot(msgspec.Struct, frozen=True):
     """A complete snapshot in the store."""
 
     folder: pathlib.Path

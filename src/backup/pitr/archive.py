@@ -10,13 +10,15 @@ revisions.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import enum
 import hashlib
 import logging
 import re
 from typing import TYPE_CHECKING
 
+from msgspec import structs
+
+import records
 from backup.catalog import compression, listing
 from backup.catalog.signing import Keys
 from backup.remote import error_map, lsjson, rclone
@@ -61,8 +63,7 @@ class Place(enum.Enum):
     BOTH = "both"
 
 
-@dataclasses.dataclass(frozen=True)
-class Segment:
+class Segment(records.PartlyCompared, frozen=True):
     """The metadata of a segment: an archive file with the changes of a range of revisions.
 
     The metadata is taken from the file's name and from the remote's listing.
@@ -81,6 +82,8 @@ class Segment:
         place: where it is, if two remotes were listed. See `merge_segments`.
     """
 
+    NOT_COMPARED = ("size", "stored", "place")
+
     cluster_id: int
     first: int
     last: int
@@ -88,9 +91,9 @@ class Segment:
     ended: float
     digest: str
     signature: str = ""
-    size: int = dataclasses.field(default=0, compare=False)
-    stored: float = dataclasses.field(default=0.0, compare=False)
-    place: Place = dataclasses.field(default=Place.PRIMARY, compare=False)
+    size: int = 0
+    stored: float = 0.0
+    place: Place = Place.PRIMARY
 
     @property
     def name(self) -> str:
@@ -135,7 +138,7 @@ class Segment:
         The signature covers all other parts of the name.
         """
         signature = keys.short_signature(SIGNATURE_KIND, self._document, now)
-        return dataclasses.replace(self, signature=signature)
+        return structs.replace(self, signature=signature)
 
     def is_authentic(self, keys: Keys) -> bool:
         """Return whether this application signed the segment."""
@@ -320,7 +323,7 @@ def merge_segments(primary: Iterable[Segment], copy: Iterable[Segment]) -> list[
         # The primary remote's time of upload is the one that `without_fork` needs.
         first = found.get(each)
         place, stored = (Place.BOTH, first.stored) if first else (Place.COPY, each.stored)
-        found[each] = dataclasses.replace(each, place=place, stored=stored)
+        found[each] = structs.replace(each, place=place, stored=stored)
     return list(found.values())
 
 

@@ -12,8 +12,9 @@ is uncertain:
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from backup.catalog.manifest import Manifest
 from backup.pitr import archive
@@ -31,8 +32,7 @@ Manifests and generation records have this field.
 """
 
 
-@dataclasses.dataclass(frozen=True)
-class AuthTarget:
+class AuthTarget(msgspec.Struct, frozen=True):
     """The auth state that a restore should produce.
 
     `revision` is the auth revision, 0 if unknown. `uncertain` means that the state changed so

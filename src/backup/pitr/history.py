@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import collections
-import dataclasses
 import itertools
 import math
 from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
+from msgspec import structs
 
 from backup.catalog import manifest
 from backup.pitr import archive
@@ -29,8 +31,7 @@ _AT_ONCE = 50  # segments downloaded at a time
 _MAX_UNCERTAINTY = 120.0
 
 
-@dataclasses.dataclass(frozen=True)
-class RecoveryPoint:
+class RecoveryPoint(msgspec.Struct, frozen=True):
     """A recovery point: the newest revision at a given time, or a revision given by number.
 
     Attributes:
@@ -46,8 +47,7 @@ class RecoveryPoint:
     uncertainty: float = 0.0
 
 
-@dataclasses.dataclass(frozen=True)
-class Change:
+class Change(msgspec.Struct, frozen=True):
     """A change to one key.
 
     Attributes:
@@ -63,8 +63,7 @@ class Change:
     key: bytes
 
 
-@dataclasses.dataclass(frozen=True)
-class KeyHistory:
+class KeyHistory(msgspec.Struct, frozen=True):
     """The changes to one key in one segment.
 
     Attributes:
@@ -171,7 +170,7 @@ class HistoryReader:
             return
         damaged = {*held} - {*self._source.download_intact(held, self._folder)}
         left = tuple(segment for segment in self.points.segments if segment not in damaged)
-        self.points = dataclasses.replace(self.points, segments=left)
+        self.points = structs.replace(self.points, segments=left)
 
     def changes_around(self, point: RecoveryPoint, count: int) -> tuple[Change, ...]:
         """Return the last `count` key changes up to a recovery point, and `count` after it.

@@ -12,13 +12,15 @@ timeline, but may repeat revision numbers.
 from __future__ import annotations
 
 import bisect
-import dataclasses
 import functools
 import itertools
 import math
 import sys
 import time
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 from backup.catalog import manifest
 from backup.catalog.listing import Listing
@@ -44,8 +46,7 @@ class RecoveryPointError(LookupError):
     """The requested time or revision cannot be restored. The message is for the operator."""
 
 
-@dataclasses.dataclass(frozen=True)
-class RebuildPlan:
+class RebuildPlan(msgspec.Struct, frozen=True):
     """How to rebuild a revision. Without `segments`, `base` is truncated or used unchanged."""
 
     revision: int
@@ -68,8 +69,7 @@ class RebuildPlan:
         return self.base.size + _REPLAY_COST * sum(segment.size for segment in self.segments)
 
 
-@dataclasses.dataclass(frozen=True)
-class Window:
+class Window(msgspec.Struct, frozen=True):
     """A range of revisions of one cluster ID that can all be restored.
 
     The cluster ID changes with every restore. `began` and `ended` are the earliest and the latest
@@ -83,8 +83,7 @@ class Window:
     ended: float
 
 
-@dataclasses.dataclass(frozen=True)
-class RecoveryPoints:
+class RecoveryPoints(msgspec.Struct, frozen=True, dict=True):
     """The recovery points in one backup folder. `segments` may be in any order.
 
     Only sound backups count (`Listing.sound`).
@@ -109,7 +108,7 @@ class RecoveryPoints:
         for part in parts:
             own = found.setdefault(part.cluster_id, [])
             if own and part.first <= own[-1].last + 1:
-                own[-1] = dataclasses.replace(
+                own[-1] = structs.replace(
                     own[-1],
                     last=max(own[-1].last, part.last),
                     began=min(own[-1].began, part.began),

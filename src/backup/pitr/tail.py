@@ -12,11 +12,13 @@ killed, its last writes may be only in the WAL, and a warning says so.
 
 from __future__ import annotations
 
-import dataclasses
 import itertools
 import logging
 import time
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 import errors
 from backup.catalog.repository import Catalog
@@ -49,8 +51,7 @@ _TOTAL_SIZE = 1 << 30  # uncompressed bytes of all segments; limited because a h
 _TOMBSTONE = b"t"
 
 
-@dataclasses.dataclass(frozen=True)
-class _End:
+class _End(msgspec.Struct, frozen=True):
     """Where the restorable history of a cluster ends.
 
     Attributes:
@@ -201,7 +202,7 @@ def _write(
     ttls, unrecorded = leases.read_ttls(file), sorted(end.unrecorded)
     state, newest, at = auth.read_state(file), bbolt.revision(file), int(stopped * 1e9)
     reading = segment.AuthReading(at, newest, *state, newest, at)
-    header = dataclasses.replace(header, auth_revision=state.revision, auth=(reading,))
+    header = structs.replace(header, auth_revision=state.revision, auth=(reading,))
     responses = _responses(file, header, end.revision)
     last, began, total = end.revision, min(end.at, stopped), 0
     while last < newest:

@@ -7,9 +7,10 @@ correction stays as it is. No message quotes a value, which may be a secret.
 
 from __future__ import annotations
 
-import dataclasses
 import difflib
 import re
+
+import msgspec
 
 _SECTION = re.compile(r"\[(.*)\]")
 _OPTION = re.compile(r"(?:export\s+)?([\w-]+)\s*[=:]\s*(.*)")
@@ -34,8 +35,7 @@ _S3_NAMES = {
 _SIMILAR = 0.85  # `sts_endpoint`, a real option, is 0.8 like `endpoint`
 
 
-@dataclasses.dataclass
-class _Option:
+class _Option(msgspec.Struct):
     line: int
     name: str
     value: str

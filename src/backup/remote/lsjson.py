@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import datetime
 from typing import Annotated, Any, cast
 
@@ -17,8 +16,7 @@ _ARCHIVE_CLASSES = ("GLACIER", "DEEP_ARCHIVE", "Archive")
 _Time = Annotated[datetime.datetime, msgspec.Meta(tz=True)]
 
 
-@dataclasses.dataclass(frozen=True)
-class Entry:
+class Entry(msgspec.Struct, frozen=True):
     """One object on the remote.
 
     Attributes:

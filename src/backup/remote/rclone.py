@@ -15,13 +15,14 @@ This works with rclone 1.60 and later.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import os
 import re
 import secrets
 import time
 from collections.abc import Callable
 from typing import IO, TYPE_CHECKING
+
+from msgspec import structs
 
 from backup.remote import error_map, lsjson
 from backup.remote import process as remote_process
@@ -77,13 +78,13 @@ class Remote(Process):
         """
         if self.settings.bandwidth:
             return self
-        settings = dataclasses.replace(self.settings, bandwidth=f"{rate / 1024:.0f}K")
+        settings = structs.replace(self.settings, bandwidth=f"{rate / 1024:.0f}K")
         return Remote(settings, self._binary, self._client)
 
     def child(self, folder: str) -> Remote:
         """Return the remote for a subfolder."""
         path = _join(self.settings.path, folder)
-        return Remote(dataclasses.replace(self.settings, path=path), self._binary, self._client)
+        return Remote(structs.replace(self.settings, path=path), self._binary, self._client)
 
     def check(self) -> str:
         """Test the remote by writing, reading and deleting a small object.

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 import enum
+
+import msgspec
+from msgspec import structs
 
 from backup.remote import settings as remote_settings
 from backup.remote.error_map import RemoteError
@@ -20,8 +22,7 @@ class State(enum.Enum):
     INVALID = "wrong"
 
 
-@dataclasses.dataclass(frozen=True)
-class Choice:
+class Choice(msgspec.Struct, frozen=True):
     """The selected remote, or the reason why there is none.
 
     `settings` is set if the state is READY. `message` is for `juju status`, if the state is
@@ -58,8 +59,8 @@ def choose(
     chosen = _select(related, path, config, bandwidth, environment)
     if chosen.settings is None or not proxies:
         return chosen
-    settings = dataclasses.replace(chosen.settings, proxies=proxies)
-    return dataclasses.replace(chosen, settings=settings)
+    settings = structs.replace(chosen.settings, proxies=proxies)
+    return structs.replace(chosen, settings=settings)
 
 
 def choose_copy(first: Choice, second: Choice) -> Choice:
@@ -93,8 +94,8 @@ def _select(
     limit = f"{bandwidth}K" if bandwidth > 0 else ""
     if not path:
         if related.settings and limit:
-            limited = dataclasses.replace(related.settings, bandwidth=limit)
-            return dataclasses.replace(related, settings=limited)
+            limited = structs.replace(related.settings, bandwidth=limit)
+            return structs.replace(related, settings=limited)
         return related
     if related.state is not State.OFF:
         return Choice(

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import configparser
-import dataclasses
 import hashlib
 import itertools
 import re
 
+from msgspec import structs
+
+import records
 from backup.remote import config_text, error_map, paths, variables
 from backup.remote.error_map import RemoteError
 from machine import codec, untrusted
@@ -27,8 +29,7 @@ The value alone is not enough to tell, because a secret key may also start with 
 """
 
 
-@dataclasses.dataclass(frozen=True)
-class Settings:
+class Settings(records.Redacted, frozen=True):
     """Everything needed to reach a remote. It holds credentials: store it only in 0600 files.
 
     Attributes:
@@ -43,14 +44,16 @@ class Settings:
         warnings: a message for each setting that was requested but is not applied.
     """
 
-    config: str = dataclasses.field(repr=False)
+    REDACTED = ("config", "ca", "environment", "proxies", "upload_headers", "warnings")
+
+    config: str
     path: str
-    ca: str = dataclasses.field(default="", repr=False)
+    ca: str = ""
     bandwidth: str = ""
-    environment: tuple[tuple[str, str], ...] = dataclasses.field(default=(), repr=False)
-    proxies: tuple[tuple[str, str], ...] = dataclasses.field(default=(), repr=False)
-    upload_headers: tuple[tuple[str, str], ...] = dataclasses.field(default=(), repr=False)
-    warnings: tuple[str, ...] = dataclasses.field(default=(), repr=False)
+    environment: tuple[tuple[str, str], ...] = ()
+    proxies: tuple[tuple[str, str], ...] = ()
+    upload_headers: tuple[tuple[str, str], ...] = ()
+    warnings: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         """Normalise the path, and reject settings that cannot work or would expose a secret.
@@ -61,7 +64,7 @@ class Settings:
         # Normalise here rather than in `from_config`, so that it also applies to stored settings:
         # earlier charm revisions stored the path exactly as the operator typed it.
         if len(self.config) <= _MAX_CONFIG:
-            object.__setattr__(self, "path", paths.normalise(self.path, self.type))
+            structs.force_setattr(self, "path", paths.normalise(self.path, self.type))
         if problem := _problem(self):
             raise RemoteError(error_map.Kind.CONFIG, problem)
 
@@ -151,8 +154,7 @@ _SETTINGS = codec.Codec(
 )
 
 
-@dataclasses.dataclass(frozen=True)
-class S3:
+class S3(records.Redacted, frozen=True):
     """The settings that the `s3` interface provides.
 
     Attributes:
@@ -171,9 +173,11 @@ class S3:
         warnings: as in `Settings`.
     """
 
+    REDACTED = ("access_key", "secret_key", "ca_chain")
+
     bucket: str
-    access_key: str = dataclasses.field(repr=False)
-    secret_key: str = dataclasses.field(repr=False)
+    access_key: str
+    secret_key: str
     endpoint: str = ""
     region: str = ""
     path: str = ""
@@ -181,7 +185,7 @@ class S3:
     storage_class: str = ""
     encryption: str = ""
     kms_key: str = ""
-    ca_chain: tuple[str, ...] = dataclasses.field(default=(), repr=False)
+    ca_chain: tuple[str, ...] = ()
     signature_v2: bool = False
     acl: str = ""
     upload_headers: tuple[tuple[str, str], ...] = ()
@@ -282,7 +286,7 @@ def with_encryption(settings: Settings, encryption: str, kms_key: str = "") -> S
     lines = [x for x in settings.config.splitlines() if not x.startswith(replaced)]
     lines += [f"server_side_encryption = {encryption}"]
     lines += [f"sse_kms_key_id = {kms_key}"] if kms_key else []
-    return dataclasses.replace(settings, config="\n".join(lines) + "\n")
+    return structs.replace(settings, config="\n".join(lines) + "\n")
 
 
 def from_config(path: str, config: str, bandwidth: str = "", environment: str = "") -> Settings:

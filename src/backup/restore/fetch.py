@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import dataclasses
 import functools
 import pathlib
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from backup.catalog import compression
 from backup.catalog.repository import Catalog
@@ -33,8 +34,7 @@ class ReplayError(RemoteError):
     """The archived changes cannot be replayed onto the backup."""
 
 
-@dataclasses.dataclass(frozen=True)
-class File:
+class File(msgspec.Struct, frozen=True):
     """A snapshot file on this unit, such as an action's `path` or the Juju resource.
 
     Other users or processes may change the file at any time.
@@ -56,8 +56,7 @@ TLS = tuple[pathlib.Path, pathlib.Path, pathlib.Path]
 """The paths of a certificate, its key and the CA."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Fetched:
+class Fetched(msgspec.Struct, frozen=True):
     """A snapshot on the local disk whose content has been checked.
 
     `size` is in bytes. `manifest` is None unless the snapshot comes from a remote. For

@@ -7,7 +7,6 @@ server is in `peer_server`.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import errno
 import logging
 import re
@@ -16,6 +15,8 @@ import socket
 import subprocess
 import urllib.parse
 from typing import TYPE_CHECKING
+
+import msgspec
 
 import progress
 from backup.remote import error_map, rclone
@@ -38,8 +39,7 @@ PORTS = range(20000, 30000)  # below Linux's ephemeral ports
 OPEN_PORTS = f"Allow TCP ports {PORTS[0]} to {PORTS[-1]} between all units"
 
 
-@dataclasses.dataclass(frozen=True)
-class Share:
+class Share(msgspec.Struct, frozen=True):
     """A file that this unit serves to other units.
 
     Attributes:

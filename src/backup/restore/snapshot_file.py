@@ -10,7 +10,6 @@ If the database is in a member's data directory, `verify` also applies the write
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import hashlib
 import itertools
 import json
@@ -20,6 +19,9 @@ import pathlib
 import stat
 import subprocess
 from typing import Any
+
+import msgspec
+from msgspec import structs
 
 import errors
 import progress
@@ -44,8 +46,7 @@ _CHUNK = 1 << 20
 _MAX_EXAMINED = 1000  # entries of a folder in which to look for files to suggest
 
 
-@dataclasses.dataclass(frozen=True)
-class Copy:
+class Copy(msgspec.Struct, frozen=True):
     """A copy of an etcd database that only root can change. The copy is not verified yet.
 
     Attributes:
@@ -61,8 +62,7 @@ class Copy:
     name: str = ""
 
 
-@dataclasses.dataclass(frozen=True)
-class VerifiedFile:
+class VerifiedFile(msgspec.Struct, frozen=True):
     """A private, verified copy of the data in an operator's file or folder.
 
     Attributes:
@@ -103,7 +103,7 @@ def verify(
     logs = files.list_directory(folder, ".wal")
     if extra and not logs:
         note = f"{extra} extra bytes after the snapshot's hash are ignored"
-        return VerifiedFile(dataclasses.replace(copy, unpacked=True), info, info.sha256, note)
+        return VerifiedFile(structs.replace(copy, unpacked=True), info, info.sha256, note)
     if not logs and (info.hashed or not f"/{copy.name}".endswith("/snap/db")):
         return VerifiedFile(copy, info, info.sha256)
     tail = salvage.read_tail(copy.path, logs)
@@ -284,7 +284,7 @@ def _run_unpacker(
         "label": str(path),
         "sources": inputs.files,
         "directory": directory,
-        "limits": dataclasses.asdict(limits),
+        "limits": structs.asdict(limits),
     }
     input_size = sum(os.fstat(descriptor).st_size for descriptor in descriptors)
     timeout = _BASE_TIMEOUT + (input_size + limits.database) / queries.DISK_READ_RATE

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import dataclasses
 import itertools
 import pathlib
 import sys
 import tempfile
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 from backup.catalog.listing import Listing
 from backup.catalog.signing import Keys
@@ -65,7 +66,7 @@ def last_restore_source(record: Generation, listing: Listing, folder: str) -> Re
         )
     check_no_newer_backup(listing, detail.first_revision)
     high = max(detail.first_revision, listing.highest_revision)
-    return dataclasses.replace(detail, first_revision=high, previous_token="", previous_number=0)
+    return structs.replace(detail, first_revision=high, previous_token="", previous_number=0)
 
 
 def auth_last_enabled(

@@ -17,7 +17,6 @@ import bz2
 import codecs
 import contextlib
 import ctypes
-import dataclasses
 import enum
 import gzip
 import io
@@ -36,6 +35,9 @@ import tarfile
 import zipfile
 import zlib
 from typing import IO, TYPE_CHECKING, Any, cast
+
+import msgspec
+from msgspec import structs
 
 import background
 import errors
@@ -126,8 +128,7 @@ class UnpackError(errors.SnapshotError):
         self.size = size
 
 
-@dataclasses.dataclass(frozen=True)
-class Limits:
+class Limits(msgspec.Struct, frozen=True):
     """Bounds for one extraction, in bytes.
 
     Attributes:
@@ -139,8 +140,7 @@ class Limits:
     database: int
 
 
-@dataclasses.dataclass(frozen=True)
-class Found:
+class Found(msgspec.Struct, frozen=True):
     """The database that was extracted.
 
     Attributes:
@@ -590,7 +590,7 @@ def main() -> int:
     _confine(limits.room, request["user"])
     try:
         found = extract(request["label"], request["sources"], pathlib.Path(), limits)
-        answer = dataclasses.asdict(found)
+        answer = structs.asdict(found)
     except UnpackError as error:
         answer = {"reason": error.reason.value, "message": str(error), "size": error.size}
     json.dump(answer, sys.stdout)

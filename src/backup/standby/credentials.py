@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-import dataclasses
 import time
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 from backup.catalog import signing
 from backup.catalog.signing import Keys
@@ -19,8 +21,7 @@ MISSING_UPDATE = (
 )
 
 
-@dataclasses.dataclass(frozen=True)
-class Primary:
+class Primary(msgspec.Struct, frozen=True):
     """What a standby needs in order to read its primary's folder. It holds secrets.
 
     Attributes:
@@ -47,7 +48,7 @@ class Primary:
         """Return these values after an update. Ignore an update that is older than they are."""
         if update is None or update.sequence < self.sequence:
             return self
-        return dataclasses.replace(
+        return structs.replace(
             self,
             keys=self.keys.extended(update.keys),
             interval=update.interval,

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import time
 from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 from backup.catalog import manifest
 from backup.remote import error_map
@@ -22,8 +23,7 @@ FOLDER = "standby"
 ORDER_FILE = "promoted.json"
 
 
-@dataclasses.dataclass(frozen=True)
-class Notice:
+class Notice(msgspec.Struct, frozen=True):
     """What the primary's backups cannot show. The primary writes it as `primary.json`.
 
     Attributes:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 import errors
 from backup import create, verify
@@ -75,14 +76,14 @@ class Follower:
             notice = self.documents.read_notice()  # first, so that the update is at least as new
             self.fetch_update()
             found = Survey(Catalog(self._remote, folder, cache, self.primary.keys).read(), notice)
-            found = dataclasses.replace(found, order=self.documents.read_promotion())
+            found = structs.replace(found, order=self.documents.read_promotion())
         if not (newest := surveys.newest_backups(found.listing)):
             return found
         archive, point = Archive(self._remote, folder), self.mirror.point()
         segments = (tracker or SegmentTracker()).poll(
             archive, self.primary, newest[0].cluster_id, point.base if point else None
         )
-        return dataclasses.replace(found, segments=segments)
+        return structs.replace(found, segments=segments)
 
     def fetch_changes(self, survey: Survey) -> None:
         """Download the signed segments that follow the mirror's backup. Skip damaged segments."""
@@ -124,6 +125,6 @@ class Follower:
         """Rebuild the newest state and start a temporary etcd on it. Return that state."""
         with create.work_directory(self._workdir) as folder:
             point = self.mirror.build(folder / "snapshot.db")
-            expected = dataclasses.replace(point.base, revision=point.revision)
+            expected = structs.replace(point.base, revision=point.revision)
             verify.verify_snapshot(folder / "snapshot.db", folder / "proof", expected)
         return point

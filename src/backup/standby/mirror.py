@@ -7,10 +7,12 @@ checked before it is renamed into place, and files are deleted only under a lock
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import fcntl
 import sys
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 import errors
 from backup.catalog import compression
@@ -37,8 +39,7 @@ def is_needed(segment: Segment, base: Manifest) -> bool:
     return (segment.last, segment.ended) >= (base.revision, base.taken_at - _CLOCK_MARGIN)
 
 
-@dataclasses.dataclass(frozen=True)
-class Point:
+class Point(msgspec.Struct, frozen=True):
     """The newest state that the mirror can rebuild.
 
     Attributes:
@@ -87,7 +88,7 @@ class Mirror:
         own = [each for each in self.segments() if each.cluster_id == base.cluster_id]
         point = Point(base, recovery_points.segment_chain(own, base.revision, sys.maxsize))
         latest = sorted((s for s in own if s.last == point.revision), key=lambda s: s.ended)
-        return dataclasses.replace(point, latest=tuple(latest))
+        return structs.replace(point, latest=tuple(latest))
 
     def add_segment(self, segment: Segment, checked: pathlib.Path) -> None:
         """Move a downloaded segment into the mirror."""
@@ -157,7 +158,7 @@ class Mirror:
                     f"this unit's copy of {damaged[0].stem} was damaged, and is downloaded again"
                 )
             warning = rebuild.roll_forward(target, base, point.revision, paths) if paths else ""
-        return dataclasses.replace(point, lease_warning=warning)
+        return structs.replace(point, lease_warning=warning)
 
     @contextlib.contextmanager
     def _lock(self, kind: int) -> Generator[None]:

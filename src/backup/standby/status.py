@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 import math
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from backup import keeper_files
 from backup.catalog import listing, manifest
@@ -21,8 +22,7 @@ An idle primary uploads only once a minute, and a copy on a second remote is lat
 """
 
 
-@dataclasses.dataclass(frozen=True)
-class Status:
+class Status(msgspec.Struct, frozen=True):
     """The keeper's last findings. Times are Unix times, with 0 for never.
 
     Attributes:

@@ -6,8 +6,10 @@ That application writes backups, segments and heartbeats to a folder of its own.
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 from backup.catalog import listing, owner, write_access
 from backup.catalog.repository import Catalog
@@ -23,8 +25,7 @@ FIRST_WRITE = 300.0
 _OWNER_FILE = f"/{listing.SNAPSHOTS}/{owner.FILE}"
 
 
-@dataclasses.dataclass(frozen=True)
-class Activity:
+class Activity(msgspec.Struct, frozen=True):
     """What one folder shows of the promoted application. Times are Unix seconds.
 
     Attributes:
@@ -78,6 +79,6 @@ def _read_activity(remote: Remote, folder: str) -> Activity:
     remote.scan(folder, lambda entry: times.append(entry.modified))
     period = backups.heartbeat.period
     last = owner.Heartbeat(max(times), period or write_access.HEARTBEAT)
-    gone_at = write_access.gone_at(dataclasses.replace(backups, heartbeat=last))
+    gone_at = write_access.gone_at(structs.replace(backups, heartbeat=last))
     order = documents.parse_unverified_order(documents.download_order(remote, folder))
     return Activity(last.at, gone_at, regular=bool(period), replaced_by=order)

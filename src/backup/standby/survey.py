@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from backup.pitr import auth_history
 from cluster.modes import promotion
@@ -29,8 +30,7 @@ def newest_backups(listing: Listing) -> list[Manifest]:
     return [each for each in signed if each.cluster_id == signed[0].cluster_id]
 
 
-@dataclasses.dataclass(frozen=True)
-class Survey:
+class Survey(msgspec.Struct, frozen=True):
     """One reading of the primary's folder.
 
     Attributes:

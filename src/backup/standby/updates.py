@@ -7,7 +7,6 @@ of versions. It is encrypted with the primary's first signing key, which is in e
 
 from __future__ import annotations
 
-import dataclasses
 import hmac
 import secrets
 import time
@@ -16,6 +15,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+import records
 from backup.catalog.signing import Keys
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
@@ -33,8 +33,7 @@ _NONCE_BYTES = 12
 _MAX_BYTES = 16 << 20
 
 
-@dataclasses.dataclass(frozen=True)
-class Update:
+class Update(records.Redacted, frozen=True):
     """The content of the file. Its field names are storage keys.
 
     Attributes:
@@ -47,13 +46,15 @@ class Update:
         clients: everything else, encrypted again; see `hook.standby.merging`.
     """
 
+    REDACTED = ("keys", "clients")
+
     sequence: int
     export: str
-    keys: Keys = dataclasses.field(repr=False)
+    keys: Keys
     interval: float
     revoked: str
     ca_keys: tuple[str, ...]
-    clients: bytes = dataclasses.field(repr=False)
+    clients: bytes
 
     def to_bytes(self) -> bytes:
         """Return the content of the file."""

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 import re
 from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
+from msgspec import structs
 
 from cluster.access.model import CHARM_PREFIX, DB_USER, READ, ROLE_PREFIX, ROOT, Permission
 
@@ -41,8 +43,7 @@ class Change(NamedTuple):
     permission: Permission | None = None
 
 
-@dataclasses.dataclass(frozen=True)
-class Account:
+class Account(msgspec.Struct, frozen=True):
     """A user that the charm maintains.
 
     Attributes:
@@ -116,7 +117,7 @@ def wanted_accounts(view: AccessView, record: AccessRecord) -> dict[str, Account
     needed_by_db = view.db_related and view.etcd is not None and view.etcd.enabled
     if view.db_related or view.unrecorded_clients:
         shared = accounts.get(DB_USER, Account(admin=True, has_password=True, create=managed))
-        accounts[DB_USER] = dataclasses.replace(shared, create=shared.create or needed_by_db)
+        accounts[DB_USER] = structs.replace(shared, create=shared.create or needed_by_db)
     prefixes: dict[str, set[Permission]] = {}
     for grant in record.grants:
         for credential in grant.credentials:

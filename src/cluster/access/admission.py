@@ -7,8 +7,9 @@ invalid keeps its previous grant, so that a bad renewal does not cut off a runni
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 from cluster.access import accounts, trust
 from cluster.access.model import CHARM_PREFIX, DB_USER, Credential, Grant, Refusal, Rejection
@@ -103,7 +104,7 @@ class Admission:
             for each in (grant.current, grant.pending)
         )
         previous = tuple(each for each in grant.previous if not etcd.is_foreign(each.user))
-        return dataclasses.replace(grant, current=current, pending=pending, previous=previous)
+        return structs.replace(grant, current=current, pending=pending, previous=previous)
 
     def _judge(self, request: Request) -> None:
         certificate = request.certificate
@@ -126,9 +127,7 @@ class Admission:
         grant = self.grants.get(request.key) or Grant(*request.key, request.prefix)
         credential = Credential(certificate.user, certificate.fingerprint)
         pending = None if credential == grant.current else credential
-        self.grants[request.key] = dataclasses.replace(
-            grant, prefix=request.prefix, pending=pending
-        )
+        self.grants[request.key] = structs.replace(grant, prefix=request.prefix, pending=pending)
         self._name_bytes += self._added_name_bytes(certificate)
         self._holders[certificate.user] = request.relation
         self.certificates[certificate.fingerprint] = (certificate, request.relation)

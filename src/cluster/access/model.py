@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
 
 from cluster.model.overlap import Overlap
 
@@ -37,8 +38,7 @@ class Permission(NamedTuple):
         return cls(key or b"\0", end, READ if read_only else READWRITE)
 
 
-@dataclasses.dataclass(frozen=True)
-class AuthStore:
+class AuthStore(msgspec.Struct, frozen=True):
     """The users and roles in etcd.
 
     Attributes:
@@ -50,10 +50,10 @@ class AuthStore:
     enabled: bool = False
     users: frozenset[str] = frozenset()
     roles: frozenset[str] = frozenset()
-    user_roles: Mapping[str, frozenset[str]] = dataclasses.field(
+    user_roles: Mapping[str, frozenset[str]] = msgspec.field(
         default_factory=dict[str, frozenset[str]]
     )
-    permissions: Mapping[str, frozenset[Permission]] = dataclasses.field(
+    permissions: Mapping[str, frozenset[Permission]] = msgspec.field(
         default_factory=dict[str, frozenset[Permission]]
     )
 
@@ -70,8 +70,7 @@ class AuthStore:
         return user not in self.permissions or (bool(held) and ROLE_PREFIX + user not in held)
 
 
-@dataclasses.dataclass(frozen=True)
-class OperatorClient:
+class OperatorClient(msgspec.Struct, frozen=True):
     """A valid certificate from `generate-client-certificates` or `package-client-credentials`.
 
     Attributes:
@@ -116,8 +115,7 @@ class Rejection(NamedTuple):
     resolution: str
 
 
-@dataclasses.dataclass(frozen=True)
-class ClientCertificate:
+class ClientCertificate(msgspec.Struct, frozen=True):
     """A usable client certificate from a related application.
 
     Attributes:
@@ -137,8 +135,7 @@ class ClientCertificate:
     issued_by_operator: bool = False
 
 
-@dataclasses.dataclass(frozen=True)
-class Request:
+class Request(msgspec.Struct, frozen=True):
     """One request on the `etcd-client` endpoint.
 
     Attributes:
@@ -160,8 +157,7 @@ class Request:
         return self.relation, self.id
 
 
-@dataclasses.dataclass(frozen=True)
-class Credential:
+class Credential(msgspec.Struct, frozen=True):
     """A certificate that was accepted for a request. This is a stored record.
 
     `user` is its common name, and `fingerprint` its SHA-256. `replaced_at` is the Unix time at
@@ -173,8 +169,7 @@ class Credential:
     replaced_at: float = 0.0
 
 
-@dataclasses.dataclass(frozen=True)
-class Grant:
+class Grant(msgspec.Struct, frozen=True):
     """An accepted request. This is a stored record.
 
     Attributes:
@@ -203,8 +198,7 @@ class Grant:
         return (*filter(None, (self.current, self.pending)), *self.previous)
 
 
-@dataclasses.dataclass(frozen=True)
-class Pin:
+class Pin(msgspec.Struct, frozen=True):
     """A client certificate that the members trust without its CA. This is a stored record.
 
     Each change to the set of these certificates gets a number, the trust version
@@ -241,8 +235,7 @@ class Pin:
         return self.listed or self.dropped > loaded_version
 
 
-@dataclasses.dataclass(frozen=True)
-class Trust:
+class Trust(msgspec.Struct, frozen=True):
     """The stored record of the client certificates that members trust without their CA ("pins").
 
     Attributes:
@@ -255,7 +248,7 @@ class Trust:
     """
 
     version: int = 0
-    pins: dict[str, Pin] = dataclasses.field(default_factory=dict[str, Pin])
+    pins: dict[str, Pin] = msgspec.field(default_factory=dict[str, Pin])
     queued: tuple[str, ...] = ()
     first_queued_at: float = 0.0
     last_queued_at: float = 0.0
@@ -266,8 +259,7 @@ class Trust:
         return "".join(pin.pem for _, pin in sorted(self.pins.items()) if pin.listed).encode()
 
 
-@dataclasses.dataclass(frozen=True)
-class AccessRecord:
+class AccessRecord(msgspec.Struct, frozen=True):
     """What the leader keeps in the peer relation. It holds no secret.
 
     Attributes:
@@ -289,11 +281,11 @@ class AccessRecord:
 
     managed_since: float = 0.0
     grants: tuple[Grant, ...] = ()
-    trust: Trust = dataclasses.field(default_factory=Trust)
-    passwords: dict[str, str] = dataclasses.field(default_factory=dict[str, str])
-    released: dict[str, float] = dataclasses.field(default_factory=dict[str, float])
+    trust: Trust = msgspec.field(default_factory=Trust)
+    passwords: dict[str, str] = msgspec.field(default_factory=dict[str, str])
+    released: dict[str, float] = msgspec.field(default_factory=dict[str, float])
     secrets: tuple[str, ...] = ()
-    digests: dict[str, str] = dataclasses.field(default_factory=dict[str, str])
+    digests: dict[str, str] = msgspec.field(default_factory=dict[str, str])
     inherited: tuple[str, ...] = ()
 
     @property
@@ -305,8 +297,7 @@ class AccessRecord:
         }
 
 
-@dataclasses.dataclass(frozen=True)
-class AccessView:
+class AccessView(msgspec.Struct, frozen=True):
     """Everything that the access policy decides from.
 
     Attributes:
@@ -330,17 +321,17 @@ class AccessView:
     application: str
     now: float
     option: bool | None = None
-    record: AccessRecord = dataclasses.field(default_factory=AccessRecord)
+    record: AccessRecord = msgspec.field(default_factory=AccessRecord)
     etcd: AuthStore | None = None
     clients: tuple[OperatorClient, ...] = ()
-    password_fingerprints: Mapping[str, str] = dataclasses.field(default_factory=dict[str, str])
+    password_fingerprints: Mapping[str, str] = msgspec.field(default_factory=dict[str, str])
     db_related: bool = False
     unrecorded_clients: bool = False
     related: bool = False
     requests: tuple[Request, ...] = ()
     unreadable: frozenset[int] = frozenset()
     loaded_version: int = 0
-    overlap: Overlap = dataclasses.field(default_factory=Overlap)
+    overlap: Overlap = msgspec.field(default_factory=Overlap)
     shared_prefixes: tuple[str, ...] = ()
 
     @property

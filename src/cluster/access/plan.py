@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 from cluster.access import accounts, trust
 from cluster.access.accounts import Change, Operation
@@ -19,8 +21,7 @@ NOTICE = 30.0
 """Seconds between the warning about clients that may break and turning authentication on."""
 
 
-@dataclasses.dataclass(frozen=True)
-class AccessPlan:
+class AccessPlan(msgspec.Struct, frozen=True):
     """What the leader must do.
 
     Attributes:
@@ -54,10 +55,8 @@ def plan_access(view: AccessView) -> AccessPlan:
     pins = trust.update_pins(view, grants, admission.certificates, enforced=enforced)
     if enforced:
         grants = [trust.promote(view, pins, grant) for grant in grants]
-    record = dataclasses.replace(
-        view.record, managed_since=since, grants=tuple(grants), trust=pins
-    )
-    record = dataclasses.replace(record, released=_released(view, record))
+    record = structs.replace(view.record, managed_since=since, grants=tuple(grants), trust=pins)
+    record = structs.replace(record, released=_released(view, record))
 
     changes: list[Change] = []
     if etcd is not None:
@@ -70,7 +69,7 @@ def plan_access(view: AccessView) -> AccessPlan:
         stale = (user for user in wanted if passwords.get(user) != record.passwords.get(user))
         inherited = tuple(user for user in record.inherited if user not in wanted)
         changes = accounts.plan_changes(etcd, wanted, stale, inherited)
-        record = dataclasses.replace(record, passwords=passwords, inherited=inherited)
+        record = structs.replace(record, passwords=passwords, inherited=inherited)
         if enable:
             changes += accounts.plan_enable(etcd)
         elif view.option is False and etcd.enabled:

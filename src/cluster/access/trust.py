@@ -8,9 +8,10 @@ one numbered "trust version", which costs one rolling restart.
 
 from __future__ import annotations
 
-import dataclasses
 import math
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 from cluster.access.model import Credential, Grant, Pin, Trust
 
@@ -38,9 +39,9 @@ def expire_previous(view: AccessView, grant: Grant) -> Grant:
     """
     overlap = view.overlap
     if _may_use_previous(view, grant):
-        overlap = dataclasses.replace(overlap, lasts=math.inf)
+        overlap = structs.replace(overlap, lasts=math.inf)
     kept = tuple(c for c in grant.previous if not overlap.is_over(c.replaced_at, view.now))
-    return dataclasses.replace(grant, previous=kept)
+    return structs.replace(grant, previous=kept)
 
 
 def _may_use_previous(view: AccessView, grant: Grant) -> bool:
@@ -72,7 +73,7 @@ def update_pins(
     }
     for fingerprint, (certificate, relation) in accepted.items():
         if fingerprint in pins:
-            pins[fingerprint] = dataclasses.replace(pins[fingerprint], relation=relation)
+            pins[fingerprint] = structs.replace(pins[fingerprint], relation=relation)
         elif certificate.trust_pem:
             pins[fingerprint] = Pin(
                 certificate.user, relation, certificate.trust_pem, certificate.name_bytes
@@ -109,7 +110,7 @@ def _release(trust: Trust) -> Trust:
     for fingerprint in trust.queued:
         pin = pins[fingerprint]
         added, dropped = (pin.added, version) if pin.listed else (version, 0)
-        pins[fingerprint] = dataclasses.replace(pin, added=added, dropped=dropped)
+        pins[fingerprint] = structs.replace(pin, added=added, dropped=dropped)
     return Trust(version, pins)
 
 
@@ -124,12 +125,12 @@ def promote(view: AccessView, trust: Trust, grant: Grant) -> Grant:
     if pin is not None and not (pin.listed and pin.added <= view.loaded_version):
         return grant
     others = tuple(c for c in grant.previous if c.fingerprint != grant.pending.fingerprint)
-    previous = replaced_credentials(view, dataclasses.replace(grant, previous=others))
-    return dataclasses.replace(grant, current=grant.pending, pending=None, previous=previous)
+    previous = replaced_credentials(view, structs.replace(grant, previous=others))
+    return structs.replace(grant, current=grant.pending, pending=None, previous=previous)
 
 
 def replaced_credentials(view: AccessView, grant: Grant) -> tuple[Credential, ...]:
     """Return the new value of `Grant.previous` when the current credential is replaced."""
-    current = [dataclasses.replace(grant.current, replaced_at=view.now)] if grant.current else []
+    current = [structs.replace(grant.current, replaced_at=view.now)] if grant.current else []
     limit = MAX_UNCONFIRMED if _may_use_previous(view, grant) else MAX_PREVIOUS
     return (*grant.previous, *current)[-limit:]

@@ -11,8 +11,10 @@ with the same IDs. Two facts expose such a cluster:
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
+from msgspec import structs
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
@@ -28,8 +30,7 @@ class DataIds(NamedTuple):
     cluster_id: int
 
 
-@dataclasses.dataclass(frozen=True)
-class Identity:
+class Identity(msgspec.Struct, frozen=True):
     """What a unit knows about its cluster without asking any member.
 
     Attributes:
@@ -44,7 +45,7 @@ class Identity:
 
     def with_index(self, index: int) -> Identity:
         """Return the identity of the same cluster, which has also committed this raft index."""
-        return dataclasses.replace(self, index=max(self.index, index))
+        return structs.replace(self, index=max(self.index, index))
 
 
 def known_identity(record: Generation, others: Iterable[Unit], own: DataIds | None) -> Identity:

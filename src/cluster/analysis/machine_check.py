@@ -7,9 +7,10 @@ and the election timeout at least 10 times the round-trip time.
 
 from __future__ import annotations
 
-import dataclasses
 import math
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from cluster.analysis import wording
 
@@ -23,8 +24,7 @@ _MAX_ELECTION_MS = 50_000  # etcd's limit
 _STEP_MS = 50  # suggested intervals are multiples of this
 
 
-@dataclasses.dataclass(frozen=True)
-class Measurements:
+class Measurements(msgspec.Struct, frozen=True):
     """What one unit measured. Times are in milliseconds.
 
     Attributes:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 import functools
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 from cluster.analysis import absence
 from cluster.analysis.absence import Absence
@@ -111,7 +112,7 @@ def own_member(view: View) -> Member | None:
         if member.id == view.etcd.local_id or (data and member.name == data):
             return member
     own = own_unit(view)
-    named = own if own.member_id is None else dataclasses.replace(own, member_id=None)
+    named = own if own.member_id is None else structs.replace(own, member_id=None)
     return member_of(view, named)
 
 

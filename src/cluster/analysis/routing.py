@@ -9,9 +9,10 @@ balancer never confirms a new list, so a drain is considered complete after a fi
 from __future__ import annotations
 
 import collections
-import dataclasses
 import urllib.parse
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from cluster.analysis import queries
 
@@ -26,8 +27,7 @@ REMOVAL_DELAY = 2 * DRAIN_DELAY
 """Seconds that a departing unit waits for its drain, including time for the leader's hook."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Backend:
+class Backend(msgspec.Struct, frozen=True):
     """A unit as a candidate for the load balancer.
 
     Attributes:
@@ -49,8 +49,7 @@ class Backend:
         return urllib.parse.urlsplit(self.unit.client_url or "").port or 0
 
 
-@dataclasses.dataclass(frozen=True)
-class Pool:
+class Pool(msgspec.Struct, frozen=True):
     """The members that a load balancer uses.
 
     Attributes:

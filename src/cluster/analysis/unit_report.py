@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-import dataclasses
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 from cluster.analysis import queries
 from cluster.model import generation
@@ -17,8 +19,7 @@ if TYPE_CHECKING:
 _NO_RELEASES = Releases()
 
 
-@dataclasses.dataclass(frozen=True)
-class LocalFacts:
+class LocalFacts(msgspec.Struct, frozen=True):
     """What a unit knows about itself, apart from its `Etcd` and `Disk`.
 
     Attributes:
@@ -127,8 +128,7 @@ def describe_unit(
         "takeover": known.takeover,
         "trusted_cas": me.trusted_cas if etcd.stale else known.trusted_cas,
     }
-    now: dict[str, Any] = {**vars(me), **of_disk, **of_etcd}
-    return me if now == vars(me) else Unit(*now.values())
+    return structs.replace(me, **(of_disk | of_etcd))
 
 
 def _prepared_token(disk: Disk, record: Generation | None) -> str | None:

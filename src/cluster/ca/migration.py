@@ -19,10 +19,12 @@ the member presents one from the cluster's own CA instead.
 
 from __future__ import annotations
 
-import dataclasses
 import math
 import time
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 from cluster.model.overlap import Overlap, describe_unconfirmed
 from values import juju_run
@@ -39,8 +41,7 @@ MAX_TRACKED = 32
 """The largest number of CAs that the leader tracks."""
 
 
-@dataclasses.dataclass(frozen=True)
-class TrackedCA:
+class TrackedCA(msgspec.Struct, frozen=True):
     """The leader's stored record of one external CA. Times are Unix seconds by the leader's clock.
 
     Attributes:
@@ -60,8 +61,7 @@ class TrackedCA:
     relation: int | None = None
 
 
-@dataclasses.dataclass(frozen=True)
-class Unit:
+class Unit(msgspec.Struct, frozen=True):
     """A unit that publishes a CA bundle to clients, or soon will.
 
     Attributes:
@@ -74,8 +74,7 @@ class Unit:
     presented: frozenset[str] = frozenset()
 
 
-@dataclasses.dataclass(frozen=True)
-class Context:
+class Context(msgspec.Struct, frozen=True):
     """The inputs that decide how fast a migration may proceed.
 
     Attributes:
@@ -126,7 +125,7 @@ def _update_ca(
     elif not published_at and context.overlap.ended >= before.first_seen + PUBLISH_TIMEOUT:
         published_at = min(int(context.overlap.ended), now)
     trusted = in_use or bool(published_at and now >= _trusted_at(published_at, context))
-    return dataclasses.replace(
+    return structs.replace(
         before, published_at=published_at, trusted=trusted, unused_since=unused_since
     )
 

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 import math
 from typing import TypeAlias
 
+import msgspec
 
-@dataclasses.dataclass(frozen=True)
-class Options:
+
+class Options(msgspec.Struct, frozen=True):
     """The operator's choices. This record is stored, so its field names are storage keys.
 
     Attributes:
@@ -48,8 +48,7 @@ class Hold(enum.Enum):
     MEMBERSHIP = "membership"  # a unit is joining or leaving
 
 
-@dataclasses.dataclass(frozen=True)
-class Database:
+class Database(msgspec.Struct, frozen=True):
     """One member and its database.
 
     Attributes:
@@ -76,8 +75,7 @@ class Database:
         return self.size - self.in_use
 
 
-@dataclasses.dataclass(frozen=True)
-class History:
+class History(msgspec.Struct, frozen=True):
     """How far the history of the keys may be compacted.
 
     Attributes:
@@ -96,8 +94,7 @@ class History:
         return min(revision, self.expired, revision if self.archived is None else self.archived)
 
 
-@dataclasses.dataclass(frozen=True)
-class Past:
+class Past(msgspec.Struct, frozen=True):
     """What this unit's keeper remembers of its earlier maintenance. Times are in seconds.
 
     Attributes:
@@ -122,8 +119,7 @@ class Past:
     recoveries: int = 0
 
 
-@dataclasses.dataclass(frozen=True)
-class Situation:
+class Situation(msgspec.Struct, frozen=True):
     """Everything that `policy.decide` may use.
 
     Attributes:
@@ -157,15 +153,13 @@ class Situation:
         return tuple(sorted((self.own, *self.others), key=lambda m: (m.id == self.leader, m.name)))
 
 
-@dataclasses.dataclass(frozen=True)
-class Compact:
+class Compact(msgspec.Struct, frozen=True):
     """Discard the history before a revision."""
 
     revision: int
 
 
-@dataclasses.dataclass(frozen=True)
-class Defragment:
+class Defragment(msgspec.Struct, frozen=True):
     """Defragment this unit's member.
 
     If `successor` is not 0, first move raft leadership to the member with that ID. With `hidden`,
@@ -176,8 +170,7 @@ class Defragment:
     hidden: bool = False
 
 
-@dataclasses.dataclass(frozen=True)
-class Disarm:
+class Disarm(msgspec.Struct, frozen=True):
     """Disarm the NOSPACE alarms."""
 
 
@@ -208,8 +201,7 @@ class State(enum.Enum):
     FULL = "full"  # live keys, or history within the retention, fill the database
 
 
-@dataclasses.dataclass(frozen=True)
-class Decision:
+class Decision(msgspec.Struct, frozen=True):
     """The result of the policy.
 
     Attributes:
@@ -224,16 +216,14 @@ class Decision:
     awaited: str = ""
 
 
-@dataclasses.dataclass(frozen=True)
-class Prefix:
+class Prefix(msgspec.Struct, frozen=True):
     """A key prefix, and the bytes of its current keys and values."""
 
     name: str
     size: int
 
 
-@dataclasses.dataclass(frozen=True)
-class Contents:
+class Contents(msgspec.Struct, frozen=True):
     """What fills a database. Both fields are empty until it has been measured.
 
     Attributes:
@@ -245,8 +235,7 @@ class Contents:
     history: bool = False
 
 
-@dataclasses.dataclass(frozen=True)
-class Report:
+class Report(msgspec.Struct, frozen=True):
     """What the keeper reports to hooks and metrics. Its field names are storage keys.
 
     Attributes:

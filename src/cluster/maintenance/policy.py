@@ -23,8 +23,9 @@ block the whole cluster, and below its quota etcd still appends each rejected wr
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 from cluster.analysis import absence
 from cluster.maintenance import blocking, room
@@ -198,7 +199,7 @@ def _without_down_members(now: Situation) -> Situation:
     if now.past.down_for < (RESTART_WAIT if restarting else DOWN_WAIT):
         return now
     running = tuple(member for member in now.others if not member.down)
-    return dataclasses.replace(now, others=running, hold=Hold.NONE if restarting else now.hold)
+    return structs.replace(now, others=running, hold=Hold.NONE if restarting else now.hold)
 
 
 def _decide_without_shrinking(now: Situation) -> Decision | None:

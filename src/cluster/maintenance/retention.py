@@ -6,8 +6,10 @@ the revision every few seconds. Any inaccuracy in these samples keeps more histo
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 if TYPE_CHECKING:
     from cluster.maintenance.model import Options
@@ -15,16 +17,14 @@ if TYPE_CHECKING:
 _PRECISION = 0.05  # the gap between two samples may be up to this fraction of their age
 
 
-@dataclasses.dataclass(frozen=True)
-class Sample:
+class Sample(msgspec.Struct, frozen=True):
     """An observation: the cluster had reached `revision` when `Timeline.clock` was `at`."""
 
     at: float
     revision: int
 
 
-@dataclasses.dataclass(frozen=True)
-class Timeline:
+class Timeline(msgspec.Struct, frozen=True):
     """When one cluster reached its revisions. The field names are storage keys.
 
     Attributes:
@@ -45,7 +45,7 @@ class Timeline:
             return Timeline(cluster_id, 0.0, (Sample(0.0, revision),))
         clock = self.clock + seconds
         if self.samples and revision <= self.samples[-1].revision:
-            return dataclasses.replace(self, clock=clock)
+            return structs.replace(self, clock=clock)
         kept: list[Sample] = []
         for sample in (*self.samples, Sample(clock, revision)):
             if len(kept) > 1 and sample.at - kept[-2].at <= _PRECISION * (clock - sample.at):

@@ -7,8 +7,9 @@ take their thresholds from here.
 
 from __future__ import annotations
 
-import dataclasses
 import enum
+
+import msgspec
 
 WAL_FILE = 64 << 20
 """etcd allocates its WAL in files of about this size, and exits if it cannot."""
@@ -24,8 +25,7 @@ _BURST = 120.0  # seconds of writes that may pile up in the WAL before etcd dele
 _UNLIMITED = 1 << 62
 
 
-@dataclasses.dataclass(frozen=True)
-class Room:
+class Room(msgspec.Struct, frozen=True):
     """One member's database and disk.
 
     Attributes:

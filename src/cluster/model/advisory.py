@@ -6,9 +6,10 @@ that applies, and `health` shows all of them.
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from values import juju_run
 
@@ -64,8 +65,7 @@ _IN_EVERY_STATUS = (
 """The topics that can explain an outage, or cannot wait for its end."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Advisory:
+class Advisory(msgspec.Struct, frozen=True):
     """One thing that needs attention. This is a stored record.
 
     Attributes:

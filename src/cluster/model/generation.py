@@ -17,13 +17,16 @@ These records are stored. A field's name is its storage key, unless `_STORED_AS`
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 import functools
 import re
 from collections.abc import Mapping
 from typing import Any, ClassVar, TypeVar
 
+import msgspec
+from msgspec import structs
+
+import records
 from cluster.model.takeover_record import Takeover
 
 
@@ -37,8 +40,7 @@ class Source(enum.Enum):
     TAKEOVER = "takeover"  # a running cluster, which all units join
 
 
-@dataclasses.dataclass(frozen=True)
-class InitialMember:
+class InitialMember(msgspec.Struct, frozen=True):
     """An initial member of a generation. All other units join later, as learners."""
 
     unit: str
@@ -50,8 +52,7 @@ class InitialMember:
         return member_name(self.unit)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class SourceDetail:
+class SourceDetail(msgspec.Struct, frozen=True, kw_only=True):
     """What is recorded about any generation's data. Each kind of source has a subclass.
 
     A value that is unknown or does not apply is 0 or "".
@@ -77,8 +78,7 @@ class SourceDetail:
     previous_number: int = 0
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class Snapshot(SourceDetail):
+class Snapshot(SourceDetail, frozen=True, kw_only=True):
     """A snapshot that every initial member of the new cluster restores.
 
     Attributes:
@@ -92,8 +92,7 @@ class Snapshot(SourceDetail):
     extra_state: str = ""
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class LocalFile(Snapshot):
+class LocalFile(Snapshot, frozen=True, kw_only=True):
     """A snapshot file at `path` on `unit`."""
 
     unit: str = ""
@@ -101,19 +100,17 @@ class LocalFile(Snapshot):
 
     def shared_at(self, url: str) -> SharedFile:
         """Return this file as served to the other units at `url`."""
-        return _build(SharedFile, {**vars(self), "url": url})
+        return _build(SharedFile, {**structs.asdict(self), "url": url})
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class SharedFile(LocalFile):
+class SharedFile(LocalFile, frozen=True, kw_only=True):
     """A snapshot file that its unit serves at `url` to the new cluster's other initial members."""
 
     source: ClassVar[str] = "share"
     url: str = ""
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class UnitSnapshot(SharedFile):
+class UnitSnapshot(SharedFile, frozen=True, kw_only=True):
     """A local snapshot on `unit`, which is cut back to `revision` if it has later revisions.
 
     That unit serves the compressed file when it sees the proposal. `url` is "" if no other unit
@@ -127,8 +124,7 @@ class UnitSnapshot(SharedFile):
     stored_sha256: str = ""
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class RemoteBackup(Snapshot):
+class RemoteBackup(Snapshot, frozen=True, kw_only=True):
     """A backup on the remote.
 
     Attributes:
@@ -150,11 +146,10 @@ class RemoteBackup(Snapshot):
 
     def to_point_in_time(self, **changes: Any) -> PointInTime:
         """Return a snapshot built from this backup, with these fields changed."""
-        return dataclasses.replace(_build(PointInTime, vars(self)), **changes)
+        return structs.replace(_build(PointInTime, structs.asdict(self)), **changes)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class PointInTime(RemoteBackup):
+class PointInTime(RemoteBackup, records.Redacted, frozen=True, kw_only=True):
     """A backup that is rolled forward or cut back to `revision`.
 
     Attributes:
@@ -162,13 +157,14 @@ class PointInTime(RemoteBackup):
         segment_list: the segments to read (`backup.pitr.segment_list`), or "" if unknown.
     """
 
+    REDACTED = ("segment_list",)
+
     source: ClassVar[str] = "moment"
     segments: str = ""
-    segment_list: str = dataclasses.field(default="", repr=False)
+    segment_list: str = ""
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class Survivor(SourceDetail):
+class Survivor(SourceDetail, frozen=True, kw_only=True):
     """The data on the disk of one surviving unit.
 
     `by_operator` is `yes` if an operator confirmed the recovery. Only such a recovery may use the
@@ -179,8 +175,7 @@ class Survivor(SourceDetail):
     by_operator: str = ""
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class Rollback(SourceDetail):
+class Rollback(SourceDetail, frozen=True, kw_only=True):
     """The data that a failed restore or recovery had replaced, and that a rollback starts again.
 
     `number` identifies the generation that this data belongs to. `reason` is "" if nothing failed,
@@ -191,8 +186,7 @@ class Rollback(SourceDetail):
     reason: str = ""
 
 
-@dataclasses.dataclass(frozen=True)
-class Generation:
+class Generation(msgspec.Struct, frozen=True):
     """One start of the cluster from some data. It is first proposed, then committed.
 
     Attributes:
@@ -261,7 +255,7 @@ class Generation:
 
 def detail_to_json(detail: SourceDetail) -> dict[str, str]:
     """Return a `SourceDetail` as it is stored: only the fields that are set, all as strings."""
-    fields = {"source": detail.source, **vars(detail)}
+    fields = {"source": detail.source, **structs.asdict(detail)}
     return {_STORED_AS.get(name, name): str(value) for name, value in fields.items() if value}
 
 
@@ -306,8 +300,7 @@ def _detail_type(source: Source, raw: Mapping[str, str]) -> type[SourceDetail]:
 
 def _build(kind: type[_D], values: Mapping[str, Any]) -> _D:
     """Return an instance of `kind`, built from the `values` that match its field names."""
-    names = {field.name for field in dataclasses.fields(kind)}
-    return kind(**{name: values[name] for name in names & values.keys()})
+    return kind(**{name: values[name] for name in kind.__struct_fields__ if name in values})
 
 
 def member_name(unit: str) -> str:

@@ -5,9 +5,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 from typing import TYPE_CHECKING, Any, Protocol
+
+import msgspec
 
 from cluster.model import rotation_record
 from cluster.model.generation import Source
@@ -87,8 +88,7 @@ RESTORES = (Operation.RESTORE, Operation.STALLED_RESTORE)
 """The operations that replace the cluster's data."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Mode:
+class Mode(msgspec.Struct, frozen=True):
     """The result of `derive`.
 
     Attributes:

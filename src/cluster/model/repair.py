@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
+
+import msgspec
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -12,8 +13,7 @@ KEPT_PER_KIND = 6
 """How many records of each kind are kept, so that frequent repairs do not push out rare ones."""
 
 
-@dataclasses.dataclass(frozen=True, order=True)
-class Repair:
+class Repair(msgspec.Struct, frozen=True, order=True):
     """Something that the charm repaired without being asked.
 
     Attributes:

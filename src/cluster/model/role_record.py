@@ -5,13 +5,13 @@ The other roles follow from the generation record. The values in this module are
 
 from __future__ import annotations
 
-import dataclasses
+import msgspec
+from msgspec import structs
 
 _MAX_KEPT = 20  # entries in each list of a `RoleRecord`
 
 
-@dataclasses.dataclass(frozen=True)
-class Order:
+class Order(msgspec.Struct, frozen=True):
     """A promoted standby's order to its primary to stop.
 
     Attributes:
@@ -28,8 +28,7 @@ class Order:
     author: str = ""
 
 
-@dataclasses.dataclass(frozen=True)
-class Promotion:
+class Promotion(msgspec.Struct, frozen=True):
     """What a standby must do between starting its cluster and letting clients in.
 
     Attributes:
@@ -43,8 +42,7 @@ class Promotion:
     overrides: Order | None = None
 
 
-@dataclasses.dataclass(frozen=True)
-class RoleRecord:
+class RoleRecord(msgspec.Struct, frozen=True):
     """The stored facts. A label names an order; see `cluster.modes.promotion.label`.
 
     Attributes:
@@ -63,23 +61,23 @@ class RoleRecord:
 
     def follow(self, folder: str) -> RoleRecord:
         """Return the record of a standby. It keeps its first primary."""
-        return dataclasses.replace(self, primary=self.primary or folder)
+        return structs.replace(self, primary=self.primary or folder)
 
     def promote(self, promotion: Promotion | None) -> RoleRecord:
         """Return the record of a standby whose role ends when its first cluster is confirmed."""
-        return dataclasses.replace(self, promotion=promotion)
+        return structs.replace(self, promotion=promotion)
 
     def export(self, folder: str) -> RoleRecord:
         """Return the record of a primary that must also look for an order in this folder."""
-        return dataclasses.replace(self, folders=_extend(self.folders, (folder,)))
+        return structs.replace(self, folders=_extend(self.folders, (folder,)))
 
     def replace(self, label: str) -> RoleRecord:
         """Return the record of a primary that has found an order."""
-        return dataclasses.replace(self, replaced_by=label)
+        return structs.replace(self, replaced_by=label)
 
     def reinstate(self, labels: tuple[str, ...]) -> RoleRecord:
         """Return the record of a replaced primary that serves again in spite of these orders."""
-        return dataclasses.replace(self, replaced_by="", dismissed=_extend(self.dismissed, labels))
+        return structs.replace(self, replaced_by="", dismissed=_extend(self.dismissed, labels))
 
 
 def _extend(old: tuple[str, ...], new: tuple[str, ...]) -> tuple[str, ...]:

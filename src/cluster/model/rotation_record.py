@@ -7,8 +7,10 @@ SHA-256.
 
 from __future__ import annotations
 
-import dataclasses
 import enum
+
+import msgspec
+from msgspec import structs
 
 PEER, CLIENT = "peer", "client"
 DOMAINS = (PEER, CLIENT)
@@ -31,8 +33,7 @@ ORDER = {
 """The stages of each domain. The peer CA has no clients to migrate: only members use it."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Rotation:
+class Rotation(msgspec.Struct, frozen=True):
     """The replacement of one CA by another.
 
     `domain` is `peer` or `client`. `old` and `new` are the short fingerprints of the CAs. The
@@ -49,7 +50,7 @@ class Rotation:
         """Return this rotation in its next stage, or None after the last stage."""
         order = ORDER[self.domain]
         after = order[order.index(self.stage) + 1 :]
-        return dataclasses.replace(self, stage=after[0], since=now) if after else None
+        return structs.replace(self, stage=after[0], since=now) if after else None
 
 
 def short_fingerprint(fingerprint: str) -> str:

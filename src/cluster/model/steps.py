@@ -1,4 +1,4 @@
-"""The planner's output: one frozen dataclass for each effect that a hook can execute.
+"""The planner's output: one frozen record for each effect that a hook can execute.
 
 Every step is idempotent. A hook can die before, during or after any step, and the next hook plans
 again from what it observes.
@@ -6,9 +6,10 @@ again from what it observes.
 
 from __future__ import annotations
 
-import dataclasses
 import math
 from typing import ClassVar
+
+import msgspec
 
 from cluster.model.generation import Generation
 from cluster.model.role_record import Promotion, RoleRecord
@@ -17,8 +18,7 @@ from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import Alarm, ReleaseOffer
 
 
-@dataclasses.dataclass(frozen=True)
-class Step:
+class Step(msgspec.Struct, frozen=True):
     """Base class of all steps.
 
     Attributes:
@@ -41,8 +41,7 @@ class Step:
 Steps = tuple[Step, ...]
 
 
-@dataclasses.dataclass(frozen=True)
-class Propose(Step):
+class Propose(Step, frozen=True):
     """Leader: publish a proposed restore or recovery, or withdraw it if `proposal` is None."""
 
     ends_hook: ClassVar[bool] = True
@@ -51,8 +50,7 @@ class Propose(Step):
     reason: str = ""
 
 
-@dataclasses.dataclass(frozen=True)
-class Commit(Step):
+class Commit(Step, frozen=True):
     """Leader: publish `Generation` as the cluster that all units must now run.
 
     If the published proposal has the same token, it is cleared.
@@ -63,15 +61,13 @@ class Commit(Step):
     generation: Generation
 
 
-@dataclasses.dataclass(frozen=True)
-class ConfirmPromotion(Commit):
+class ConfirmPromotion(Commit, frozen=True):
     """Leader: order the primary to stop, and then commit. Fail if another standby came first."""
 
     promotion: Promotion
 
 
-@dataclasses.dataclass(frozen=True)
-class RecordRole(Step):
+class RecordRole(Step, frozen=True):
     """Leader: publish a change of the application's role."""
 
     ends_hook: ClassVar[bool] = True
@@ -79,20 +75,17 @@ class RecordRole(Step):
     record: RoleRecord
 
 
-@dataclasses.dataclass(frozen=True)
-class Fence(Step):
+class Fence(Step, frozen=True):
     """Stop etcd, and keep it from starting, because of the promotion order with this label."""
 
     order: str
 
 
-@dataclasses.dataclass(frozen=True)
-class Unfence(Step):
+class Unfence(Step, frozen=True):
     """Let etcd start again. This step does not start it."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Prepare(Step):
+class Prepare(Step, frozen=True):
     """Build `prepared/<token>/` from the proposal's source. The running cluster is not touched.
 
     Client access to the prepared data stays blocked until `Open`.
@@ -101,23 +94,20 @@ class Prepare(Step):
     proposal: Generation
 
 
-@dataclasses.dataclass(frozen=True)
-class StageStart(Step):
+class StageStart(Step, frozen=True):
     """Prepare configuration and certificate for the next start, while the old etcd still serves.
 
     A failure is ignored, because it must not keep the old etcd running.
     """
 
 
-@dataclasses.dataclass(frozen=True)
-class Discard(Step):
+class Discard(Step, frozen=True):
     """Delete `prepared/<token>/` of a withdrawn proposal."""
 
     token: str
 
 
-@dataclasses.dataclass(frozen=True)
-class Stop(Step):
+class Stop(Step, frozen=True):
     """Stop the local etcd and keep it stopped.
 
     Attributes:
@@ -129,8 +119,7 @@ class Stop(Step):
     last: bool = False
 
 
-@dataclasses.dataclass(frozen=True)
-class TakeLastBackup(Step):
+class TakeLastBackup(Step, frozen=True):
     """Back up a cluster whose units are all being removed, if anything has changed.
 
     The step ends within `seconds`, and a failure is only logged. Either way it then expires the
@@ -141,15 +130,13 @@ class TakeLastBackup(Step):
     seconds: float
 
 
-@dataclasses.dataclass(frozen=True)
-class SetAside(Step):
+class SetAside(Step, frozen=True):
     """Move `current/` into `kept/`, after etcd has stopped. Nothing is deleted."""
 
     reason: str
 
 
-@dataclasses.dataclass(frozen=True)
-class Adopt(Step):
+class Adopt(Step, frozen=True):
     """Rename `prepared/<token>/` to `current/`, which must not exist.
 
     etcd will reject all clients when it starts on this data, until the `Open` step.
@@ -159,24 +146,21 @@ class Adopt(Step):
     token: str
 
 
-@dataclasses.dataclass(frozen=True)
-class PutBack(Step):
+class PutBack(Step, frozen=True):
     """Rename the retained data with this token to `current/`, which must not exist."""
 
     starts_data: ClassVar[bool] = True
     token: str
 
 
-@dataclasses.dataclass(frozen=True)
-class Bootstrap(Step):
+class Bootstrap(Step, frozen=True):
     """Create an empty `current/` and start etcd as an initial member of a new cluster."""
 
     starts_data: ClassVar[bool] = True
     generation: Generation
 
 
-@dataclasses.dataclass(frozen=True)
-class Join(Step):
+class Join(Step, frozen=True):
     """Create an empty `current/` and start etcd as a new member of the existing cluster."""
 
     starts_data: ClassVar[bool] = True
@@ -184,8 +168,7 @@ class Join(Step):
     initial_cluster: str
 
 
-@dataclasses.dataclass(frozen=True)
-class CatchUp(Step):
+class CatchUp(Step, frozen=True):
     """Promote this unit's learner as soon as etcd allows, and wait briefly until it serves.
 
     The learner must first publish its name. If its machine were lost before that, nothing would
@@ -199,8 +182,7 @@ class CatchUp(Step):
     size: int = 0
 
 
-@dataclasses.dataclass(frozen=True)
-class Start(Step):
+class Start(Step, frozen=True):
     """Start etcd on the data in `current/`. The member's identity comes from its WAL.
 
     Attributes:
@@ -212,8 +194,7 @@ class Start(Step):
     compare: bool = True
 
 
-@dataclasses.dataclass(frozen=True)
-class Restart(Step):
+class Restart(Step, frozen=True):
     """Restart etcd to apply what it reads only at start-up.
 
     The step is `final` because the restart lock may have moved since the last observation.
@@ -228,57 +209,49 @@ class Restart(Step):
     hung: bool = False
 
 
-@dataclasses.dataclass(frozen=True)
-class ReleaseLock(Step):
+class ReleaseLock(Step, frozen=True):
     """Release the restart lock without a restart."""
 
 
-@dataclasses.dataclass(frozen=True)
-class AddLearner(Step):
+class AddLearner(Step, frozen=True):
     """Add this unit's peer URL to the cluster as a learner."""
 
     peer_url: str
 
 
-@dataclasses.dataclass(frozen=True)
-class Promote(Step):
+class Promote(Step, frozen=True):
     """Promote a learner to a voter. etcd rejects this until the learner is in sync."""
 
     member_id: int
 
 
-@dataclasses.dataclass(frozen=True)
-class RemoveMember(Step):
+class RemoveMember(Step, frozen=True):
     """Remove a member from the cluster."""
 
     final: ClassVar[bool] = True
     member_id: int
 
 
-@dataclasses.dataclass(frozen=True)
-class UpdateMember(Step):
+class UpdateMember(Step, frozen=True):
     """Register this member's new peer URL. A restart follows."""
 
     member_id: int
     peer_url: str
 
 
-@dataclasses.dataclass(frozen=True)
-class MoveLeader(Step):
+class MoveLeader(Step, frozen=True):
     """Transfer raft leadership from this member to another voter."""
 
     to: int
 
 
-@dataclasses.dataclass(frozen=True)
-class YieldLeadership(Step):
+class YieldLeadership(Step, frozen=True):
     """Try briefly to move raft leadership from this stalled member. A failure is ignored."""
 
     to: int
 
 
-@dataclasses.dataclass(frozen=True)
-class Open(Step):
+class Open(Step, frozen=True):
     """Let clients reach this unit's restored data.
 
     A restored etcd first rejects every connection, and can be opened without a restart. But if the
@@ -286,39 +259,33 @@ class Open(Step):
     """
 
 
-@dataclasses.dataclass(frozen=True)
-class EndHold(Step):
+class EndHold(Step, frozen=True):
     """Restart a restored etcd that rejects everyone, so that it accepts only the charm."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Compare(Step):
+class Compare(Step, frozen=True):
     """Compare data hashes, and arm CORRUPT on each member that differs from the majority."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Arm(Step):
+class Arm(Step, frozen=True):
     """Arm an alarm. A CORRUPT alarm blocks all writes."""
 
     alarm: Alarm
 
 
-@dataclasses.dataclass(frozen=True)
-class Disarm(Step):
+class Disarm(Step, frozen=True):
     """Disarm one alarm."""
 
     alarm: Alarm
 
 
-@dataclasses.dataclass(frozen=True)
-class Finish(Step):
+class Finish(Step, frozen=True):
     """Delete or move the old data after a confirmed restore or recovery, as the operator asked."""
 
     generation: Generation
 
 
-@dataclasses.dataclass(frozen=True)
-class ScheduleReconcile(Step):
+class ScheduleReconcile(Step, frozen=True):
     """Run the charm again without waiting for `update-status`.
 
     The delay grows while hooks are slow and nothing changes, up to `within` seconds.
@@ -329,8 +296,7 @@ class ScheduleReconcile(Step):
     within: float = math.inf
 
 
-@dataclasses.dataclass(frozen=True)
-class Grant(Step):
+class Grant(Step, frozen=True):
     """Leader: grant the restart lock to a unit, or to none if `unit` is ""."""
 
     ends_hook: ClassVar[bool] = True
@@ -339,8 +305,7 @@ class Grant(Step):
     number: int
 
 
-@dataclasses.dataclass(frozen=True)
-class Rotate(Step):
+class Rotate(Step, frozen=True):
     """Leader: start a CA rotation or advance it to the next stage.
 
     Attributes:
@@ -356,16 +321,14 @@ class Rotate(Step):
     again: bool = False
 
 
-@dataclasses.dataclass(frozen=True)
-class RenewCAs(Step):
+class RenewCAs(Step, frozen=True):
     """Leader: extend the validity of the CAs that are due. Their keys and names stay."""
 
     ends_hook: ClassVar[bool] = True
     needs_etcd: ClassVar[bool] = False
 
 
-@dataclasses.dataclass(frozen=True)
-class Fail(Step):
+class Fail(Step, frozen=True):
     """Publish that this unit could not prepare or start the new cluster with this token."""
 
     ends_hook: ClassVar[bool] = True
@@ -374,8 +337,7 @@ class Fail(Step):
     reason: str
 
 
-@dataclasses.dataclass(frozen=True)
-class RecordUpgrade(Step):
+class RecordUpgrade(Step, frozen=True):
     """Leader: publish the upgrade record."""
 
     ends_hook: ClassVar[bool] = True
@@ -383,29 +345,25 @@ class RecordUpgrade(Step):
     record: Upgrade
 
 
-@dataclasses.dataclass(frozen=True)
-class EnableDowngrade(Step):
+class EnableDowngrade(Step, frozen=True):
     """Leader: have etcd convert its data for an earlier minor version, such as `3.5.0`."""
 
     ends_hook: ClassVar[bool] = True
     version: str
 
 
-@dataclasses.dataclass(frozen=True)
-class CancelDowngrade(Step):
+class CancelDowngrade(Step, frozen=True):
     """Leader: cancel etcd's downgrade, so that it writes data for its own version again."""
 
 
-@dataclasses.dataclass(frozen=True)
-class DryRun(Step):
+class DryRun(Step, frozen=True):
     """Run the new release on a copy of this unit's data, and publish the result."""
 
     ends_hook: ClassVar[bool] = True
     record: Upgrade
 
 
-@dataclasses.dataclass(frozen=True)
-class SwitchBack(Step):
+class SwitchBack(Step, frozen=True):
     """Start the previous etcd release on the same data, and publish why the new one failed.
 
     `number` identifies the upgrade, and `release` is the previous release.
@@ -416,34 +374,29 @@ class SwitchBack(Step):
     reason: str
 
 
-@dataclasses.dataclass(frozen=True)
-class Switch(Step):
+class Switch(Step, frozen=True):
     """Select the release for etcd's next start. etcd must not be running."""
 
     release: str
 
 
-@dataclasses.dataclass(frozen=True)
-class RequestRelease(Step):
+class RequestRelease(Step, frozen=True):
     """Publish that this joining unit needs a copy of the etcd release that the members run."""
 
     release: str
 
 
-@dataclasses.dataclass(frozen=True)
-class FetchRelease(Step):
+class FetchRelease(Step, frozen=True):
     """Download an etcd release from any unit that offers it, and select it for the next start."""
 
     offers: tuple[ReleaseOffer, ...]
 
 
-@dataclasses.dataclass(frozen=True)
-class ServeRelease(Step):
+class ServeRelease(Step, frozen=True):
     """Serve this unit's release to the other units, and publish the URL."""
 
     release: str
 
 
-@dataclasses.dataclass(frozen=True)
-class StopServingRelease(Step):
+class StopServingRelease(Step, frozen=True):
     """Stop serving a release to the other units."""

@@ -6,8 +6,9 @@ replace its members. Those are the old members. The values in this module are st
 
 from __future__ import annotations
 
-import dataclasses
 import enum
+
+import msgspec
 
 
 class Phase(enum.Enum):
@@ -25,8 +26,7 @@ class Phase(enum.Enum):
         return self in (Phase.JOINING, Phase.REMOVING, Phase.CANCELLING)
 
 
-@dataclasses.dataclass(frozen=True)
-class Takeover:
+class Takeover(msgspec.Struct, frozen=True):
     """A takeover in progress.
 
     Attributes:

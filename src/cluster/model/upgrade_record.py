@@ -5,9 +5,10 @@ A release is named by its version and the digest of its `etcd` binary: `3.5.16-0
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from cluster.model import versions
 from values import juju_run
@@ -32,8 +33,7 @@ class Phase(enum.Enum):
         return self not in (Phase.FINISHED, Phase.FAILED)
 
 
-@dataclasses.dataclass(frozen=True)
-class Upgrade:
+class Upgrade(msgspec.Struct, frozen=True):
     """One upgrade or downgrade.
 
     Attributes:

@@ -6,10 +6,11 @@ upgrades.
 
 from __future__ import annotations
 
-import dataclasses
 import functools
 import re
 from typing import TYPE_CHECKING
+
+import msgspec
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -18,8 +19,7 @@ Version = tuple[int, int, int]
 MinorVersion = tuple[int, int]
 
 
-@dataclasses.dataclass(frozen=True)
-class Minor:
+class Minor(msgspec.Struct, frozen=True):
     """What is known about one minor version of etcd.
 
     Attributes:

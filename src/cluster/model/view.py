@@ -6,11 +6,13 @@ peer databag. A field's name is its storage key, unless `relations.peer.schema` 
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 import functools
 from typing import TYPE_CHECKING, ClassVar, NamedTuple
 
+import msgspec
+
+import records
 from cluster.model import confirmation, versions
 from cluster.model.mode import Mode, Stage, derive
 from cluster.model.overlap import Overlap
@@ -23,21 +25,21 @@ if TYPE_CHECKING:
     from cluster.model.upgrade_record import Upgrade
 
 
-@dataclasses.dataclass(frozen=True, order=True)
-class DiskFacts:
+class DiskFacts(records.PartlyCompared, frozen=True, order=True):
     """The raft position and revision of a data directory. A greater instance has newer data.
 
     `term` and `index` are the last in the log. Comparisons ignore `size`, the database's bytes.
     """
 
+    NOT_COMPARED = ("size",)
+
     term: int
     index: int
     revision: int
-    size: int = dataclasses.field(default=0, compare=False)
+    size: int = 0
 
 
-@dataclasses.dataclass(frozen=True)
-class KnownVoters:
+class KnownVoters(msgspec.Struct, frozen=True):
     """The voters of a cluster, as one unit last saw them.
 
     Attributes:
@@ -59,8 +61,7 @@ class Failure(NamedTuple):
     reason: str
 
 
-@dataclasses.dataclass(frozen=True)
-class RestartLock:
+class RestartLock(msgspec.Struct, frozen=True):
     """The restart lock. The Juju leader grants it to one unit at a time.
 
     Attributes:
@@ -76,8 +77,7 @@ class RestartLock:
         return unit.name == self.unit and unit.released_lock < self.number
 
 
-@dataclasses.dataclass(frozen=True)
-class Fenced:
+class Fenced(msgspec.Struct, frozen=True):
     """The reason why this unit stopped its own etcd: it found a newer cluster running.
 
     The newer cluster is a later generation, which a restore or a recovery started.
@@ -95,8 +95,7 @@ class Fenced:
     order: str = ""
 
 
-@dataclasses.dataclass(frozen=True)
-class Ahead:
+class Ahead(msgspec.Struct, frozen=True):
     """A unit's evidence that Juju's generation record has gone back in time.
 
     Attributes:
@@ -121,8 +120,7 @@ class Ahead:
         return self.number == record.number and self.token != record.token
 
 
-@dataclasses.dataclass(frozen=True)
-class ReleaseOffer:
+class ReleaseOffer(msgspec.Struct, frozen=True):
     """An etcd release that a unit serves as a tarball to joining units.
 
     Attributes:
@@ -148,8 +146,7 @@ class Fault(enum.Enum):
     DISPUTED = "disputed"  # members hold different data, and no majority agrees
 
 
-@dataclasses.dataclass(frozen=True)
-class Unit:
+class Unit(msgspec.Struct, frozen=True):
     """One unit of the application, as Juju and the unit's databag describe it.
 
     Attributes:
@@ -262,8 +259,7 @@ class Unit:
         return self.failure if self.failure and self.failure.of == token else None
 
 
-@dataclasses.dataclass(frozen=True)
-class Alarm:
+class Alarm(msgspec.Struct, frozen=True):
     """An armed alarm; `kind` is NOSPACE or CORRUPT."""
 
     member_id: int
@@ -287,8 +283,7 @@ class PeerPort(enum.Enum):
     OPEN = "open"  # etcd handles the connection
 
 
-@dataclasses.dataclass(frozen=True)
-class Member:
+class Member(records.Redacted, records.PartlyCompared, frozen=True):
     """One member, from etcd's member list and a status request to its endpoint.
 
     Attributes:
@@ -311,6 +306,9 @@ class Member:
             "" for none. Read only if `alarms.is_any_data_suspect`.
     """
 
+    REDACTED = ("size",)
+    NOT_COMPARED = ("size",)
+
     id: int
     name: str
     peer_urls: tuple[str, ...]
@@ -322,7 +320,7 @@ class Member:
     version: str = ""
     storage_version: str = ""
     downgrading: bool = False
-    size: int = dataclasses.field(default=0, compare=False, repr=False)
+    size: int = 0
     stalled: bool = False
     diverged: bool = False
     peer_port: PeerPort = PeerPort.UNREACHABLE
@@ -354,8 +352,7 @@ class Service(enum.Enum):
     FAILED = "failed"  # exited with an error, or keeps restarting
 
 
-@dataclasses.dataclass(frozen=True)
-class Disk:
+class Disk(msgspec.Struct, frozen=True):
     """This unit's data root.
 
     Attributes:
@@ -399,8 +396,7 @@ class Disk:
     checked_transfers: str = ""
 
 
-@dataclasses.dataclass(frozen=True)
-class Etcd:
+class Etcd(msgspec.Struct, frozen=True):
     """The cluster as this unit's client sees it.
 
     Attributes:
@@ -443,8 +439,7 @@ class Etcd:
     large_packets_lost: tuple[str, ...] = ()
 
 
-@dataclasses.dataclass(frozen=True)
-class Policy:
+class Policy(msgspec.Struct, frozen=True):
     """The operator's choices and the planner's timeouts. Times are in seconds.
 
     Attributes:
@@ -494,8 +489,7 @@ class Policy:
         return Stage.BEFORE_TAKEOVER if self.take_over else Stage.NO_CLUSTER
 
 
-@dataclasses.dataclass(frozen=True)
-class Releases:
+class Releases(msgspec.Struct, frozen=True):
     """The etcd releases on a machine. Each is named like `3.5.16-0123456789ab`, or "" for none.
 
     Attributes:
@@ -529,8 +523,7 @@ class Releases:
         return "" if older or self.offered == self.active else self.offered
 
 
-@dataclasses.dataclass(frozen=True)
-class View:
+class View(msgspec.Struct, frozen=True, dict=True):
     """Everything that `plan` may use.
 
     Attributes:
@@ -596,11 +589,11 @@ class View:
     releases: Releases = Releases()
     rotations: tuple[Rotation, ...] = ()
     expiring_cas: tuple[str, ...] = ()
-    overlap: Overlap = dataclasses.field(default_factory=Overlap)
+    overlap: Overlap = msgspec.field(default_factory=Overlap)
     initial_members_started: bool = False
     balanced: bool = False
     repairs: tuple[Repair, ...] = ()
-    role_record: RoleRecord = dataclasses.field(default_factory=RoleRecord)
+    role_record: RoleRecord = msgspec.field(default_factory=RoleRecord)
     order_problem: str = ""
 
     @functools.cached_property

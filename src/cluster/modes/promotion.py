@@ -12,10 +12,11 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import datetime
 import re
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 from cluster.analysis import queries, revision_bump
 from cluster.model import steps
@@ -68,7 +69,7 @@ def begin(
 ) -> Promotion:
     """Return the record of a `promote` action. `earlier` is this standby's last attempt."""
     author = earlier.order.author if earlier else order.author
-    return Promotion(dataclasses.replace(order, author=author), writable, found)
+    return Promotion(structs.replace(order, author=author), writable, found)
 
 
 def describe_late_rival(found: Order | None, own: Promotion) -> str:

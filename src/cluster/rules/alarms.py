@@ -10,8 +10,9 @@ are the ones that its unit has published as checked.
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 from cluster.analysis import queries
 from cluster.model import steps
@@ -30,10 +31,8 @@ def mark_diverged(etcd: Etcd, units: Iterable[Unit]) -> Etcd:
     reported = {u.member_id for u in units if u.fault is Fault.DIVERGED}
     if not reported or etcd.members is None:
         return etcd
-    members = (
-        dataclasses.replace(m, diverged=True) if m.id in reported else m for m in etcd.members
-    )
-    return dataclasses.replace(etcd, members=tuple(members))
+    members = (structs.replace(m, diverged=True) if m.id in reported else m for m in etcd.members)
+    return structs.replace(etcd, members=tuple(members))
 
 
 def is_disputed(view: View) -> bool:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import dataclasses
 import math
+
+from msgspec import structs
 
 from cluster.analysis import queries, quorum_loss, revision_bump
 from cluster.model import generation as generation_model
@@ -254,9 +255,9 @@ def _from_backup(view: View, detail: SourceDetail) -> Generation:
     )
     # This is the highest revision in any backup on the remote.
     known = revision_bump.highest_known(proposal)
-    detail = dataclasses.replace(
+    detail = structs.replace(
         detail, first_revision=revision_bump.first_revision_from_view(view, backups=known)
     )
     if isinstance(detail, RemoteBackup):
-        detail = dataclasses.replace(detail, automatic="yes")
-    return dataclasses.replace(proposal, detail=detail)
+        detail = structs.replace(detail, automatic="yes")
+    return structs.replace(proposal, detail=detail)

@@ -25,8 +25,9 @@ the charm's certificates, and later restarts it again to let clients in.
 
 from __future__ import annotations
 
-import dataclasses
 import math
+
+from msgspec import structs
 
 from cluster.analysis import queries, quorum_loss, revision_bump, wording
 from cluster.model import generation as generation_model
@@ -116,9 +117,9 @@ def commit(view: View) -> Steps | None:
         return None
     if view.generation is not None:
         token, number = view.generation.last_served
-        detail = dataclasses.replace(proposal.detail, previous_token=token, previous_number=number)
-        proposal = dataclasses.replace(proposal, detail=detail)
-    return (steps.Commit(dataclasses.replace(proposal, confirmed=False)),)
+        detail = structs.replace(proposal.detail, previous_token=token, previous_number=number)
+        proposal = structs.replace(proposal, detail=detail)
+    return (steps.Commit(structs.replace(proposal, confirmed=False)),)
 
 
 def rollback_token(view: View) -> str:
@@ -213,7 +214,7 @@ def confirm(view: View) -> Steps | None:
     reported = queries.others_saw_quorum(view) and (alone or queries.is_confirm_overdue(view))
     if not (view.initial_members_started or seen or reported):
         return None
-    return (steps.Commit(dataclasses.replace(generation, confirmed=True)),)
+    return (steps.Commit(structs.replace(generation, confirmed=True)),)
 
 
 def prepare(view: View) -> Steps | None:
@@ -350,7 +351,7 @@ def _drop_initial_members(
     old = view.generation.token if view.generation is not None else ""
     alone = view.etcd.members is None and not quorum_loss.old_cluster_may_serve(view, old, left)
     if left and alone and proposal.source is generation_model.Source.BACKUP:
-        again = dataclasses.replace(proposal, token=view.fresh_token, initial_members=left)
+        again = structs.replace(proposal, token=view.fresh_token, initial_members=left)
         return steps.Propose(again, reason)
     return steps.Propose(None, reason)
 

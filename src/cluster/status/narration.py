@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec import structs
+
 from cluster.analysis import wording
 from cluster.model import steps
 from cluster.model.generation import Generation, Source
@@ -68,7 +70,7 @@ SENTENCES: dict[type[steps.Step], str] = {
 
 def describe(step: steps.Step, view: View) -> str:
     """Return the sentence for a step that was planned from `view`, or ""."""
-    fields = vars(step)
+    fields = structs.asdict(step)
     number = fields.get("member_id") or fields.get("to") or 0
     names = {each.id: wording.member_label(each) for each in view.etcd.members or ()}
     record: Generation | None = fields.get("generation") or fields.get("proposal")

@@ -6,15 +6,15 @@ metric label and in the result of `health`.
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
+
+import msgspec
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
 
-@dataclasses.dataclass(frozen=True)
-class Reason:
+class Reason(msgspec.Struct, frozen=True):
     """The documentation of one status reason.
 
     Attributes:

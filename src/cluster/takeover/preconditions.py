@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import dataclasses
 import math
 import re
 from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
 
 from cluster.analysis import wording
 from cluster.model import generation, versions
@@ -24,8 +25,7 @@ _BY_SNAPSHOT = "Migrate with a snapshot instead"
 _PORT_OK = "This unit reaches every member, and they trust each other's certificates"
 
 
-@dataclasses.dataclass(frozen=True)
-class OldCluster:
+class OldCluster(msgspec.Struct, frozen=True):
     """The old cluster, as one unit sees it.
 
     Attributes:
@@ -45,8 +45,8 @@ class OldCluster:
     leader: int = 0
     alarms: tuple[Alarm, ...] = ()
     quota: int = 0
-    client_errors: Mapping[int, str] = dataclasses.field(default_factory=dict[int, str])
-    peer_errors: Mapping[int, str] = dataclasses.field(default_factory=dict[int, str])
+    client_errors: Mapping[int, str] = msgspec.field(default_factory=dict[int, str])
+    peer_errors: Mapping[int, str] = msgspec.field(default_factory=dict[int, str])
     managed: bool = False
     authentication: bool = False
     root_error: str = ""
@@ -63,8 +63,7 @@ class OldCluster:
         return sorted({versions.minor_of(m.version) for m in self.members if m.version})
 
 
-@dataclasses.dataclass(frozen=True)
-class Joiner:
+class Joiner(msgspec.Struct, frozen=True):
     """The unit that wants to join.
 
     Attributes:

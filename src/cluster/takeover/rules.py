@@ -10,8 +10,9 @@ reason why it cannot join. A phase that depends on all units ends only when all 
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 from cluster.analysis import queries
 from cluster.model import steps, versions
@@ -60,8 +61,8 @@ def timer_keys(view: View) -> list[str]:
 def with_phase(record: Generation, phase: Phase | None) -> Generation:
     """Return the generation with its takeover in another phase, or without it for None."""
     takeover = record.takeover
-    changed = dataclasses.replace(takeover, phase=phase) if takeover and phase else None
-    return dataclasses.replace(record, takeover=changed)
+    changed = structs.replace(takeover, phase=phase) if takeover and phase else None
+    return structs.replace(record, takeover=changed)
 
 
 def awaited_units(view: View) -> list[str]:
@@ -100,7 +101,7 @@ def with_old_members(takeover: Takeover, old: Sequence[Member]) -> Takeover:
     """Return the takeover with the endpoints of these members, and an index that they reached."""
     endpoints = tuple(member.client_urls[0] for member in old if member.client_urls)
     index = min((member.raft_index for member in old if member.healthy), default=0)
-    return dataclasses.replace(takeover, endpoints=endpoints, index=max(takeover.index, index))
+    return structs.replace(takeover, endpoints=endpoints, index=max(takeover.index, index))
 
 
 def update_endpoints(view: View) -> Steps | None:
@@ -112,7 +113,7 @@ def update_endpoints(view: View) -> Steps | None:
     first_index = after.index > before.index == 0
     if set(after.endpoints) == set(before.endpoints) and not first_index:
         return None
-    return (steps.Commit(dataclasses.replace(record, takeover=after)),)
+    return (steps.Commit(structs.replace(record, takeover=after)),)
 
 
 # Joining

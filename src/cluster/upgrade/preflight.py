@@ -12,7 +12,7 @@ afterwards, by the dry run in `rollout`.
 
 from __future__ import annotations
 
-import dataclasses
+import msgspec
 
 from cluster.analysis import conflicts, queries, wording
 from cluster.model import upgrade_record, versions
@@ -25,8 +25,7 @@ FIRST_DOWNGRADABLE = (3, 6)
 """The first minor version that can convert its data for the previous one."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Check:
+class Check(msgspec.Struct, frozen=True):
     """The result of one pre-upgrade check.
 
     Attributes:

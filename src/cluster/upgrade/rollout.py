@@ -14,8 +14,9 @@ end as its `goal`, and is followed at once by the next. A failure ends the serie
 
 from __future__ import annotations
 
-import dataclasses
 import math
+
+from msgspec import structs
 
 from cluster.analysis import queries, wording
 from cluster.model import steps, upgrade_record, versions
@@ -43,7 +44,7 @@ def current_record(view: View) -> Upgrade | None:
     record = view.upgrade
     if record is None or not record.phase.in_progress or record.is_running_on(view.generation):
         return record
-    return dataclasses.replace(record, phase=Phase.FAILED, reason=record.reason or _REPLACED)
+    return structs.replace(record, phase=Phase.FAILED, reason=record.reason or _REPLACED)
 
 
 def _was_tried(record: Upgrade | None, release: str) -> bool:
@@ -264,7 +265,7 @@ def begin(view: View) -> Steps | None:
         return None
     if any(gate.problem for gate in preflight.run_checks(view)):
         return None
-    return (steps.RecordUpgrade(dataclasses.replace(new, goal="")),)
+    return (steps.RecordUpgrade(structs.replace(new, goal="")),)
 
 
 def advance(view: View) -> Steps | None:
@@ -278,11 +279,11 @@ def advance(view: View) -> Steps | None:
     if phase is record.phase:
         return None
     paused = record.paused and phase is not Phase.RETURNING  # A rollback ends the pause.
-    after = dataclasses.replace(record, phase=phase, reason=reason, paused=paused)
+    after = structs.replace(record, phase=phase, reason=reason, paused=paused)
     if phase is Phase.FINISHED and not reason and record.goal in preflight.route(view)[-1:]:
         if versions.minor_of(view.releases.data) < versions.minor_of(record.to):
             return None  # The next minor version cannot start until the cluster version has risen.
-        after = dataclasses.replace(new_record(view), paused=paused)
+        after = structs.replace(new_record(view), paused=paused)
     return (steps.RecordUpgrade(after),)
 
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import math
 import pathlib
 from typing import TYPE_CHECKING, Any
+
+from msgspec import structs
 
 import progress
 from backup.admin import backup_table, diff, output, restore_target
@@ -60,7 +61,7 @@ def backup_list(host: Host, cluster_name: str) -> CommandResult:
     others = local.without(found.listing.local)
     if not others.manifests:
         return result
-    return dataclasses.replace(
+    return structs.replace(
         result,
         results={**result.results, "local-snapshots": ", ".join(m.id for m in others.manifests)},
         json_results={"local-snapshots": backup_table.format_local_files(others)},

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 import itertools
 from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 from backup.admin.undelete import procedure
 from backup.admin.undelete.plan import Reason
@@ -34,8 +35,7 @@ _EXPLANATIONS = {
 }
 
 
-@dataclasses.dataclass(frozen=True)
-class Request:
+class Request(msgspec.Struct, frozen=True):
     """The parameters of the command. `actions.yaml` describes them."""
 
     prefix: str = ""

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
-from typing import Any
+from collections.abc import Sequence
+from typing import Any, cast
+
+import msgspec
+from msgspec import structs
 
 from commands.diagnostics import redaction, report
 from commands.framework import registry
@@ -91,12 +94,15 @@ def _peers(charm: CharmInterface) -> str:
         "restart-lock": peers.restart_lock(),
         **{unit.name: unit for unit in peers.units()},
     }
-    plain = {
-        name: each and dataclasses.asdict(each, dict_factory=_with_report_keys)
-        for name, each in records.items()
-    }
+    plain = {name: _with_report_keys(record) for name, record in records.items()}
     return json.dumps(redaction.clean_record(plain), indent=2, default=str)
 
 
-def _with_report_keys(fields: list[tuple[str, Any]]) -> dict[str, Any]:
-    return {_REPORT_KEYS.get(name, name): value for name, value in fields}
+def _with_report_keys(value: Any) -> Any:
+    """Return `value` with each record in it as a dict, under the keys that the report uses."""
+    if isinstance(value, msgspec.Struct):
+        fields = structs.asdict(value).items()
+        return {_REPORT_KEYS.get(name, name): _with_report_keys(each) for name, each in fields}
+    if isinstance(value, tuple | list):
+        return [_with_report_keys(each) for each in cast("Sequence[Any]", value)]
+    return value

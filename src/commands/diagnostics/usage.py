@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import time
 from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 import errors
 from backup.catalog.listing import format_duration
@@ -38,8 +39,7 @@ class RequestError(errors.Error):
     """A parameter of `usage` is invalid."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Request:
+class Request(msgspec.Struct, frozen=True):
     """The parameters of `usage`. `actions.yaml` explains them."""
 
     prefix: str = ""
@@ -65,8 +65,7 @@ class Request:
         return seconds
 
 
-@dataclasses.dataclass(frozen=True)
-class _Database:
+class _Database(msgspec.Struct, frozen=True):
     """The size and growth of the whole database, from which to forecast when it will be full.
 
     Attributes:

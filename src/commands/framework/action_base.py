@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-import dataclasses
 import functools
 from typing import TYPE_CHECKING, Any, Protocol, cast
+
+import msgspec
+from msgspec import structs
 
 import errors
 from cluster.model.mode import Mode
@@ -66,8 +68,7 @@ class CharmInterface(Charm, Protocol):
         ...
 
 
-@dataclasses.dataclass
-class ActionHost:
+class ActionHost(msgspec.Struct, dict=True):
     """The `Host` of a Juju action, which also has the charm and the peer relation.
 
     `given` holds the parameters as Juju passed them. `log` receives progress messages.
@@ -93,7 +94,7 @@ class ActionHost:
     def config(self) -> AdminConfig:
         """See `Host`. The units include those that are being removed."""
         units = tuple(self.node.peers.units())
-        return dataclasses.replace(AdminConfig.from_node(self.node), units=units)
+        return structs.replace(AdminConfig.from_node(self.node), units=units)
 
     @property
     def mode(self) -> Mode:

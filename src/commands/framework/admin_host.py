@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import os
 import pathlib
 import sys
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 from backup import create, keeper_files, worker
 from backup.admin.operations import BackupError, Operations
@@ -27,8 +29,7 @@ if TYPE_CHECKING:
     from etcd.client.api import Client
 
 
-@dataclasses.dataclass
-class AdminHost:
+class AdminHost(msgspec.Struct):
     """A `Host` that reads the files which the charm has written."""
 
     config: AdminConfig
@@ -39,7 +40,7 @@ class AdminHost:
         """See `Host`."""
         mode = mode_file.read().mode
         if self.config.takeover and mode.stage is Stage.OWN_CLUSTER:
-            return dataclasses.replace(mode, stage=Stage.BEFORE_TAKEOVER)
+            return structs.replace(mode, stage=Stage.BEFORE_TAKEOVER)
         return mode
 
     @property
@@ -66,7 +67,7 @@ class AdminHost:
         """See `Host`. The remote is the one that the actions use."""
         config = keeper_config()
         if keeper_files.CHOSEN.exists():
-            config = dataclasses.replace(config, remote=str(keeper_files.CHOSEN))
+            config = structs.replace(config, remote=str(keeper_files.CHOSEN))
         usable = config.remote and not config.unavailable_reason
         return Operations(
             remote=config.root() if usable else None,
@@ -84,7 +85,7 @@ class AdminHost:
             archive_retention=config.archive_retention,
             archives=bool(config.archive_interval),
             copy=config.copy_root() if usable else None,
-            cluster=dataclasses.replace(
+            cluster=structs.replace(
                 worker.cluster_from_config(config), tls=admin_command.admin_tls()
             ),
         )

@@ -7,8 +7,9 @@ underscores for hyphens. `parameters.read` has checked them. A parameter that ha
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING, Any, TypeVar
+
+import msgspec
 
 import errors
 from cluster.analysis import conflicts
@@ -29,8 +30,7 @@ if TYPE_CHECKING:
     _Command = TypeVar("_Command", bound=Callable[..., CommandResult])
 
 
-@dataclasses.dataclass(frozen=True)
-class AdminCommand:
+class AdminCommand(msgspec.Struct, frozen=True):
     """A command of `etcd-admin`.
 
     Attributes:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
 from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 from etcd.admin import formatting
 
@@ -14,8 +15,7 @@ if TYPE_CHECKING:
 _LONG_JSON = 100_000  # characters; Juju accepts about 128 KiB in one result
 
 
-@dataclasses.dataclass(frozen=True)
-class CommandResult:
+class CommandResult(msgspec.Struct, frozen=True):
     """The result of an operation, in each output form.
 
     Attributes:
@@ -29,10 +29,10 @@ class CommandResult:
 
     text: str
     data: Any
-    results: Mapping[str, Any] = dataclasses.field(default_factory=dict[str, Any])
+    results: Mapping[str, Any] = msgspec.field(default_factory=dict[str, Any])
     output_key: str = ""
     ok: bool = True
-    json_results: Mapping[str, Any] = dataclasses.field(default_factory=dict[str, Any])
+    json_results: Mapping[str, Any] = msgspec.field(default_factory=dict[str, Any])
 
     def as_results(self, form: str | None = None) -> dict[str, Any]:
         """Return the action's results. `form` is the action's `format` parameter."""

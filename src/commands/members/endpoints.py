@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import dataclasses
+from msgspec import structs
 
 from commands.framework import registry
 from commands.framework.host import Host
@@ -33,7 +33,7 @@ def show(host: Host, format: str, domain: str, members: bool) -> CommandResult: 
             "domain"
         )
     known = host.config.published
-    chosen = dataclasses.replace(known, stable=()) if members else known
+    chosen = structs.replace(known, stable=()) if members else known
     if not chosen.urls:
         raise OperatorError(
             "There are no endpoints, because no member has started. See juju status"

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import time
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 from backup import archiver_status, keeper_files
 from backup.admin import current_status
@@ -53,7 +54,7 @@ def build(host: Host, mode_keys: Mapping[str, str], now: float) -> CommandResult
     if overdue:
         extra["data-check"] = overdue
     remedy = describe_upgrade(found.version, host.application)
-    found = dataclasses.replace(found, upgrade_remedy=remedy, memory=etcd_host.measure_memory())
+    found = structs.replace(found, upgrade_remedy=remedy, memory=etcd_host.measure_memory())
     saved = unit_status.read_saved()
     # The advice on the version also covers the other members, and names the risk.
     advice = [each for each in saved.advisories if each.topic is not Topic.OUTDATED]

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING, Any
+
+from msgspec import structs
 
 from cluster.analysis import conflicts
 from cluster.model import upgrade_record
@@ -51,7 +52,7 @@ def _pause_or_resume(host: ActionHost) -> dict[str, Any]:
     record, paused = host.charm.peers.upgrade(), host.action == "pause-upgrade"
     if record is None or not record.is_running_on(host.charm.peers.generation()):
         raise RefusedError("No upgrade or downgrade is in progress. Nothing was changed")
-    host.charm.peers.set_upgrade(dataclasses.replace(record, paused=paused))
+    host.charm.peers.set_upgrade(structs.replace(record, paused=paused))
     fast_path.reconcile_soon(host.node)
     return {"upgrade": "paused" if paused else "goes on"}
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import logging
 import urllib.parse
 from typing import TYPE_CHECKING, Any
 
 import ops
+from msgspec import structs
 
 import errors
 from backup.pitr import auth_history
@@ -169,10 +169,10 @@ def _keep_authentication(node: Node, source: Source) -> Source:
         managed = bool(access_record.read_record(node.peers).managed_since)
     if not managed or auth_history.AUTHENTICATION in detail.extra_state:
         return source
-    detail = dataclasses.replace(
+    detail = structs.replace(
         detail, extra_state=auth_history.with_authentication(detail.extra_state)
     )
-    return dataclasses.replace(source, detail=detail, notes=(*source.notes, _AUTH_KEPT))
+    return structs.replace(source, detail=detail, notes=(*source.notes, _AUTH_KEPT))
 
 
 def _results(source: Source, proposal: Generation, warning: str, state: str) -> dict[str, str]:

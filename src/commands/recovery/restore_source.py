@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import datetime
 from typing import TYPE_CHECKING, Any
+
+import msgspec
+from msgspec import structs
 
 from backup.admin import latest
 from backup.catalog import listing
@@ -35,8 +37,7 @@ _NO_HASH = (
 _NO_KEYS = "the snapshot holds no keys. Keys written with the etcd 2 API are never in a snapshot"
 
 
-@dataclasses.dataclass(frozen=True)
-class Source:
+class Source(msgspec.Struct, frozen=True):
     """The backup, point in time or file that will be restored.
 
     Attributes:
@@ -113,9 +114,9 @@ def _check_local(node: Node, source: Source, detail: UnitSnapshot, *, explicit: 
     """Return a local snapshot's source, checked and with the URL at which it will be served."""
     warnings = snapshot_checks.check_snapshot(node, detail, explicit=explicit)
     unchecked = f"the file is on {detail.unit}, and is checked only when the restore prepares it"
-    return dataclasses.replace(
+    return structs.replace(
         source,
-        detail=dataclasses.replace(detail, url=restore.choose_share_url(node, detail.unit)),
+        detail=structs.replace(detail, url=restore.choose_share_url(node, detail.unit)),
         notes=(*source.notes, "" if detail.unit == node.unit else unchecked),
         warnings=(*warnings, *source.warnings),
     )

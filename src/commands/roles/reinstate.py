@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 import time
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from backup.catalog import listing, manifest
 from backup.catalog.write_access import Claimant
@@ -30,12 +31,11 @@ _WARNING = (
 _OVERRIDE = "The parameter force skips this check, but can leave two clusters serving"
 
 
-@dataclasses.dataclass
-class Findings:
+class Findings(msgspec.Struct):
     """The reasons to refuse unless the operator forces the action, and further warnings."""
 
-    obstacles: list[str] = dataclasses.field(default_factory=list[str])
-    warnings: list[str] = dataclasses.field(default_factory=list[str])
+    obstacles: list[str] = msgspec.field(default_factory=list[str])
+    warnings: list[str] = msgspec.field(default_factory=list[str])
 
 
 @registry.action("reinstate")

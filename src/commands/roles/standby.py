@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import secrets
 import time
 from typing import TYPE_CHECKING, Any
 
+import msgspec
 import ops
+from msgspec import structs
 
 import errors
 from backup.catalog import listing, manifest
@@ -89,8 +90,7 @@ def _export_credentials(host: ActionHost) -> dict[str, Any]:
     }
 
 
-@dataclasses.dataclass(frozen=True)
-class _Preview:
+class _Preview(msgspec.Struct, frozen=True):
     """What a promotion would do now.
 
     Attributes:
@@ -128,7 +128,7 @@ def _promote(host: ActionHost, confirm: bool, force: bool, rehearsal: bool) -> d
                 f"Not promoted: {'; '.join(preview.obstacles)}. Nothing was changed. {_OVERRIDE}"
             )
         path = follower.mirror.path / "promoted.snapshot"
-        preview = dataclasses.replace(preview, point=follower.mirror.build(path))
+        preview = structs.replace(preview, point=follower.mirror.build(path))
         proposal = _build_proposal(node, follower, preview, path)
         restore.start_share(node, proposal)
         exports.adopt(node, export, _charm_users(path))
@@ -215,11 +215,11 @@ def _build_proposal(
     detail = restore.file_detail(node, str(path), info)
     if follower.mirror.auth_state(preview.point)[0]:
         extra_state = auth_history.with_authentication(detail.extra_state)
-        detail = dataclasses.replace(detail, extra_state=extra_state)
+        detail = structs.replace(detail, extra_state=extra_state)
     highest = promotion.highest_revision(
         max(preview.highest_revision, info.revision), preview.order
     )
-    return restore.build_proposal(node, dataclasses.replace(detail, first_revision=highest))
+    return restore.build_proposal(node, structs.replace(detail, first_revision=highest))
 
 
 def _charm_users(path: pathlib.Path) -> list[str]:

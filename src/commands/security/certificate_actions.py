@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
 import time
 from typing import TYPE_CHECKING, Any
+
+from msgspec import structs
 
 import errors
 from backup import keeper_files
@@ -128,7 +129,7 @@ def _certificates(host: ActionHost) -> CommandResult:
     relation_id, now = charm.certificates.relation_id, time.time()
     if near := deadline.announced(deadline.read(keeper_files.DEADLINES), now):
         text = "\n".join(each.describe(now) for each in near)
-        found = dataclasses.replace(found, results={"deadlines": text})
+        found = structs.replace(found, results={"deadlines": text})
     if not deployment.inherits_client_trust(charm.model.config, charm.peers, relation_id):
         return found
     trust = (
@@ -136,7 +137,7 @@ def _certificates(host: ActionHost) -> CommandResult:
         "it did before the charm was refreshed. To stop trusting them, run "
         f"`juju config {charm.app.name} {deployment.TRUST_OPTION}=false`"
     )
-    return dataclasses.replace(found, results={**found.results, "client-trust": trust})
+    return structs.replace(found, results={**found.results, "client-trust": trust})
 
 
 @registry.action("list-client-certificates")

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import math
 import time
 import types
 from typing import TYPE_CHECKING
+
+import msgspec
 
 import errors
 from cluster.analysis import queries
@@ -32,8 +33,7 @@ SNAPSHOT_WAIT = 300.0  # seconds that it waits for a member to finish sending a 
 _PROBE_TIMEOUT = 2.0  # seconds for the metrics of a member that serves no reads
 
 
-@dataclasses.dataclass(frozen=True)
-class DefragResult:
+class DefragResult(msgspec.Struct, frozen=True):
     """The size in bytes of a member's database before and after, and the seconds it took.
 
     `blocked` is why clients had to wait for a large database, or "" if they did not.

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import dataclasses
 import shlex
 import urllib.parse
 from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 from etcd.admin import formatting
 from values import addresses, sans
@@ -27,8 +28,7 @@ _SERVICE = "_etcd-client-ssl._tcp"
 _KUBERNETES_PKI = "/etc/kubernetes/pki/etcd"
 
 
-@dataclasses.dataclass(frozen=True)
-class Endpoints:
+class Endpoints(msgspec.Struct, frozen=True):
     """Where clients reach a cluster.
 
     Attributes:
@@ -38,7 +38,7 @@ class Endpoints:
     """
 
     stable: tuple[str, ...] = ()
-    members: dict[str, str] = dataclasses.field(default_factory=dict[str, str])
+    members: dict[str, str] = msgspec.field(default_factory=dict[str, str])
 
     @property
     def urls(self) -> tuple[str, ...]:

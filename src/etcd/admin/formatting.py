@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import json
 import re
 import textwrap
 from typing import TYPE_CHECKING, Any
+
+import msgspec
+from msgspec import structs
 
 import errors
 from cluster.model.view import Alarm, Member
@@ -46,8 +48,7 @@ _STATUS_COLUMNS = (
 _MEMBER_COLUMNS = ("ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LEARNER")
 
 
-@dataclasses.dataclass(frozen=True)
-class Endpoints:
+class Endpoints(msgspec.Struct, frozen=True):
     """The status of every member's endpoint, and the cluster version."""
 
     probes: tuple[responses.Probe, ...]
@@ -70,7 +71,7 @@ class Endpoints:
         for probe in self.probes:
             record: dict[str, Any] = {"endpoint": probe.endpoint, "error": probe.error}
             if probe.status:
-                record |= dataclasses.asdict(probe.status)
+                record |= structs.asdict(probe.status)
                 for key in ("member_id", "cluster_id", "leader"):
                     record[key] = f"{record[key]:x}"
                 record["is_leader"] = probe.status.leader == probe.status.member_id

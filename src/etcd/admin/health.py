@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 import errors
 from cluster.analysis import wording
@@ -40,8 +42,7 @@ _STALLS = {
 }
 
 
-@dataclasses.dataclass(frozen=True)
-class EndpointHealth:
+class EndpointHealth(msgspec.Struct, frozen=True):
     """The health of one endpoint.
 
     `latency` is the seconds that a linearizable read took. `reason` says why it is unhealthy.
@@ -53,8 +54,7 @@ class EndpointHealth:
     reason: str = ""
 
 
-@dataclasses.dataclass(frozen=True)
-class Health:
+class Health(msgspec.Struct, frozen=True):
     """The result of one health check.
 
     Attributes:
@@ -84,7 +84,7 @@ class Health:
     alarms: tuple[Alarm, ...] | None
     quota: int = 0
     free: int | None = None
-    certificate_days: Mapping[str, int] = dataclasses.field(default_factory=dict[str, int])
+    certificate_days: Mapping[str, int] = msgspec.field(default_factory=dict[str, int])
     cluster_version: str = ""
     problem: str = ""
     quorum: bool = True
@@ -339,7 +339,7 @@ def check_health(
     urls = tuple(m.client_urls[0] for m in members if m.client_urls) or client.endpoints
     hidden = [url for m in members if m.defragmenting for url in m.client_urls]
     probes = [
-        dataclasses.replace(p, error="it is being defragmented") if p.endpoint in hidden else p
+        structs.replace(p, error="it is being defragmented") if p.endpoint in hidden else p
         for p in client.statuses(urls)
     ]
     quorum = not problem

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import http.client
 import json
 import re
@@ -11,6 +10,8 @@ import ssl
 import time
 import urllib.parse
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
+
+import msgspec
 
 import errors
 from cluster.takeover.preconditions import OldCluster
@@ -194,8 +195,7 @@ def _is_charm_certificate(member: Member, der: bytes) -> bool:
     return bool(GenerationId.read(uris).number or requested)
 
 
-@dataclasses.dataclass(frozen=True)
-class Activity:
+class Activity(msgspec.Struct, frozen=True):
     """What clients did on one member within `SAMPLE_SECONDS`.
 
     Attributes:

@@ -10,9 +10,11 @@ All lease IDs here are unsigned.
 from __future__ import annotations
 
 import collections
-import dataclasses
 import sys
 from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
+from msgspec import structs
 
 from etcd import proto
 from etcd.changelog import events, segment
@@ -64,12 +66,11 @@ class LeasedKeys(dict[bytes, Put]):
         return LeasedKeys({key: put for key, put in self.items() if put.lease not in leases})
 
 
-@dataclasses.dataclass(frozen=True)
-class ArchivedLeases:
+class ArchivedLeases(msgspec.Struct, frozen=True):
     """The TTLs in some segments, and the leases that had ended before their TTL could be read."""
 
-    ttls: dict[int, int] = dataclasses.field(default_factory=dict[int, int])
-    ended: set[int] = dataclasses.field(default_factory=set[int])
+    ttls: dict[int, int] = msgspec.field(default_factory=dict[int, int])
+    ended: set[int] = msgspec.field(default_factory=set[int])
 
     @classmethod
     def from_headers(cls, headers: Iterable[segment.Header]) -> ArchivedLeases:
@@ -125,7 +126,7 @@ def add_to_header(header: segment.Header, ttls: dict[int, int], *, more: bool) -
 
     `more` says that the segment's keys may have further leases.
     """
-    return dataclasses.replace(
+    return structs.replace(
         header,
         leases={f"{lease:x}": ttl for lease, ttl in ttls.items() if ttl},
         ended_leases=tuple(f"{lease:x}" for lease, ttl in ttls.items() if not ttl),

@@ -13,7 +13,6 @@ storage is untrusted.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import gzip
 import io
 import json
@@ -22,6 +21,9 @@ import shutil
 import struct
 import zlib
 from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
+from msgspec import structs
 
 import errors
 from etcd.changelog.events import Change, ContinuityChecker
@@ -86,8 +88,7 @@ class AuthReading(NamedTuple):
     ended: int
 
 
-@dataclasses.dataclass(frozen=True)
-class Header:
+class Header(msgspec.Struct, frozen=True):
     """A segment's metadata.
 
     `Writer.finish` fills in `cluster_id`, `first`, `last`, `began`, `ended` and `size`.
@@ -122,7 +123,7 @@ class Header:
     generation: int
     token: str
     previous: str = ""
-    leases: dict[str, int] = dataclasses.field(default_factory=dict[str, int])
+    leases: dict[str, int] = msgspec.field(default_factory=dict[str, int])
     ended_leases: tuple[str, ...] = ()
     has_all_ttls: bool = False
     revision_readings: tuple[RevisionReading, ...] = ()
@@ -231,7 +232,7 @@ class Writer:
             OSError: the file cannot be written. It does not exist in that case.
         """
         self._close()
-        header = dataclasses.replace(
+        header = structs.replace(
             header,
             cluster_id=self._chain.cluster_id,
             first=self._first,

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import concurrent.futures
 import contextlib
-import dataclasses
 import ipaddress
 import time
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
+
+from msgspec import structs
 
 import errors
 from cluster.model.view import Alarm, Member
@@ -378,7 +379,7 @@ class Client:
             alarms = self.alarms()
         corrupt = {alarm.member_id for alarm in alarms or () if alarm.kind == "CORRUPT"}
         members = [
-            _with_status(dataclasses.replace(m, corrupt=m.id in corrupt), statuses.get(m.id))
+            _with_status(structs.replace(m, corrupt=m.id in corrupt), statuses.get(m.id))
             for m in membership.members
         ]
         voters = tuple(m for m in members if not m.learner)
@@ -387,10 +388,10 @@ class Client:
         stalled = readable.keys() - comparison.revisions.keys()
         diverged = comparison.diverged
         with_leader = [status for status in statuses.values() if status and status.leader]
-        return dataclasses.replace(
+        return structs.replace(
             membership,
             members=tuple(
-                dataclasses.replace(
+                structs.replace(
                     m,
                     healthy=m.healthy and m.id not in stalled,
                     stalled=m.id in stalled,
@@ -803,7 +804,7 @@ def _with_status(member: Member, status: responses.EndpointStatus | None) -> Mem
     """
     if status is None or status.member_id != member.id:
         return member
-    return dataclasses.replace(
+    return structs.replace(
         member,
         healthy=status.leader != 0,
         raft_index=status.raft_index,

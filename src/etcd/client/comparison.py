@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import collections
-import dataclasses
 import itertools
 from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
 
 from cluster.analysis import queries, wording
 from cluster.model.view import Member
@@ -31,8 +32,7 @@ class HashKV(NamedTuple):
     revision: int
 
 
-@dataclasses.dataclass(frozen=True)
-class Comparison:
+class Comparison(msgspec.Struct, frozen=True):
     """The result of comparing the voters.
 
     Attributes:
@@ -46,7 +46,7 @@ class Comparison:
     voters: tuple[Member, ...]
     revisions: Mapping[int, int]
     conflicts: frozenset[Pair] = frozenset()
-    hashes: Mapping[int, HashKV] = dataclasses.field(default_factory=dict[int, HashKV])
+    hashes: Mapping[int, HashKV] = msgspec.field(default_factory=dict[int, HashKV])
     problems: tuple[str, ...] = ()
 
     @property

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from cluster.model.view import Alarm, Member
 from etcd import proto
@@ -14,8 +15,7 @@ if TYPE_CHECKING:
     import pathlib
 
 
-@dataclasses.dataclass(frozen=True)
-class EndpointStatus:
+class EndpointStatus(msgspec.Struct, frozen=True):
     """The status that a member reports about itself.
 
     Attributes:
@@ -48,8 +48,7 @@ class EndpointStatus:
     downgrading: bool = False
 
 
-@dataclasses.dataclass(frozen=True)
-class Probe:
+class Probe(msgspec.Struct, frozen=True):
     """The result of a status request: either the status or an error message."""
 
     endpoint: str
@@ -62,8 +61,7 @@ class Probe:
         return self.status is not None and bool(self.status.leader) and not self.status.errors
 
 
-@dataclasses.dataclass(frozen=True)
-class Membership:
+class Membership(msgspec.Struct, frozen=True):
     """A member list. Only `Client.observe` sets `leader`, `alarms` and `comparison`.
 
     Attributes:
@@ -99,8 +97,7 @@ class Membership:
         return next((m for m in self.members if peer_url in m.peer_urls), None)
 
 
-@dataclasses.dataclass(frozen=True)
-class KeyValue:
+class KeyValue(msgspec.Struct, frozen=True):
     """One key at one revision."""
 
     key: bytes
@@ -111,8 +108,7 @@ class KeyValue:
     lease: int
 
 
-@dataclasses.dataclass(frozen=True)
-class Download:
+class Download(msgspec.Struct, frozen=True):
     """A downloaded snapshot: its size in bytes, the file's SHA-256, and the time it took."""
 
     path: pathlib.Path

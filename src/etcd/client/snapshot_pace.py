@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 import time
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 import errors
 from cluster.maintenance import room
@@ -54,7 +55,7 @@ class Pacer:
         self._start = Room(quota, status.db_size, status.db_in_use)
         if folder:
             left = files.free_bytes(folder) - status.db_size
-            self._start = dataclasses.replace(self._start, free=left)
+            self._start = structs.replace(self._start, free=left)
         self._must_finish = must_finish
         self._pause = snapshot_stream.limit_rate(rate)
         self._limited = True
@@ -78,7 +79,7 @@ class Pacer:
         except errors.EtcdError:  # The member may be waiting for this snapshot to end.
             pace = Pace.FULL_SPEED
         else:
-            now = dataclasses.replace(self._start, size=status.db_size, in_use=status.db_in_use)
+            now = structs.replace(self._start, size=status.db_size, in_use=status.db_in_use)
             pace = room.choose_pace(self._start, now)
         if pace is Pace.CANCEL and not self._must_finish and done < self._start.size:
             raise CancelledError(

@@ -6,8 +6,9 @@ start time and the count together. The record stays with the data, and only the 
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from machine import codec, files
 
@@ -17,8 +18,7 @@ if TYPE_CHECKING:
 _FILE = "copies.json"
 
 
-@dataclasses.dataclass(frozen=True)
-class CopyRecord:
+class CopyRecord(msgspec.Struct, frozen=True):
     """The keeper's last findings.
 
     Attributes:

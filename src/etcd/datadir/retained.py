@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import datetime
 import errno
 import json
 import os
 from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 import errors
 from etcd.datadir import inspection, ownership
@@ -23,8 +24,7 @@ METADATA_FILE = "kept.json"
 """The file that records when and why the data was moved aside."""
 
 
-@dataclasses.dataclass(frozen=True)
-class RetainedData:
+class RetainedData(msgspec.Struct, frozen=True):
     """Data that was moved aside. `at` is the time of the move, in UTC and ISO 8601."""
 
     path: pathlib.Path

@@ -6,8 +6,9 @@ starting on the data.
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
+
+import msgspec
 
 import errors
 from cluster.model.view import Fenced
@@ -23,8 +24,7 @@ FENCE_FILE = "fenced"
 """While this file exists, systemd does not start etcd on the data; see `keeper.fencing`."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Stamp:
+class Stamp(msgspec.Struct, frozen=True):
     """The contents of `stamp.json`: the cluster generation and member that data belongs to.
 
     A bootstrap, a restore or a recovery starts a new generation of the cluster.
@@ -62,8 +62,7 @@ class Stamp:
         return _STAMP.read_json(text)
 
 
-@dataclasses.dataclass(frozen=True)
-class Fence:
+class Fence(msgspec.Struct, frozen=True):
     """The contents of the fence file, which says why etcd must no longer run on a data directory.
 
     Attributes:

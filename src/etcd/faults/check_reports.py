@@ -7,8 +7,9 @@ While that check is overdue, the keeper also holds a lease whose ID derives from
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from etcd.client.comparison import HashKV
 from machine import codec, files
@@ -21,8 +22,7 @@ FILE = files.MEMORY / "data-check.json"
 _TTL = 3600  # seconds; the keeper does not renew the lease during a comparison
 
 
-@dataclasses.dataclass(frozen=True)
-class AgreedHash:
+class AgreedHash(msgspec.Struct, frozen=True):
     """A hash that a majority of a cluster had, and the Unix time at which it was computed."""
 
     cluster_id: int
@@ -30,8 +30,7 @@ class AgreedHash:
     at: float
 
 
-@dataclasses.dataclass(frozen=True)
-class Report:
+class Report(msgspec.Struct, frozen=True):
     """The state of the periodic check of this unit's member.
 
     Attributes:

@@ -7,10 +7,12 @@ But each member has to send a copy of its whole database (`copy_hashes`).
 
 from __future__ import annotations
 
-import dataclasses
 import itertools
 import random
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 import errors
 from cluster.model.view import Fault
@@ -29,8 +31,7 @@ class DivergedError(errors.EtcdError):
     """Members hold different data, and no member can be trusted as a source."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Verdict:
+class Verdict(msgspec.Struct, frozen=True):
     """The result of comparing one member with a majority.
 
     Attributes:
@@ -148,6 +149,6 @@ def _hash_members(
         if found[one] != found[other] or (found[one] is None and any(found.values()))
     }
     hashes = {member_id: hashed for member_id, hashed in found.items() if hashed}
-    return dataclasses.replace(
+    return structs.replace(
         base, hashes=hashes, conflicts=base.conflicts | conflicts, problems=tuple(problems)
     )

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import concurrent.futures
 import contextlib
-import dataclasses
 import functools
 from typing import TYPE_CHECKING
+
+import msgspec
 
 import errors
 from etcd.changelog import kv_hash
@@ -36,8 +37,7 @@ _SLOW_RATE = 2 << 20
 _CHUNK = 64 << 10  # bytes
 
 
-@dataclasses.dataclass(frozen=True)
-class Staged:
+class Staged(msgspec.Struct, frozen=True):
     """A snapshot that a backup has begun to read. Its member need not send another copy.
 
     Attributes:

@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import collections
 import contextlib
-import dataclasses
 import re
 from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
 
 import errors
 from cluster.analysis import wording
@@ -33,8 +34,7 @@ _FATAL_LINES = r'^(panic: |fatal error: |\[signal )|"level":"(fatal|panic)"|perm
 _KILLED = "it was killed, perhaps for lack of memory"
 
 
-@dataclasses.dataclass(frozen=True, order=True)
-class Crash:
+class Crash(msgspec.Struct, frozen=True, order=True):
     """One crash, at a Unix time. `memory` is set if a lack of memory is a likely cause."""
 
     at: float
@@ -42,8 +42,7 @@ class Crash:
     memory: bool = False
 
 
-@dataclasses.dataclass(frozen=True)
-class _Log:
+class _Log(msgspec.Struct, frozen=True):
     crashes: tuple[Crash, ...] = ()
 
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import time
 from typing import TYPE_CHECKING
+
+import msgspec
 
 import errors
 from cluster.model.view import Fault
@@ -23,8 +24,7 @@ DATA = files.MEMORY / "divergence.json"
 _FRESH = 30.0  # seconds for which a report of a stall is valid
 
 
-@dataclasses.dataclass(frozen=True)
-class Report:
+class Report(msgspec.Struct, frozen=True):
     """A fault of this unit's member.
 
     Attributes:

@@ -8,9 +8,10 @@ sampling the member's progress and metrics.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import pathlib
 import time
+
+import msgspec
 
 import errors
 from cluster.analysis import queries
@@ -25,8 +26,7 @@ _RECEIVING = "etcd_network_snapshot_receive_inflights_total"
 _TASKS = ("etcd_disk_defrag_inflight", "etcd_server_snapshot_apply_in_progress_total")
 
 
-@dataclasses.dataclass(frozen=True)
-class Sample:
+class Sample(msgspec.Struct, frozen=True):
     """A stalled member at one instant.
 
     Attributes:

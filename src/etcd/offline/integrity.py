@@ -8,9 +8,10 @@ find the damage too.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import time
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 import errors
 from etcd.datadir import inspection
@@ -74,7 +75,7 @@ def as_unconfirmed(failure: Failure, check_error: str = "") -> Failure:
     if failure.kind is not FailureKind.REMOVED and not check_error:
         finding = "a check of its data found nothing wrong"
     message = f"etcd reports that {failure.message}, but {finding}"
-    return dataclasses.replace(failure, kind=FailureKind.OTHER, message=message)
+    return structs.replace(failure, kind=FailureKind.OTHER, message=message)
 
 
 def data_fingerprint(data_dir: pathlib.Path) -> str:

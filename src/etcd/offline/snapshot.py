@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import concurrent.futures
 import contextlib
-import dataclasses
 import os
 import shutil
 import time
 from typing import TYPE_CHECKING, Any, NamedTuple
+
+import msgspec
 
 import errors
 import progress
@@ -38,8 +39,7 @@ _INCOMPLETE_DATABASE = (
 )
 
 
-@dataclasses.dataclass(frozen=True)
-class SnapshotInfo:
+class SnapshotInfo(msgspec.Struct, frozen=True):
     """A verified snapshot file.
 
     `size` is in bytes, and `sha256` covers the whole file. `hashed` means that the file ends with

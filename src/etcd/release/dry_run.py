@@ -7,13 +7,14 @@ the release cannot read the database or the WAL, it fails here and not in the cl
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import json
 import os
 import re
 import shutil
 import time
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 import errors
 from cluster.model import versions
@@ -75,7 +76,7 @@ def find_problem(
         place.mkdir()
         _copy(config.data_dir, snapshot_file, place / "data", earlier_raft_snapshot)
         if present is not None:
-            first = dataclasses.replace(present, snapshot_count=1)
+            first = structs.replace(present, snapshot_count=1)
             down = config.version[:2] < present.version[:2]
             downgrade_to = f"{versions.dotted(config.version[:2])}.0" if down else ""
             if why := _run_release(service.binary("etcd"), first, place, downgrade_to):
@@ -255,7 +256,7 @@ def _run_release(
     If `downgrade_to` is a version, also downgrade the copy's storage to that version.
     """
     loopback = temporary.make_config(config.name, folder)
-    isolated = dataclasses.replace(
+    isolated = structs.replace(
         config,
         data_dir=loopback.data_dir,
         listen_client_urls=loopback.listen_client_urls,

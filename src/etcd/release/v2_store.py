@@ -7,9 +7,10 @@ request. A new raft snapshot leaves the requests behind, but keeps the keys.
 
 from __future__ import annotations
 
-import dataclasses
 import json
 from typing import TYPE_CHECKING
+
+import msgspec
 
 import errors
 from etcd import proto
@@ -26,8 +27,7 @@ REMOVED_IN = (3, 6)
 _METHODS = (b"PUT", b"POST", b"DELETE", b"QGET", b"SYNC")
 
 
-@dataclasses.dataclass(frozen=True)
-class Leftovers:
+class Leftovers(msgspec.Struct, frozen=True):
     """What the v2 API has left.
 
     Attributes:

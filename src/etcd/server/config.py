@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import enum
 import functools
 import hashlib
 import pathlib
 import re
 from typing import Any, TypeAlias
+
+import msgspec
+from msgspec import structs
 
 import errors
 from machine import files
@@ -66,11 +68,10 @@ def server_tls_files(root: pathlib.Path | None = None) -> pem_files.TLSFiles:
     The CA that signed the server certificate is not necessarily trusted for clients.
     """
     shown = tls_files("server", root)
-    return dataclasses.replace(shown, ca=tls_files(GATEWAY, root).ca)
+    return structs.replace(shown, ca=tls_files(GATEWAY, root).ca)
 
 
-@dataclasses.dataclass(frozen=True)
-class Config(EtcdOptions):
+class Config(EtcdOptions, frozen=True):
     """The values in etcd's configuration file.
 
     Attributes:
@@ -96,9 +97,9 @@ class Config(EtcdOptions):
     advertise_client_urls: tuple[str, ...]
     listen_peer_urls: tuple[str, ...]
     advertise_peer_urls: tuple[str, ...]
-    server_tls: pem_files.TLSFiles = dataclasses.field(default_factory=server_tls_files)
+    server_tls: pem_files.TLSFiles = msgspec.field(default_factory=server_tls_files)
     gateway_tls: pem_files.TLSFiles | None = None
-    peer_tls: pem_files.TLSFiles = dataclasses.field(default_factory=lambda: tls_files("peer"))
+    peer_tls: pem_files.TLSFiles = msgspec.field(default_factory=lambda: tls_files("peer"))
     token: str = ""
     initial_cluster: str = ""
     initial: InitialClusterState = InitialClusterState.EXISTING
@@ -131,7 +132,7 @@ def render(config: Config, force_new_cluster: bool = False) -> str:
 
     `force_new_cluster` starts a one-member cluster from existing data. Use it only on a copy.
     """
-    values = {field.name: getattr(config, field.name) for field in dataclasses.fields(config)}
+    values = structs.asdict(config)
     extra = dict(config.extra_entries)
     extra_gates = str(extra.pop(extra_settings.FEATURE_GATES, "")).split(",")
     values |= {
@@ -228,7 +229,7 @@ def closed_to_clients(config: Config) -> Config:
     The client port then presents the peer certificate. The JSON gateway uses the same certificate
     to connect.
     """
-    return dataclasses.replace(config, server_tls=config.peer_tls, gateway_tls=None, gateway=True)
+    return structs.replace(config, server_tls=config.peer_tls, gateway_tls=None, gateway=True)
 
 
 _LISTEN = re.compile(r'^listen-(client|peer)-urls: "([^"\n]{1,2000})"$', re.MULTILINE)
@@ -259,7 +260,7 @@ def quota() -> int:
 
 def max_request() -> int:
     """Return the configured limit for a request in bytes, or its default."""
-    return _integer_option("max-request-bytes") or EtcdOptions.max_request_bytes
+    return _integer_option("max-request-bytes") or EtcdOptions().max_request_bytes
 
 
 def _integer_option(name: str) -> int:

@@ -8,7 +8,6 @@ separately, because clients must never reach a test member there.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import os
 import pathlib
 import re
@@ -21,6 +20,8 @@ import subprocess
 import time
 import urllib.parse
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 import errors
 from etcd.server import config as etcd_config
@@ -153,7 +154,7 @@ def _on_loopback(config: etcd_config.Config, folder: pathlib.Path) -> etcd_confi
     """Return the configuration adapted for a single member that listens only on loopback."""
     client_url, peer_url = (etcd_config.url("127.0.0.1", port) for port in temporary.free_ports(2))
     election = min(config.election_ms, _MAX_ELECTION_MS)
-    return dataclasses.replace(
+    return structs.replace(
         config,
         data_dir=folder / "data",
         listen_client_urls=(client_url,),

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 import itertools
 import json
 import re
 from typing import TYPE_CHECKING, Any
+
+import msgspec
+from msgspec import structs
 
 import errors
 from etcd.server import service
@@ -35,8 +37,7 @@ class FailureKind(enum.Enum):
     OTHER = "other"
 
 
-@dataclasses.dataclass(frozen=True)
-class Failure:
+class Failure(msgspec.Struct, frozen=True):
     """The cause of an etcd exit, with a message for the operator.
 
     Attributes:
@@ -270,10 +271,10 @@ def read_last_failure() -> Failure | None:
         # etcd names no disk, and reports a lack of inodes as a lack of space.
         root = service.configured_data_root()
         problem = disks.find_problem(root) if root else ""
-        return dataclasses.replace(found, message=problem or found.message)
+        return structs.replace(found, message=problem or found.message)
     if found is None or found.blames_data or not found.retrying:
         return found
-    if not dataclasses.replace(found, retrying=False).blames_data:
+    if not structs.replace(found, retrying=False).blames_data:
         return found
     return _read_journal() if service.await_exit(_ATTEMPT_TIMEOUT) else found
 
@@ -291,7 +292,7 @@ def _read_journal() -> Failure | None:
         return found
     # The latest start is still in progress, so report why the previous start failed.
     found = parse_failure(_split_at_last_start(before)[1])
-    return found and dataclasses.replace(found, differing_members=0, retrying=True)
+    return found and structs.replace(found, differing_members=0, retrying=True)
 
 
 def _split_at_last_start(journal: Sequence[str]) -> tuple[Sequence[str], Sequence[str]]:

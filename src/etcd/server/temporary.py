@@ -6,7 +6,6 @@ It is used to verify backups, to read a stopped member's data, and to dry-run a 
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import os
 import pathlib
 import re
@@ -15,6 +14,9 @@ import socket
 import subprocess
 import time
 from typing import TYPE_CHECKING, Any
+
+import msgspec
+from msgspec import structs
 
 import errors
 from etcd.client.api import Client
@@ -55,8 +57,7 @@ class TemporaryEtcdError(errors.EtcdError):
         self.machine = machine
 
 
-@dataclasses.dataclass(frozen=True)
-class Member:
+class Member(msgspec.Struct, frozen=True):
     """A running temporary etcd."""
 
     config: etcd_config.Config
@@ -231,7 +232,7 @@ def run_on_copy(
     """
     worker = processes.worker_user()
     files.chown_tree(config.data_dir, worker.pw_name if worker else None)
-    for path in dataclasses.astuple(config.server_tls):
+    for path in structs.astuple(config.server_tls):
         path.chmod(0o644)
     with files.open_directory(config.data_dir.parent) as folder:
         os.fchmod(folder, 0o755)
@@ -251,11 +252,9 @@ def _rebase_paths(
     """Return the configuration for a process that reaches `directory` under the path `alias`."""
     if alias == directory.absolute():  # The certificates may then be anywhere.
         return config
-    tls = pem_files.TLSFiles(
-        *(alias / path.name for path in dataclasses.astuple(config.server_tls))
-    )
+    tls = pem_files.TLSFiles(*(alias / path.name for path in structs.astuple(config.server_tls)))
     data_dir = alias / config.data_dir.name
-    return dataclasses.replace(config, data_dir=data_dir, server_tls=tls, peer_tls=tls)
+    return structs.replace(config, data_dir=data_dir, server_tls=tls, peer_tls=tls)
 
 
 def free_ports(count: int) -> list[int]:

@@ -21,10 +21,11 @@ from __future__ import annotations
 import abc
 import bisect
 import contextlib
-import dataclasses
 import mmap
 import struct
 from typing import TYPE_CHECKING, Any, NamedTuple
+
+import msgspec
 
 from machine import files
 
@@ -69,8 +70,7 @@ def _unpack(form: struct.Struct, data: mmap.mmap | bytes, at: int) -> tuple[Any,
     return form.unpack_from(data, at)
 
 
-@dataclasses.dataclass(frozen=True)
-class Meta:
+class Meta(msgspec.Struct, frozen=True):
     """The current meta page: page size in bytes, root page, page count and transaction ID."""
 
     page_size: int

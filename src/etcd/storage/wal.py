@@ -12,13 +12,13 @@ decoded by hand. The functions that decode raise ValueError for malformed data.
 
 from __future__ import annotations
 
-import dataclasses
 import itertools
 import re
 import struct
 from typing import TYPE_CHECKING, NamedTuple, cast
 
 import google_crc32c
+import msgspec
 
 from etcd import protowire
 from machine import files
@@ -41,8 +41,7 @@ crc32c = cast(
 """Extend a CRC-32C (Castagnoli) with more data. The initial value is 0."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Record:
+class Record(msgspec.Struct, frozen=True):
     """A WAL record: its type, the running checksum, its data, and the offset where it ends."""
 
     kind: int

@@ -11,9 +11,10 @@ acknowledged although the log does not show them as committed.
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
 
 from etcd.storage import wal
 from machine import files
@@ -41,8 +42,7 @@ class Request(NamedTuple):
     writes_keys: bool
 
 
-@dataclasses.dataclass(frozen=True)
-class Tail:
+class Tail(msgspec.Struct, frozen=True):
     """The end of a log.
 
     Attributes:

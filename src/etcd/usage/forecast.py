@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from values import etcd_options
 
@@ -14,8 +15,7 @@ if TYPE_CHECKING:
 _OVERHEAD_LIMITS = (1.0, 3.0)
 
 
-@dataclasses.dataclass(frozen=True)
-class Limits:
+class Limits(msgspec.Struct, frozen=True):
     """The options that limit the size of the database.
 
     Attributes:
@@ -43,8 +43,7 @@ class Limits:
         return seconds + min(seconds, 3600) if seconds else None
 
 
-@dataclasses.dataclass(frozen=True)
-class Forecast:
+class Forecast(msgspec.Struct, frozen=True):
     """When the quota is reached if the writes of the sample continue.
 
     Attributes:

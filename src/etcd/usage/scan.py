@@ -8,9 +8,10 @@ every thousand revisions that it sends, the member loads all remaining history i
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import time
 from typing import TYPE_CHECKING
+
+import msgspec
 
 import errors
 import progress
@@ -25,8 +26,7 @@ if TYPE_CHECKING:
 _MILESTONE = 1 << 20  # bytes
 
 
-@dataclasses.dataclass(frozen=True)
-class Scan:
+class Scan(msgspec.Struct, frozen=True):
     """The result of reading a database.
 
     Attributes:
@@ -54,8 +54,7 @@ class Scan:
         return max(self.milestones[: -1 - size // _MILESTONE], default=0)
 
 
-@dataclasses.dataclass(frozen=True)
-class _State:
+class _State(msgspec.Struct, frozen=True):
     revision: int
     compacted: int
     compacting: bool

@@ -8,11 +8,12 @@ and spills to an unnamed file. It holds the keys and their sizes, but no values.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import functools
 import re
 import sqlite3
 from typing import TYPE_CHECKING
+
+import msgspec
 
 import errors
 from etcd.changelog import events
@@ -61,8 +62,7 @@ ORDERS = {
 """The orders in which prefixes can be ranked."""
 
 
-@dataclasses.dataclass(frozen=True)
-class PrefixUsage:
+class PrefixUsage(msgspec.Struct, frozen=True):
     """The space that a group of keys takes. Sizes count keys and values, but no bbolt overhead.
 
     Attributes:

@@ -7,9 +7,10 @@ compactions by clients. The keeper therefore also records the bytes in use every
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import pathlib
 import statistics
+
+import msgspec
 
 from machine import files
 
@@ -20,8 +21,7 @@ _PERIOD = 86400  # seconds for which measurements are kept
 _MIN_PERIOD = 3600  # seconds of measurements that a trend needs
 
 
-@dataclasses.dataclass(frozen=True)
-class Trend:
+class Trend(msgspec.Struct, frozen=True):
     """The database's used space grew by `rate` bytes per second over the last `seconds`."""
 
     rate: float

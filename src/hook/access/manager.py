@@ -6,10 +6,12 @@ publishes the answers on the relations.
 
 from __future__ import annotations
 
-import dataclasses
 import logging
 import time
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 import errors
 from cluster.access import admission
@@ -44,8 +46,7 @@ _RETRY = 10.0  # seconds before a failed change is tried again
 _NAMES_IN_STATUS = 3
 
 
-@dataclasses.dataclass(frozen=True)
-class AccessStatus:
+class AccessStatus(msgspec.Struct, frozen=True):
     """What the leader's status should say about client access.
 
     Attributes:
@@ -106,7 +107,7 @@ class _Reconcile:
             self._apply(view, plan)
         except errors.EtcdError as error:
             self._defer(error)
-            view = dataclasses.replace(view, etcd=None)
+            view = structs.replace(view, etcd=None)
             plan = access_plan.plan_access(view)
         self._publish(plan)
         unconfirmed = self._unconfirmed(plan.record)
@@ -144,8 +145,8 @@ class _Reconcile:
             overlap=node.peers.overlap(node.settings.authority_overlap),
             shared_prefixes=node.settings.shared_prefixes,
         )
-        overlap = dataclasses.replace(view.overlap, unconfirmed=self._unconfirmed(stored))
-        return dataclasses.replace(view, etcd=self._read_store(view), overlap=overlap)
+        overlap = structs.replace(view.overlap, unconfirmed=self._unconfirmed(stored))
+        return structs.replace(view, etcd=self._read_store(view), overlap=overlap)
 
     def _unconfirmed(self, granted: AccessRecord) -> tuple[int, ...]:
         """Return the cross-model relations whose application may not know its current answers."""
@@ -228,12 +229,12 @@ class _Reconcile:
             bad = {key for key, pem in new.items() if not self._can_load(pem)}
             rejection = requests.certificate_rejection("etcd cannot parse the client certificate")
             judged = (
-                dataclasses.replace(request, certificate=None, rejection=rejection)
+                structs.replace(request, certificate=None, rejection=rejection)
                 if request.certificate and request.certificate.fingerprint in bad
                 else request
                 for request in view.requests
             )
-            view = dataclasses.replace(view, requests=tuple(judged))
+            view = structs.replace(view, requests=tuple(judged))
 
     def _can_load(self, pem: str) -> bool:
         node = self._node
@@ -275,7 +276,7 @@ class _Reconcile:
             digests |= relation.publish(answers, self._rejections(relation, plan), known)
         kept = (*sorted(digests), *self._endpoint.resumable_secrets(self._stored.secrets))
         self._endpoint.remove_secrets(known.keys() - kept)
-        updated = dataclasses.replace(plan.record, secrets=kept, digests=digests)
+        updated = structs.replace(plan.record, secrets=kept, digests=digests)
         record.write_record(self._node.peers, updated)
 
     def _answers(

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import dataclasses
 import logging
 import time
 from typing import TYPE_CHECKING
+
+import msgspec
 
 import errors
 from cluster.access import accounts
@@ -33,8 +34,7 @@ _PATRONI = (
 )
 
 
-@dataclasses.dataclass(frozen=True)
-class Issued:
+class Issued(msgspec.Struct, frozen=True):
     """A client certificate that was issued to an operator.
 
     `path` is the archive with the credentials. `warning` says why the certificate's access differs

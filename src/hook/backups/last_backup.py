@@ -7,9 +7,10 @@ it has had its turn. The first unit stores the backup. The others usually find n
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import logging
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 import errors
 from backup.admin.operations import BackupError, Operations
@@ -33,7 +34,7 @@ def take(backups: Backups, seconds: float, *, verify: bool) -> None:
         operations = backups.build_operations()
         # Juju may have broken the relation that provides the remote before this hook.
         if operations.remote is None and (previous := systemd_unit.configured_remote()):
-            operations = dataclasses.replace(operations, remote=rclone.Remote(previous))
+            operations = structs.replace(operations, remote=rclone.Remote(previous))
         operations.require_remote()
         if backups.only_reads():
             raise BackupError("this application only reads the remote")

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-import dataclasses
 import functools
 import logging
 import time
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 import errors
 from backup import create, keeper_files, secondary, worker
@@ -65,8 +67,7 @@ FOLDER_KEY = "backup-folder"
 """Key in the application's state for the `FolderMemory.name` of the folder that has backups."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Problem:
+class Problem(msgspec.Struct, frozen=True):
     """A problem with the backups or the options, for the unit status.
 
     Attributes:
@@ -224,7 +225,7 @@ class Backups:
             return ""
         if detail.folder != self.folder or detail.authentic == "yes":
             return ""
-        heir = dataclasses.replace(
+        heir = structs.replace(
             self._claimant, continues=detail.cluster, owner_wrote_at=detail.owner_wrote_at
         )
         found = assessment.assess(self._assess().stored, heir)
@@ -317,7 +318,7 @@ class Backups:
         detail, warnings = self._point_detail(found, cluster_name)
         if not cluster_name and self._node.peers.state().get(AUTH_KEY):
             extra_state = auth_history.with_authentication(detail.extra_state)
-            detail = dataclasses.replace(detail, extra_state=extra_state)
+            detail = structs.replace(detail, extra_state=extra_state)
         return detail, latest.describe(found), [*warnings, *found.warnings]
 
     def select_point_in_time(
@@ -361,7 +362,7 @@ class Backups:
         )
         if found.auth.enabled:
             extra_state = auth_history.with_authentication(detail.extra_state)
-            detail = dataclasses.replace(detail, extra_state=extra_state)
+            detail = structs.replace(detail, extra_state=extra_state)
         return detail, warnings
 
     def highest_revision(self) -> int:
@@ -455,7 +456,7 @@ class Backups:
         # When restoring from another cluster's folder, also count the revisions in this
         # application's own backups, because its clients may have seen any of them.
         high = max(listing.highest_revision, self.highest_revision() if cluster_name else 0)
-        return dataclasses.replace(
+        return structs.replace(
             fetch.source_of(operations.resolve_folder(self.folder, cluster_name), manifest),
             revision=manifest.revision,
             extra_state=manifest.extra_state,
@@ -491,7 +492,7 @@ class Backups:
         restored = committed if committed.source is Source.BACKUP else self._node.peers.restored()
         if restored is None or not isinstance(detail := restored.detail, RemoteBackup):
             return claimant
-        return dataclasses.replace(
+        return structs.replace(
             claimant, continues=detail.cluster, owner_wrote_at=detail.owner_wrote_at
         )
 

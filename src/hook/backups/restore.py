@@ -9,7 +9,6 @@ data (`prepare`). When all are ready, the planner commits the generation and the
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import datetime
 import functools
 import itertools
@@ -24,6 +23,8 @@ import stat
 import tempfile
 import urllib.parse
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 import errors
 import progress
@@ -120,7 +121,7 @@ def save_snapshot(
         raise errors.TargetError(
             f"cannot write to {directory}: {error.strerror}. No snapshot was saved"
         ) from error
-    return dataclasses.replace(info, path=directory / kept)
+    return structs.replace(info, path=directory / kept)
 
 
 def _free_name(stem: str, parent_fd: int) -> str:
@@ -151,7 +152,7 @@ def _take_verified(client: Client, path: pathlib.Path, shown: pathlib.Path) -> S
         with progress.file_phase("Saving the snapshot", f"{path}.part", client.status().db_size):
             taken = client.snapshot(path)
         info = snapshot.verify(path, sha256=taken.sha256)
-    return dataclasses.replace(info, path=shown)
+    return structs.replace(info, path=shown)
 
 
 @contextlib.contextmanager
@@ -447,7 +448,7 @@ def build_proposal(
         token=secrets.token_hex(16),
         source=generation.Source.BACKUP,
         initial_members=initial_members,
-        detail=dataclasses.replace(detail, first_revision=high),
+        detail=structs.replace(detail, first_revision=high),
         keep=keep,
         skip_backup=skip_backup,
     )
@@ -634,7 +635,7 @@ def _fetch(
 ) -> pathlib.Path:
     """Fetch the snapshot that `detail` describes into `directory`, and return its path."""
     if isinstance(detail, UnitSnapshot) and detail.unit == node.unit:
-        return fetch.fetch(dataclasses.replace(detail, url=""), directory).path
+        return fetch.fetch(structs.replace(detail, url=""), directory).path
     if isinstance(detail, LocalFile) and (kept := _verified_path(node, detail.sha256)).exists():
         # The caller changes the file. Rename it, so that a retry does not take it as verified.
         return kept.replace(directory / "in-use.db")

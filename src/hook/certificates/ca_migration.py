@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import time
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 from cluster.ca import migration
 from cluster.ca.migration import Context, Unit
@@ -66,7 +67,7 @@ class CaMigration:
         known = {key: ca for key, ca in self._known.items() if serving or key in needed}
         self._known = migration.update_tracked(known, needed, self._policy_input())
         for key in _by_fingerprint(received).keys() & self._known.keys():
-            self._known[key] = dataclasses.replace(self._known[key], relation=relation)
+            self._known[key] = structs.replace(self._known[key], relation=relation)
         external_cas.write(self._peers, self._known)
 
     def removed_cas(self, earlier: bytes, relation: int, trusted: bytes) -> bytes:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import concurrent.futures
-import dataclasses
 import ssl
 import time
 import urllib.parse
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 from cluster.model.view import PeerPort
 from etcd.server import config as etcd_config
@@ -35,17 +36,17 @@ def is_skewed(endpoints: Sequence[str]) -> bool:
 def add_findings(certificates: Store, etcd: Etcd) -> Etcd:
     """Return `etcd` with the certificates that are not valid yet: a member's, or the CAs'."""
     if etcd.members is not None:
-        return dataclasses.replace(etcd, members=tuple(map(_check_member, etcd.members)))
+        return structs.replace(etcd, members=tuple(map(_check_member, etcd.members)))
     own = (certificates.load(name) for name in (etcd_config.CLOSED_TLS, etcd_config.GATEWAY))
     start = max((facts.chain_not_before for facts in own if facts), default=0.0)
-    return dataclasses.replace(etcd, ca_valid_from=start) if start > time.time() else etcd
+    return structs.replace(etcd, ca_valid_from=start) if start > time.time() else etcd
 
 
 def _check_member(member: Member) -> Member:
     if member.peer_port is not PeerPort.OPEN:
         return member
     period = _read_validity(member.peer_urls[0])
-    return dataclasses.replace(member, clock_ahead=period is not None and period[0] > time.time())
+    return structs.replace(member, clock_ahead=period is not None and period[0] > time.time())
 
 
 def _read_validity(url: str) -> tuple[float, float] | None:

@@ -7,10 +7,11 @@ relation, which also triggers a hook on the other units when there is a new cert
 
 from __future__ import annotations
 
-import dataclasses
 import logging
 import time
 from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
 
 from cluster.model import upgrade_record, versions
 from etcd.server import service
@@ -53,15 +54,14 @@ class _Issued(NamedTuple):
     at: int
 
 
-@dataclasses.dataclass(frozen=True)
-class _Record:
+class _Record(msgspec.Struct, frozen=True):
     """The certificates issued on `db` relations.
 
     The key of a relation's current certificate is the relation ID. The key of an earlier
     certificate that a renewal has replaced is "RELATION_ID SERIAL".
     """
 
-    given: dict[str, _Issued] = dataclasses.field(default_factory=dict[str, _Issued])
+    given: dict[str, _Issued] = msgspec.field(default_factory=dict[str, _Issued])
 
 
 _RECORD = codec.Codec(_Record)

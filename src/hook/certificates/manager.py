@@ -9,11 +9,13 @@ connects with the `founder` certificate, which that CA signs.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import hashlib
 import json
 import time
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 from cluster.model import generation
 from etcd.server import config as etcd_config
@@ -40,8 +42,7 @@ RECHECK_INTERVAL = 6 * 3600  # seconds between full certificate checks when no e
 _DEPARTURE_POLL = 30.0  # seconds between checks whether a departing unit is gone
 
 
-@dataclasses.dataclass(frozen=True)
-class CertificateStatus:
+class CertificateStatus(msgspec.Struct, frozen=True):
     """The state of this unit's certificates.
 
     Attributes:
@@ -534,7 +535,7 @@ class Keyring:
             cert, key, _ = current
         else:
             usage = Usage.BOTH if sans else Usage.CLIENT
-            cert, key = dataclasses.astuple(signer.sign(common_name, sans, usage, uris=uris))
+            cert, key = structs.astuple(signer.sign(common_name, sans, usage, uris=uris))
         if old_signer:
             cert = tls_chain.complete(cert, ca)  # The old cluster may trust only the root.
         elif name == "peer":

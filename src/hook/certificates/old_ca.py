@@ -12,12 +12,13 @@ changed or removed cannot cut a member off: the unit keeps the certificates that
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import hashlib
 import time
 from typing import TYPE_CHECKING
 
+import msgspec
 import ops
+from msgspec import structs
 
 from cluster.model.mode import Stage
 from relations import certificates
@@ -34,8 +35,7 @@ OPTION = "take-over-credentials"
 _INHERITED = "inherited-old-ca"  # the label of the secret with the old CA of a standby's primary
 
 
-@dataclasses.dataclass(frozen=True)
-class OldCa:
+class OldCa(msgspec.Struct, frozen=True):
     """The old CAs that this unit trusts, and the certificates that it takes from them.
 
     Attributes:
@@ -75,8 +75,8 @@ class OldCa:
             for name, ca in ((PEER, peer_ca), (CLIENT, client_ca))
             if name not in given.signers and _is_signed_by(pair.cert, ca)
         }
-        merged = dataclasses.replace(given, pairs={**fitting, **given.pairs})
-        return dataclasses.replace(self, client_ca=client_ca, peer_ca=peer_ca, credentials=merged)
+        merged = structs.replace(given, pairs={**fitting, **given.pairs})
+        return structs.replace(self, client_ca=client_ca, peer_ca=peer_ca, credentials=merged)
 
     def signer(self, name: str, peer_address: str) -> CA | None:
         """Return the old CA that should sign the certificate `name`, if its key is known.

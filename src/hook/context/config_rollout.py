@@ -9,11 +9,12 @@ changes the options, or when the unit that rejected them can use them after all.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import json
 import logging
 import time
 from typing import TYPE_CHECKING, cast
+
+from msgspec import structs
 
 import errors
 from cluster.model.repair import Repair
@@ -108,7 +109,7 @@ def apply_options(node: PreparedNode, *, options_only: bool) -> None:
             if isinstance(error, errors.SettingError):  # The release has changed under them.
                 files.remove(configurator.FINGERPRINT_FILE)  # Check again in every hook.
                 problem = f"{error}. Change the option extra-settings"
-                node.state.settings = dataclasses.replace(node.settings, problem=problem)
+                node.state.settings = structs.replace(node.settings, problem=problem)
             return  # etcd already runs with these options, so they are not the cause.
         log.warning("etcd cannot start with the new options: %s", error)
         _reject(node, str(error))
@@ -120,7 +121,7 @@ def apply_options(node: PreparedNode, *, options_only: bool) -> None:
         # Revert the settings, or this unit would publish a port that etcd does not listen on.
         with contextlib.suppress(SettingsError):
             _revert(node, Failure(node.settings.fingerprint, str(error)))
-        node.state.settings = dataclasses.replace(node.settings, problem=str(error))
+        node.state.settings = structs.replace(node.settings, problem=str(error))
         node.schedule_reconcile(RETRY)
 
 

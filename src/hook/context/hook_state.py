@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING, Any
+
+from msgspec import structs
 
 if TYPE_CHECKING:
     from cluster.model.view import Unit
@@ -11,7 +12,6 @@ if TYPE_CHECKING:
     from hook.context.settings import Settings
 
 
-@dataclasses.dataclass
 class HookState:
     """What the planner's steps and a rejection of options change. It lasts for one hook.
 
@@ -22,15 +22,12 @@ class HookState:
         me_at_start: `me` as the other units see it. Juju commits changes only when the hook ends.
     """
 
-    me: Unit
-    settings: Settings
-    root: DataRoot
-    me_at_start: Unit = dataclasses.field(init=False)
-
-    def __post_init__(self) -> None:
-        """Keep the initial value of `me`."""
-        self.me_at_start = self.me
+    def __init__(self, me: Unit, settings: Settings, root: DataRoot):
+        self.me = me
+        self.settings = settings
+        self.root = root
+        self.me_at_start = me
 
     def update_me(self, **changes: Any) -> None:
         """Change fields of `me`, this unit's record for the peer databag."""
-        self.me = dataclasses.replace(self.me, **changes)
+        self.me = structs.replace(self.me, **changes)

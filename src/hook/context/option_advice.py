@@ -5,10 +5,11 @@ Every value here is valid, and stays in use.
 
 from __future__ import annotations
 
-import dataclasses
 import re
 import shlex
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from backup import schedule
 from cluster.analysis import wording
@@ -39,8 +40,7 @@ _Idle = tuple[tuple[str, ...], str]
 """Some options, and why they have no effect. In the remedy, OPTIONS stands for their names."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Deployment:
+class Deployment(msgspec.Struct, frozen=True):
     """The facts, other than options, that decide whether an option has an effect.
 
     Attributes:

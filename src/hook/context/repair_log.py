@@ -8,9 +8,10 @@ and survives a hook whose databag writes Juju discards.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import logging
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from backup import keeper_files
 from cluster.model import repair
@@ -32,8 +33,7 @@ FILE = local_state.STATE_DIR / "repairs.json"
 _KEY = "repairs"  # in the `extras` of a unit's databag
 
 
-@dataclasses.dataclass(frozen=True)
-class _Log:
+class _Log(msgspec.Struct, frozen=True):
     repairs: tuple[Repair, ...] = ()
 
 

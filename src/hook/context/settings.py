@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import hashlib
 import itertools
 import json
 import shlex
 from typing import TYPE_CHECKING
 
+import msgspec
+from msgspec import structs
+
 import errors
+import records
 from backup import schedule
 from backup.catalog import repository
 from backup.remote import settings as remote_settings
@@ -84,8 +87,7 @@ def _window(text: str) -> str:
     return " ".join(text.split())
 
 
-@dataclasses.dataclass(frozen=True)
-class Settings(EtcdOptions):
+class Settings(EtcdOptions, records.Redacted, records.PartlyCompared, frozen=True):
     """The parsed options, which `config.yaml` explains. Durations are in seconds.
 
     Attributes:
@@ -102,6 +104,9 @@ class Settings(EtcdOptions):
         requested_fingerprint: the fingerprint of the options set in Juju.
         rejected: the settings that the operator asked for, if etcd cannot start with them.
     """
+
+    REDACTED = ("raw", "rejected")
+    NOT_COMPARED = ("raw", "problem", "advisories", "requested_fingerprint", "rejected")
 
     # Whether etcd may bind a port below 1024 depends on the machine, so each unit checks that.
     port: int = options.integer("port", 2379, 1, 65535)
@@ -170,11 +175,11 @@ class Settings(EtcdOptions):
     paused: bool = options.plain("paused", False)
     standby: bool = False
     client_urls: tuple[str, ...] = ()
-    raw: Raw = dataclasses.field(default_factory=dict[str, Value], compare=False, repr=False)
-    problem: str = dataclasses.field(default="", compare=False)
-    advisories: tuple[Advisory, ...] = dataclasses.field(default=(), compare=False)
-    requested_fingerprint: str = dataclasses.field(default="", compare=False)
-    rejected: Settings | None = dataclasses.field(default=None, compare=False, repr=False)
+    raw: Raw = msgspec.field(default_factory=dict[str, Value])
+    problem: str = ""
+    advisories: tuple[Advisory, ...] = ()
+    requested_fingerprint: str = ""
+    rejected: Settings | None = None
 
     @classmethod
     def parse(cls, raw: Raw) -> Settings:
@@ -223,7 +228,7 @@ class Settings(EtcdOptions):
         return Policy(
             # A member that has just started calls an election within two election timeouts, so
             # wait at least three of them for quorum.
-            quorum_wait=max(Policy.quorum_wait, 3 * self.election_ms / 1000),
+            quorum_wait=max(Policy().quorum_wait, 3 * self.election_ms / 1000),
             recover_quorum_loss=self.recover_quorum_loss,
             recover_total_loss=self.recover_total_loss,
             recover_nospace=self.recover_nospace,
@@ -271,7 +276,7 @@ def resolve(raw: Raw, agreed: Raw, refused: Mapping[str, str], application: str)
     """
     raw, problems, slips = _require_units(raw, agreed, application)
     settings = _choose(raw, agreed, refused, application)
-    return dataclasses.replace(
+    return structs.replace(
         settings,
         problem=settings.problem or next(iter(problems), ""),
         advisories=(*slips, *settings.advisories),
@@ -325,7 +330,7 @@ def _choose(raw: Raw, agreed: Raw, refused: Mapping[str, str], application: str)
         problem = f"{error}. Still using the previous options"
         with contextlib.suppress(InvalidValueError):
             raw = classic_options.translate(raw, OPTIONS.values())
-        return dataclasses.replace(kept, problem=problem, requested_fingerprint=_fingerprint(raw))
+        return structs.replace(kept, problem=problem, requested_fingerprint=_fingerprint(raw))
     if (reason := refused.get(wanted.fingerprint)) is None:
         return wanted
     kept = _previous(raw, {key: agreed[key] for key in ETCD if key in agreed})
@@ -340,7 +345,7 @@ def _choose(raw: Raw, agreed: Raw, refused: Mapping[str, str], application: str)
         f"etcd cannot start with {new}: {reason}. Still using the previous options. "
         f"Set another value, or run `juju config {application} {old}`"
     )
-    return dataclasses.replace(
+    return structs.replace(
         kept, problem=problem, requested_fingerprint=wanted.fingerprint, rejected=wanted
     )
 
@@ -357,7 +362,7 @@ def _check_extra_values(settings: Settings, agreed: Raw) -> Settings:
     if setting_values.list_problems(set(settings.extra) - set(previous.extra if previous else ())):
         raise SettingsError(f"Invalid extra-settings: {'. '.join(problems)}")
     slip = Advisory(Topic.SLIP, f"correct extra-settings: {'; '.join(problems)}")
-    return dataclasses.replace(settings, advisories=(slip,))
+    return structs.replace(settings, advisories=(slip,))
 
 
 def _keep_agreed_spelling(settings: Settings, agreed: Raw) -> Settings:
@@ -371,7 +376,7 @@ def _keep_agreed_spelling(settings: Settings, agreed: Raw) -> Settings:
         with contextlib.suppress(InvalidValueError):
             if etcd_options.history_seconds(previous) == etcd_options.history_seconds(current):
                 kept = Settings.parse({**settings.raw, key: previous})
-                return dataclasses.replace(kept, paused=settings.paused, standby=settings.standby)
+                return structs.replace(kept, paused=settings.paused, standby=settings.standby)
     return settings
 
 

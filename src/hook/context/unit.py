@@ -8,7 +8,6 @@ that it needs, so the type checker rejects a call that comes before the phase.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import functools
 import logging
 import math
@@ -16,6 +15,7 @@ import time
 import urllib.parse
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+import msgspec
 import ops
 
 import errors
@@ -60,8 +60,7 @@ class Observation(NamedTuple):
     disk: Disk
 
 
-@dataclasses.dataclass(frozen=True)
-class Node:
+class Node(msgspec.Struct, frozen=True, dict=True):
     """This unit, as one hook or action sees it. Everything that can change is in `state`.
 
     Attributes:
@@ -347,8 +346,7 @@ class Node:
             log.warning("Cannot schedule a reconcile, so waiting for update-status: %s", error)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class PreparedNode(Node):
+class PreparedNode(Node, frozen=True, kw_only=True):
     """This unit, once the hook has checked its certificates and packages.
 
     Attributes:
@@ -373,8 +371,7 @@ class PreparedNode(Node):
         return _host(published) or self.addresses.client
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class ObservedNode(PreparedNode):
+class ObservedNode(PreparedNode, frozen=True, kw_only=True):
     """This unit, once the planner has run. `seen` is the planner's last observation."""
 
     seen: Observation
@@ -396,7 +393,7 @@ def with_observation(node: PreparedNode, etcd: Etcd, disk: Disk) -> ObservedNode
 
 
 def _fields(node: Node, kind: type[Node]) -> dict[str, Any]:
-    return {field.name: getattr(node, field.name) for field in dataclasses.fields(kind)}
+    return {name: getattr(node, name) for name in kind.__struct_fields__}
 
 
 def _host(url: str | None) -> str | None:

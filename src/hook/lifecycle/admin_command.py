@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import pathlib
 import shlex
 import urllib.parse
 from typing import TYPE_CHECKING
+
+import msgspec
 
 import errors
 from cluster.analysis.identity import Identity
@@ -57,8 +58,7 @@ export no_proxy="$NO_PROXY"
 """
 
 
-@dataclasses.dataclass(frozen=True)
-class Progress:
+class Progress(msgspec.Struct, frozen=True):
     """The generation records as this unit last saw them. `etcd-admin restore --wait` polls this.
 
     Attributes:
@@ -88,8 +88,7 @@ class Progress:
         return cls(committed.number, committed.confirmed, rolled_back, proposed, reason)
 
 
-@dataclasses.dataclass(frozen=True)
-class AdminConfig:
+class AdminConfig(msgspec.Struct, frozen=True):
     """What `etcd-admin` knows about the cluster.
 
     Attributes:
@@ -108,7 +107,7 @@ class AdminConfig:
     member: str = ""
     units: tuple[Unit, ...] = ()
     progress: Progress = Progress()
-    published: Endpoints = dataclasses.field(default_factory=Endpoints)
+    published: Endpoints = msgspec.field(default_factory=Endpoints)
     identity: Identity | None = None
     takeover: bool = False
 

@@ -8,13 +8,14 @@ an etcd without any record, changes nothing on the machine.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import itertools
 import logging
 import os
 import pathlib
 import shutil
 from typing import TYPE_CHECKING
+
+import msgspec
 
 import errors
 from backup import keeper_files
@@ -50,8 +51,7 @@ class ForeignEtcdError(errors.EtcdError):
     """This machine's etcd does not belong to this unit."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Owner:
+class Owner(msgspec.Struct, frozen=True):
     """A unit, identified across models. `model` is the model's name."""
 
     model_uuid: str

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import logging
 import time
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 import errors
 from backup import create
@@ -275,7 +276,7 @@ def force_raft_snapshot(node: Node, release: str) -> None:
     # If this hook is killed, the next one must rewrite the configuration.
     files.remove(configurator.FINGERPRINT_FILE)
     etcd_config.ensure_config(
-        dataclasses.replace(EtcdConfigurator(node).config_for(), snapshot_count=1)
+        structs.replace(EtcdConfigurator(node).config_for(), snapshot_count=1)
     )
     before = dry_run.newest_snapshot(node.root.etcd_dir)
     reads = inspection.database_size(node.root.etcd_dir) / queries.DISK_READ_RATE

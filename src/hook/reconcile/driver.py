@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import dataclasses
 import logging
 import time
 from typing import TYPE_CHECKING
 
 import ops
+from msgspec import structs
 
 import errors
 from backup.restore import peer_transfer
@@ -94,7 +94,7 @@ class Reconciler:
                 f"etcd cannot run: {self._start_failure}. Fix the cause, and the "
                 "charm will start etcd"
             )
-            return dataclasses.replace(ended.plan, state=State.DOWN, message=message), view
+            return structs.replace(ended.plan, state=State.DOWN, message=message), view
         return ended.plan, view
 
     def _drive(self, recover: str | None) -> tuple[loop.Outcome, View]:

@@ -7,10 +7,12 @@ reconcile still runs every hour, and when a certificate is due for renewal.
 
 from __future__ import annotations
 
-import dataclasses
 import pathlib
 import time
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 import errors
 from backup import keeper_files
@@ -35,8 +37,7 @@ FILE = files.MEMORY / "idle.json"
 MAX_AGE = 3600.0  # seconds between full reconciles
 
 
-@dataclasses.dataclass(frozen=True)
-class _Connection:
+class _Connection(msgspec.Struct, frozen=True):
     """How to reach etcd without calling Juju. Implements `observe.EtcdAccess`."""
 
     root: str
@@ -51,8 +52,7 @@ class _Connection:
         return Client(self.urls, pem_files.TLSFiles(*map(pathlib.Path, self.tls)))
 
 
-@dataclasses.dataclass(frozen=True)
-class _IdleState:
+class _IdleState(msgspec.Struct, frozen=True):
     """The state at the end of a reconcile that left nothing to do.
 
     Attributes:
@@ -143,7 +143,5 @@ def _summarize(etcd: Etcd, disk: Disk) -> str:
 
     Values that change whenever a client writes are left out.
     """
-    members = tuple(dataclasses.replace(m, raft_index=0) for m in etcd.members or ())
-    return repr(
-        (dataclasses.replace(etcd, members=members), dataclasses.replace(disk, finished=0))
-    )
+    members = tuple(structs.replace(m, raft_index=0) for m in etcd.members or ())
+    return repr((structs.replace(etcd, members=members), structs.replace(disk, finished=0)))

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-import dataclasses
 import logging
 import secrets
 import time
 from typing import TYPE_CHECKING, Protocol
+
+from msgspec import structs
 
 import errors
 from cluster import plan
@@ -67,14 +68,14 @@ class Observer:
             if label:
                 self._node.state.update_me(replaced_by=label)
                 return self._observe(leader, recover)
-            view = dataclasses.replace(view, now=time.time(), order_problem=problem)
+            view = structs.replace(view, now=time.time(), order_problem=problem)
         if not bootstrap.depends_on_backups(view):
             return view
         newest, blocker = self._backups.find_recovery_source()
         if newest and view.order_problem:
             command = wording.action_command(view, "restore time=latest dry-run=true")
             newest, blocker = None, f"{view.order_problem}. If there is none, run {command}"
-        return dataclasses.replace(
+        return structs.replace(
             view, now=time.time(), newest_backup=newest, bootstrap_blocker=blocker
         )
 
@@ -96,7 +97,7 @@ class Observer:
         etcd = clock_skew.add_findings(node.certificates, etcd)
         failure = _diagnose_failure(node, etcd) if etcd.service is Service.FAILED else None
         if failure is not None and not failure.blames_data:
-            etcd = dataclasses.replace(etcd, failure=failure.message)
+            etcd = structs.replace(etcd, failure=failure.message)
         disk, releases = _observe_disk(node, etcd, failure), upgrade.observe_releases(node)
         report = takeover.build_report(node, etcd, disk, releases, self._credentials_problem)
         served_data.update_report(node)
@@ -194,7 +195,7 @@ def observe_etcd(node: EtcdAccess, *, ready: bool = True, moving: bool = False) 
     if not ready or not node.endpoints():
         return _service_view(moving, service.state())
     if hold.is_active():
-        return dataclasses.replace(_service_view(moving, service.state()), held=True)
+        return structs.replace(_service_view(moving, service.state()), held=True)
     stall = fault_reports.current_stall()
     with node.client() as client:
         local = _local_status(client, node.local_url)
@@ -202,14 +203,14 @@ def observe_etcd(node: EtcdAccess, *, ready: bool = True, moving: bool = False) 
             client.avoid(node.local_url)
         # If etcd responds, it is running, so skip the call to systemd.
         seen = _service_view(moving, Service.RUNNING if local else service.state())
-        seen = dataclasses.replace(seen, local_id=local.member_id if local else None)
+        seen = structs.replace(seen, local_id=local.member_id if local else None)
         try:
             membership = client.observe(local)
             leader = membership.leader or client.leader()
             alarms = client.alarms() if membership.alarms is None else membership.alarms
         except errors.EtcdError as error:
             log.debug("The cluster is not responding: %s", error)
-            return dataclasses.replace(
+            return structs.replace(
                 seen,
                 clock_skewed=_clock_skewed(node, error),
                 fault=stall,
@@ -217,7 +218,7 @@ def observe_etcd(node: EtcdAccess, *, ready: bool = True, moving: bool = False) 
             )
         links = peer_links.find_unverified(client, membership.members)
     corrupt = {alarm.member_id for alarm in alarms if alarm.kind == "CORRUPT"}
-    return dataclasses.replace(
+    return structs.replace(
         seen,
         members=tuple(_complete_member(m, m.id in corrupt) for m in membership.members),
         cluster_id=membership.cluster_id,
@@ -233,8 +234,8 @@ def observe_etcd(node: EtcdAccess, *, ready: bool = True, moving: bool = False) 
 def _complete_member(member: Member, corrupt: bool) -> Member:
     """Return the member with its alarm and, if it reported no status, the state of its port."""
     if member.peer_urls and not (member.healthy or member.raft_index or member.learner):
-        member = dataclasses.replace(member, peer_port=peer_port.probe(member.peer_urls[0]))
-    return dataclasses.replace(member, corrupt=corrupt)
+        member = structs.replace(member, peer_port=peer_port.probe(member.peer_urls[0]))
+    return structs.replace(member, corrupt=corrupt)
 
 
 def _local_fault(membership: responses.Membership, local_id: int | None, stall: Fault) -> Fault:
@@ -315,7 +316,7 @@ def _observe_disk(node: Node, etcd: Etcd, failure: Failure | None) -> Disk:
     differs = failure.differing_members if failure is not None else 0
     wal_damaged = failure is not None and failure.wal_damaged
     finished = _finished_generation(node)
-    return dataclasses.replace(disk, differs=differs, finished=finished, wal_damaged=wal_damaged)
+    return structs.replace(disk, differs=differs, finished=finished, wal_damaged=wal_damaged)
 
 
 def _finished_generation(node: Node) -> int:

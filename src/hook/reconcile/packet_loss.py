@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 import time
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 from cluster.analysis import queries
 from cluster.model.view import Etcd, Fault, PeerPort, Unit
@@ -35,7 +36,7 @@ def add_findings(node: Node, etcd: Etcd) -> Etcd:
     # a raft leader does help, because another member then leads.
     starved = etcd.fault is Fault.HUNG and etcd.local_id not in (None, etcd.leader)
     fault = Fault.NONE if starved else etcd.fault
-    return dataclasses.replace(etcd, large_packets_lost=lost, fault=fault)
+    return structs.replace(etcd, large_packets_lost=lost, fault=fault)
 
 
 def _is_suspect(node: Node, etcd: Etcd, unit: Unit) -> bool:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 from cluster.analysis import queries
 from cluster.model.mode import Stage
@@ -68,7 +69,7 @@ def examine(
     available = (*releases.bundled, *(unit.release for unit in units if unit.release))
     unit = Joiner(
         node.application,
-        dataclasses.replace(releases, bundled=available),
+        structs.replace(releases, bundled=available),
         node.settings.quota_bytes,
         node.root.free_bytes(),
     )

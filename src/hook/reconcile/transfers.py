@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 import logging
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 import errors
 from cluster.rules import alarms
@@ -30,7 +31,7 @@ def add_transfers(
         return etcd
     with connect() as client:
         members = tuple(_with_transfers(client, member) for member in etcd.members)
-    return dataclasses.replace(etcd, members=members)
+    return structs.replace(etcd, members=members)
 
 
 def _with_transfers(client: Client, member: Member) -> Member:
@@ -41,4 +42,4 @@ def _with_transfers(client: Client, member: Member) -> Member:
     except errors.EtcdError as error:
         log.warning("Cannot tell whether %s has copied the leader's data: %s", member.name, error)
         transfers = _UNKNOWN
-    return dataclasses.replace(member, transfers=transfers)
+    return structs.replace(member, transfers=transfers)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import dataclasses
 import hashlib
 import re
 import time
@@ -12,8 +11,10 @@ from typing import TYPE_CHECKING
 
 import msgspec
 import ops
+from msgspec import structs
 
 import errors
+import records
 from backup import keeper_files
 from backup.catalog.signing import Keys
 from backup.standby import follower
@@ -49,8 +50,7 @@ class ExportError(errors.Error):
     """The option `standby-of` names no usable export."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Export:
+class Export(records.Redacted, frozen=True):
     """The content of an export. Its field names are storage keys.
 
     Attributes:
@@ -69,17 +69,19 @@ class Export:
         partial: the records of clients and the old CA did not fit, and are only in the update.
     """
 
+    REDACTED = ("keys", "client_ca", "passwords", "old_ca")
+
     folder: str
     interval: float
-    keys: Keys = dataclasses.field(repr=False)
-    client_ca: dict[str, str] = dataclasses.field(repr=False)
+    keys: Keys
+    client_ca: dict[str, str]
     issued: str
     revoked: str
-    passwords: dict[str, str] = dataclasses.field(repr=False)
+    passwords: dict[str, str]
     managed_since: float
     released: dict[str, float]
     common_name: str
-    old_ca: dict[str, str] = dataclasses.field(default_factory=dict[str, str], repr=False)
+    old_ca: dict[str, str] = msgspec.field(default_factory=dict[str, str])
     sequence: int = 0
     partial: bool = False
 
@@ -107,7 +109,7 @@ class Export:
         """A hash that changes with the content, and reveals nothing of it."""
         # Earlier charm revisions lack these fields, and must arrive at the same hash.
         later = ("sequence", "partial", *(() if self.old_ca else ("old_ca",)))
-        content = {k: v for k, v in dataclasses.asdict(self).items() if k not in later}
+        content = {k: v for k, v in structs.asdict(self).items() if k not in later}
         return hashlib.sha256(msgspec.json.encode(content, order="sorted")).hexdigest()[:16]
 
     @property
@@ -128,7 +130,7 @@ class Export:
         """
         if len(self.to_text()) <= MAX_LENGTH:
             return self
-        return dataclasses.replace(
+        return structs.replace(
             self, issued="", revoked="", passwords={}, released={}, old_ca={}, partial=True
         )
 
@@ -237,7 +239,7 @@ def adopt(node: Node, export: Export, users: Iterable[str]) -> None:
         passwords.write_passwords(peers, export.passwords)
     deployment.set_default_common_name(peers, export.common_name)
     explained = {each.name for each in issued.unexpired([export.issued], time.time())}
-    record = dataclasses.replace(
+    record = structs.replace(
         access_record.read_record(peers),
         managed_since=export.managed_since,
         released=export.released,

@@ -10,9 +10,8 @@ because it has leaked, and the holder of an old export must not be able to learn
 
 from __future__ import annotations
 
-import dataclasses
-
 import msgspec
+from msgspec import structs
 
 from backup.standby import updates
 from backup.standby.updates import Update
@@ -24,7 +23,7 @@ def to_update(current: Export) -> Update:
     """Return the update for a primary's complete, current export."""
     hashes = {key: digest for digest, key in current.ca_keys.items()}
     keyless = {field: hashes.get(text, text) for field, text in current.client_ca.items()}
-    clients = msgspec.json.encode(dataclasses.replace(current, client_ca=keyless, revoked=""))
+    clients = msgspec.json.encode(structs.replace(current, client_ca=keyless, revoked=""))
     return Update(
         sequence=current.sequence,
         export=current.fingerprint,
@@ -47,7 +46,7 @@ def apply(export: Export, update: Update | None) -> Export:
     if newer and keys.keys() >= set(update.ca_keys):
         client_ca = {field: keys.get(text, text) for field, text in merged.client_ca.items()}
     before, since = map(revocation.parse_revoked_serials, (export.revoked, update.revoked))
-    return dataclasses.replace(
+    return structs.replace(
         merged,
         folder=export.folder,
         keys=export.keys.extended(update.keys),

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 import time
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 from backup import keeper_files
 from backup.standby import updates
@@ -33,7 +34,7 @@ def record_export(model: ops.Model, node: Node, folder: str) -> Export:
         sequence = max(sequence + 1, int(time.time()))
         node.peers.set_state(SEQUENCE_KEY, str(sequence))
         node.peers.set_state(EXPORT_KEY, current.fingerprint)
-    return dataclasses.replace(current, sequence=sequence)
+    return structs.replace(current, sequence=sequence)
 
 
 def write_update(model: ops.Model, node: Node, folder: str) -> None:

@@ -18,7 +18,6 @@ that revision from the cluster.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import itertools
 import json
 import logging
@@ -29,6 +28,8 @@ import sys
 import threading
 import time
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 import background
 import errors
@@ -199,9 +200,7 @@ class Archiver:
         if chosen.gap:
             log.warning("The change archive has a gap: %s", chosen.gap)
             gap_end = max(chosen.gap_end, self.status.gap_end)
-            self.status = dataclasses.replace(
-                self.status, gap=chosen.gap, gap_at=now, gap_end=gap_end
-            )
+            self.status = structs.replace(self.status, gap=chosen.gap, gap_at=now, gap_end=gap_end)
             self._publish_status()
         return self._last
 
@@ -412,7 +411,7 @@ class Archiver:
         )
         # A replay skips empty segments, so it would not find hashes or TTLs there.
         if writer.size:
-            header = dataclasses.replace(header, hashes=self._poller.take_hashes(writer.last))
+            header = structs.replace(header, hashes=self._poller.take_hashes(writer.last))
             if self._stopping.is_set() or not self._leases.is_behind:
                 self._leases.wait()
             header = self._leases.move_to(header)
@@ -448,7 +447,7 @@ class Archiver:
             self._behind = True
             raise errors.GapError(f"the archiver has fallen {behind} revisions behind the cluster")
         self._check_auth()
-        self.status = dataclasses.replace(self.status, received=received)
+        self.status = structs.replace(self.status, received=received)
         self._publish_status()
 
     def _check_auth(self) -> None:
@@ -457,7 +456,7 @@ class Archiver:
         users_changed = before.revision not in (0, self._auth.revision) and self._auth.revision
         if users_changed or before.enabled != self._auth.enabled:
             self._header_due = True
-            self.status = dataclasses.replace(self.status, wanted=time.time())
+            self.status = structs.replace(self.status, wanted=time.time())
             self._publish_status()
 
     def _report(self, error: str) -> None:
@@ -472,7 +471,7 @@ class Archiver:
             last: at for last, at in self._arrivals.items() if not 0 < last <= stored
         }
         now = time.time()
-        self.status = dataclasses.replace(
+        self.status = structs.replace(
             self.status,
             at=now,
             # `wanted` is the time at which the archiver asked for a backup. Only a backup taken

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import json
 import logging
 import time
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 import background
 from backup import archiver_status, keeper_files
@@ -107,7 +108,7 @@ class ArchiverSupervisor:
         if before.at < self._wanted_since:
             # The lag and the error are those of an earlier archiver, perhaps of another cluster.
             before = archiver_status.Status(at=self._wanted_since, wanted=before.wanted)
-        status = dataclasses.replace(
+        status = structs.replace(
             before,
             at=time.time(),
             waiting_since=before.waiting_since or before.at,

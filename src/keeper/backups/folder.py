@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-import dataclasses
 import logging
 import pathlib
 import time
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 from backup import create, worker
 from backup.catalog.owner import Heartbeat
@@ -84,7 +85,7 @@ class BackupFolder:
         create.remove_stale_directories(pathlib.Path(self.config.workdir))
         listing = self._list()
         if not self._assess(listing).denial and self._is_reverted(listing, client):
-            listing = dataclasses.replace(listing, reverted=listing.reverted | {self.cluster_id})
+            listing = structs.replace(listing, reverted=listing.reverted | {self.cluster_id})
             self._record_revert()
         self._use(listing)
 
@@ -92,7 +93,7 @@ class BackupFolder:
         """Record this application as the folder's owner."""
         owner = self._assessed.owner_record
         self._catalog.write_owner(owner)
-        self._use(dataclasses.replace(self._listing, owner=owner, has_owner_file=True))
+        self._use(structs.replace(self._listing, owner=owner, has_owner_file=True))
 
     def renew(self, backup_ids: Iterable[str], *, marker: bool) -> None:
         """Write some pins again, and with `marker`, the record of a revert."""

@@ -10,8 +10,9 @@ Times are Unix times, and durations are in seconds.
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from backup import schedule
 from backup.catalog import listing, pins, write_access
@@ -36,8 +37,7 @@ _RENEWAL_RETRY = 3600.0
 _ALWAYS_COMPARED = 3600.0  # the interval from which every backup is compared with the members
 
 
-@dataclasses.dataclass(frozen=True)
-class Timers:
+class Timers(msgspec.Struct, frozen=True):
     """When this keeper process last did or tried something, with 0 for never.
 
     Attributes:
@@ -56,8 +56,7 @@ class Timers:
     uncompared_at: float = 0.0
 
 
-@dataclasses.dataclass(frozen=True)
-class Poll:
+class Poll(msgspec.Struct, frozen=True):
     """What etcd and the election said at the start of this poll.
 
     Attributes:
@@ -77,8 +76,7 @@ class Poll:
     elected_member: str = ""
 
 
-@dataclasses.dataclass(frozen=True)
-class Verifying:
+class Verifying(msgspec.Struct, frozen=True):
     """The state of this unit's verifier.
 
     Attributes:
@@ -94,8 +92,7 @@ class Verifying:
     not_before: float = 0.0
 
 
-@dataclasses.dataclass(frozen=True)
-class ArchiveSummary:
+class ArchiveSummary(msgspec.Struct, frozen=True):
     """What the last listing of the archive showed.
 
     Attributes:
@@ -111,13 +108,11 @@ class ArchiveSummary:
     outdated: bool = False
 
 
-@dataclasses.dataclass(frozen=True)
-class ListFolder:
+class ListFolder(msgspec.Struct, frozen=True):
     """List the folder, compare it with the cluster, and assess it."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Supervise:
+class Supervise(msgspec.Struct, frozen=True):
     """Start or stop the work that runs in the background.
 
     Attributes:
@@ -133,15 +128,13 @@ class Supervise:
     uploads: bool
 
 
-@dataclasses.dataclass(frozen=True)
-class Claim:
+class Claim(msgspec.Struct, frozen=True):
     """Write the owner file. If that is `required`, a backup waits for it."""
 
     required: bool
 
 
-@dataclasses.dataclass(frozen=True)
-class Renew:
+class Renew(msgspec.Struct, frozen=True):
     """Write these pins again, and the revert marker if `marker` is set.
 
     A store's expiry rule deletes them like any other object. They cannot be written again once
@@ -152,53 +145,45 @@ class Renew:
     marker: bool
 
 
-@dataclasses.dataclass(frozen=True)
-class SendHeartbeat:
+class SendHeartbeat(msgspec.Struct, frozen=True):
     """Signal to other applications that the folder's owner is running. See `write_access`."""
 
     period: float
 
 
-@dataclasses.dataclass(frozen=True)
-class CheckAuth:
+class CheckAuth(msgspec.Struct, frozen=True):
     """Ask etcd whether users or authentication have changed since a backup."""
 
     since: Manifest
 
 
-@dataclasses.dataclass(frozen=True)
-class Skip:
+class Skip(msgspec.Struct, frozen=True):
     """Record that the newest backup still has every write."""
 
 
-@dataclasses.dataclass(frozen=True)
-class BackUp:
+class BackUp(msgspec.Struct, frozen=True):
     """Take a backup, and with `compare`, compare it with the members."""
 
     compare: bool
 
 
-@dataclasses.dataclass(frozen=True)
-class PruneArchive:
+class PruneArchive(msgspec.Struct, frozen=True):
     """List the archive, delete its expired segments, and find the backups that it needs."""
 
 
-@dataclasses.dataclass(frozen=True)
-class DeleteBackups:
+class DeleteBackups(msgspec.Struct, frozen=True):
     """Delete these backups, and the files of interrupted uploads."""
 
     ids: frozenset[str]
 
 
-@dataclasses.dataclass(frozen=True)
-class Verify:
+class Verify(msgspec.Struct, frozen=True):
     """Start verifying a backup in the background."""
 
     backup: Manifest
 
 
-@dataclasses.dataclass(frozen=True)
-class Wait:
+class Wait(msgspec.Struct, frozen=True):
     """End this poll."""
 
     seconds: float = POLL_INTERVAL
@@ -210,8 +195,7 @@ Step = (
 )  # fmt: skip
 
 
-@dataclasses.dataclass(frozen=True)
-class View:
+class View(msgspec.Struct, frozen=True):
     """Everything that the next step depends on.
 
     Attributes:

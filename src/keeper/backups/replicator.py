@@ -7,11 +7,13 @@ during a round, because both units store the same objects under the same names.
 
 from __future__ import annotations
 
-import dataclasses
 import functools
 import logging
 import time
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 import background
 from backup import keeper_files, schedule, secondary
@@ -43,8 +45,7 @@ _DAMAGED_RETRY = 21600.0  # seconds before a damaged backup is tried again
 _STOP_TIMEOUT = 5.0  # seconds to wait for a running round when the keeper stops
 
 
-@dataclasses.dataclass(frozen=True)
-class CopyJob:
+class CopyJob(msgspec.Struct, frozen=True):
     """The input of one round of copying.
 
     Attributes:
@@ -109,7 +110,7 @@ class Replicator:
             brief = job.elected and job.config.export_fingerprint and began < self._sync_at
             if brief and not self._more and self._segments.copy_new(job.config):
                 reached = self._segments.reached
-                self._status = dataclasses.replace(self._status, changes_copied_at=reached)
+                self._status = structs.replace(self._status, changes_copied_at=reached)
             else:
                 self._status = self._sync(job)
                 self._sync_at = began + _LIST_INTERVAL
@@ -128,7 +129,7 @@ class Replicator:
         self._failures, self._sync_at = self._failures + 1, 0.0
         self._segments.forget()
         self._next = schedule.next_retry_time(time.time(), self._failures, job.config.interval)
-        self._status = dataclasses.replace(self._status, copy_error=message)
+        self._status = structs.replace(self._status, copy_error=message)
 
     def _sync(self, job: CopyJob) -> CopyStatus:
         """List the copies. If elected, also copy the next backup or segments, and prune."""
@@ -139,7 +140,7 @@ class Replicator:
         copies = self._assess(job, remote, catalog.read())
         if copies.mismatch == missing_folder.CAUSE or (job.elected and copies.denial):
             raise RemoteError(error_map.Kind.CONFIG, copies.denial)
-        primary = dataclasses.replace(job.primary.listing, archive_bases=job.needed)
+        primary = structs.replace(job.primary.listing, archive_bases=job.needed)
         unmarked = job.primary.cluster_id in primary.reverted - copies.listing.reverted
         if unmarked and copies.listing.authentic:
             catalog.mark_reverted(job.primary.cluster_id)  # A standby may follow the copy.
@@ -252,7 +253,7 @@ def _find_forks(
     if not primary.listing.cluster_ids <= forks.list_shared(both):
         archives = read_archives()
         segments = archive.merge_segments(archives.primary, archives.copy)
-    stored = dataclasses.replace(primary.stored, listing=both, segments=segments)
+    stored = structs.replace(primary.stored, listing=both, segments=segments)
     found = assess(stored, primary.claimant, primary.cluster_id)
     if primary.cluster_id in found.forked:
         raise RemoteError(error_map.Kind.CONFIG, found.fork_message)
@@ -268,7 +269,7 @@ def _sync_owner_and_pins(job: CopyJob, catalog: Catalog, found: Assessment) -> L
     if not found.is_claimed:
         catalog.remote.check()  # this creates the bucket if it is missing
         catalog.write_owner(found.owner_record)
-        copies = dataclasses.replace(copies, owner=found.owner_record, has_owner_file=True)
+        copies = structs.replace(copies, owner=found.owner_record, has_owner_file=True)
     pins = dict(copies.pins)
     for wanted in {m.id for m in copies.manifests} & {m.id for m in primary.manifests}:
         pin = primary.pins.get(wanted)
@@ -279,7 +280,7 @@ def _sync_owner_and_pins(job: CopyJob, catalog: Catalog, found: Assessment) -> L
             elif not pin and wanted in pins:
                 catalog.unpin(wanted)
                 del pins[wanted]
-    return dataclasses.replace(copies, pins=pins)
+    return structs.replace(copies, pins=pins)
 
 
 def _copy(job: CopyJob, remote: rclone.Remote, manifest: Manifest) -> None:

@@ -8,13 +8,14 @@ step, and this module only observes and performs them.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import logging
 import operator
 import pathlib
 import shutil
 import time
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 import background
 import errors
@@ -138,7 +139,7 @@ class BackupScheduler:
         self._reported: tuple[object, ...] = (None,)  # the inputs of `_report_folder`
         self._timers = Timers()
         self._clock_offset = time.time() - time.monotonic()
-        self.status = dataclasses.replace(keeper_files.Status.read(status), listed_at=0.0)
+        self.status = structs.replace(keeper_files.Status.read(status), listed_at=0.0)
 
     def step(self) -> float:
         """Do whatever is due, and return the seconds until the next step."""
@@ -150,7 +151,7 @@ class BackupScheduler:
             self._fail(self._root_watch.problem or str(error))
             return schedule.next_retry_time(0.0, self.status.failures, _MAX_BACKOFF)
         except ValueError as error:
-            self._publish(dataclasses.replace(self.status, role="blind", error=str(error)))
+            self._publish(structs.replace(self.status, role="blind", error=str(error)))
         except Exception as error:  # the caller's task logs it and calls `step` again
             self._fail(background.describe(error))
             raise
@@ -187,7 +188,7 @@ class BackupScheduler:
         if pauses.awaits_keys(config, abs(now - self._started_at)):
             return self._pause(pauses.NO_KEYS)
         if self.status.role == "off":  # the first listing of a remote can take minutes
-            self._publish(dataclasses.replace(self.status, role="candidate"))
+            self._publish(structs.replace(self.status, role="candidate"))
         client = self._election.connect(config, now)
         poll = self._poll(config, client)
         return self._run_steps(client, poll) if poll else self._pause(pauses.OUTAGE)
@@ -276,11 +277,11 @@ class BackupScheduler:
         """Put the news from the election and from the verifier into the status."""
         if forged := self._election.take_forged_value():
             now = time.time()
-            self.status = dataclasses.replace(self.status, forged_value=forged, forged_at=now)
+            self.status = structs.replace(self.status, forged_value=forged, forged_at=now)
         if ended := self._verifier.take_result():
             # A verification that could not finish does not clear an earlier failure.
             earlier = self.status.verification_error if ended.inconclusive_error else ""
-            self.status = dataclasses.replace(
+            self.status = structs.replace(
                 self.status,
                 verification_error=ended.verification_error or earlier,
                 inconclusive_error=ended.inconclusive_error,
@@ -331,7 +332,7 @@ class BackupScheduler:
             case policy.Skip():
                 if view.poll.elected:
                     log.info("Skipping the backup: nothing changed since %s", view.status.newest)
-                self.status = dataclasses.replace(self.status, unchanged_at=view.now)
+                self.status = structs.replace(self.status, unchanged_at=view.now)
                 self._set_timers(backup_failed_at=0.0)
             case policy.Verify():
                 assert view.folder  # noqa: S101
@@ -367,14 +368,14 @@ class BackupScheduler:
             case policy.PruneArchive():
                 assert view.folder  # noqa: S101
                 self._set_timers(pruned_at=view.now)
-                self._archive = dataclasses.replace(self._archive, outdated=True)
+                self._archive = structs.replace(self._archive, outdated=True)
                 with _optional("prune the archive", logging.WARNING):
                     self._archive = self._pruner.prune(view.config, view.folder, folder.remote)
             case policy.DeleteBackups():
                 self._set_timers(swept_at=view.now)
                 with _optional("delete expired backups", logging.WARNING):
                     error = folder.delete(step.ids)
-                    self.status = dataclasses.replace(self.status, delete_error=error)
+                    self.status = structs.replace(self.status, delete_error=error)
             case _:
                 raise AssertionError(step)
 
@@ -400,7 +401,7 @@ class BackupScheduler:
 
     def _back_up(self, folder: BackupFolder, client: Client, *, compare: bool) -> None:
         if cancelled := self._verifier.free_disk_for_backup():
-            self._publish(dataclasses.replace(self.status, inconclusive_error=cancelled))
+            self._publish(structs.replace(self.status, inconclusive_error=cancelled))
         with self._attempting_backup():
             config = folder.config
             manifest = back_up(config, client, folder.remote, self._cache, self._lock, compare)
@@ -418,7 +419,7 @@ class BackupScheduler:
             raise
 
     def _set_timers(self, **times: float) -> None:
-        self._timers = dataclasses.replace(self._timers, **times)
+        self._timers = structs.replace(self._timers, **times)
 
     # Reporting
 
@@ -431,14 +432,14 @@ class BackupScheduler:
         taken = ((m, found.taken_at(m, view.config.unit, view.now)) for m in found.current)
         shared_checks.write(self._status_file, taken)
         self.status = statuses.describe_folder(view, found)
-        return dataclasses.replace(view, status=self.status)
+        return structs.replace(view, status=self.status)
 
     def _finish(self, view: View) -> None:
         """Publish the result of a poll that had no error."""
         found, status = view.folder, self.status
         if found and view.poll.elected and not found.denial:
             due = max(policy.next_backup_at(view, found), view.now)
-            status = dataclasses.replace(status, next_at=due)
+            status = structs.replace(status, next_at=due)
         else:
             self._set_timers(backup_failed_at=0.0)
         self._publish(status if self._timers.backup_failed_at else statuses.succeed(status))
@@ -468,7 +469,7 @@ class BackupScheduler:
         """Write the status, and trigger a hook if a problem has appeared or cleared."""
         now, unit = time.time(), self._config.unit if self._config else status.unit
         local = self._local_status() or LocalStatus(status.local_error, status.local_stuck)
-        self.status = dataclasses.replace(
+        self.status = structs.replace(
             status, at=now, unit=unit, local_error=local.error, local_stuck=local.stuck
         )
         if self._writer.write(self.status, self._archiver.status_message(now)) and self._config:

@@ -6,8 +6,9 @@ Every unit lists the manifests, so no unit needs to read a member that a backup 
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from backup import keeper_files
 from etcd.faults import check_reports
@@ -23,8 +24,7 @@ if TYPE_CHECKING:
 _FILE = "compared.json"  # next to the keeper's status file
 
 
-@dataclasses.dataclass(frozen=True)
-class SharedChecks:
+class SharedChecks(msgspec.Struct, frozen=True):
     """What the backups have found. Times are Unix times, by hexadecimal member ID.
 
     Attributes:
@@ -33,8 +33,8 @@ class SharedChecks:
         agreed: the newest hash on which a majority agreed.
     """
 
-    confirmed: dict[str, float] = dataclasses.field(default_factory=dict[str, float])
-    differing: dict[str, float] = dataclasses.field(default_factory=dict[str, float])
+    confirmed: dict[str, float] = msgspec.field(default_factory=dict[str, float])
+    differing: dict[str, float] = msgspec.field(default_factory=dict[str, float])
     agreed: AgreedHash | None = None
 
 

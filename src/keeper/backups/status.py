@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 from backup.continuity import summary
 from keeper.backups import pauses, policy
@@ -14,8 +16,7 @@ if TYPE_CHECKING:
     from keeper.backups.policy import View
 
 
-@dataclasses.dataclass(frozen=True)
-class CopyStatus:
+class CopyStatus(msgspec.Struct, frozen=True):
     """The fields of `Status` about the secondary remote."""
 
     copies: int = 0
@@ -27,7 +28,7 @@ class CopyStatus:
 
 def switch_off(status: Status) -> Status:
     """Return the status of a keeper that takes no scheduled backups."""
-    return dataclasses.replace(
+    return structs.replace(
         succeed(status),
         role="off",
         interval=0.0,
@@ -41,8 +42,8 @@ def switch_off(status: Status) -> Status:
 def follow_generation(status: Status, generation: int, now: float) -> Status:
     """Forget the errors of the previous generation after a restore or a recovery."""
     if status.generation in (0, generation):
-        return dataclasses.replace(status, generation=generation)
-    return dataclasses.replace(
+        return structs.replace(status, generation=generation)
+    return structs.replace(
         succeed(status),
         generation=generation,
         verification_error="",
@@ -55,26 +56,26 @@ def follow_generation(status: Status, generation: int, now: float) -> Status:
 
 def pause(status: Status, reason: str, now: float) -> Status:
     """Return the status of a keeper that cannot attempt a backup. See `pauses`."""
-    return dataclasses.replace(status, role="blind", error=reason, failures=0, paused_at=now)
+    return structs.replace(status, role="blind", error=reason, failures=0, paused_at=now)
 
 
 def fail(status: Status, message: str) -> Status:
     """Return the status after an error. Only the elected unit counts its failures."""
     if status.role == "holder":
-        return dataclasses.replace(status, error=message, failures=status.failures + 1)
+        return structs.replace(status, error=message, failures=status.failures + 1)
     failures = max(status.failures, 1)
-    return dataclasses.replace(status, role="blind", error=message, failures=failures)
+    return structs.replace(status, role="blind", error=message, failures=failures)
 
 
 def succeed(status: Status) -> Status:
     """Return the status without any earlier failure."""
-    return dataclasses.replace(status, error="", failures=0)
+    return structs.replace(status, error="", failures=0)
 
 
 def describe_poll(view: View, folder: Assessment, copies: CopyStatus) -> Status:
     """Return the status after a successful poll of etcd and of the background work."""
     status, poll = view.status, view.poll
-    status = dataclasses.replace(
+    status = structs.replace(
         status,
         role="holder" if poll.elected else "candidate",
         elected_member=poll.elected_member,
@@ -83,10 +84,10 @@ def describe_poll(view: View, folder: Assessment, copies: CopyStatus) -> Status:
         writes_blocked=poll.writes_blocked,
         error="" if status.error in pauses.ALL else status.error,
         window_since=view.archive.restorable_since if view.archiver else 0.0,
-        **vars(copies),
+        **structs.asdict(copies),
     )
     if not poll.elected:  # Only the elected unit reports these.
-        return dataclasses.replace(
+        return structs.replace(
             status,
             verification_error="",
             inconclusive_error="",
@@ -95,7 +96,7 @@ def describe_poll(view: View, folder: Assessment, copies: CopyStatus) -> Status:
             overdue_at=0.0,
         )
     damage = folder.current[0].damage if folder.current else ""
-    return dataclasses.replace(status, verification_error=damage) if damage else status
+    return structs.replace(status, verification_error=damage) if damage else status
 
 
 def describe_folder(view: View, folder: Assessment) -> Status:
@@ -108,7 +109,7 @@ def describe_folder(view: View, folder: Assessment) -> Status:
     overdue = len(policy.find_expired(view, folder)) if view.poll.elected else 0
     # A backlog is a problem only if it stays above its lowest value for long.
     new_low = not status.least_overdue or overdue < status.least_overdue
-    return dataclasses.replace(
+    return structs.replace(
         status,
         archive_since=archive_since if view.config.archive_interval else 0.0,
         overdue=overdue,

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 import logging
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 from backup import keeper_files
 
@@ -31,7 +32,7 @@ class StatusWriter:
 
     def write(self, status: Status, archive_problem: str) -> bool:
         """Write the status if needed. Return whether a problem has appeared or cleared."""
-        stable = dataclasses.replace(
+        stable = structs.replace(
             status, at=0.0, revision=0, next_at=0.0, paused_at=0.0, listed_at=0.0
         )
         problems = bool(status.problem_message(status.at, archive_problem)), status.local_stuck

@@ -8,11 +8,12 @@ verification.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import logging
 import shutil
 import time
 from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec import structs
 
 import background
 import errors
@@ -74,7 +75,7 @@ class Verifier:
         before = (m for m in listing.sound if m.cluster_id == manifest.cluster_id)
         base = next((m for m in before if m.revision < manifest.revision), manifest)
         in_use = frozenset({manifest.id, base.id})
-        self.state = dataclasses.replace(self.state, in_use=in_use, attempted_id=manifest.id)
+        self.state = structs.replace(self.state, in_use=in_use, attempted_id=manifest.id)
         self._cancelled, self._child, self._error = False, None, None
         self._disk_tight = True  # assume that disk space is short until it has been checked
         self._task.start(lambda: self._run(config, listing, manifest), self._record_crash)
@@ -83,7 +84,7 @@ class Verifier:
         """Return how a verification ended, once. Return None if none has just finished."""
         if not self.state.in_use or self._task.running:
             return None
-        self.state = dataclasses.replace(self.state, in_use=frozenset())
+        self.state = structs.replace(self.state, in_use=frozenset())
         if self._cancelled:
             return None
         if self._error:
@@ -101,14 +102,14 @@ class Verifier:
             self.state.attempted_id,
         )
         self._cancelled = True
-        self.state = dataclasses.replace(self.state, attempted_id="")
+        self.state = structs.replace(self.state, attempted_id="")
         if self._child:
             self._child.kill()
         self._task.stop(_STOP_TIMEOUT)
 
     def end_delay(self) -> None:
         """Allow the next attempt at once. Call this after the clock was set back."""
-        self.state = dataclasses.replace(self.state, not_before=0.0)
+        self.state = structs.replace(self.state, not_before=0.0)
 
     def free_disk_for_backup(self) -> str:
         """Cancel the running verification if the disk has no space for a backup as well.
@@ -150,7 +151,7 @@ class Verifier:
     def _handle_failure(self, error: Exception) -> VerificationErrors:
         """Return the messages for an error. Retry only if the stored data is not at fault."""
         if verify.is_damage(error):
-            self.state = dataclasses.replace(self.state, failed_id=self.state.attempted_id)
+            self.state = structs.replace(self.state, failed_id=self.state.attempted_id)
             return VerificationErrors(verification_error=str(error))
         if not (isinstance(error, RemoteError) and error.protected):
             self._back_off()
@@ -162,7 +163,7 @@ class Verifier:
         Each attempt downloads the whole backup, and the cause of the failure may be permanent.
         """
         not_before = time.time() + self._backoff.next_delay()
-        self.state = dataclasses.replace(self.state, attempted_id="", not_before=not_before)
+        self.state = structs.replace(self.state, attempted_id="", not_before=not_before)
 
 
 def remove_work_files(config: keeper_files.Config) -> None:
@@ -270,6 +271,6 @@ def _revision_already_verified(ours: Sequence[Manifest], manifest: Manifest) -> 
 
 
 def _mark_archive_verified(catalog: Catalog, manifest: Manifest) -> Manifest:
-    verified = dataclasses.replace(manifest, archive_verified_at=float(int(time.time())))
+    verified = structs.replace(manifest, archive_verified_at=float(int(time.time())))
     catalog.update_manifest(verified)
     return verified

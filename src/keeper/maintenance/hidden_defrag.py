@@ -7,12 +7,13 @@ its restart. A member that is far behind gets a whole, fragmented database from 
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import logging
 import os
 import signal
 import time
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 import background
 import errors
@@ -122,7 +123,7 @@ def _check_spare(client: Client, member_id: int) -> tuple[Member, list[str]]:
     found = client.observe()
     others = [member for member in found.members if member.id != member_id]
     if own := found.by_id(member_id):
-        own = dataclasses.replace(own, defragmenting=False)
+        own = structs.replace(own, defragmenting=False)
         if absence.may_be_away([own, *others], own, absence.Absence.DEFRAG):
             return own, [member.client_urls[0] for member in others]
     raise AbandonedError("another member is not ready")

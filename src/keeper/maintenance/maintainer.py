@@ -7,11 +7,13 @@ request from the `defrag` action.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import logging
 import math
 import time
 from typing import TYPE_CHECKING, Any
+
+import msgspec
+from msgspec import structs
 
 import errors
 from backup import create, keeper_files
@@ -63,8 +65,7 @@ _UNKNOWN = Contents()
 _ACTIVE = (State.COMPACTING, State.DEFRAGMENTING, State.QUEUED)
 
 
-@dataclasses.dataclass(frozen=True)
-class Paths:
+class Paths(msgspec.Struct, frozen=True):
     """The files that maintenance uses.
 
     `lock` is the lock file that prevents a snapshot and a defragmentation from overlapping.
@@ -296,7 +297,7 @@ class Maintainer:
             history=history,
             past=self._recall(),
         )
-        return dataclasses.replace(now, settled=self._has_settled(client, found, now))
+        return structs.replace(now, settled=self._has_settled(client, found, now))
 
     def _track_progress(self, found: survey.Survey) -> None:
         """Update how long a member has been down, and count the compactions of this alarm."""
@@ -381,7 +382,7 @@ class Maintainer:
                 now = self._observe(client, config, instructions, client.status(config.local))
                 # Do not wait again for the database size to settle. A busy cluster may have been
                 # compacted again meanwhile, but that does not harm the defragmentation.
-                decision = policy.decide(dataclasses.replace(now, settled=True))
+                decision = policy.decide(structs.replace(now, settled=True))
             if isinstance(decision.step, Defragment) and now.full == before.full:
                 self._defragment(client, config.local, now, decision.step)
             elif decision.step is None:
@@ -434,7 +435,7 @@ class Maintainer:
             "awaited": decision.awaited,
             "contents": contents,
         }
-        if dataclasses.replace(before, **changes) == before:
+        if structs.replace(before, **changes) == before:
             return
         stopped = messages.needs_operator(before)
         if stopped and before.full and full and decision.state is State.COMPACTING:
@@ -451,5 +452,5 @@ class Maintainer:
             self._trigger_hook()
 
     def _save(self, **changes: Any) -> None:
-        self.report = dataclasses.replace(self.report, **changes)
+        self.report = structs.replace(self.report, **changes)
         store.write_report(self.report, self._paths.report)

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import logging
 import pathlib
+
+import msgspec
 
 from backup import keeper_files
 from cluster.maintenance.model import Hold, Options, Report
@@ -15,8 +16,7 @@ from machine import codec, files
 log = logging.getLogger("etcd-keeper")
 
 
-@dataclasses.dataclass(frozen=True)
-class Instructions:
+class Instructions(msgspec.Struct, frozen=True):
     """The charm's instructions for automatic maintenance.
 
     `options` holds the operator's settings. `hold` names the charm operation, if any, that

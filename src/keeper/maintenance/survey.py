@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 import time
 from typing import TYPE_CHECKING
+
+import msgspec
 
 import errors
 from backup import archiver_status, keeper_files
@@ -24,8 +25,7 @@ _PLACEHOLDER = Alarm(1, "NOSPACE")  # an alarm for a member ID that does not exi
 _COMMIT_WAIT = 0.3  # seconds; etcd commits its database every 0.1 s
 
 
-@dataclasses.dataclass(frozen=True)
-class Survey:
+class Survey(msgspec.Struct, frozen=True):
     """The cluster at one instant.
 
     `leader` is the raft leader's member ID. `full` means that a NOSPACE alarm is active. This

@@ -6,12 +6,13 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import math
 import pathlib
 import threading
 import time
 from typing import TYPE_CHECKING, Any
+
+from msgspec import structs
 
 import errors
 from backup import keeper_files, verify
@@ -169,7 +170,7 @@ class StandbyTasks:
     def _update(self, **changes: Any) -> None:
         """Write the status, and trigger a hook if the unit's Juju status must change."""
         with self._lock:
-            self.status = status = dataclasses.replace(self.status, **changes)
+            self.status = status = structs.replace(self.status, **changes)
             keeper_files.write(self._status_file, status.to_json())
             # Compare only the first word, because the rest can contain a changing number.
             kind = status.problem(time.time()).partition(" ")[0]

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 from cluster.ca.migration import TrackedCA
 from machine import codec
@@ -15,8 +17,7 @@ if TYPE_CHECKING:
     from relations.peer.relation import Peers
 
 
-@dataclasses.dataclass(frozen=True)
-class _StoredCA:
+class _StoredCA(msgspec.Struct, frozen=True):
     """The fields of `TrackedCA`, in the same order, under their stored names."""
 
     pem: str
@@ -27,11 +28,10 @@ class _StoredCA:
     relation: int | None = None
 
 
-@dataclasses.dataclass(frozen=True)
-class _Record:
+class _Record(msgspec.Struct, frozen=True):
     """The leader's record of the external CAs."""
 
-    authorities: dict[str, _StoredCA] = dataclasses.field(default_factory=dict[str, _StoredCA])
+    authorities: dict[str, _StoredCA] = msgspec.field(default_factory=dict[str, _StoredCA])
 
 
 _RECORD = codec.Codec(
@@ -48,10 +48,10 @@ def read(peers: Peers) -> dict[str, TrackedCA]:
         stored = _RECORD.read_json(peers.external_cas() or "{}").authorities
     except InputError:
         return {}
-    return {key: TrackedCA(*dataclasses.astuple(ca)) for key, ca in stored.items()}
+    return {key: TrackedCA(*structs.astuple(ca)) for key, ca in stored.items()}
 
 
 def write(peers: Peers, known: Mapping[str, TrackedCA]) -> None:
     """Replace the record. Leader only."""
-    stored = {key: _StoredCA(*dataclasses.astuple(ca)) for key, ca in known.items()}
+    stored = {key: _StoredCA(*structs.astuple(ca)) for key, ca in known.items()}
     peers.set_external_cas(_RECORD.to_json(_Record(stored)) if stored else "")

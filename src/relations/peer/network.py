@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import json
 import socket
 import subprocess
 import urllib.parse
 from typing import TYPE_CHECKING
 
+import msgspec
 import ops
 
 from cluster.model.view import Unit
@@ -23,8 +23,7 @@ if TYPE_CHECKING:
 _TIMEOUT = 60.0  # seconds for `network-get`
 
 
-@dataclasses.dataclass(frozen=True)
-class Addresses:
+class Addresses(msgspec.Struct, frozen=True):
     """This unit's addresses in the network spaces of the `cluster` and `db` endpoints.
 
     Attributes:

@@ -9,7 +9,6 @@ JSON object under the key `extras`. The module `schema` defines the formats.
 
 from __future__ import annotations
 
-import dataclasses
 import functools
 import json
 import logging
@@ -17,6 +16,8 @@ import re
 import time
 import urllib.parse
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 from backup.catalog import signing
 from backup.catalog.signing import Keys
@@ -401,7 +402,7 @@ class Peers:
             at = f"{self._endpoint}:{relation.id}" if relation else self._endpoint
             clear = f"juju exec --unit {name} -- relation-set -r {at} unit="
             raise PeerError(f"{error}. To clear it, run `{clear}`") from error
-        return dataclasses.replace(unit, alive=_alive(self._goal_state().get(name)))
+        return structs.replace(unit, alive=_alive(self._goal_state().get(name)))
 
     def _read_unit_or_default(self, name: str, bag: Mapping[str, str]) -> Unit:
         try:

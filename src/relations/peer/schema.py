@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-import dataclasses
 import functools
 import json
 import re
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 import errors
 from cluster.model.generation import Generation, detail_from_json, detail_to_json
@@ -58,7 +60,7 @@ def encode_unit(unit: Unit) -> str:
 
 
 def _with_reason(unit: Unit, failure: Failure, reason: str) -> Unit:
-    return dataclasses.replace(unit, failure=Failure(failure.of, reason), replay_failed=True)
+    return structs.replace(unit, failure=Failure(failure.of, reason), replay_failed=True)
 
 
 def decode_unit(name: str, bag: Mapping[str, str]) -> Unit:
@@ -111,14 +113,13 @@ def decode_generation(text: str) -> Generation:
         detail = detail_from_json(record.source, fields)
     except ValueError as error:
         raise InputError(f"field {error} is invalid") from error
-    return dataclasses.replace(record, detail=detail)
+    return structs.replace(record, detail=detail)
 
 
-@dataclasses.dataclass(frozen=True)
-class _StoredDetail:
+class _StoredDetail(msgspec.Struct, frozen=True):
     """The stored form of the field `Generation.detail`: a JSON object of strings."""
 
-    detail: dict[str, str] = dataclasses.field(default_factory=dict[str, str])
+    detail: dict[str, str] = msgspec.field(default_factory=dict[str, str])
 
 
 def _read_detail(raw: Mapping[str, object]) -> dict[str, str]:
@@ -179,7 +180,7 @@ _UNIT_NAME = codec.Form(_UNIT_PATTERN)
 
 
 def _or_empty(form: codec.Form) -> codec.Form:
-    return dataclasses.replace(form, allow_empty=True)
+    return structs.replace(form, allow_empty=True)
 
 
 _RELEASES = {

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import os
 import subprocess
 import time
@@ -22,6 +21,7 @@ from hook.backups.manager import Backups
 from hook.context.settings import Settings
 from keeper.backups.archiver_supervisor import ArchiverSupervisor
 from support import fake_unit, keeper_config, waiting
+from support.any_record import replace
 
 if TYPE_CHECKING:
     import pathlib
@@ -107,12 +107,12 @@ class Site:
             lock=self.folder / "lock",
         )
         if verified:
-            manifest = dataclasses.replace(manifest, verified_at=time.time())
+            manifest = replace(manifest, verified_at=time.time())
             self.catalog.update_manifest(manifest)
         return manifest
 
     def start_archiver(self, base: Manifest, interval: float = 1.0) -> None:
-        self.archiving.ensure(dataclasses.replace(self.config, archive_interval=interval), base)
+        self.archiving.ensure(replace(self.config, archive_interval=interval), base)
         self.wait_for(lambda status: status.received)
 
     def wait_for(

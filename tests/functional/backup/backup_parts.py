@@ -24,6 +24,7 @@ from etcd.server import temporary
 from etcd.server.config import InitialClusterState
 from etcd.server.temporary import Member
 from support import waiting
+from support.any_record import replace
 from support.ports import closed_port
 
 if TYPE_CHECKING:
@@ -257,7 +258,7 @@ def cluster(
         configs.append(temporary.make_config(f"etcd-{number}", own, tls, token=token, **options))
     initial_members = ",".join(f"{c.name}={c.advertise_peer_urls[0]}" for c in configs)
     new = {"initial_cluster": initial_members, "initial": InitialClusterState.NEW}
-    started = [temporary.start(dataclasses.replace(c, **new)) for c in configs]
+    started = [temporary.start(replace(c, **new)) for c in configs]
     deadline = time.monotonic() + waiting.TIMEOUT
 
     def in_time() -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import datetime
 import gzip
 import hashlib
@@ -38,6 +37,7 @@ from keeper.backups import verifier
 from keeper.backups.archive_pruner import ArchivePruner
 from keeper.backups.archiver_supervisor import ArchiverSupervisor
 from support import fake_host, keeper_config, waiting
+from support.any_record import replace
 
 pytestmark = pytest.mark.slow
 
@@ -83,7 +83,7 @@ class Unit:
         self.archiving.ensure(self._config, base)
 
     def prune(self, listing: Listing, since: float) -> frozenset[str]:
-        config = dataclasses.replace(self._config, archive_retention=since)
+        config = replace(self._config, archive_retention=since)
         found = assess(Stored(config.folder, listing, has_keys=False), config.claimant)
         pruner = ArchivePruner(self.status.with_name("uploads"))
         return pruner.prune(config, found, config.root()).bases
@@ -411,7 +411,7 @@ def test_hash_check_rejects_tampered_segment(scene, tmp_path):
         )
         path.write_bytes(forged)
         recorded.delete([held])
-        changed = dataclasses.replace(held, digest=hashlib.sha256(forged).hexdigest()[:32])
+        changed = replace(held, digest=hashlib.sha256(forged).hexdigest()[:32])
         recorded.remote.put(path, changed.name)
     with pytest.raises(RemoteError, match="does not match the hash"):
         scene.restored(scene.own.recovery_points().plan_roll_forward(last, base.cluster_id))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 
 import backup_parts
 import pytest
@@ -13,6 +12,7 @@ from test_backup_keeper import Unit, write
 from backup.pitr.archive import Archive
 from cluster.model.view import Alarm
 from keeper.backups import election
+from support.any_record import replace
 
 pytestmark = pytest.mark.slow
 
@@ -88,9 +88,7 @@ def test_archiver_gives_way_to_its_successor_without_a_gap(pair, cause):
 
 
 def test_unit_that_cannot_reach_the_remote_displaces_no_archiver(pair):
-    pair.second.write(
-        dataclasses.replace(pair.second.config, remote=str(pair.second.folder / "absent"))
-    )
+    pair.second.write(replace(pair.second.config, remote=str(pair.second.folder / "absent")))
     pair.expire_lease()
     assert pair.second.step().error and not pair.second.keeper._election.elected_member()
     pair.write_and_await_archive()

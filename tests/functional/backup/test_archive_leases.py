@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import collections
 import concurrent.futures
-import dataclasses
 import gzip
 import hashlib
 import json
@@ -22,6 +21,7 @@ from etcd.datadir.stamp import Stamp
 from etcd.storage import bbolt
 from relations.peer import schema
 from support import fake_unit
+from support.any_record import replace
 
 pytestmark = pytest.mark.slow
 
@@ -75,7 +75,7 @@ def promote_standby(site, base) -> tuple[dict[int, int], str]:
     follower = followers.Follower(site.remote, primary, site.folder / "standby")
     follower.fetch_backup(base)
     preview = promote._preview(follower, fake_unit.Peers(), rehearsal=True)
-    built = dataclasses.replace(preview, point=follower.mirror.build(site.folder / "promoted"))
+    built = replace(preview, point=follower.mirror.build(site.folder / "promoted"))
     warning = promote._describe(built).get("warning", "")
     assert follower.mirror.check_leases(preview.point) == warning
     return count_ttls(site.folder / "promoted"), warning
@@ -92,7 +92,7 @@ def remove_ttls(site) -> dict[str, bytes]:
         data = gzip.compress(json.dumps(header).encode() + b"\n" + records)
         # The later time makes a new plan prefer the original, if both are there.
         digest = hashlib.sha256(data).hexdigest()[:32]
-        copy = dataclasses.replace(each, digest=digest, ended=each.ended + 0.01)
+        copy = replace(each, digest=digest, ended=each.ended + 0.01)
         archive.remote.put_bytes(copy.signed(site.keys, time.time()).name, data)
         archive.delete([each])
     return originals
@@ -219,7 +219,7 @@ def test_restore_planned_by_release_1_2_is_carried_out(site, method):
     record["detail"]["segment_set"] = "1f" * 256
 
     stored = schema.decode_generation(json.dumps(record)).detail
-    assert stored == dataclasses.replace(detail, segment_list="")
+    assert stored == replace(detail, segment_list="")
     assert site.snapshot_of(stored).read_bytes() == site.snapshot_of(detail).read_bytes()
     assert count_ttls(site.snapshot_of(stored)) == {DAY: 1}
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import signal
 import time
 from typing import TYPE_CHECKING
@@ -23,6 +22,7 @@ from keeper.maintenance import store
 from keeper.maintenance.maintainer import Maintainer, Paths
 from machine import processes
 from support import keeper_config, waiting
+from support.any_record import replace
 
 if TYPE_CHECKING:
     import pathlib
@@ -117,7 +117,7 @@ class Site:
         """Start these members again with another quota, and wait for a raft leader."""
         for number in numbers:
             self.members[number].stop(signal.SIGKILL)
-            config = dataclasses.replace(self.members[number].config, quota_bytes=quota)
+            config = replace(self.members[number].config, quota_bytes=quota)
             self.members[number] = temporary.start(config)
 
         def has_leader():
@@ -391,7 +391,7 @@ def test_member_that_cannot_hide_blocks_clients_only_if_allowed(start, monkeypat
     site.fragment()
     monkeypatch.setattr(blocking, "SMALL_DATABASE", 0)
     monkeypatch.setattr(processes, "which", lambda _: None)
-    site.instruct(dataclasses.replace(EAGER, single_member=may_block))
+    site.instruct(replace(EAGER, single_member=may_block))
     if may_block:
         site.until(lambda: max(site.sizes()) < MIB)
     else:
@@ -405,7 +405,7 @@ def test_single_member_is_defragmented_only_if_option_allows_it(start):
     site.fragment()
     site.instruct(EAGER)
     site.until_state(State.SINGLE_MEMBER)
-    site.instruct(dataclasses.replace(EAGER, single_member=True))
+    site.instruct(replace(EAGER, single_member=True))
     with create.member_lock(site.keepers[0].paths.lock, shared=True):
         site.until_state(State.SNAPSHOT)
     assert site.sizes()[0] > 4 * MIB

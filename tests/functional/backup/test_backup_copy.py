@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import time
 
 import backup_parts as parts
@@ -20,6 +19,7 @@ from backup.remote.selection import Choice
 from backup.restore import fetch
 from hook.backups.manager import Backups
 from keeper.backups import policy, replicator, scheduler
+from support.any_record import replace
 from support.ports import closed_port
 
 pytestmark = pytest.mark.slow
@@ -81,11 +81,11 @@ def test_failures_of_secondary_remote_do_not_affect_backups(unit, etcd, s3, copy
 
     own.pin(status.newest, "before the upgrade", "etcd/0")
     odd.refusals = [store_proxy.Refusal("DELETE", 403, "AccessDenied", "object lock")]
-    unit.write(dataclasses.replace(unit.config, retention="last=1", interval=3601.0))
+    unit.write(replace(unit.config, retention="last=1", interval=3601.0))
     third = take(unit, etcd, s3, "the only one that is to stay")
     locked = unit.until(lambda s: s.copies == 3)
     assert locked.copy_error == ""
-    listing = dataclasses.replace(own, retention="last=1").recovery_points().listing
+    listing = replace(own, retention="last=1").recovery_points().listing
     assert {m.id: listing.copy_state(m.id) for m in listing.manifests} == {
         third: "yes",
         second: "locked",
@@ -118,7 +118,7 @@ def test_backups_only_on_secondary_remote_are_found_by_id(
     assert fetch.fetch(stored, tmp_path / "got", holding).manifest.id == made
 
     lost = rclone.Remote(parts.s3_settings(bucket, closed_port(), s3_server.ca))
-    alone = dataclasses.replace(own, remote=lost)
+    alone = replace(own, remote=lost)
     listing = alone.recovery_points().listing
     assert [m.id for m in listing.manifests] == [made]
     assert "only copies on the secondary remote" in listing.problems[0]
@@ -131,7 +131,7 @@ def test_backups_only_on_secondary_remote_are_found_by_id(
 def test_archive_on_secondary_remote_is_used_when_primary_is_lost(
     unit, etcd, s3, own, s3_server, bucket
 ):
-    unit.write(dataclasses.replace(unit.config, archive_interval=1.0))
+    unit.write(replace(unit.config, archive_interval=1.0))
     unit.until(lambda s: s.copies == 1)
     revision = write(etcd, "wanted")
     write(etcd, "a mistake")
@@ -142,7 +142,7 @@ def test_archive_on_secondary_remote_is_used_when_primary_is_lost(
     silent = rclone.Remote(parts.s3_settings(bucket, closed_port(), s3_server.ca))
     folder = s3.child("here")
     folder.delete_all([entry.name for entry in folder.list()])
-    for asked in (own, dataclasses.replace(own, remote=silent)):
+    for asked in (own, replace(own, remote=silent)):
         moment = restore_target.choose(asked, revision, "")
         assert moment.plan.segments and moment.later_revisions >= 1
         with diff.read_target(asked, moment, "/key") as then:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import json
 import os
 import pathlib
@@ -36,6 +35,7 @@ from cluster.model.generation import RemoteBackup, SharedFile
 from etcd.offline import snapshot
 from machine import processes
 from support import waiting
+from support.any_record import replace
 from support.ports import closed_port
 
 if TYPE_CHECKING:
@@ -319,7 +319,7 @@ def leave(ballast: pathlib.Path, room: int) -> None:
 
 def test_backup_changed_after_selection_is_rejected(backed, local, tmp_path):
     manifest, _ = backed
-    chosen = dataclasses.replace(stored(manifest), sha256="0" * 64)
+    chosen = replace(stored(manifest), sha256="0" * 64)
     with pytest.raises(RemoteError, match="was modified"):
         fetch.fetch(chosen, tmp_path / "got", local)
 
@@ -342,7 +342,7 @@ def test_verify_rejects_wrong_trailer_that_the_manifest_covers(backed, local, tm
     assert good.trailer_checked
     good.path.write_bytes(good.path.read_bytes()[:-4] + b"flaw")
     packed = compression.compress(good.path, tmp_path / "packed", backed[0].compression)
-    manifest = dataclasses.replace(
+    manifest = replace(
         backed[0],
         sha256=compression.digest(good.path).sha256,
         stored_sha256=packed.sha256,
@@ -485,10 +485,8 @@ def test_many_backups_are_listed_in_bulk(local, tmp_path, etcd, monkeypatch):
     for number in range(200):
         at = manifest.taken_at - 3600 * (number + 1)
         name = backup_manifest.new_id(at, 3, 100)
-        other = repository.dataclasses.replace(
-            manifest, id=name, file=name + ".db", compression=""
-        )
-        other = repository.dataclasses.replace(other, taken_at=at, stored_size=3)
+        other = repository.replace(manifest, id=name, file=name + ".db", compression="")
+        other = repository.replace(other, taken_at=at, stored_size=3)
         (folder / other.file).write_bytes(b"abc")
         (folder / f"{name}.json").write_text(other.to_json())
     started, start = [], processes.start
@@ -517,7 +515,7 @@ def test_shared_snapshot_is_fetched_and_checked(authority, tmp_path):
         tls = (mine.cert, mine.key, authority.pem)
         source = SharedFile(url=served.url, sha256=found.sha256, size=found.size)
         assert fetch.fetch(source, tmp_path / "got", tls=tls).sha256 == found.sha256
-        wrong = dataclasses.replace(source, sha256="0" * 64)
+        wrong = replace(source, sha256="0" * 64)
         with pytest.raises(RemoteError, match="sha256"):
             fetch.fetch(wrong, tmp_path / "other", tls=tls)
     finally:

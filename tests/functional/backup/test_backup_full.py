@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import time
 from typing import TYPE_CHECKING
 
@@ -14,6 +13,7 @@ import test_backup_keeper as keeping
 import errors
 from keeper.backups import policy
 from support import waiting
+from support.any_record import replace
 
 pytestmark = pytest.mark.slow
 
@@ -56,7 +56,7 @@ def test_one_keeper_takes_backups_under_nospace(full, local, tmp_path):
         keeping.Unit(each, tmp_path, number, verify_every=0) for number, each in enumerate(full)
     ]
     for unit in units:
-        unit.write(dataclasses.replace(unit.config, interval=20.0))
+        unit.write(replace(unit.config, interval=20.0))
     try:
         with full[0].client() as online:
             status = online.status(full[0].endpoint)
@@ -76,9 +76,7 @@ def test_one_keeper_takes_backups_under_nospace(full, local, tmp_path):
         with full[0].client() as online:
             online.delete("/fill/0")
         again = keeping.Unit(full[int(followers[1][-1])], tmp_path, 9, verify_every=0)
-        again.write(
-            dataclasses.replace(again.config, member=followers[1], interval=1.0, unit="etcd/9")
-        )
+        again.write(replace(again.config, member=followers[1], interval=1.0, unit="etcd/9"))
         units.append(again)
         second = again.until(lambda s: s.count == 2)
         assert second.newest_revision > revision, (

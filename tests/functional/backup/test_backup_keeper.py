@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import signal
 import subprocess
 import time
@@ -23,6 +22,7 @@ from keeper.backups import election, policy
 from keeper.backups.scheduler import BackupScheduler
 from keeper.backups.verifier import Verifier
 from support import keeper_config, waiting
+from support.any_record import replace
 from support.ports import closed_port
 
 pytestmark = pytest.mark.slow
@@ -65,7 +65,7 @@ class Unit:
     def list_again(self) -> None:
         """Have the next step list the remote, as a change of the configuration does."""
         config = keeper_files.Config.read(self.folder / "keeper.json")
-        self.write(dataclasses.replace(config, is_leader=not config.is_leader))
+        self.write(replace(config, is_leader=not config.is_leader))
 
     def step(self) -> keeper_files.Status:
         self.keeper.step()
@@ -103,7 +103,7 @@ def test_backups_are_taken_and_verified(unit, etcd, remote, monkeypatch):
     status = unit.until(lambda s: s.newest)
     assert status.role == "holder" and status.error == "" and status.count == 1
     monkeypatch.setattr(schedule, "_RETRY", (0.1, 0.1))
-    unit.write(dataclasses.replace(unit.config, interval=3600.0))
+    unit.write(replace(unit.config, interval=3600.0))
     verified = unit.until(lambda s: s.verified_id)
     assert verified.verified_id == status.newest and verified.verification_error == ""
     (manifest,) = Catalog(remote, "here").read().manifests
@@ -151,7 +151,7 @@ def test_backup_age_falls_back_to_previous_backup_after_delete(unit, etcd, remot
     write(etcd, "new")
     second = unit.until(lambda s: s.newest != first.newest)
     unit.until(lambda s: s.unchanged_at)
-    unit.write(dataclasses.replace(unit.config, interval=60.0))
+    unit.write(replace(unit.config, interval=60.0))
     catalog = Catalog(remote, "here")
     catalog.delete(catalog.manifest(second.newest))
     left = unit.until(lambda s: s.newest == first.newest)
@@ -164,13 +164,13 @@ def test_reconnect_creates_no_revision(unit, etcd, monkeypatch):
     assert before.role == "holder"
     for _ in range(5):
         assert unit.step().role == "holder"
-    unit.write(dataclasses.replace(unit.config, retention="last=9"))
+    unit.write(replace(unit.config, retention="last=9"))
     after = unit.step()
     assert after.role == "holder" and after.revision == before.revision
 
 
 def test_retention_deletes_old_backups(unit, etcd, remote):
-    unit.write(dataclasses.replace(unit.config, retention="last=2", interval=0.2, verify_every=0))
+    unit.write(replace(unit.config, retention="last=2", interval=0.2, verify_every=0))
     seen: set[str] = set()
     for number in range(4):
         write(etcd, str(number))
@@ -202,7 +202,7 @@ def test_failed_verification_is_reported(unit, monkeypatch):
 
     monkeypatch.setattr(worker, "verify_backup", fail)
     unit.until(lambda s: s.newest)
-    unit.write(dataclasses.replace(unit.config, interval=3600.0))
+    unit.write(replace(unit.config, interval=3600.0))
     status = unit.until(lambda s: s.verification_error)
     assert (
         "failed verification" in status.problem_message(time.time()) and status.verified_id == ""
@@ -237,19 +237,19 @@ def test_full_disk_during_verification_does_not_mark_backup_as_bad(unit, monkeyp
 
     monkeypatch.setattr(worker, "verify_backup", fail)
     unit.until(lambda s: s.newest)
-    unit.write(dataclasses.replace(unit.config, interval=3600.0))
+    unit.write(replace(unit.config, interval=3600.0))
     status = unit.until(lambda s: s.inconclusive_error)
     assert status.verification_error == "" and status.problem_message(time.time()) == ""
     assert "verification could not finish: the disk is full" in status.summary(time.time())
 
 
 def test_backup_dated_in_the_future_is_reported(unit, etcd, remote):
-    unit.write(dataclasses.replace(unit.config, verify_every=0))  # That rewrites the manifest.
+    unit.write(replace(unit.config, verify_every=0))  # That rewrites the manifest.
     first = unit.until(lambda s: s.newest)
     backups = Catalog(remote, "here")
     (manifest,) = backups.read().manifests
     late = time.time() + 30 * 86400
-    ahead = dataclasses.replace(manifest, taken_at=late, taken_by="etcd/7")
+    ahead = replace(manifest, taken_at=late, taken_by="etcd/7")
     backups.write_manifest(ahead)
     unit.list_again()
     write(etcd, "after the wrong clock")
@@ -261,11 +261,11 @@ def test_backup_dated_in_the_future_is_reported(unit, etcd, remote):
 
 
 def test_age_of_backup_dated_in_the_future_is_its_real_age(unit, remote):
-    unit.write(dataclasses.replace(unit.config, verify_every=0))
+    unit.write(replace(unit.config, verify_every=0))
     unit.until(lambda s: s.newest)
     backups = Catalog(remote, "here")
     (manifest,) = backups.read().manifests
-    backups.write_manifest(dataclasses.replace(manifest, taken_at=time.time() + 30 * 86400))
+    backups.write_manifest(replace(manifest, taken_at=time.time() + 30 * 86400))
     unit.list_again()
     begun = time.time()
     status = unit.until(lambda s: s.unchanged_at > begun + 2)
@@ -288,7 +288,7 @@ def test_keeper_does_not_write_to_folder_of_another_cluster(unit, etcd, remote):
     backups = Catalog(remote, "here")
     backups.write_owner(theirs)
     mine = {"application": "etcd", "model": "prod", "model_uuid": "0123"}
-    config = dataclasses.replace(unit.config, **mine)
+    config = replace(unit.config, **mine)
     unit.write(config)
     status = unit.until(lambda s: s.write_denial)
     write(etcd, "never stored there")
@@ -310,9 +310,7 @@ def test_verification_keeps_signatures_and_signs_no_unsigned_manifest(unit, remo
     monkeypatch.setattr(schedule, "_RETRY", (0.1, 0.1))
     keys = Keys().rotated(time.time())
     (unit.folder / "keys.json").write_text(keys.to_json())
-    unit.write(
-        dataclasses.replace(unit.config, keys=str(unit.folder / "keys.json"), interval=3600.0)
-    )
+    unit.write(replace(unit.config, keys=str(unit.folder / "keys.json"), interval=3600.0))
     status = unit.until(lambda s: s.verified_id)
     assert status.unsigned == 0
     before = Catalog(remote, "here").read().manifests[0]
@@ -320,9 +318,9 @@ def test_verification_keeps_signatures_and_signs_no_unsigned_manifest(unit, remo
     Catalog(remote, "here").write_manifest(before)
     unit.list_again()
     assert unit.until(lambda s: s.unsigned).verified_id == ""
-    unit.write(dataclasses.replace(unit.keeper._config, interval=1.0))
+    unit.write(replace(unit.keeper._config, interval=1.0))
     unit.until(lambda s: s.newest != before.id)
-    unit.write(dataclasses.replace(unit.keeper._config, interval=3600.0))
+    unit.write(replace(unit.keeper._config, interval=3600.0))
     status = unit.until(lambda s: s.verified_id)
     assert status.unsigned == 1 and status.verified_id != before.id, (
         "verification must not sign an unsigned manifest"
@@ -346,7 +344,7 @@ def test_refused_deletes_are_reported(unit, etcd, monkeypatch, kind, message):
 
     monkeypatch.setattr(Catalog, "delete", refuse)
     monkeypatch.setattr(keeper_status, "_OVERDUE", -1.0)
-    unit.write(dataclasses.replace(unit.config, retention="last=1", interval=0.2, verify_every=0))
+    unit.write(replace(unit.config, retention="last=1", interval=0.2, verify_every=0))
     for number in range(3):
         write(etcd, str(number))
         count = number + 1
@@ -361,7 +359,7 @@ def test_refused_deletes_are_reported(unit, etcd, monkeypatch, kind, message):
 def test_backups_continue_after_old_objects_expire(unit, etcd, tmp_path, request, store, expired):
     remote = request.getfixturevalue(store)
     (tmp_path / "remote.json").write_text(remote.settings.to_json())
-    unit.write(dataclasses.replace(unit.config, application="etcd", verify_every=0))
+    unit.write(replace(unit.config, application="etcd", verify_every=0))
     unit.until(lambda s: s.newest)
     write(etcd)
     before = unit.until(lambda s: s.count == 2 and s.unchanged_at)
@@ -376,7 +374,7 @@ def test_backups_continue_after_old_objects_expire(unit, etcd, tmp_path, request
 
 def test_backups_are_off_without_remote_or_interval(unit):
     unit.until(lambda s: s.newest)
-    unit.write(dataclasses.replace(unit.config, interval=0.0))
+    unit.write(replace(unit.config, interval=0.0))
     assert unit.step().role == "off"
     assert unit.step().problem_message(time.time() + 1e6) == ""
     (unit.folder / "keeper.json").unlink()
@@ -401,7 +399,7 @@ def test_backups_pause_while_client_access_is_blocked(unit):
 
 
 def test_unreachable_etcd_is_reported(unit):
-    config = dataclasses.replace(
+    config = replace(
         unit.config,
         local=f"https://127.0.0.1:{closed_port()}",
         endpoints=(f"https://127.0.0.1:{closed_port()}",),
@@ -424,7 +422,7 @@ def test_follower_is_elected_for_backups_and_can_be_replaced(three, remote, tmp_
         assert len(holders) == 1
         assert holders[0].replace("/", "-") != leader
         blind = next(u for u in units if u.keeper.status.role == "candidate")
-        blind.keeper.status = dataclasses.replace(blind.keeper.status, error="x", failures=1)
+        blind.keeper.status = replace(blind.keeper.status, error="x", failures=1)
         deadline = time.monotonic() + waiting.TIMEOUT
         while True:
             again = [unit.step() for unit in units]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import itertools
 import os
 import pathlib
@@ -22,6 +21,7 @@ from backup.remote import rclone
 from keeper.backups import policy
 from keeper.backups.scheduler import BackupScheduler
 from support import keeper_config, waiting
+from support.any_record import replace
 
 pytestmark = pytest.mark.slow
 
@@ -104,7 +104,7 @@ def send(what: signal.Signals, pids: Iterable[int]) -> None:
 )
 def test_killed_keeper_leaves_nothing_behind(request, etcd, tmp_path, monkeypatch, kind, moment):
     store: rclone.Remote = request.getfixturevalue(kind)
-    slow = dataclasses.replace(store.settings, bandwidth="2M" if moment == "copyto" else "")
+    slow = replace(store.settings, bandwidth="2M" if moment == "copyto" else "")
     (tmp_path / "remote.json").write_text(slow.to_json())
     settings = config(etcd, tmp_path, retention="last=1")
     (tmp_path / "keeper.json").write_text(settings.to_json())
@@ -121,7 +121,7 @@ def test_killed_keeper_leaves_nothing_behind(request, etcd, tmp_path, monkeypatc
                 create.Origin("etcd/0", tmp_path),
             )
             client.put("/more", "x")
-            settings = dataclasses.replace(settings, interval=1.0)
+            settings = replace(settings, interval=1.0)
             (tmp_path / "keeper.json").write_text(settings.to_json())
     process = subprocess.Popen(
         [sys.executable, "-c", _LOOP, str(tmp_path)],
@@ -135,7 +135,7 @@ def test_killed_keeper_leaves_nothing_behind(request, etcd, tmp_path, monkeypatc
         process.wait()
 
     (tmp_path / "remote.json").write_text(store.settings.to_json())
-    settings = dataclasses.replace(settings, interval=2.0, remote_fingerprint="new")
+    settings = replace(settings, interval=2.0, remote_fingerprint="new")
     (tmp_path / "keeper.json").write_text(settings.to_json())
     monkeypatch.setattr(backup_listing, "LEFTOVER_AGE", -5.0)
     monkeypatch.setattr(policy, "_PRUNING_INTERVAL", 0.0)
@@ -157,7 +157,7 @@ def test_killed_keeper_leaves_nothing_behind(request, etcd, tmp_path, monkeypatc
     try:
         until(lambda s: s.newest and s.newest not in before)
         # On a busy machine, a backup that is due at every poll would never be verified.
-        rare = dataclasses.replace(settings, interval=3600.0)
+        rare = replace(settings, interval=3600.0)
         (tmp_path / "keeper.json").write_text(rare.to_json())
         until(lambda s: s.verified_id and not s.problems)
     finally:

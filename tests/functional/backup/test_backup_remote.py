@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import glob
 import http.server
 import os
@@ -25,6 +24,7 @@ from backup.remote.error_map import RemoteError
 from backup.restore import peer_transfer
 from functional import signing
 from machine import processes
+from support.any_record import replace
 from support.ports import closed_port
 
 pytestmark = pytest.mark.usefixtures("also_debian_rclone")
@@ -349,7 +349,7 @@ def test_oidc_token_file_assumes_a_role(s3_server, bucket, tmp_path):
             ),
         )
         try:
-            rclone.Remote(dataclasses.replace(made, ca=s3_server.ca)).check()
+            rclone.Remote(replace(made, ca=s3_server.ca)).check()
         finally:
             server.shutdown()
     assert asked and "a-token-of-the-machine" in asked[0]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import pathlib
 
 import pytest
@@ -18,6 +17,7 @@ from hook.backups import manager as backup_manager
 from hook.backups.manager import Backups, Problem
 from keeper import systemd_unit
 from support import fake_unit
+from support.any_record import replace
 
 
 class FakeUnit:
@@ -135,6 +135,6 @@ def test_previous_remote_is_kept_when_two_remotes_conflict(unit, works):
 
 def test_bandwidth_change_reaches_the_keeper(unit, works):
     unit.configure(works)
-    limited = dataclasses.replace(works.settings, bandwidth="512K")
+    limited = replace(works.settings, bandwidth="512K")
     assert unit.configure(Choice(selection.State.READY, limited)) is None
     assert unit.remote == limited

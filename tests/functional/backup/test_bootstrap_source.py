@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import pathlib
 import subprocess
 import time
@@ -22,6 +21,7 @@ from hook.backups import manager as backup_manager
 from hook.backups.manager import Backups
 from hook.context.settings import Settings
 from support import fake_unit, memory_store
+from support.any_record import replace
 
 KEYS = Keys().rotated(time.time())
 PEERS = fake_unit.Peers(keys=KEYS)
@@ -60,7 +60,7 @@ def publish(
     **changes,
 ) -> Manifest:
     (tmp_path / "snapshot").write_bytes(b"snapshot")
-    made = dataclasses.replace(manifest(verified=verified), **changes)
+    made = replace(manifest(verified=verified), **changes)
     return Catalog(rclone.Remote(ready.settings), folder, keys=keys).publish(
         made, tmp_path / "snapshot"
     )

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import base64
 import contextlib
-import dataclasses
 import json
 import os
 import subprocess
@@ -22,6 +21,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from backup.admin import diff
 from backup.remote import rclone, settings
+from support.any_record import replace
 
 pytestmark = [
     pytest.mark.slow,
@@ -95,7 +95,7 @@ def test_example_backs_up_verifies_archives_and_restores(
     request, cloud, bucket_name, authority, tmp_path
 ):
     made = settings.from_config(f"store:{bucket_name}/etcd", request.getfixturevalue(cloud))
-    remote = rclone.Remote(dataclasses.replace(made, ca=authority.pem.read_text()))
+    remote = rclone.Remote(replace(made, ca=authority.pem.read_text()))
     assert remote.check() == ""
     # The backup is large enough to be uploaded in parts.
     values = {f"/large/{number}".encode(): os.urandom(1 << 20) for number in range(36)}

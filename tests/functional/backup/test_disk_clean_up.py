@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import pathlib
 import signal
 import time
@@ -34,7 +33,7 @@ class Unit:
         self.online = self.member.client(timeout=30.0)
         (folder / "current").mkdir()
         (folder / "current" / "etcd").symlink_to(self.member.config.data_dir)
-        self.paths = Paths(*(folder / field.name for field in dataclasses.fields(Paths)))
+        self.paths = Paths(*(folder / name for name in Paths.__struct_fields__))
         config = keeper_config.build(
             local=self.member.endpoint, tls=self.member.config.server_tls, folder=folder
         )

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import http.server
 import threading
 import time
@@ -18,6 +17,7 @@ from backup.remote import settings as remote_settings
 from backup.remote.error_map import RemoteError
 from backup.remote.settings import S3
 from support import memory_store
+from support.any_record import replace
 
 if TYPE_CHECKING:
     import pathlib
@@ -190,6 +190,6 @@ def test_single_endless_manifest_is_rejected(store):
 def test_oversized_listing_is_rejected(store, monkeypatch):
     monkeypatch.setattr(rclone, "_MAX_LISTING", 10_000)
     for number in range(100):
-        store.objects[named(number)] = dataclasses.replace(MANIFEST).to_json().encode()
+        store.objects[named(number)] = replace(MANIFEST).to_json().encode()
     with pytest.raises(RemoteError, match="more than 10000 bytes"):
         store.remote.list("here")

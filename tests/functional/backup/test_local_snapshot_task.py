@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import shutil
 import time
 
@@ -26,6 +25,7 @@ from keeper import local_snapshots
 from keeper.local_snapshots import LocalSnapshots, Paths
 from keeper.maintenance import store
 from support import keeper_config, local_store
+from support.any_record import replace
 from support.ports import closed_port
 
 LONG_AGO = 1.6e9
@@ -38,7 +38,7 @@ class Unit:
 
     def __init__(self, etcd, folder) -> None:
         self.folder, self.store, self.room = folder, LocalStore(folder), DISK
-        self.paths = Paths(*(folder / field.name for field in dataclasses.fields(Paths)))
+        self.paths = Paths(*(folder / name for name in Paths.__struct_fields__))
         self.config = keeper_config.build(
             local=etcd.endpoint, tls=etcd.config.server_tls, folder=folder
         )
@@ -47,7 +47,7 @@ class Unit:
         self.task = LocalSnapshots(self.paths)
 
     def configure(self, **changes) -> None:
-        self.config = dataclasses.replace(self.config, **changes)
+        self.config = replace(self.config, **changes)
         self.paths.config.write_text(self.config.to_json())
 
     def hold(self, hold: Hold) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import functools
 import json
 import pathlib
@@ -32,6 +31,7 @@ from hook.backups import restore, snapshot_sharing
 from hook.backups.manager import Backups
 from hook.reconcile import fast_path
 from support import fake_unit
+from support.any_record import replace
 from support.ports import closed_port
 
 ACTIONS = yaml.safe_load((pathlib.Path(__file__).parents[3] / "actions.yaml").read_text())
@@ -115,7 +115,7 @@ class Leader:
     def build_backups(self, node):
         made, cluster = Backups(node, self.remote, "here"), reach(self.history.member)
         build = made.build_operations
-        made.build_operations = lambda: dataclasses.replace(build(), cluster=cluster)
+        made.build_operations = lambda: replace(build(), cluster=cluster)
         return made
 
     def give(self, name: str):

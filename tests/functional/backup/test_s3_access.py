@@ -5,7 +5,6 @@ Every remote with `env_auth` has its metadata service and its STS on loopback.
 
 from __future__ import annotations
 
-import dataclasses
 import json
 
 import backup_parts as parts
@@ -15,6 +14,7 @@ from store_proxy import Refusal
 
 from backup.remote import rclone, settings
 from backup.remote.error_map import Kind, RemoteError
+from support.any_record import replace
 from support.ports import closed_port
 
 pytestmark = pytest.mark.usefixtures("rclone_build")
@@ -34,7 +34,7 @@ def connect(odd, path: str, options: str, environment: str = "") -> rclone.Remot
         f"endpoint = https://127.0.0.1:{odd.port}\n{options}"
     )
     made = settings.from_config(path, config, environment=environment)
-    return rclone.Remote(dataclasses.replace(made, ca=odd.ca))
+    return rclone.Remote(replace(made, ca=odd.ca))
 
 
 def connect_as_role(odd, bucket: str, **changes: str) -> rclone.Remote:

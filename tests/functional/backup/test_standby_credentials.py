@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import shutil
 import time
 
@@ -25,6 +24,7 @@ from hook.standby import merging, publishing
 from keeper.standby import tasks
 from keeper.standby.publisher import UpdatePublisher
 from support import keeper_config, standby_app
+from support.any_record import replace
 from tls.ca import CA, Usage
 from tls.pem_files import TLSFiles
 
@@ -85,7 +85,7 @@ def test_standby_follows_a_new_signing_key(sites):
     first = Keys().rotated(time.time() - 500 * DAY)
     both = first.rotated(time.time() - 100 * DAY)
     sites.primary.secrets[signing.SECRET] = {"keys": both.to_json()}
-    sites.give(dataclasses.replace(sites.primary.export(), keys=first, sequence=0))
+    sites.give(replace(sites.primary.export(), keys=first, sequence=0))
     sites.publish()
     site = sites.site
     site.start_archiver(site.back_up())
@@ -133,10 +133,10 @@ def test_promoted_member_accepts_the_same_clients_as_the_primary(sites, tmp_path
 
     folder = standby.node.certificates.path("server").parent
     server, gateway = (etcd_config.tls_files(name, folder) for name in ("server", "gateway"))
-    tls = dataclasses.replace(server, ca=gateway.ca)
+    tls = replace(server, ca=gateway.ca)
     config = temporary.make_config("one", sites.far, tls, revoked=folder / "revoked.crl")
     member = temporary.start(
-        dataclasses.replace(
+        replace(
             config,
             initial_cluster=f"one={config.advertise_peer_urls[0]}",
             initial=etcd_config.InitialClusterState.NEW,

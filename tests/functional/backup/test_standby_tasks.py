@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import os
 import pathlib
 import shutil
@@ -32,6 +31,7 @@ from keeper.standby import primary as primary_link
 from keeper.standby import tasks
 from keeper.standby.publisher import UpdatePublisher
 from support import fake_unit, keeper_config
+from support.any_record import replace
 
 
 class Standby:
@@ -216,7 +216,7 @@ def test_primary_obeys_only_a_signed_promotion(site, standby, monkeypatch):
     root = DataRoot(site.folder / "root", owner=None)
     root.current.mkdir(parents=True)
     (root.current / STAMP_FILE).write_text(Stamp("token", 1, None).to_json())
-    config = dataclasses.replace(
+    config = replace(
         site.config, export_fingerprint="newer", is_leader=True, workdir=str(root.path / "backup")
     )
     (site.folder / "keeper.json").write_text(config.to_json())
@@ -245,7 +245,7 @@ def test_order_is_found_in_an_earlier_folder_of_the_second_remote(site, standby,
     hanging = site.folder / "hanging.json"
     os.mkfifo(hanging)  # Any use of the first remote would block.
     changes = {"folder": "renamed", "remote": str(hanging), "copy": site.config.remote}
-    config = dataclasses.replace(
+    config = replace(
         site.config, export_fingerprint="x", workdir=str(root.path / "backup"), **changes
     )
     (site.folder / "keeper.json").write_text(config.to_json())
@@ -260,7 +260,7 @@ def test_order_is_found_in_an_earlier_folder_of_the_second_remote(site, standby,
 
 @pytest.mark.slow
 def test_standby_follows_the_index_without_listing(site, standby, monkeypatch):
-    site.config = dataclasses.replace(site.config, export_fingerprint="export")
+    site.config = replace(site.config, export_fingerprint="export")
     site.start_archiver(site.back_up())
     site.wait_archived(site.online.put("/second", "x"))
     standby.follow()

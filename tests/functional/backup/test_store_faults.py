@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import os
 import time
 from typing import TYPE_CHECKING
@@ -19,6 +18,7 @@ from backup.remote import settings as remote_settings
 from backup.remote.error_map import Kind, RemoteError
 from relations import s3
 from support import memory_store
+from support.any_record import replace
 
 if TYPE_CHECKING:
     import pathlib
@@ -168,7 +168,7 @@ def test_multipart_upload_works_when_head_request_by_version_is_refused(
         f"r2:{bucket}/etcd", related.config.replace("[s3]", "[r2]")
     )
     (tmp_path / "large").write_bytes(content := os.urandom(1 << 20) * 33)
-    rclone.Remote(dataclasses.replace(configured, ca=odd.ca)).put(tmp_path / "large", "large")
+    rclone.Remote(replace(configured, ca=odd.ca)).put(tmp_path / "large", "large")
     assert (root / "large").read_bytes() == content
 
 
@@ -251,7 +251,7 @@ def test_google_s3_api_works_or_error_names_required_rclone_version(
 ):
     odd.google = True
     config = remote.settings.config.replace("provider = Other", "provider = GCS")
-    google = rclone.Remote(dataclasses.replace(remote.settings, config=config))
+    google = rclone.Remote(replace(remote.settings, config=config))
     if rclone_build == "debian":
         error = failure_of(google.check)
         assert error.kind is Kind.TOOL
@@ -315,7 +315,7 @@ def test_signature_version_2_from_s3_relation_is_used(swift_server, authority, b
 def test_equivalent_spellings_of_remote_find_the_same_backups(remote, bucket, backups, path):
     config = remote.settings.config.replace("[s3]", "[store]")
     settings = remote_settings.from_config(path.format(bucket=bucket), config)
-    spelled = rclone.Remote(dataclasses.replace(settings, ca=remote.settings.ca))
+    spelled = rclone.Remote(replace(settings, ca=remote.settings.ca))
     assert Catalog(spelled, "here").read().manifests == tuple(reversed(backups))
 
 

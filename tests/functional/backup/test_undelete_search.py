@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import random
 
 import archive_site
@@ -17,6 +16,7 @@ from backup.local.store import LocalStore
 from commands.backups import undelete
 from etcd import proto
 from etcd.client import bulk
+from support.any_record import replace
 
 
 class Cluster:
@@ -25,7 +25,7 @@ class Cluster:
     def __init__(self, site) -> None:
         self.site, self.client = site, site.online
         self.local = LocalCatalog("etcd/0", site.folder / "etcd-0")
-        self.backups = dataclasses.replace(site.operations, remote=None, local=self.local)
+        self.backups = replace(site.operations, remote=None, local=self.local)
 
     def use_remote(self) -> None:
         self.backups = self.site.operations

@@ -6,7 +6,6 @@ members itself when their trusted CAs have changed, and applies the planner's ru
 
 from __future__ import annotations
 
-import dataclasses
 import functools
 import json
 import tarfile
@@ -33,6 +32,7 @@ from hook.context.hook_state import HookState
 from hook.context.settings import Settings
 from hook.context.unit import Node, with_observation, with_readiness
 from relations.peer import goal_state
+from support.any_record import replace
 from tls import client_archive, pem_files, store
 from tls.ca import CA, Usage
 from unit import charm_context
@@ -76,7 +76,7 @@ class Site:
     def new_member(self) -> etcd_cluster.Node:
         """Return a member that serves clients with the charm's certificates. It is not started."""
         root, node = self.folder / "unit", self.cluster.node(gateway=True)
-        node.config = dataclasses.replace(
+        node.config = replace(
             node.config,
             server_tls=etcd_config.server_tls_files(root),
             gateway_tls=etcd_config.tls_files(etcd_config.GATEWAY, root),
@@ -142,7 +142,7 @@ class Site:
         self.rotations, self.rotation_notes = node.peers.rotations(), []
         if not self.rotations or service.needs_restart():
             return
-        me = dataclasses.replace(
+        me = replace(
             node.state.me,
             trusted_cas=trust_state.trusted_cas(self.disk, self.rotations),
             presented_cas=trust_state.signing_cas(self.disk, self.rotations),
@@ -190,7 +190,7 @@ class Site:
             self.cluster.await_healthy()
 
     def configure(self, **options: Any) -> None:
-        self.state = dataclasses.replace(self.state, config=options)
+        self.state = replace(self.state, config=options)
         self.settle()
 
     def action(self, name: str, **params: Any) -> dict[str, Any]:
@@ -214,14 +214,14 @@ class Site:
     def relate(self, relation: testing.Relation, *secrets: testing.Secret) -> int:
         """Add a relation, or replace the one with the same ID."""
         others = [each for each in self.state.relations if each.id != relation.id]
-        self.state = dataclasses.replace(
+        self.state = replace(
             self.state, relations=[*others, relation], secrets=[*self.state.secrets, *secrets]
         )
         return relation.id
 
     def unrelate(self, relation_id: int) -> None:
         kept = [each for each in self.state.relations if each.id != relation_id]
-        self.state = dataclasses.replace(self.state, relations=kept)
+        self.state = replace(self.state, relations=kept)
 
     def request(self, prefix: str, tls: pem_files.TLSFiles, relation_id: int | None = None) -> int:
         """Send a version 0 request on a new relation, or change the request on an existing one."""
@@ -236,7 +236,7 @@ class Site:
             if relation_id is None
             else self.state.get_relation(relation_id)
         )
-        return self.relate(dataclasses.replace(relation, remote_app_data=data), secret)
+        return self.relate(replace(relation, remote_app_data=data), secret)
 
     def databag(self, relation_id: int) -> dict[str, str]:
         return dict(self.state.get_relation(relation_id).local_app_data)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import os
 import random
 import signal
@@ -20,6 +19,7 @@ from etcd.server.config import InitialClusterState
 from etcd.server.temporary import Member
 from functional import signing
 from support import waiting
+from support.any_record import replace
 
 if TYPE_CHECKING:
     import pathlib
@@ -68,7 +68,7 @@ class Node:
         self.config = temporary.make_config(name, folder, tls, urls, **options)
 
     def start(self, **changes) -> Node:
-        self.member = temporary.start(dataclasses.replace(self.config, **changes))
+        self.member = temporary.start(replace(self.config, **changes))
         return self
 
     @property

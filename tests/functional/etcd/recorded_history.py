@@ -18,6 +18,7 @@ from etcd import proto
 from etcd.changelog import segment
 from etcd.client import grpc_channel
 from etcd.client.api import Client
+from support.any_record import replace
 
 LONG, SHORT = 5000, 2
 """The TTLs, in seconds, of leases that outlive the test and of leases that expire during it."""
@@ -132,7 +133,7 @@ class History:
             name = self._chance.choices(list(WEIGHTS), list(WEIGHTS.values()))[0]
             getattr(self, f"_{name}")()
             if step in sampled:
-                self.states.append(dataclasses.replace(state(self._client), auth=self._auth))
+                self.states.append(replace(state(self._client), auth=self._auth))
             if step in taken:
                 self._take()
             if self._chance.random() < 0.02:

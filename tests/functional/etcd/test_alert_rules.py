@@ -19,6 +19,7 @@ from keeper import metrics
 from keeper.monitor import Reachability
 from relations import cos
 from support import keeper_config
+from support.any_record import replace
 from tls.deadline import Deadline
 
 PROMTOOL = pathlib.Path(__file__).resolve().parents[3] / "build" / "prometheus" / "promtool"
@@ -250,7 +251,7 @@ class Standing(Scenario):
     ids=["current", "late", "empty", "unproven", "outdated"],
 )
 def test_standby_fires_only_its_own_alerts(tmp_path, changes, expected):
-    status = dataclasses.replace(StandbyStatus(10.0, "b", 5, NOW - 70, NOW - 900), **changes)
+    status = replace(StandbyStatus(10.0, "b", 5, NOW - 70, NOW - 900), **changes)
     assert firing(tmp_path, Standing(status=status), expected, MINUTES - 1) == ""
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import pathlib
 import time
 
@@ -17,6 +16,7 @@ from etcd.release import dry_run
 from etcd.server import service
 from functional import minors
 from support import waiting
+from support.any_record import replace
 
 pytestmark = pytest.mark.slow
 
@@ -46,7 +46,7 @@ def test_members_roll_through_the_route(old: etcd_cluster.Cluster, monkeypatch, 
     def restart(node: etcd_cluster.Node, programs: pathlib.Path) -> None:
         node.stop()
         monkeypatch.setattr(service, "INSTALLED", programs)
-        node.config = dataclasses.replace(node.config, version=service.version())
+        node.config = replace(node.config, version=service.version())
         node.start()
         old.await_healthy()
         for each in old.nodes:
@@ -60,7 +60,7 @@ def test_members_roll_through_the_route(old: etcd_cluster.Cluster, monkeypatch, 
         if version[:2] > service.version()[:2]:
             online.rewrite_voters()
         online.snapshot(taken, node.client_url)
-        config = dataclasses.replace(node.config, version=version)
+        config = replace(node.config, version=version)
         assert dry_run.find_problem(programs / "etcd", config, taken, tmp_path / "copy") == ""
         restart(node, programs)
         restart(node, before)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import shutil
 import signal
 
@@ -14,6 +13,7 @@ from etcd.datadir import inspection
 from etcd.offline import integrity, salvage, snapshot
 from etcd.server import exit_reason
 from etcd.storage import wal
+from support.any_record import replace
 
 KEYS = 30
 
@@ -127,7 +127,7 @@ def test_follower_with_outdated_disk_is_detected(cluster):
         assert integrity.confirm_failure(failure, follower.data_dir, None)
 
     # A hook often finds that systemd has already started etcd again.
-    retrying = dataclasses.replace(failure, retrying=True)
+    retrying = replace(failure, retrying=True)
     assert retrying.blames_data
     follower.start()
     assert integrity.confirm_failure(retrying, follower.data_dir, None)

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import dataclasses
 import subprocess
 
 import pytest
 
 from etcd.server import config as etcd_config
+from support.any_record import replace
 
 pytestmark = pytest.mark.needs("openssl")
 
@@ -73,8 +73,8 @@ def test_minimum_of_tls_1_3_rejects_tls_1_2(cluster):
     ],
 )
 def test_minimum_of_tls_1_3_needs_a_recent_etcd_patch_release(cluster, version, told):
-    config = dataclasses.replace(cluster.node().config, version=version)
+    config = replace(cluster.node().config, version=version)
     assert etcd_config.unsupported_reason(config) == ""
-    strict = dataclasses.replace(config, tls_min_version="TLS1.3")
+    strict = replace(config, tls_min_version="TLS1.3")
     found = etcd_config.unsupported_reason(strict)
     assert told in found and bool(found) == bool(told)

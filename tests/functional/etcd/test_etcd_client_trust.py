@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import http.client
 import json
 import subprocess
@@ -17,6 +16,7 @@ from etcd.client.api import Client
 from etcd.server import config as etcd_config
 from etcd.server import service
 from etcd.server.config import InitialClusterState
+from support.any_record import replace
 from tls import certificate, pem_files, store
 from tls.ca import CA, ClusterCAs, Pair, Usage
 
@@ -38,7 +38,7 @@ class Served:
         self.believe(self.ours.client.ca)
         self.node = etcd_cluster.Node("etcd-0", cluster.folder / "0", self.tls("peer"))
         cluster.nodes.append(self.node)
-        self.node.config = dataclasses.replace(
+        self.node.config = replace(
             self.node.config,
             server_tls=etcd_config.server_tls_files(root),
             gateway_tls=etcd_config.tls_files(etcd_config.GATEWAY, root),
@@ -140,7 +140,7 @@ def test_clients_of_external_ca_are_trusted_when_option_is_set(served, name):
 
 def test_server_certificate_is_rejected_as_client_certificate(served):
     served.start()
-    shown = dataclasses.replace(served.tls("server"), ca=served.of(served.outside, "x").ca)
+    shown = replace(served.tls("server"), ca=served.of(served.outside, "x").ca)
     assert served.ctl(shown, "get", "key").returncode != 0
 
 

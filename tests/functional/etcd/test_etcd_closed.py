@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
 import socket
 import ssl
@@ -12,6 +11,7 @@ import urllib.request
 
 import etcd_cluster
 import pytest
+from msgspec import structs
 
 from etcd.client import api as client_api
 from etcd.client import https
@@ -20,6 +20,7 @@ from etcd.offline import snapshot
 from etcd.server import config as etcd_config
 from etcd.server import service
 from support import waiting
+from support.any_record import replace
 from tls import pem_files, store
 from tls.ca import ClusterCAs, Pair, Usage
 
@@ -50,7 +51,7 @@ class Restored:
             node = etcd_cluster.Node(
                 name, at, etcd_config.tls_files("peer", own.path("peer").parent)
             )
-            node.config = dataclasses.replace(
+            node.config = replace(
                 node.config,
                 server_tls=etcd_config.tls_files("server", own.path("server").parent),
                 gateway=True,
@@ -63,7 +64,7 @@ class Restored:
             snapshot.restore(
                 taken, node.data_dir, node.name, listed, "t-2", node.peer_url, bump=bump
             )
-            node.config = dataclasses.replace(node.config, initial_cluster=listed, compare=False)
+            node.config = replace(node.config, initial_cluster=listed, compare=False)
 
     def _publish(self, disk: store.Store, name: str, pair: Pair) -> None:
         signer = self.ours.client if name in ("client", "server") else self.ours.peer
@@ -174,7 +175,7 @@ def test_only_units_can_connect_while_client_access_is_blocked(restored):
         "key-0",
         "before",
     ]
-    context = https.context(*dataclasses.astuple(restored.founder))
+    context = https.context(*structs.astuple(restored.founder))
     opener = urllib.request.build_opener(
         urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context)
     )

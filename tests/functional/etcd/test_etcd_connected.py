@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import socket
 import time
 
@@ -19,6 +18,7 @@ from etcd.server import service
 from etcd.server.config import InitialClusterState
 from hook.reconcile import publish
 from support import waiting
+from support.any_record import replace
 from support.ports import closed_port
 
 # Use a host name, because Go never uses a proxy for a loopback IP address.
@@ -32,7 +32,7 @@ def members(cluster):
     cluster.authority.issue = lambda name: issue(name, NAME)
     for node in [cluster.node(gateway=True) for _ in range(3)]:
         reached = node.peer_url.replace("127.0.0.1", NAME)
-        node.config = dataclasses.replace(node.config, advertise_peer_urls=(reached,))
+        node.config = replace(node.config, advertise_peer_urls=(reached,))
     told = ",".join(f"{n.name}={n.config.advertise_peer_urls[0]}" for n in cluster.nodes)
     for node in cluster.nodes:
         node.start(initial_cluster=told, token="t", initial=InitialClusterState.NEW)
@@ -121,7 +121,7 @@ def test_member_at_new_address_reconnects_once_peer_url_is_updated(
         node.stop()
         _, port = etcd_cluster.free_ports(2)
         node.peer_url = etcd_config.url("127.0.0.1", port)
-        node.config = dataclasses.replace(
+        node.config = replace(
             node.config, listen_peer_urls=(node.peer_url,), advertise_peer_urls=(node.peer_url,)
         )
     leader.start()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
 import pathlib
 import re
@@ -22,6 +21,7 @@ from etcd.server.config import InitialClusterState
 from keeper import fencing
 from keeper.fencing import FenceGuard, KnownPeers
 from support import keeper_config, waiting
+from support.any_record import replace
 from tls import ca, generation_uri, pem_files, store
 from tls.ca import CA
 from tls.generation_uri import GenerationId
@@ -45,7 +45,7 @@ class Members:
             node = self.cluster.node()
             at = disk.path("peer")
             tls = pem_files.TLSFiles(at / "ca.pem", at / "cert.pem", at / "key.pem")
-            node.config = dataclasses.replace(node.config, peer_tls=tls)
+            node.config = replace(node.config, peer_tls=tls)
             nodes.append(node)
         initial = ",".join(f"{n.name}={n.peer_url}" for n in nodes)
         for node in nodes:
@@ -144,7 +144,7 @@ def test_old_majority_stops_when_it_finds_a_later_generation(
     for _ in range(rotations):
         members.rotate()
     members.say(0, 2, TOKENS[1])
-    new = dataclasses.replace(old[0].config, data_dir=tmp_path / "new")
+    new = replace(old[0].config, data_dir=tmp_path / "new")
     old[0].config = new
     old[0].start(
         initial_cluster=f"etcd-0={survivor}", token=TOKENS[1], initial=InitialClusterState.NEW

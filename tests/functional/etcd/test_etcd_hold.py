@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
 import shutil
 import ssl
@@ -11,6 +10,7 @@ import time
 import urllib.request
 
 import pytest
+from msgspec import structs
 from test_etcd_closed import LOOPBACK, Restored, handshake
 
 from etcd.admin import peer_port
@@ -19,6 +19,7 @@ from etcd.datadir import inspection
 from etcd.server import config as etcd_config
 from etcd.server import hold, service
 from support import start_script, waiting
+from support.any_record import replace
 from tls import revocation, store
 from tls.generation_uri import GenerationId
 
@@ -40,7 +41,7 @@ class Held(Restored):
     def start_on_hold(self, node) -> None:
         held = self.cluster.folder / f"{node.name}.yaml"
         etcd_config.CONFIG.write_text(
-            etcd_config.render(dataclasses.replace(node.config, revoked=etcd_config.CRL))
+            etcd_config.render(replace(node.config, revoked=etcd_config.CRL))
         )
         current = self.cluster.folder / "current"
         current.mkdir(exist_ok=True)
@@ -56,7 +57,7 @@ class Held(Restored):
 
     def gateway_status(self, node) -> dict | None:
         """Return a member's status through the JSON gateway, or None if the request fails."""
-        context = https.context(*dataclasses.astuple(self.client))
+        context = https.context(*structs.astuple(self.client))
         opener = urllib.request.build_opener(
             urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context)
         )

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import dataclasses
 import http.client
 import lzma
 import re
@@ -18,6 +17,7 @@ from keeper.exporter import Exporter
 from keeper.monitor import ClusterMonitor, Reachability
 from relations import cos
 from support import keeper_config
+from support.any_record import replace
 
 TOPOLOGY = {"juju_model": "m", "juju_model_uuid": "1", "juju_application": "etcd"}
 
@@ -135,7 +135,7 @@ def test_minimum_tls_version_is_enforced(cluster, three):
 
     assert speak() == "TLSv1.2"
     config = keeper_files.Config.read(three._config)
-    strict = dataclasses.replace(config, tls_min_version="TLS1.3")
+    strict = replace(config, tls_min_version="TLS1.3")
     three._config.write_text(strict.to_json())
     with pytest.raises(ssl.SSLError, match="version"):
         speak()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import pathlib
 import time
 import urllib.request
@@ -16,6 +15,7 @@ from etcd.release import downgrade, dry_run
 from etcd.server import config as etcd_config
 from etcd.server import service
 from support import waiting
+from support.any_record import replace
 
 pytestmark = pytest.mark.slow
 
@@ -36,7 +36,7 @@ def tried(cluster: etcd_cluster.Cluster, program: pathlib.Path, folder: pathlib.
         online.put(f"key-{number}", "value")
     taken = folder / "taken.db"
     online.snapshot(taken, node.client_url)
-    config = dataclasses.replace(node.config, version=service.version(program))
+    config = replace(node.config, version=service.version(program))
     try:
         return dry_run.find_problem(program, config, taken, folder / "rehearsal")
     finally:
@@ -108,7 +108,7 @@ def restarted(
     monkeypatch.setattr(service, "INSTALLED", programs)
     for node in cluster.nodes:
         node.stop()
-        node.config = dataclasses.replace(node.config, version=service.version())
+        node.config = replace(node.config, version=service.version())
         node.start()
         cluster.await_healthy()
 
@@ -157,7 +157,7 @@ def test_3_7_reads_data_from_3_5_with_or_without_raft_snapshot(
         online.put("key", "newer")
         taken, program = tmp_path / "taken.db", release((3, 7)) / "etcd"
         online.snapshot(taken, node.client_url)
-        config = dataclasses.replace(node.config, version=service.version(program))
+        config = replace(node.config, version=service.version(program))
         alone = dry_run.find_problem(program, config, taken, tmp_path / "rehearsal")
         assert not alone  # 3.7.3 crashed here, and needs the raft snapshot of the next run.
         assert not dry_run.find_problem(
@@ -179,7 +179,7 @@ def test_idle_cluster_can_be_downgraded(
         online.put("key", "value")
         taken, program = tmp_path / "taken.db", release(to) / "etcd"
         online.snapshot(taken, node.client_url)
-        config = dataclasses.replace(node.config, version=service.version(program))
+        config = replace(node.config, version=service.version(program))
         assert not dry_run.find_problem(
             program, config, taken, tmp_path / "rehearsal", node.config
         )
@@ -197,7 +197,7 @@ def test_idle_cluster_can_be_downgraded(
         monkeypatch.setattr(service, "INSTALLED", release(to))
         for each in (node, cluster.nodes[2], cluster.nodes[0]):
             each.stop()
-            each.config = dataclasses.replace(each.config, version=service.version())
+            each.config = replace(each.config, version=service.version())
             each.start()
             cluster.await_healthy()
         found = online.get("key")
@@ -220,5 +220,5 @@ def test_v2_keys_block_upgrade_to_3_6(monkeypatch: pytest.MonkeyPatch, tmp_path:
         urllib.request.urlopen(put, context=tls, timeout=waiting.TIMEOUT).close()
         taken, program = tmp_path / "taken.db", release((3, 6)) / "etcd"
         cluster.client().snapshot(taken, node.client_url)
-        config = dataclasses.replace(node.config, version=service.version(program))
+        config = replace(node.config, version=service.version(program))
         assert "v2" in dry_run.find_problem(program, config, taken, tmp_path / "rehearsal")

@@ -16,6 +16,7 @@ import errors
 from etcd.client.api import Client
 from etcd.server.config import InitialClusterState
 from support import waiting
+from support.any_record import replace
 from tls import certificate, generation_uri, pem_files, revocation, store
 from tls.ca import CA, Usage
 
@@ -65,9 +66,7 @@ def bootstrap(cluster, trust: Trust, *shown: pem_files.TLSFiles) -> list:
     """Bootstrap a cluster with one member for each certificate."""
     for tls in shown:
         node = cluster.node()
-        node.config = dataclasses.replace(
-            node.config, server_tls=tls, peer_tls=tls, revoked=trust.list
-        )
+        node.config = replace(node.config, server_tls=tls, peer_tls=tls, revoked=trust.list)
     initial = ",".join(f"{n.name}={n.peer_url}" for n in cluster.nodes)
     for node in cluster.nodes:
         node.start(initial_cluster=initial, token="t", initial=InitialClusterState.NEW)

@@ -7,7 +7,6 @@ record stands in for Juju.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import subprocess
 import threading
 import time
@@ -31,6 +30,7 @@ from hook.certificates.manager import Keyring
 from relations import certificates
 from relations.peer import network
 from support import waiting
+from support.any_record import replace
 from tls import pem_files, store
 from tls.ca import ClusterCAs, Usage
 
@@ -98,9 +98,9 @@ class Unit:
         )
         self.run_hook()
         self.node = cluster.node()
-        self.node.config = dataclasses.replace(
+        self.node.config = replace(
             self.node.config,
-            server_tls=dataclasses.replace(self.files("server"), ca=self.files("gateway").ca),
+            server_tls=replace(self.files("server"), ca=self.files("gateway").ca),
             peer_tls=self.files("peer"),
             gateway_tls=self.files("gateway"),
             revoked=self.disk.path("server").with_name("revoked.crl"),
@@ -285,6 +285,6 @@ def test_old_client_certificates_work_during_ca_overlap(cluster, units, tmp_path
     assert not tls_errors(units)
     assert all("is healthy" in etcdctl(endpoint, new) for endpoint in endpoints)
     # Every member rejects the old client certificate, even if the client trusts the new CA.
-    stale = dataclasses.replace(old, ca=new.ca)
+    stale = replace(old, ca=new.ca)
     assert not any("is healthy" in etcdctl(endpoint, stale) for endpoint in endpoints)
     assert tls_errors(units)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import datetime
 import pathlib
 import shutil
@@ -16,10 +15,12 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
+from msgspec import structs
 
 import errors
 from etcd.client.api import Client
 from functional import signing
+from support.any_record import replace
 from tls import ca
 from tls.pem_files import TLSFiles
 
@@ -34,7 +35,7 @@ url, tls = sys.argv[1], TLSFiles(*map(pathlib.Path, sys.argv[2:]))
 
 def run_script(cluster, script: str, **environment: str) -> str:
     """Run Python code in a new process, with `url` and `tls` defined, and return its output."""
-    arguments = [cluster.nodes[0].client_url, *dataclasses.astuple(cluster.tls)]
+    arguments = [cluster.nodes[0].client_url, *structs.astuple(cluster.tls)]
     done = subprocess.run(
         [sys.executable, "-c", PRELUDE + script, *arguments],
         cwd=SOURCES, env={"PATH": "/usr/bin:/bin", **environment},
@@ -142,7 +143,7 @@ def test_client_reloads_replaced_certificates(cluster, tmp_path):
     with Client([node.client_url], files) as client:
         with pytest.raises(errors.UnreachableError, match="not trusted"):
             client.revision()
-        for new, old in zip(*map(dataclasses.astuple, (cluster.tls, files)), strict=True):
+        for new, old in zip(*map(structs.astuple, (cluster.tls, files)), strict=True):
             shutil.copyfile(new, old)
         assert client.revision() and client.metrics(node.client_url)
 
@@ -153,7 +154,7 @@ def test_unusable_tls_files_raise_charm_error(cluster, tmp_path):
     (tmp_path / "garbage").write_bytes(b"not PEM")
     for name in ("missing", "empty", "garbage"):
         for field in ("ca", "cert", "key"):
-            files = dataclasses.replace(cluster.tls, **{field: tmp_path / name})
+            files = replace(cluster.tls, **{field: tmp_path / name})
             with Client([node.client_url], files) as client:
                 for request in (client.revision, client.cluster_version):
                     with pytest.raises(errors.UnreachableError):
@@ -191,7 +192,7 @@ def test_intermediate_ca_is_trusted_without_its_root(cluster, tmp_path, make_key
     )
     served.write_bytes(sign(leaf.subject, leaf.public_key(), name, key, alt_names))
     node.stop()
-    node.start(server_tls=dataclasses.replace(node.tls, cert=served))
+    node.start(server_tls=replace(node.tls, cert=served))
     with Client([node.client_url], TLSFiles(trusted, cluster.tls.cert, cluster.tls.key)) as client:
         node.member.await_healthy(client, lambda: None)
         assert client.revision() and client.metrics(node.client_url)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import os
 import secrets
 import socket
@@ -16,6 +15,7 @@ from etcd.datadir.root import DataRoot
 from etcd.server import config as etcd_config
 from etcd.server import config_check, listeners, service
 from hook.context import config_validation
+from support.any_record import replace
 
 
 @pytest.fixture
@@ -46,7 +46,7 @@ def test_valid_configuration_passes(config, tmp_path):
     ],
 )
 def test_invalid_option_reports_etcd_error(config, tmp_path, change, words):
-    said = config_check.find_problem(dataclasses.replace(config, **change), tmp_path / "trial")
+    said = config_check.find_problem(replace(config, **change), tmp_path / "trial")
     assert words in said and "\n" not in said
     assert not (tmp_path / "trial").exists()
 
@@ -57,7 +57,7 @@ def test_check_rejects_port_used_by_another_program_but_not_by_etcd(config, tmp_
         other.listen()
         port = other.getsockname()[1]
         taken = etcd_config.url("127.0.0.1", port)
-        changed = dataclasses.replace(config, listen_client_urls=(taken,))
+        changed = replace(config, listen_client_urls=(taken,))
         said = config_check.find_problem(changed, tmp_path / "trial")
         assert said == f"another program listens on port {port} of 127.0.0.1"
         # The systemd unit records this at each start.
@@ -67,7 +67,7 @@ def test_check_rejects_port_used_by_another_program_but_not_by_etcd(config, tmp_
 
 def test_address_of_another_machine_is_not_reported_as_invalid_option(config, tmp_path):
     elsewhere = etcd_config.url("203.0.113.7", 2379)
-    changed = dataclasses.replace(config, listen_peer_urls=(elsewhere,))
+    changed = replace(config, listen_peer_urls=(elsewhere,))
     with pytest.raises(
         errors.DataError, match=r"203\.0\.113\.7 is not an address of this machine"
     ):
@@ -118,7 +118,7 @@ def test_ports_of_running_etcd_are_accepted_even_if_not_recorded(cluster, tmp_pa
     assert config_check.find_problem(node.config, tmp_path / "trial") == ""
     with socket.create_server(("127.0.0.1", 0)) as other:
         taken = etcd_config.url(*other.getsockname())
-        changed = dataclasses.replace(node.config, listen_client_urls=(taken,))
+        changed = replace(node.config, listen_client_urls=(taken,))
         assert "another program" in config_check.find_problem(changed, tmp_path / "trial")
 
 

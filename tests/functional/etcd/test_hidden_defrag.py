@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import concurrent.futures
 import contextlib
-import dataclasses
 import shutil
 import signal
 import subprocess
@@ -27,6 +26,7 @@ from keeper.maintenance import hidden_defrag
 from machine import systemd
 from machine.waiting import wait_until
 from support import start_script, waiting
+from support.any_record import replace
 
 pytestmark = pytest.mark.slow
 MIB = 1 << 20
@@ -47,7 +47,7 @@ class Site:
         (etcd_config.TLS / "peer").mkdir(parents=True)
         for part in ("ca", "cert", "key"):
             shutil.copy(getattr(self.node.tls, part), getattr(etcd_config.tls_files("peer"), part))
-        config = dataclasses.replace(self.node.config, compare=False)
+        config = replace(self.node.config, compare=False)
         etcd_config.CONFIG.write_text(etcd_config.render(config))
 
     def restart(self):

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 import pytest
 
 from etcd.admin import old_cluster
 from etcd.client import election
 from functional import signing
+from support.any_record import replace
 
 
 @pytest.fixture
@@ -35,7 +34,7 @@ def test_survey_finds_distrust_on_the_peer_port_in_each_direction(cluster, node,
     foreign = signing.Authority(tmp_path / "foreign").issue("peer")
     (error,) = survey(cluster, node, foreign).peer_errors.values()
     assert "its certificate is not trusted" in error
-    trusting = dataclasses.replace(foreign, ca=node.tls.ca)
+    trusting = replace(foreign, ca=node.tls.ca)
     (error,) = survey(cluster, node, trusting).peer_errors.values()
     assert "rejects this unit's peer certificate" in error
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import shutil
 import signal
 import types
@@ -24,6 +23,7 @@ from etcd.storage import wal
 from hook.context.unit import Node
 from hook.reconcile import observe
 from support import bolt_edit, fake_unit
+from support.any_record import replace
 
 TOKEN = "f00d"
 
@@ -166,9 +166,7 @@ def test_twin_that_is_still_listed_does_not_count_as_healthy(cluster):
     first.stop(signal.SIGKILL)
     # With another peer port, the twin gets no raft message from the real leader.
     (port,) = etcd_cluster.free_ports(1)
-    first.config = dataclasses.replace(
-        first.config, listen_peer_urls=(f"https://127.0.0.1:{port}",)
-    )
+    first.config = replace(first.config, listen_peer_urls=(f"https://127.0.0.1:{port}",))
     start_twin(cluster, first)
     cluster.await_healthy(others)
     members = cluster.client(*others).observe().members

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import contextlib
-import dataclasses
 import json
 import os
 import pathlib
@@ -35,6 +34,7 @@ from hook.context.settings import Settings
 from hook.lifecycle import admin_command
 from machine import processes, procfs
 from support import fake_unit, snapshot_archives
+from support.any_record import replace
 
 KEYS = 40
 CURRENT = Generation(1, "one", generation.Source.NEW, (), confirmed=True)
@@ -61,9 +61,7 @@ def restored(cluster, node, path: pathlib.Path, extra_state: str = "", **options
     initial_member = InitialMember(member.name.replace("-", "/"), member.peer_url)
     with backups_restore.verified_file(node, str(path)) as file:
         detail = backups_restore.file_detail(node, str(path), file.info)
-        detail = dataclasses.replace(
-            detail, first_revision=detail.revision, extra_state=extra_state
-        )
+        detail = replace(detail, first_revision=detail.revision, extra_state=extra_state)
         proposal = Generation(2, "two", generation.Source.BACKUP, (initial_member,), detail)
         backups_restore.start_share(node, proposal, file.copy.path if file.copy.unpacked else None)
         backups_restore.keep_verified_copy(node, file)
@@ -90,7 +88,7 @@ def test_leader_prepares_from_whichever_copy_is_intact(node, tmp_path, monkeypat
     else:
         damaged = backups_restore._fetch(node, detail, node.download_dir, None)
     damaged.write_bytes(bytes(file.info.size))
-    detail = dataclasses.replace(detail, first_revision=detail.revision)
+    detail = replace(detail, first_revision=detail.revision)
     proposal = Generation(2, "two", generation.Source.BACKUP, (member,), detail)
     backups_restore.prepare(node, proposal, member)
     (database,) = node.root.prepared_dir.glob("*/etcd/member/snap/db")

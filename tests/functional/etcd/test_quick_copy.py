@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 import member_faults
 import pytest
 
@@ -13,6 +11,7 @@ from etcd.datadir.root import DataRoot
 from etcd.faults import check_reports, fault_reports
 from keeper import watchdog
 from support import keeper_config
+from support.any_record import replace
 
 pytestmark = pytest.mark.slow
 KEPT_ENTRIES = 5000  # etcd keeps this many for a follower that is behind
@@ -87,7 +86,7 @@ def test_other_units_see_a_copy_before_its_keeper_does(follower):
     def is_published() -> bool:
         disk = follower.root.inspect_disk()
         etcd = Etcd(members=follower.cluster.client().observe().members)
-        suspect = dataclasses.replace(disk, differs=2)
+        suspect = replace(disk, differs=2)
         found = transfers.add_transfers(follower.cluster.client, etcd, suspect).members
         own = next(each for each in found if each.name == follower.node.name)
         return own.transfers == disk.checked_transfers

@@ -7,7 +7,6 @@ after `relation-changed`, and only if the requirer has not refreshed the secret 
 
 from __future__ import annotations
 
-import dataclasses
 import importlib.util
 import json
 import pathlib
@@ -28,6 +27,7 @@ from cluster.model.rotation_record import Stage
 from hook.context import client_endpoints
 from minijuju.testing import packing
 from relations import etcd_client
+from support.any_record import replace
 from tls import certificate, pem_files
 
 ROOT = pathlib.Path(__file__).parents[3]
@@ -92,7 +92,7 @@ class Pair:
             "certificate": tls.cert.read_text(),
             "key": tls.key.read_text(),
         }
-        self.state = dataclasses.replace(self.state, config=config)
+        self.state = replace(self.state, config=config)
         self._run(on.relation_created(self.relation) if first else on.config_changed())
         self.settle()
 
@@ -106,9 +106,9 @@ class Pair:
         """Bring the relation back. The requirer sees the old answer before the charm runs."""
         self.site.relate(self._suspended)
         existing = {each.id for each in self.site.state.secrets}
-        self.state = dataclasses.replace(
+        self.state = replace(
             self.state,
-            relations=[dataclasses.replace(self.relation, local_unit_data={})],
+            relations=[replace(self.relation, local_unit_data={})],
             secrets=[each for each in self.state.secrets if each.id in existing],
         )
         if not self.paused:
@@ -130,7 +130,7 @@ class Pair:
             "remote_app_data": dict(self.relation.local_app_data),
             "remote_units_data": {0: dict(self.relation.local_unit_data)},
         }
-        site.relate(dataclasses.replace(site.state.get_relation(self.id), **sent))
+        site.relate(replace(site.state.get_relation(self.id), **sent))
         if not self.cross_model:  # The offering side cannot read a consumer's secrets.
             site.state, _ = self._share_secrets(self.state, site.state)
         site.settle()
@@ -139,8 +139,8 @@ class Pair:
         self.state, updated = self._share_secrets(site.state, self.state)
         changed = site.databag(self.id) != self.relation.remote_app_data
         if changed:
-            relation = dataclasses.replace(self.relation, remote_app_data=site.databag(self.id))
-            self.state = dataclasses.replace(self.state, relations=[relation])
+            relation = replace(self.relation, remote_app_data=site.databag(self.id))
+            self.state = replace(self.state, relations=[relation])
             self._run(on.relation_changed(relation))
         for uri in () if self.cross_model else updated:
             secret = self.state.get_secret(id=uri)
@@ -159,9 +159,9 @@ class Pair:
             if uri not in known:
                 known[uri] = testing.Secret(content, id=uri)
             elif known[uri].latest_content != content:
-                known[uri] = dataclasses.replace(known[uri], latest_content=content)
+                known[uri] = replace(known[uri], latest_content=content)
                 updated.append(uri)
-        return dataclasses.replace(reader, secrets=known.values()), updated
+        return replace(reader, secrets=known.values()), updated
 
     def uses(self, user: str, tls) -> bool:
         """Return whether the requirer is active with this user and certificate."""

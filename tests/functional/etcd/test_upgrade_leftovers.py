@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import pathlib
 import subprocess
 import types
@@ -27,6 +26,7 @@ from hook.context.configurator import EtcdConfigurator
 from hook.lifecycle import upgrade
 from machine.waiting import wait_until
 from support import fake_unit, waiting
+from support.any_record import replace
 from unit.cluster.upgrade import test_route
 
 pytestmark = pytest.mark.slow
@@ -79,7 +79,7 @@ class Site:
         written: list[etcd_config.Config] = []
 
         def config_for(_: object, program: pathlib.Path | None = None) -> etcd_config.Config:
-            return dataclasses.replace(member.config, version=service.version(program))
+            return replace(member.config, version=service.version(program))
 
         def start(**_: float) -> None:
             member.start(version=written[-1].version, snapshot_count=written[-1].snapshot_count)

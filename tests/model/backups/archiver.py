@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import io
 import json
 import time
@@ -14,6 +13,7 @@ from backup.pitr import journal
 from backup.pitr.archive import Archive, Segment
 from backup.remote.error_map import RemoteError
 from keeper.archiver import start
+from support.any_record import replace
 
 if TYPE_CHECKING:
     from model.backups.world import Machine, World
@@ -52,7 +52,7 @@ class Archiver:
         except RemoteError as failure:
             error = str(failure)
         waiting, last = disk.get(SPOOL, ()), self._position.last if self._position else 0
-        self._status = dataclasses.replace(
+        self._status = replace(
             self._status,
             at=time.time(),
             head=self._world.app.cluster.head.revision,
@@ -78,7 +78,7 @@ class Archiver:
         if chosen.gap:
             world.log(f"gap: {chosen.gap}")
             gap_end = max(chosen.gap_end, self._status.gap_end)
-            self._status = dataclasses.replace(self._status, gap=chosen.gap, gap_end=gap_end)
+            self._status = replace(self._status, gap=chosen.gap, gap_end=gap_end)
         self._position = start.Position(chosen.last, chosen.until)
         if head.revision > chosen.last or chosen.gap or world.random.random() < 0.1:
             began, digest = min(chosen.until, now), f"{world.next_number():012x}".ljust(32, "0")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from backup import keeper_files
@@ -14,6 +13,7 @@ from backup.pitr import recovery_points
 from etcd.changelog import last_write
 from etcd.faults import consistency
 from keeper.backups import policy
+from support.any_record import replace
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -38,7 +38,7 @@ def _is_owner_by_name(claimant, found, *rest, **options) -> bool:
 def _judge_by_opponent(result, subject):
     verdict = _judge(result, subject)
     others = (hashed for member, hashed in result.hashes.items() if member != subject)
-    return dataclasses.replace(verdict, hash=verdict.hash or next(others, None))
+    return replace(verdict, hash=verdict.hash or next(others, None))
 
 
 BUGS = {

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import json
 import re
 from typing import TYPE_CHECKING
@@ -17,6 +16,7 @@ from backup.pitr.recovery_points import RebuildPlan
 from backup.remote.error_map import RemoteError
 from model.backups import invariants, seams
 from model.backups.world import SHARE, Application, Killed, Machine, Violation, World, keys_of
+from support.any_record import replace
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Sequence
@@ -206,7 +206,7 @@ class History:
     def save_machines(self) -> None:
         app, machines = self.world.app, self.world.machines
         disks = [dict(each.disk) for each in machines]
-        self._saved = dataclasses.replace(app.cluster, holder=""), app.options, disks
+        self._saved = replace(app.cluster, holder=""), app.options, disks
 
     def use_release_1_2(self) -> None:
         """Rewrite the folder as release 1.2 left it, perhaps after a namesake has taken it."""
@@ -336,7 +336,7 @@ class History:
         cluster, options, disks = self._saved
         world.reverted = True
         world.now += 35
-        world.app.cluster, world.app.options = dataclasses.replace(cluster), options
+        world.app.cluster, world.app.options = replace(cluster), options
         for machine, disk in zip(world.visit(), disks, strict=True):
             machine.disk = dict(disk)
             self.on_restart()

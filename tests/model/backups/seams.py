@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import functools
 import logging
 import pathlib
@@ -13,6 +12,7 @@ import time
 import types
 from typing import TYPE_CHECKING, Any
 
+import msgspec
 import pytest
 
 import background
@@ -331,20 +331,9 @@ def _read_file(read: Callable) -> Callable:
 
     def read_file(record: codec.Codec, path: File) -> Any:
         found = world.machine.disk.get(path.name)
-        return found if dataclasses.is_dataclass(found) else read(record, File(world, path.name))
+        return found if isinstance(found, msgspec.Struct) else read(record, File(world, path.name))
 
     return read_file
-
-
-def _replace(record: Any, /, **changes: Any) -> Any:
-    """Do what `dataclasses.replace` does for plain records, several times faster."""
-    names, values = record.__dataclass_fields__, vars(record)
-    if values.keys() != names.keys():  # It has cached properties, or lacks defaults.
-        values = {name: getattr(record, name) for name in names}
-    made = object.__new__(type(record))
-    vars(made).update(values, **changes)
-    assert len(vars(made)) == len(names), changes
-    return made
 
 
 def _nothing(*_: object, **__: object) -> None:
@@ -427,7 +416,6 @@ def installed() -> Generator[None]:
         (fetch, "fetch", _fetch),
         (replicator, "_copy", _copy_backup),
         # Faster ways to the same results.
-        (dataclasses, "replace", _replace),
         (codec.Codec, "read_json", remember(codec.Codec.read_json)),
         (Owner, "from_json", staticmethod(remember(Owner.from_json))),
         (Heartbeat, "from_json", staticmethod(remember(Heartbeat.from_json))),

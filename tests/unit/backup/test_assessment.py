@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import time
 
 import pytest
@@ -17,10 +16,11 @@ from backup.pitr.archive import Segment
 from backup.verify import InconclusiveError, Verification
 from etcd.changelog.last_write import LastWrite
 from support import memory_store
+from support.any_record import replace
 
 OLD_KEYS, NEW_KEYS = Keys().rotated(1.0), Keys().rotated(2.0)
 OLD = Claimant("etcd", "prod", "01234567", "old", generation=2)
-NEW = dataclasses.replace(OLD, token="new", generation=1)
+NEW = replace(OLD, token="new", generation=1)
 KEEP_ONE = schedule.Retention(last=1)
 
 
@@ -51,20 +51,20 @@ def test_namesake_is_offered_a_restore_or_a_new_folder(store):
 
 
 def test_owner_keeps_its_folder_through_a_recovery(store):
-    found = read(store, dataclasses.replace(OLD, token="third"), OLD_KEYS)
+    found = read(store, replace(OLD, token="third"), OLD_KEYS)
     assert not found.denial and expired_revisions(found) == [10]
 
 
 @pytest.mark.parametrize("source", ["6", "7"])
 def test_restored_namesake_inherits_every_generation_at_once(store, source):
-    found = read(store, dataclasses.replace(NEW, continues=source))
+    found = read(store, replace(NEW, continues=source))
     assert not found.denial and found.owner_record.clusters == ("6", "7")
 
 
 def test_heir_that_is_recovered_before_its_first_backup_keeps_the_folder(store):
-    heir = dataclasses.replace(NEW, continues="7", owner_wrote_at=1)
+    heir = replace(NEW, continues="7", owner_wrote_at=1)
     memory_store.folder(store).write_owner(heir.to_owner(8, [6, 7]))
-    found = read(store, dataclasses.replace(heir, token="recovered"), cluster_id=9)
+    found = read(store, replace(heir, token="recovered"), cluster_id=9)
     assert not found.denial and not found.listing.foreign
 
 
@@ -90,7 +90,7 @@ def test_backup_of_a_tie_is_verified_only_by_a_later_majority():
     restored = Verification(5, 1, 9, 1, matched=None, seconds=1.0, memory=0)
     with pytest.raises(InconclusiveError):
         restored.record(tied, 2.0)
-    assert tied.doubt and not dataclasses.replace(restored, matched=True).record(tied, 2.0).doubt
+    assert tied.doubt and not replace(restored, matched=True).record(tied, 2.0).doubt
 
 
 @pytest.mark.parametrize(("refilled_at", "forked"), [(5, True), (30, True), (50, False)])

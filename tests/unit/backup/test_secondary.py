@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 import pytest
 
 from backup import schedule, secondary
@@ -16,6 +14,7 @@ from backup.remote.selection import Choice
 from backup.remote.settings import Settings
 from backup.secondary import ArchiveDiff
 from support import memory_store
+from support.any_record import replace
 from unit.backup.admin.test_operations import Folder
 from unit.backup.catalog.test_catalog import NOW, manifest
 from unit.backup.pitr.test_recovery_points import base, segment
@@ -50,15 +49,15 @@ def test_missing_verified_backups_are_copied():
     last = schedule.Retention(last=2)
     assert secondary.backups_to_copy(first, listed(), last, NOW, True) == (one, two)
     assert secondary.backups_to_copy(first, listed(one, two), last, NOW, True) == ()
-    pinned = dataclasses.replace(first, pins={three.id: pins.Pin("why", "etcd/0", NOW)})
+    pinned = replace(first, pins={three.id: pins.Pin("why", "etcd/0", NOW)})
     assert secondary.backups_to_copy(pinned, listed(one, two), last, NOW, True) == (three,)
 
 
 def test_unsigned_backups_are_not_copied():
     one, two, _ = backups()
-    first = dataclasses.replace(listed(one, two), authentic=frozenset({two.id}))
+    first = replace(listed(one, two), authentic=frozenset({two.id}))
     assert secondary.backups_to_copy(first, listed(), ALL, NOW, True) == (two,)
-    forged = dataclasses.replace(first, authentic=frozenset())
+    forged = replace(first, authentic=frozenset())
     assert secondary.backups_to_copy(forged, listed(), ALL, NOW, True) == ()
     assert secondary.backups_to_copy(forged, listed(), ALL, NOW, False) == (one, two)
 
@@ -68,7 +67,7 @@ def test_merged_listing_has_each_backup_once():
     found = secondary.read(Folder(listed(one, two)), Folder(listed(two, three)))
     assert found.manifests == (one, two, three)
     assert [found.copy_state(m.id) for m in found.manifests] == ["no", "yes", "only"]
-    locked = dataclasses.replace(found, locked=frozenset({three.id}))
+    locked = replace(found, locked=frozenset({three.id}))
     assert [each["copy"] for each in output.records(locked)] == ["no", "yes", "locked"]
 
 
@@ -88,7 +87,7 @@ def test_copies_on_secondary_are_used_when_primary_is_empty():
     """Recovery from total loss uses a signed, verified backup on either remote."""
     one, two, _ = backups()
     pin = {two.id: pins.Pin("why", "etcd/0", NOW)}
-    copied = dataclasses.replace(listed(one, two), pins=pin)
+    copied = replace(listed(one, two), pins=pin)
     found = secondary.read(Folder(Listing(())), Folder(copied))
     assert found.newest_verified == one and found.pins == pin
 
@@ -135,8 +134,8 @@ def test_archive_is_copied_in_batches_and_pruned():
     later = secondary.diff_archives((old, *recorded), (old, recorded[0]), copied, 200.0)
     assert later.needed == {base(100).id} and later.old == (old, recorded[0])
     assert later.missing == tuple(s for s in recorded if s.first > 100)
-    other = dataclasses.replace(recorded[0], cluster_id=8)
-    large = dataclasses.replace(recorded[1], size=1 << 30)
+    other = replace(recorded[0], cluster_id=8)
+    large = replace(recorded[1], size=1 << 30)
     for missing in ((recorded[0], large), (large, old)):
         assert ArchiveDiff(frozenset(), missing, ()).next_batches == (missing[:1],)
     assert ArchiveDiff(frozenset(), (old, other), ()).next_batches == ((old,), (other,))
@@ -146,7 +145,7 @@ def test_partial_segment_is_copied_again():
     """On a file-based remote, a unit that dies while copying leaves a partial segment."""
     whole = segment(51, 60)
     for size, missing in ((4, (whole,)), (10, ()), (-1, ())):  # some stores report no size
-        there = dataclasses.replace(whole, size=size)
+        there = replace(whole, size=size)
         found = secondary.diff_archives((whole,), (there,), Listing((base(50),)), 0.0)
         assert found.missing == missing
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import concurrent.futures
 import contextlib
-import dataclasses
 import os
 import pathlib
 import time
 import types
 
 import pytest
+from msgspec import structs
 
 from backup import verify, worker
 from backup.verify import Limits, Verification
@@ -64,7 +64,7 @@ def test_backup_without_a_recorded_hash_is_compared_with_the_members(tmp_path, m
     manifest = memory_store.add(memory_store.Store(), 0, 10, size=8 << 30, cluster_id=7)
     request = {"work": "prove", "path": str(tmp_path), "tls": ("", "", ""), "local": "here"}
     request |= {"endpoints": (), "directory": "", "manifest": manifest.to_json()}
-    worker._work({**request, "limits": dataclasses.asdict(Limits())}, lambda _: None)
+    worker._work({**request, "limits": structs.asdict(Limits())}, lambda _: None)
     assert compared == [("here", 10)]
     assert worker.copy_hashes.estimate_timeout([manifest]) > 8192 / 3  # MiB/s on a busy host
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 import pytest
 
 from cluster import plan
@@ -19,11 +17,12 @@ from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import Disk, Fenced, Releases, RestartLock
 from cluster.modes import promotion
 from cluster.rules import restore
+from support.any_record import replace
 from unit.cluster.test_plan import unit, view
 
 HEALTHY = view()
-STARTING = dataclasses.replace(HEALTHY.generation, confirmed=False)
-RESTORED = dataclasses.replace(STARTING, source=Source.BACKUP)
+STARTING = replace(HEALTHY.generation, confirmed=False)
+RESTORED = replace(STARTING, source=Source.BACKUP)
 LATE = {"timers": (("confirm:1", HEALTHY.now - 301),)}
 WAITING = Rotation("client", "a", "b", rotation_record.Stage.MIGRATE_CLIENTS)
 
@@ -51,7 +50,7 @@ WAITING = Rotation("client", "a", "b", rotation_record.Stage.MIGRATE_CLIENTS)
     ],
 )
 def test_operations_follow_from_the_records(facts, operations, summary):
-    mode = dataclasses.replace(HEALTHY, **facts).mode
+    mode = replace(HEALTHY, **facts).mode
     assert ([each.value for each in mode.operations], mode.summary) == (
         operations.split(),
         summary,
@@ -87,22 +86,22 @@ def test_maintenance_waits_like_defrag(outdated):
     ],
 )
 def test_reinstate_lifts_an_empty_fence(fence, dismissed, lifted):
-    disk = dataclasses.replace(HEALTHY.disk, fenced=fence)
-    found = dataclasses.replace(HEALTHY, disk=disk, role_record=RoleRecord(dismissed=dismissed))
+    disk = replace(HEALTHY.disk, fenced=fence)
+    found = replace(HEALTHY, disk=disk, role_record=RoleRecord(dismissed=dismissed))
     assert (steps.Unfence() in plan.decide(found)) is lifted
 
 
 @pytest.mark.parametrize("quorum", [True, False])
 def test_restore_on_an_older_release_waits_only_for_a_downgrade_that_can_finish(quorum):
     paused = Upgrade(1, "3.6.16-b", "3.5.37-a", paused=True, generation=1)
-    found = dataclasses.replace(
+    found = replace(
         HEALTHY,
         units=(unit(0, token=None), unit(1, release=paused.previous)),
-        etcd=HEALTHY.etcd if quorum else dataclasses.replace(HEALTHY.etcd, members=None),
+        etcd=HEALTHY.etcd if quorum else replace(HEALTHY.etcd, members=None),
         disk=Disk(),
         releases=Releases(paused.to),
         upgrade=paused,
-        proposal=dataclasses.replace(RESTORED, number=2, token="two"),
+        proposal=replace(RESTORED, number=2, token="two"),
     )
     (failure,) = restore.prepare(found)
     assert ("resume-upgrade" in failure.reason) is quorum

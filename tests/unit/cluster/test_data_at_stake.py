@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 import pytest
 
 from cluster import plan
 from cluster.model import generation, steps
 from cluster.model.generation import InitialMember, LocalFile, SourceDetail
 from cluster.model.view import Disk, DiskFacts, Failure, Policy, Service, Unit, View
+from support.any_record import replace
 from unit.cluster.test_plan import (
     STOPPED,
     changed,
@@ -43,7 +42,7 @@ def test_restore_prevents_bootstrap_of_empty_cluster():
     assert do(fresh(proposal=restore)) == ["Prepare"]
     dead = record(7, 8, 9, confirmed=False)  # a first cluster that never started
     assert do(fresh(generation=dead)) == ["Commit"]
-    again = dataclasses.replace(restore, number=2)
+    again = replace(restore, number=2)
     assert do(fresh(generation=dead, proposal=again)) == ["Prepare"]
 
 
@@ -92,7 +91,7 @@ def test_bootstrap_from_attached_disks_waits_for_planned_unit():
     own = Disk(token="old", facts=DiskFacts(1, 5, 5))
     v = changed(fresh(disk=own), 2, peer_url=None)
     assert do(v) == []
-    assert chosen(dataclasses.replace(v, timers=(("founding", v.now - 91),))) == initial_members(0)
+    assert chosen(replace(v, timers=(("founding", v.now - 91),))) == initial_members(0)
 
 
 def test_older_generation_is_not_recovered():
@@ -116,7 +115,7 @@ def test_recovery_waits_for_new_units_that_may_have_old_disks():
     own = unit(0, token=None, voters=("etcd/0", "etcd/1", "etcd/2"), voters_of="one")
     new = (Unit("etcd/7"), Unit("etcd/8"))
     v = view(generation=made, disk=Disk(prepared=("two",)), etcd=silent(STOPPED))
-    v = dataclasses.replace(v, units=(own, *new))
+    v = replace(v, units=(own, *new))
     assert do(v) == []
     for number in (7, 8):
         v = changed(v, number, known_token="two")
@@ -149,7 +148,7 @@ def test_overdue_restore_blocks_if_no_unit_has_old_data():
     assert "restore again" in told.message
     for held in ({"retained": "one"}, {"token": "one"}, {"token": None, "retained": "one"}):
         assert do(changed(v, 2, **held)) == ["Commit"], "one unit has the old data"
-    own = dataclasses.replace(v, disk=dataclasses.replace(v.disk, retained=("one",)))
+    own = replace(v, disk=replace(v.disk, retained=("one",)))
     assert do(own) == ["Commit"]
 
 
@@ -158,10 +157,10 @@ def test_restore_continues_past_failed_initial_member():
     assert do(v) == []
     assert "etcd/2: its disk is full" in plan.plan(v).message
     listed = etcd(0, 0, 1, member(2, healthy=False))
-    (confirmed,) = plan.plan(dataclasses.replace(v, etcd=listed)).steps
+    (confirmed,) = plan.plan(replace(v, etcd=listed)).steps
     assert isinstance(confirmed, steps.Commit) and confirmed.generation.confirmed
     broken = Disk(token="two", blocks_clients=True, broken="bad WAL")
-    assert do(dataclasses.replace(restored_from_nothing(2), disk=broken)) == []
+    assert do(replace(restored_from_nothing(2), disk=broken)) == []
 
 
 def test_broken_member_of_confirmed_restore_is_replaced_without_rollback():
@@ -198,5 +197,5 @@ def test_leaving_unit_keeps_rollback_data():
     made = record(0, 1, 2, number=2, token="two", source=BACKUP, confirmed=False, detail=detail)
     v = changed(view(1, generation=made, dying=True, etcd=silent()), 1, alive=False)
     assert plan.plan(v).steps == (steps.ScheduleReconcile(1.0),)
-    confirmed = dataclasses.replace(made, confirmed=True)
-    assert do(dataclasses.replace(v, generation=confirmed)) == ["Stop"]
+    confirmed = replace(made, confirmed=True)
+    assert do(replace(v, generation=confirmed)) == ["Stop"]

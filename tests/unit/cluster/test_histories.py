@@ -5,7 +5,6 @@ A sample of each kind runs in `make test`. The rest is marked slow.
 
 from __future__ import annotations
 
-import dataclasses
 import pathlib
 
 import pytest
@@ -17,6 +16,7 @@ from cluster.modes.table import OWN, RUNS, Modes
 from cluster.rules import rolling_restart
 from hook.reconcile import stop_guard
 from model import bugs, check, defrags, document, mode_bugs, pauses, simulator, takeover
+from support.any_record import replace
 
 pytestmark = pytest.mark.usefixtures("untraced")
 PLAY = settings(
@@ -131,7 +131,7 @@ def _defrag_like_a_restart(members, member, kind, rule=absence.may_be_away):
 
 
 def _overlook_defrag(members, member, kind, rule=absence.may_be_away):
-    return rule([dataclasses.replace(m, defragmenting=False) for m in members], member, kind)
+    return rule([replace(m, defragmenting=False) for m in members], member, kind)
 
 
 @pytest.mark.slow

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import itertools
 from typing import TYPE_CHECKING, Any
 
@@ -13,6 +12,7 @@ from cluster.model import generation, rotation_record, steps
 from cluster.model.generation import Generation, InitialMember
 from cluster.model.view import Policy
 from model import simulator
+from support.any_record import replace
 from support.marks import quick_first
 
 if TYPE_CHECKING:
@@ -277,7 +277,7 @@ def options(world: simulator.World) -> None:
 
 def release(world: simulator.World) -> None:
     for machine in world.machines.values():
-        machine.releases = dataclasses.replace(machine.releases, offered="3.6.19-b")
+        machine.releases = replace(machine.releases, offered="3.6.19-b")
 
 
 def authority(world: simulator.World) -> None:
@@ -346,7 +346,7 @@ def test_upgrade_and_rejoin_do_not_deadlock(
     world, events = started(5)
     world.strict = False
     for machine in world.machines.values():
-        machine.releases = dataclasses.replace(machine.releases, offered="3.6.19-b")
+        machine.releases = replace(machine.releases, offered="3.6.19-b")
     while not world.restart_lock.unit:
         for name in ("etcd/1", "etcd/2", "etcd/3", "etcd/4", "etcd/0"):
             world.full_hook(name)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import pathlib
 import re
 
@@ -17,10 +16,11 @@ from cluster.modes import promotion, table
 from etcd.datadir.stamp import Fence
 from model import mixed, mode_bugs
 from relations.peer import schema
+from support.any_record import replace
 
 SOURCE = pathlib.Path(plan.__file__).parents[1]
 STARTING = Generation(1, "t", Source.BACKUP, ())
-SERVING = dataclasses.replace(STARTING, confirmed=True)
+SERVING = replace(STARTING, confirmed=True)
 RESTORING = Generation(2, "u", Source.BACKUP, (), SourceDetail(previous_token="t"))
 STANDBY = RoleRecord(primary="folder")
 

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 import pytest
 
 from cluster import pause, plan
 from cluster.model import steps
 from cluster.model.view import Alarm, Disk, Fault, Policy, RestartLock, View
 from cluster.upgrade import preflight
+from support.any_record import replace
 from unit.cluster.rules.test_fault_rules import stalled
 from unit.cluster.test_plan import STOPPED, changed, do, etcd, member, record, silent, unit, view
 
@@ -18,7 +17,7 @@ TWO_UNITS = (unit(0), unit(1))
 
 
 def paused(v: View) -> View:
-    return dataclasses.replace(v, policy=dataclasses.replace(v.policy, paused=True))
+    return replace(v, policy=replace(v.policy, paused=True))
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import re
 from typing import Any
 
@@ -30,6 +29,7 @@ from cluster.model.view import (
     View,
 )
 from cluster.rules import bootstrap, leave
+from support.any_record import replace
 
 RUNNING, STOPPED = Service.RUNNING, Service.STOPPED
 
@@ -46,7 +46,7 @@ def record(*numbers: int, **values: Any) -> Generation:
     base = Generation(
         1, "one", generation_model.Source.NEW, initial_members(*numbers), confirmed=True
     )
-    return dataclasses.replace(base, **values)
+    return replace(base, **values)
 
 
 def unit(number: int, **values: Any) -> Unit:
@@ -58,18 +58,18 @@ def unit(number: int, **values: Any) -> Unit:
         started=True,
         last_started=1,
     )
-    return dataclasses.replace(base, **values)
+    return replace(base, **values)
 
 
 def member(number: int, **values: Any) -> Member:
     base = Member(100 + number, f"etcd-{number}", (url(number),), (url(number),), False, True, 50)
-    return dataclasses.replace(base, **values)
+    return replace(base, **values)
 
 
 def emptied(number: int, **values: Any) -> Unit:
     """Return a unit that has lost its data and reaches no quorum."""
     base = unit(number, token=None, started=False, known_token="one", no_quorum=True)
-    return dataclasses.replace(base, **values)
+    return replace(base, **values)
 
 
 def blank(number: int) -> Member:
@@ -93,14 +93,14 @@ def view(me: int = 0, **values: Any) -> View:
         etcd=etcd(me, 0, 1, 2),
         fresh_token="fresh",
     )
-    return dataclasses.replace(base, **values)
+    return replace(base, **values)
 
 
 def etcd(me: int, *members: int | Member, **values: Any) -> Etcd:
     """Return etcd's state. A member given as a number is a healthy voter."""
     listed = tuple(member(m) if isinstance(m, int) else m for m in members)
     base = Etcd(RUNNING, listed, 7, listed[0].id if listed else None, 100 + me)
-    return dataclasses.replace(base, **values)
+    return replace(base, **values)
 
 
 def silent(service: Service = RUNNING, **values: Any) -> Etcd:
@@ -118,17 +118,15 @@ def do(v: View) -> list[str]:
 
 
 def changed(v: View, number: int, **values: Any) -> View:
-    units = tuple(
-        dataclasses.replace(u, **values) if u.name == f"etcd/{number}" else u for u in v.units
-    )
-    return dataclasses.replace(v, units=units)
+    units = tuple(replace(u, **values) if u.name == f"etcd/{number}" else u for u in v.units)
+    return replace(v, units=units)
 
 
 def fresh(me: int = 0, **values: Any) -> View:
     """Return a view of three new units with no generation and no data."""
     units = tuple(unit(n, token=None, started=False, last_started=0) for n in range(3))
     base = view(me, units=units, generation=None, disk=Disk(), etcd=Etcd(STOPPED))
-    return dataclasses.replace(base, **values)
+    return replace(base, **values)
 
 
 def test_healthy_cluster_needs_no_steps() -> None:
@@ -224,17 +222,17 @@ class TestBootstrap:
         v = changed(fresh(1, generation=record(0, 1, 2)), 1, last_started=1)
         assert do(v) == []
         listed = etcd(1, 0, member(1, healthy=False), 2, service=STOPPED)
-        assert do(dataclasses.replace(v, etcd=listed)) == ["RemoveMember"]
+        assert do(replace(v, etcd=listed)) == ["RemoveMember"]
 
     def test_bootstrap_retry_waits_for_unit_that_has_not_reported(self) -> None:
         v = fresh(generation=record(0, 1, 2, confirmed=False))
-        v = dataclasses.replace(v, units=(v.units[0], Unit("etcd/3")))
+        v = replace(v, units=(v.units[0], Unit("etcd/3")))
         assert "Commit" not in do(v)
         assert "Commit" in do(changed(v, 3, known_token="one"))
 
     def test_bootstrap_is_repeated_without_removed_initial_members(self) -> None:
         v = fresh(generation=record(0, 1, 2, confirmed=False))
-        v = dataclasses.replace(v, units=v.units[:1], planned=1)
+        v = replace(v, units=v.units[:1], planned=1)
         (commit,) = planner.plan(v).steps
         assert isinstance(commit, steps.Commit)
         assert (commit.generation.number, commit.generation.token) == (2, "fresh")
@@ -253,10 +251,7 @@ class TestBootstrap:
         v = changed(v, 1, failure=Failure("two", "its disk is too small"))
         assert do(v) == []
         for waited, planned in ((200, []), (301, ["Propose"])):
-            assert (
-                do(dataclasses.replace(v, timers=((bootstrap.RETRY_TIMER, v.now - waited),)))
-                == planned
-            )
+            assert do(replace(v, timers=((bootstrap.RETRY_TIMER, v.now - waited),))) == planned
 
     def test_existing_backups_block_bootstrap(self) -> None:
         plan = planner.plan(fresh(bootstrap_blocker="the remote has backups: run restore"))
@@ -292,7 +287,7 @@ class TestJoining:
             disk=Disk(),
             etcd=etcd(3, *(members or (0, 1, 2)), service=STOPPED, local_id=None),
         )
-        return dataclasses.replace(base, **values)
+        return replace(base, **values)
 
     def test_new_unit_joins_as_learner(self) -> None:
         add, join, catch_up = planner.plan(self.joiner()).steps
@@ -307,11 +302,11 @@ class TestJoining:
     def test_no_join_during_restore(self) -> None:
         proposal = record(0, 1, 2, number=2, token="two", source=generation_model.Source.BACKUP)
         assert do(self.joiner(proposal=proposal)) == []
-        learner = dataclasses.replace(member(3), learner=True, raft_index=50)
+        learner = replace(member(3), learner=True, raft_index=50)
         v = self.joiner(disk=Disk(token="one"), etcd=etcd(3, 0, 1, 2, learner))
         v = changed(v, 3, token="one", started=True)
         assert do(v) == ["Promote"]
-        assert do(dataclasses.replace(v, proposal=proposal)) == []
+        assert do(replace(v, proposal=proposal)) == []
 
     def test_join_waits_for_quorum(self) -> None:
         assert do(self.joiner(etcd=silent(STOPPED))) == []
@@ -327,11 +322,9 @@ class TestJoining:
 
     def test_lowest_numbered_unit_joins_first(self) -> None:
         v = self.joiner()
-        v = dataclasses.replace(
-            v, me="etcd/4", units=(*v.units, unit(4, token=None, last_started=0))
-        )
+        v = replace(v, me="etcd/4", units=(*v.units, unit(4, token=None, last_started=0)))
         assert do(v) == []
-        patient = dataclasses.replace(v, timers=(("queue:etcd/3", 10_000.0 - 31),))
+        patient = replace(v, timers=(("queue:etcd/3", 10_000.0 - 31),))
         assert do(patient)[0] == "AddLearner"
 
     def test_too_many_join_attempts_block_the_unit(self) -> None:
@@ -342,24 +335,24 @@ class TestJoining:
 
     def test_unstarted_initial_member_bootstraps(self) -> None:
         v = self.joiner(0, 1, 2, member(3, client_urls=()))
-        v = dataclasses.replace(v, generation=record(0, 1, 2, 3))
+        v = replace(v, generation=record(0, 1, 2, 3))
         assert do(v) == ["Bootstrap"]
 
     def test_join_waits_until_quorum_is_reported(self) -> None:
         said = self.joiner(published_no_quorum=True)
         assert do(said) == []
         assert planner.plan(said).steps == (steps.ScheduleReconcile(2.0),)
-        assert "AddLearner" in do(dataclasses.replace(said, published_no_quorum=False))
+        assert "AddLearner" in do(replace(said, published_no_quorum=False))
 
     def test_member_is_not_removed_if_its_storage_moved_to_another_unit(self) -> None:
         v = self.joiner(0, 1, 2, member(3))
         assert do(v) == ["RemoveMember"]
-        moved = dataclasses.replace(v, units=(*v.units, unit(4, member="etcd-3", started=False)))
+        moved = replace(v, units=(*v.units, unit(4, member="etcd-3", started=False)))
         assert do(moved) == []
 
     def test_late_initial_member_joins_as_learner(self) -> None:
         v = self.joiner(0, 1, 4, member(3, client_urls=(), healthy=False))
-        v = dataclasses.replace(v, generation=record(0, 1, 2, 3))
+        v = replace(v, generation=record(0, 1, 2, 3))
         assert do(v) == ["RemoveMember"]
 
     @pytest.mark.parametrize(("index", "steps"), [(50, ["Promote"]), (45, ["Promote"]), (44, [])])
@@ -373,7 +366,7 @@ class TestJoining:
         v = view(etcd=listed)
         assert do(v) == []
         assert "learner:103:0" in planner.plan(v).timers
-        v = dataclasses.replace(v, timers=(("learner:103:0", 10_000.0 - 901),))
+        v = replace(v, timers=(("learner:103:0", 10_000.0 - 901),))
         assert do(v) == ["RemoveMember"]
 
 
@@ -427,7 +420,7 @@ class TestBootstrapAgain:
         assert found.state is planner.State.BOOTSTRAPPING
         assert "`juju remove-unit --force etcd/7`" in found.message
         assert "recover" not in found.message
-        reported = dataclasses.replace(v, units=(left,))
+        reported = replace(v, units=(left,))
         assert do(reported) == ["Commit"]
         assert "recover" not in planner.plan(reported).message
 
@@ -451,22 +444,20 @@ class TestRestore:
             detail=SourceDetail(previous_token="one", previous_number=1),
         )
         base = view(me, generation=generation, etcd=silent())
-        return dataclasses.replace(base, **values)
+        return replace(base, **values)
 
     @pytest.mark.parametrize("confirmed", [False, True])
     def test_rollback_target_is_the_last_confirmed_generation(self, confirmed: bool) -> None:
         """An unconfirmed restore may never have started, and the older data may still serve."""
-        unseen = dataclasses.replace(
+        unseen = replace(
             record(0, 1, 2, number=2, token="two", source=generation_model.Source.BACKUP),
             confirmed=confirmed,
             detail=SourceDetail(previous_token="one", previous_number=1),
         )
-        third = dataclasses.replace(
-            unseen, number=3, token="three", detail=SourceDetail(), confirmed=False
-        )
+        third = replace(unseen, number=3, token="three", detail=SourceDetail(), confirmed=False)
         disk = Disk(token="one", prepared=("two", "three"))
         v = view(generation=unseen, proposal=third, etcd=silent(STOPPED), disk=disk)
-        v = dataclasses.replace(v, units=tuple(unit(n, prepared="three") for n in range(3)))
+        v = replace(v, units=tuple(unit(n, prepared="three") for n in range(3)))
         (commit,) = planner.plan(v).steps
         assert isinstance(commit, steps.Commit)
         assert commit.generation.detail == SourceDetail(
@@ -475,7 +466,7 @@ class TestRestore:
 
     def test_timeout_reason_names_unit_that_has_not_reported(self) -> None:
         v = self.committed(timers=(("confirm:2", 10_000.0 - 301),))
-        v = dataclasses.replace(v, units=(*v.units, Unit("etcd/7")))
+        v = replace(v, units=(*v.units, Unit("etcd/7")))
         (commit,) = (x for x in planner.plan(v).steps if isinstance(x, steps.Commit))
         assert commit.generation.source is generation_model.Source.PREVIOUS
         reason = commit.generation.rollback_reason
@@ -485,11 +476,11 @@ class TestRestore:
     def test_first_restore_has_no_rollback(self) -> None:
         """An unconfirmed first restore served no clients and replaced nothing."""
         unseen = record(0, 1, 2, number=1, token="one", source=generation_model.Source.BACKUP)
-        unseen = dataclasses.replace(unseen, confirmed=False)
-        second = dataclasses.replace(unseen, number=2, token="two")
+        unseen = replace(unseen, confirmed=False)
+        second = replace(unseen, number=2, token="two")
         disk = Disk(token="one", prepared=("two",))
         v = view(generation=unseen, proposal=second, etcd=silent(STOPPED), disk=disk)
-        v = dataclasses.replace(v, units=tuple(unit(n, prepared="two") for n in range(3)))
+        v = replace(v, units=tuple(unit(n, prepared="two") for n in range(3)))
         (commit,) = planner.plan(v).steps
         assert isinstance(commit, steps.Commit)
         assert commit.generation.detail == SourceDetail()
@@ -518,12 +509,12 @@ class TestRestore:
         """At a `backup-bandwidth` of 1024, 6 GB take longer than an hour."""
         v = self.proposed(timers=(("proposal:two", 10_000.0 - 6000),))
         assert v.proposal is not None
-        large = dataclasses.replace(v.proposal, detail=SourceDetail(size=6 * 10**9))
-        assert do(dataclasses.replace(v, proposal=large)) == ["Prepare"]
-        v = changed(dataclasses.replace(v, proposal=large), 1, prepared="two")
+        large = replace(v.proposal, detail=SourceDetail(size=6 * 10**9))
+        assert do(replace(v, proposal=large)) == ["Prepare"]
+        v = changed(replace(v, proposal=large), 1, prepared="two")
         for since, steps_ in ((5900.0, ["Propose"]), (1000.0, ["Prepare"])):
             ready = (*v.timers, ("ready:two", 10_000.0 - since))
-            assert do(dataclasses.replace(v, timers=ready)) == steps_
+            assert do(replace(v, timers=ready)) == steps_
 
     def lagging(self, **values: Any) -> View:
         """Return a view in which etcd/1 prepared in 10 s, 301 s ago, and etcd/2 has not."""
@@ -537,14 +528,14 @@ class TestRestore:
         listed = etcd(3, 0, 1, 2, learner)
         coming = view(3, leader=False, units=units, etcd=listed)
         assert do(coming) == ["Promote"]
-        assert do(dataclasses.replace(coming, proposal=restore)) == []
-        new = dataclasses.replace(
+        assert do(replace(coming, proposal=restore)) == []
+        new = replace(
             changed(coming, 3, token=None, started=False, last_started=0),
             disk=Disk(),
             etcd=etcd(3, 0, 1, 2, service=STOPPED, local_id=None),
         )
         assert do(new) == ["AddLearner", "Join", "CatchUp"]
-        assert do(dataclasses.replace(new, proposal=restore)) == []
+        assert do(replace(new, proposal=restore)) == []
 
     def test_restore_waits_for_slow_but_healthy_initial_member(self) -> None:
         assert do(self.lagging()) != ["Propose"]
@@ -559,9 +550,7 @@ class TestRestore:
 
     def test_dead_initial_member_is_dropped_from_proposal_if_cluster_has_no_data(self) -> None:
         v = self.lagging(etcd=silent(), disk=Disk(prepared=("two",)))
-        v = dataclasses.replace(
-            v, units=tuple(dataclasses.replace(u, token=None) for u in v.units)
-        )
+        v = replace(v, units=tuple(replace(u, token=None) for u in v.units))
         (propose,) = planner.plan(v).steps
         assert isinstance(propose, steps.Propose)
         assert propose.proposal is not None
@@ -578,7 +567,7 @@ class TestRestore:
         )
         all_three = ("etcd/0", "etcd/1", "etcd/2")
         v = changed(v, 1, voters=all_three, voters_of="one")
-        later = dataclasses.replace(v, generation=record(2, number=2, token="two"))
+        later = replace(v, generation=record(2, number=2, token="two"))
         assert quorum_loss.old_cluster_may_serve(later, "one", initial_members(2))
         assert not quorum_loss.old_cluster_may_serve(
             changed(later, 0, known_token="two"), "one", initial_members(2)
@@ -595,19 +584,19 @@ class TestRestore:
 
     def test_slow_first_initial_member_gives_other_initial_members_more_time(self) -> None:
         since = (("proposal:two", 10_000.0 - 700), ("ready:two", 10_000.0 - 310))
-        v = dataclasses.replace(self.lagging(etcd=silent()), timers=since)
+        v = replace(self.lagging(etcd=silent()), timers=since)
         assert do(v) != ["Propose"]
 
     def test_proposal_is_withdrawn_if_initial_member_is_removed(self) -> None:
         v = self.proposed()
-        v = dataclasses.replace(v, units=v.units[:2])
+        v = replace(v, units=v.units[:2])
         (step,) = planner.plan(v).steps
         assert isinstance(step, steps.Propose) and step.proposal is None
         assert "etcd/2" in step.reason
 
     def test_removed_initial_member_is_dropped_from_proposal_if_quorum_is_lost(self) -> None:
         v = self.proposed(etcd=silent())
-        (propose,) = planner.plan(dataclasses.replace(v, units=v.units[:2])).steps
+        (propose,) = planner.plan(replace(v, units=v.units[:2])).steps
         assert isinstance(propose, steps.Propose)
         assert propose.proposal is not None
         assert propose.proposal.token == "fresh"
@@ -617,7 +606,7 @@ class TestRestore:
         v = self.committed(1, disk=Disk(token="one", prepared=("two",)))
         assert do(v) == ["StageStart", "Stop", "SetAside"]
         disk = Disk(prepared=("two",), retained=("one",))
-        v = dataclasses.replace(v, disk=disk, etcd=silent(STOPPED))
+        v = replace(v, disk=disk, etcd=silent(STOPPED))
         assert do(v) == ["Adopt", "Start"]
 
     def test_preparation_is_repeated_if_prepared_data_is_lost(self) -> None:
@@ -639,16 +628,16 @@ class TestRestore:
         """Otherwise a large backup could never be restored."""
         late = self.committed(timers=(("confirm:2", 10_000.0 - 600),))
         assert late.generation is not None
-        detail = dataclasses.replace(late.generation.detail, size=8 * 10**9)
-        large = dataclasses.replace(late.generation, detail=detail)
+        detail = replace(late.generation.detail, size=8 * 10**9)
+        large = replace(late.generation, detail=detail)
         assert do(late) == ["Commit"]
-        assert "Commit" not in do(dataclasses.replace(late, generation=large))
+        assert "Commit" not in do(replace(late, generation=large))
 
     def test_restore_is_confirmed_when_peer_reports_quorum(self) -> None:
         early = self.committed(timers=(("confirm:2", 10_000.0 - 299),))
         early = changed(early, 1, token="two", voters=("etcd/1", "etcd/2"), voters_of="two")
         assert "Commit" not in do(early)
-        v = dataclasses.replace(early, timers=(("confirm:2", 10_000.0 - 301),))
+        v = replace(early, timers=(("confirm:2", 10_000.0 - 301),))
         (commit,) = planner.plan(v).steps
         assert isinstance(commit, steps.Commit)
         assert commit.generation.confirmed
@@ -661,7 +650,7 @@ class TestRestore:
             0, 1, 2, number=3, source=generation_model.Source.PREVIOUS, confirmed=False
         )
         v = view(1, generation=generation, etcd=silent(STOPPED))
-        v = dataclasses.replace(v, disk=Disk(retained=("one", "two")))
+        v = replace(v, disk=Disk(retained=("one", "two")))
         assert do(changed(v, 1, last_started=2)) == ["PutBack", "Start"]
         assert do(changed(v, 1, last_started=3)) == []
 
@@ -670,22 +659,22 @@ class TestRestore:
         (commit,) = planner.plan(v).steps
         assert isinstance(commit, steps.Commit)
         assert commit.generation.confirmed
-        v = dataclasses.replace(v, generation=commit.generation)
+        v = replace(v, generation=commit.generation)
         assert do(v) == ["Finish"]
 
     def test_cleanup_after_restore_does_not_block_member_removal(self) -> None:
         """The target disk may stay full for days, so nothing else may wait for the move."""
         restored = record(0, 1, 2, number=2, token="two", source=generation_model.Source.BACKUP)
         v = self.committed(generation=restored, disk=Disk(token="two"))
-        v = dataclasses.replace(v, etcd=etcd(0, 0, 1, 2), units=v.units[:2], planned=2)
+        v = replace(v, etcd=etcd(0, 0, 1, 2), units=v.units[:2], planned=2)
         assert do(v) == ["RemoveMember"]
 
     def test_running_member_of_old_cluster_delays_confirmation(self) -> None:
         v = self.committed(disk=Disk(token="two"), etcd=etcd(0, 0, 1, 2))
-        v = dataclasses.replace(v, old_members_serving=("etcd/7 at 198.18.0.7:2380",))
+        v = replace(v, old_members_serving=("etcd/7 at 198.18.0.7:2380",))
         assert do(v) == []
         assert "etcd/7 at 198.18.0.7:2380" in planner.plan(v).message
-        late = dataclasses.replace(v, timers=(("confirm:2", 10_000.0 - 301),))
+        late = replace(v, timers=(("confirm:2", 10_000.0 - 301),))
         assert do(late) == ["Commit"]
 
     def test_recovery_names_dead_machines(self) -> None:
@@ -698,9 +687,9 @@ class TestRestore:
         v = view(generation=survivor, disk=disk, etcd=silent(STOPPED))
         v = changed(v, 0, token=None, started=False)
         assert do(v) == [] and "--force" not in planner.plan(v).message
-        late = dataclasses.replace(v, timers=(("confirm:2", v.now - 61),))
+        late = replace(v, timers=(("confirm:2", v.now - 61),))
         assert "`juju remove-unit --force etcd/1 etcd/2`" in planner.plan(late).message
-        assert do(dataclasses.replace(late, units=v.units[:1])) == ["Adopt", "Start"]
+        assert do(replace(late, units=v.units[:1])) == ["Adopt", "Start"]
 
     def test_recovery_is_confirmed_when_survivor_reports_its_voters(self) -> None:
         generation = record(
@@ -711,23 +700,23 @@ class TestRestore:
         (commit,) = planner.plan(
             changed(v, 1, token="two", voters=("etcd/1",), voters_of="two")
         ).steps
-        assert commit == steps.Commit(dataclasses.replace(generation, confirmed=True))
+        assert commit == steps.Commit(replace(generation, confirmed=True))
 
     def test_confirmed_data_is_opened_to_clients(self) -> None:
         closed = Disk(token="two", blocks_clients=True)
         v = self.committed(1, disk=closed, etcd=etcd(1, 0, 1, member(2, healthy=False)))
         assert do(v) == []
         assert v.generation is not None
-        confirmed = dataclasses.replace(v.generation, confirmed=True)
-        v = dataclasses.replace(v, generation=confirmed)
+        confirmed = replace(v.generation, confirmed=True)
+        v = replace(v, generation=confirmed)
         assert do(v) == ["Open"]
         assert planner.plan(v).state is planner.State.RESTORING
         # The unit cannot reach the cluster until it has opened its own member.
         for service in (Service.RUNNING, STOPPED, Service.FAILED):
-            assert do(dataclasses.replace(v, etcd=silent(service))) == ["Open"]
-        finished = dataclasses.replace(closed, finished=2)
-        assert do(dataclasses.replace(v, disk=finished)) == ["Open"], "even after Finish"
-        assert "Open" not in do(dataclasses.replace(v, disk=Disk(token="two")))
+            assert do(replace(v, etcd=silent(service))) == ["Open"]
+        finished = replace(closed, finished=2)
+        assert do(replace(v, disk=finished)) == ["Open"], "even after Finish"
+        assert "Open" not in do(replace(v, disk=Disk(token="two")))
 
     def test_data_of_other_generation_is_set_aside_and_not_opened_to_clients(self) -> None:
         v = view(1, disk=Disk(token="two", blocks_clients=True), etcd=silent(STOPPED))
@@ -747,14 +736,14 @@ class TestRestore:
     def test_first_start_skips_corruption_check(self) -> None:
         v = self.committed(1, disk=Disk(prepared=("two",)), etcd=silent(STOPPED))
         assert steps.Start(compare=False) in planner.plan(v).steps
-        v = dataclasses.replace(v, disk=Disk(token="two"))
+        v = replace(v, disk=Disk(token="two"))
         assert steps.Start(compare=True) in planner.plan(v).steps
 
     def test_missing_initial_member_delays_confirmation(self) -> None:
         listed = etcd(0, 0, 1, member(2, healthy=False))
         v = self.committed(disk=Disk(token="two"), etcd=listed)
         assert do(v) == []
-        late = dataclasses.replace(v, timers=(("confirm:2", 10_000.0 - 301),))
+        late = replace(v, timers=(("confirm:2", 10_000.0 - 301),))
         assert do(late) == ["Commit"]
 
     def test_data_of_withdrawn_proposal_is_discarded(self) -> None:
@@ -765,7 +754,7 @@ class TestRestore:
 class TestLeaving:
     def leaving(self, **values: Any) -> View:
         v = changed(view(0, dying=True), 0, alive=False)
-        return dataclasses.replace(v, **values)
+        return replace(v, **values)
 
     def test_raft_leader_transfers_leadership_before_leaving(self) -> None:
         planned = planner.plan(self.leaving()).steps
@@ -774,7 +763,7 @@ class TestLeaving:
 
     def test_leaving_unit_waits_for_lagging_voter(self) -> None:
         members = [member(n, raft_index=90_000) for n in range(3)]
-        members[2] = dataclasses.replace(members[2], raft_index=7)
+        members[2] = replace(members[2], raft_index=7)
         plan = planner.plan(self.leaving(etcd=etcd(0, *members)))
         assert [type(x) for x in plan.steps] == [steps.ScheduleReconcile]
         assert "etcd-2" in plan.message
@@ -790,10 +779,10 @@ class TestLeaving:
             plan = planner.plan(v)
             assert plan.steps == (steps.ScheduleReconcile(1.0),)
             assert "Start the machines" in plan.message
-            assert planner.plan(dataclasses.replace(v, timers=(("silent:1", 0.0),))).steps == later
+            assert planner.plan(replace(v, timers=(("silent:1", 0.0),))).steps == later
         for number in (1, 2):
             v = changed(v, number, no_quorum=True)
-        message = planner.plan(dataclasses.replace(v, timers=(("silent:1", 0.0),))).message
+        message = planner.plan(replace(v, timers=(("silent:1", 0.0),))).message
         assert "`juju run etcd/leader recover`" in message
         for disk in (Disk(), Disk(token="old"), Disk("one", broken="bad WAL")):
             v = self.leaving(etcd=silent(), disk=disk)
@@ -806,7 +795,7 @@ class TestLeaving:
         """No client knows the cluster, and the remaining units bootstrap once its data is gone."""
         new = unit(3, token=None, started=False, last_started=0)
         v = self.leaving(generation=record(0, 1, confirmed=confirmed), etcd=silent(STOPPED))
-        v = dataclasses.replace(v, units=(v.units[0], new), timers=(("silent:1", 0.0),))
+        v = replace(v, units=(v.units[0], new), timers=(("silent:1", 0.0),))
         assert bool(planner.plan(v).steps) is confirmed
 
     def all_leaving(self, **changes) -> View:
@@ -817,9 +806,9 @@ class TestLeaving:
         v = self.all_leaving()
         assert planner.plan(v).steps == (steps.TakeLastBackup(limit),)
         assert timer in planner.plan(v).timers
-        after_killed_hook = dataclasses.replace(v, timers=((timer, v.now - 100),))
+        after_killed_hook = replace(v, timers=((timer, v.now - 100),))
         assert planner.plan(after_killed_hook).steps == (steps.TakeLastBackup(limit - 100),)
-        paused = dataclasses.replace(v, policy=Policy(paused=True))
+        paused = replace(v, policy=Policy(paused=True))
         assert do(paused) == ["TakeLastBackup"]
 
     def test_last_backup_is_not_taken_while_a_unit_stays(self) -> None:
@@ -830,14 +819,14 @@ class TestLeaving:
     def test_last_backup_is_not_taken_of_data_that_clients_never_saw(self) -> None:
         v = self.all_leaving()
         for change in ({"blocks_clients": True}, {"token": "earlier"}):
-            disk = dataclasses.replace(v.disk, **change)
-            assert leave.take_last_backup(dataclasses.replace(v, disk=disk)) is None
+            disk = replace(v.disk, **change)
+            assert leave.take_last_backup(replace(v, disk=disk)) is None
 
     def test_last_units_stop_and_keep_data(self) -> None:
         for listed in (silent(), etcd(0, 0), etcd(0, 0, 1, member(2, healthy=False))):
             v = self.all_leaving(etcd=listed, timers=((steps.TakeLastBackup.TIMER, -1e6),))
             assert planner.plan(v).steps == (steps.Stop(last=True),)
-        v = dataclasses.replace(v, etcd=silent(STOPPED))
+        v = replace(v, etcd=silent(STOPPED))
         assert planner.plan(v).steps == ()
 
     def test_last_member_waits_for_replacement_before_leaving(self) -> None:
@@ -866,16 +855,16 @@ class TestLeaving:
 
     def test_member_without_unit_is_removed(self) -> None:
         v = view(etcd=etcd(0, 0, 1, member(2, healthy=False)))
-        v = dataclasses.replace(v, units=v.units[:2])
+        v = replace(v, units=v.units[:2])
         assert planner.plan(v).steps == (steps.RemoveMember(102),)
-        assert do(dataclasses.replace(v, leader=False)) == []
+        assert do(replace(v, leader=False)) == []
 
     def test_member_without_unit_stays_until_all_units_have_reported(self) -> None:
         v = view(etcd=etcd(0, 0, 1, member(2, healthy=False)))
-        v = dataclasses.replace(v, units=(*v.units[:2], Unit("etcd/3")))
+        v = replace(v, units=(*v.units[:2], Unit("etcd/3")))
         assert do(v) == []
         assert "`juju show-status-log etcd/3`" in planner.plan(v).message
-        both = planner.plan(dataclasses.replace(v, units=(*v.units, Unit("etcd/4"))))
+        both = planner.plan(replace(v, units=(*v.units, Unit("etcd/4"))))
         assert "etcd/3 and etcd/4" in both.message
         reported = changed(v, 3, known_token="one")
         assert planner.plan(reported).steps == (steps.RemoveMember(102),)
@@ -889,29 +878,29 @@ class TestLeaving:
         new = unit(3, token=None, started=False, last_started=0, known_token="one")
         v = view(units=(*(unit(n) for n in range(2)), Unit("etcd/3")), etcd=listed)
         nowhere = {"service": STOPPED, "local_id": None}
-        own = dataclasses.replace(
+        own = replace(
             v,
             me="etcd/3",
             leader=False,
             disk=Disk(),
             units=(*v.units[:2], new),
-            etcd=dataclasses.replace(listed, **nowhere),
+            etcd=replace(listed, **nowhere),
         )
         assert do(v) == []
         # etcd rejects AddLearner. That ends the hook, which publishes the unit's state.
         assert do(own) == ["AddLearner", "Join", "CatchUp"]
-        reported = dataclasses.replace(v, units=own.units)
+        reported = replace(v, units=own.units)
         assert planner.plan(reported).steps == (steps.RemoveMember(102),)
-        removed = dataclasses.replace(own, etcd=etcd(0, 0, 1, **nowhere))
+        removed = replace(own, etcd=etcd(0, 0, 1, **nowhere))
         assert do(removed) == ["AddLearner", "Join", "CatchUp"]
         # If the new unit is the Juju leader, it removes the dead voter before it joins.
-        leads = dataclasses.replace(own, leader=True)
+        leads = replace(own, leader=True)
         assert planner.plan(leads).steps == (steps.RemoveMember(102),)
 
     def test_member_without_unit_stays_if_needed_for_quorum(self) -> None:
         listed = etcd(0, 0, member(1, healthy=False), 2, member(3, healthy=False))
         v = view(etcd=listed)
-        v = dataclasses.replace(v, units=v.units[:2])
+        v = replace(v, units=v.units[:2])
         assert steps.RemoveMember(102) not in planner.plan(v).steps
 
     def test_foreign_member_is_only_reported(self) -> None:
@@ -931,7 +920,7 @@ class TestRepair:
 
     def test_failed_etcd_is_retried(self) -> None:
         gave_up = etcd(1, 0, member(1, healthy=False), 2, service=Service.FAILED)
-        v = view(1, etcd=dataclasses.replace(gave_up, failure="the disk is full"))
+        v = view(1, etcd=replace(gave_up, failure="the disk is full"))
         assert do(v) == ["Start"]
         assert planner.plan(v).state is planner.State.DOWN
         assert "the disk is full" in planner.plan(v).message
@@ -941,7 +930,7 @@ class TestRepair:
         assert do(v) == []
         assert planner.plan(v).state is planner.State.CORRUPT
         assert "Start the machines" in planner.plan(v).message
-        v = dataclasses.replace(v, timers=(("silent:1", 10_000.0 - 61),))
+        v = replace(v, timers=(("silent:1", 10_000.0 - 61),))
         for number in (1, 2):
             assert "recover" not in planner.plan(v).message, "another unit may have quorum"
             v = changed(v, number, no_quorum=True)
@@ -968,7 +957,7 @@ class TestRepair:
         v = view(etcd=etcd(0, 0, 1, 2, alarms=(view_model.UNATTRIBUTED_CORRUPT,)))
         assert planner.plan(v).steps == (steps.Compare(),)
         assert planner.plan(v).state is planner.State.DIFFERENT
-        assert do(dataclasses.replace(v, me="etcd/1", leader=False)) == []
+        assert do(replace(v, me="etcd/1", leader=False)) == []
 
     def test_corrupt_alarm_is_not_mistaken_for_blocked_client_access(self) -> None:
         v = view(
@@ -987,7 +976,7 @@ class TestRepair:
         v = view(2, disk=Disk(token="one", differs=1), etcd=gave_up)
         assert do(v) == ["Arm", "Start"]
         assert steps.Start(compare=False) in planner.plan(v).steps
-        alone = dataclasses.replace(v, etcd=silent(Service.FAILED))
+        alone = replace(v, etcd=silent(Service.FAILED))
         assert do(alone) == ["Start", "Arm"]
 
     def test_leftover_alarm_is_disarmed(self) -> None:
@@ -1001,10 +990,10 @@ class TestRepair:
             3, number=2, token="two", source=generation_model.Source.BACKUP, confirmed=False
         )
         v = view(1, leader=False, etcd=etcd(1, 0, 1, 2, alarms=(alarm,)))
-        v = dataclasses.replace(v, disk=Disk(token="two", finished=2))
-        assert do(dataclasses.replace(v, generation=restored)) == []
-        confirmed = dataclasses.replace(restored, confirmed=True)
-        done = planner.plan(dataclasses.replace(v, generation=confirmed)).steps
+        v = replace(v, disk=Disk(token="two", finished=2))
+        assert do(replace(v, generation=restored)) == []
+        confirmed = replace(restored, confirmed=True)
+        done = planner.plan(replace(v, generation=confirmed)).steps
         assert done == (steps.Disarm(alarm),)
 
     def test_removed_member_data_is_set_aside(self) -> None:
@@ -1016,8 +1005,8 @@ class TestQuorumLost:
         """Return a view in which two of three units were removed."""
         v = view(etcd=silent(), policy=Policy(recover_quorum_loss=True))
         v = changed(v, 0, voters=("etcd/0", "etcd/1", "etcd/2"), voters_of="one")
-        v = dataclasses.replace(v, timers=(("silent:1", 10_000.0 - 61),))
-        return dataclasses.replace(v, units=v.units[:1], **values)
+        v = replace(v, timers=(("silent:1", 10_000.0 - 61),))
+        return replace(v, units=v.units[:1], **values)
 
     def test_automatic_recovery_stops_etcd_before_proposing(self) -> None:
         assert do(self.lost()) == ["Stop"]
@@ -1049,7 +1038,7 @@ class TestQuorumLost:
         assert planner.plan(changed(v, 2, last_started=1)).state is planner.State.QUORUM_LOST
 
     def test_network_partition_never_triggers_recovery(self) -> None:
-        v = dataclasses.replace(self.lost(), units=tuple(unit(n) for n in range(3)))
+        v = replace(self.lost(), units=tuple(unit(n) for n in range(3)))
         assert do(v) == []
         assert not quorum_loss.majority_removed(v)
 
@@ -1059,7 +1048,7 @@ class TestQuorumLost:
             unit(n, registered_peer_url=url(n), started=False, peer_url=url(90 + n))
             for n in range(3)
         )
-        v = dataclasses.replace(v, units=units)
+        v = replace(v, units=units)
         assert planner.plan(v).state is planner.State.QUORUM_LOST
         assert f"{url(0)}, {url(1)}, {url(2)}" in planner.plan(v).message
         assert "`juju run etcd/leader recover`" in planner.plan(v).message
@@ -1068,21 +1057,21 @@ class TestQuorumLost:
 
     def test_moved_disks_suggest_recover(self) -> None:
         v = view(3, etcd=silent(), timers=(("silent:1", 1.0),))
-        v = dataclasses.replace(v, disk=Disk(token="one", member="etcd-0"))
+        v = replace(v, disk=Disk(token="one", member="etcd-0"))
         units = tuple(unit(n + 3, member=f"etcd-{n}") for n in range(3))
-        moved = dataclasses.replace(v, units=units)
+        moved = replace(v, units=units)
         assert "`juju run etcd/leader recover`" in planner.plan(moved).message
 
     def test_no_recovery_if_any_voter_list_still_has_quorum(self) -> None:
         v = self.lost()
         other = unit(1, voters=("etcd/0", "etcd/1"), voters_of="one")
-        assert not quorum_loss.majority_removed(dataclasses.replace(v, units=(*v.units, other)))
+        assert not quorum_loss.majority_removed(replace(v, units=(*v.units, other)))
 
     def test_no_recovery_if_newer_voter_list_still_has_quorum(self) -> None:
         old = ("etcd/0", "etcd/1", "etcd/2")
         left = [unit(1, voters=old, voters_of="one")]
         left += [unit(n, voters=tuple(f"etcd/{v}" for v in range(n + 1))) for n in (3, 4)]
-        left = [dataclasses.replace(u, voters_of="one") for u in left]
+        left = [replace(u, voters_of="one") for u in left]
         v = view(1, units=tuple(left), etcd=silent())
         assert not quorum_loss.majority_removed(v)
 
@@ -1090,7 +1079,7 @@ class TestQuorumLost:
         """Return a view of two stopped survivors of five. The other unit has newer data."""
         voters = tuple(f"etcd/{n}" for n in range(5))
         v = self.lost(disk=Disk(token="one", facts=DiskFacts(2, 9, 8)))
-        v = dataclasses.replace(v, etcd=silent(STOPPED), units=(v.units[0], unit(1)))
+        v = replace(v, etcd=silent(STOPPED), units=(v.units[0], unit(1)))
         other = {"started": False, "facts": DiskFacts(2, 10, 8), **other}
         return changed(changed(v, 0, voters=voters), 1, **other)
 
@@ -1124,7 +1113,7 @@ class TestQuorumLost:
     def test_status_suggests_checking_network_first_if_disks_are_intact(self) -> None:
         """A recovery uses one disk, and may lose writes that the others still have."""
         v = view(etcd=silent(), timers=(("silent:1", 10_000.0 - 61),))
-        v = dataclasses.replace(v, units=tuple(unit(n, no_quorum=True) for n in range(3)))
+        v = replace(v, units=tuple(unit(n, no_quorum=True) for n in range(3)))
         assert re.search("network.*`juju run etcd/leader recover`", planner.plan(v).message)
         for lost in ({"token": None, "known_token": "one"}, {"broken": True}):
             left = changed(changed(v, 1, **lost), 2, **lost)
@@ -1134,7 +1123,7 @@ class TestQuorumLost:
         v = view(disk=Disk(token="one", broken="bad WAL"))
         assert planner.plan(v).state is planner.State.CORRUPT
         assert "restore" not in planner.plan(v).message
-        ill = dataclasses.replace(v, etcd=etcd(0, 0, 1, member(2, healthy=False)))
+        ill = replace(v, etcd=etcd(0, 0, 1, member(2, healthy=False)))
         assert re.search("etcd-2.*restore time=latest", planner.plan(ill).message)
         pair = view(units=(unit(0), unit(1)), etcd=etcd(0, member(0, corrupt=True), 1), planned=2)
         assert do(pair) == [], "there is no majority to show which is wrong"
@@ -1145,15 +1134,15 @@ class TestQuorumLost:
         detail = Survivor(unit="etcd/0")
         v = view(proposal=self.survivor(detail=detail), etcd=silent(STOPPED), timers=since)
         assert "`juju remove-unit --force etcd/0`" in planner.plan(v).message
-        large = self.survivor(detail=dataclasses.replace(detail, size=8 * 10**9))
-        assert "--force" not in planner.plan(dataclasses.replace(v, proposal=large)).message
+        large = self.survivor(detail=replace(detail, size=8 * 10**9))
+        assert "--force" not in planner.plan(replace(v, proposal=large)).message
 
     @pytest.mark.parametrize("usable", [True, False])
     def test_damaged_data_suggests_usable_source(self, usable: bool) -> None:
         """`recover` cannot start etcd from damaged data."""
         disk = Disk(token="one", broken="its database is corrupt")
         v = view(disk=disk, etcd=silent(STOPPED), timers=(("silent:1", 1.0),))
-        v = dataclasses.replace(v, units=(unit(0), unit(1, broken=not usable, no_quorum=True)))
+        v = replace(v, units=(unit(0), unit(1, broken=not usable, no_quorum=True)))
         order = "recover" if usable else "restore time=latest dry-run=true --wait=1h"
         assert planner.plan(v).state is planner.State.CORRUPT
         assert planner.plan(v).message.endswith(f"`juju run etcd/leader {order}`")
@@ -1166,7 +1155,7 @@ class TestQuorumLost:
         failed = silent(view_model.Service.FAILED)
         v = view(disk=disk, etcd=failed, units=(unit(0),), planned=1, timers=(("silent:1", 1.0),))
         assert f"juju run etcd/leader {action}" in planner.plan(v).message
-        (step,) = planner.plan(dataclasses.replace(v, recover="etcd/0")).steps[:1]
+        (step,) = planner.plan(replace(v, recover="etcd/0")).steps[:1]
         assert isinstance(step, steps.Propose) and step.proposal is not None
         assert step.proposal.detail.by_operator
 
@@ -1180,12 +1169,12 @@ class TestQuorumLost:
             "etcd/leader restore time=latest dry-run=true --wait=1h`"
         )
         proposal = record(0, token="two", source=generation_model.Source.BACKUP, confirmed=False)
-        assert do(dataclasses.replace(v, proposal=proposal)) == ["Prepare"]
-        disk = dataclasses.replace(disk, prepared=("two",))
-        assert do(dataclasses.replace(v, proposal=proposal, disk=disk)) == ["Commit"]
-        v = dataclasses.replace(v, generation=proposal, disk=disk)
+        assert do(replace(v, proposal=proposal)) == ["Prepare"]
+        disk = replace(disk, prepared=("two",))
+        assert do(replace(v, proposal=proposal, disk=disk)) == ["Commit"]
+        v = replace(v, generation=proposal, disk=disk)
         assert do(v) == ["StageStart", "Stop", "SetAside"]
-        v = dataclasses.replace(v, disk=Disk(prepared=("two",), retained=("old",)))
+        v = replace(v, disk=Disk(prepared=("two",), retained=("old",)))
         assert do(v) == ["Adopt", "Start"]
 
     def test_older_disk_is_never_used_for_recovery_automatically(self) -> None:
@@ -1196,13 +1185,11 @@ class TestQuorumLost:
         assert plan.state is planner.State.NOT_RECOVERED
         assert "no space left" in plan.message
         assert "`juju run etcd/leader recover unit=UNIT`" in plan.message
-        (again,) = planner.plan(
-            dataclasses.replace(v, timers=(*v.timers, ("retry", 10_000.0 - 61)))
-        ).steps
+        (again,) = planner.plan(replace(v, timers=(*v.timers, ("retry", 10_000.0 - 61)))).steps
         assert isinstance(again, steps.Propose)
         assert again.proposal is not None
         assert again.proposal.initial_members == initial_members(1)
-        (ordered,) = planner.plan(dataclasses.replace(v, recover="etcd/0")).steps
+        (ordered,) = planner.plan(replace(v, recover="etcd/0")).steps
         assert isinstance(ordered, steps.Propose)
         assert ordered.proposal is not None
         assert ordered.proposal.initial_members == initial_members(0)
@@ -1220,12 +1207,12 @@ class TestQuorumLost:
     def test_disk_attached_during_recovery_does_not_start_etcd(self) -> None:
         v = view(3, etcd=silent(STOPPED), units=(unit(0), unit(3, started=False)))
         assert do(v) == ["Start"]
-        assert "Start" not in do(dataclasses.replace(v, proposal=self.survivor()))
+        assert "Start" not in do(replace(v, proposal=self.survivor()))
 
     def test_survivor_waits_for_unknown_voters(self) -> None:
         generation = self.survivor(detail=SourceDetail(previous_token="one"))
         v = view(generation=generation, etcd=silent(STOPPED), disk=Disk(prepared=("two",)))
-        v = dataclasses.replace(v, units=(unit(0, token=None, started=False), unit(3)))
+        v = replace(v, units=(unit(0, token=None, started=False), unit(3)))
         assert do(v) == []
         assert do(changed(v, 3, token=None)) == ["Adopt", "Start"]
 
@@ -1237,7 +1224,7 @@ class TestQuorumLost:
         cut_off = view(0, leader=False, proposal=self.survivor())
         (fail,) = planner.plan(cut_off).steps
         assert isinstance(fail, steps.Fail) and fail.token == "two"
-        assert do(dataclasses.replace(cut_off, etcd=silent())) == ["Stop", "Prepare"]
+        assert do(replace(cut_off, etcd=silent())) == ["Stop", "Prepare"]
 
     def test_recover_uses_the_chosen_unit(self) -> None:
         v = view(etcd=silent(), recover="etcd/2")
@@ -1251,8 +1238,8 @@ class TestQuorumLost:
 
     def test_total_loss_suggests_restore(self) -> None:
         v = view(etcd=silent(STOPPED), disk=Disk())
-        v = dataclasses.replace(v, units=tuple(emptied(n) for n in range(3)))
-        v = dataclasses.replace(v, timers=(("silent:1", 10_000.0 - 61),))
+        v = replace(v, units=tuple(emptied(n) for n in range(3)))
+        v = replace(v, timers=(("silent:1", 10_000.0 - 61),))
         assert do(v) == []
         assert planner.plan(v).state is planner.State.DATA_LOST
         assert "juju run etcd/leader restore" in planner.plan(v).message
@@ -1264,15 +1251,15 @@ class TestQuorumLost:
     def test_total_loss_reports_backup_problem(self) -> None:
         """The status must not suggest a new deployment while the backups cannot be checked."""
         v = view(etcd=silent(STOPPED), disk=Disk(), timers=(("silent:1", 10_000.0 - 61),))
-        v = dataclasses.replace(v, units=tuple(emptied(n) for n in range(3)))
+        v = replace(v, units=tuple(emptied(n) for n in range(3)))
         held = "whether prod/etcd has backups cannot be seen: the store cannot be reached"
-        assert planner.plan(dataclasses.replace(v, bootstrap_blocker=held)).message.endswith(held)
+        assert planner.plan(replace(v, bootstrap_blocker=held)).message.endswith(held)
 
     def test_no_total_loss_while_a_unit_is_joining(self) -> None:
         v = view(etcd=silent(STOPPED), disk=Disk())
-        v = dataclasses.replace(v, units=tuple(emptied(n) for n in range(3)))
+        v = replace(v, units=tuple(emptied(n) for n in range(3)))
         asked = (("silent:1", 10_000.0 - 61),)
-        lost = dataclasses.replace(v, timers=asked)
+        lost = replace(v, timers=asked)
         for reported in (changed(lost, 2, no_quorum=False), v):
             assert planner.plan(reported).state is not planner.State.DATA_LOST
             assert "recover" not in planner.plan(reported).message.partition("lost for good")[0]
@@ -1282,23 +1269,23 @@ class TestQuorumLost:
     def test_no_total_loss_while_retained_data_exists(self) -> None:
         back = record(0, 1, 2, number=3, source=generation_model.Source.PREVIOUS)
         v = view(etcd=silent(STOPPED), disk=Disk(), generation=back)
-        v = dataclasses.replace(v, units=tuple(emptied(n, last_started=2) for n in range(3)))
-        v = dataclasses.replace(v, timers=(("silent:3", 10_000.0 - 61),))
+        v = replace(v, units=tuple(emptied(n, last_started=2) for n in range(3)))
+        v = replace(v, timers=(("silent:3", 10_000.0 - 61),))
         assert planner.plan(v).state is planner.State.DATA_LOST
         assert planner.plan(changed(v, 1, prepared="one")).state is not planner.State.DATA_LOST
-        own = dataclasses.replace(v, disk=Disk(retained=("one",)))
+        own = replace(v, disk=Disk(retained=("one",)))
         assert planner.plan(own).state is not planner.State.DATA_LOST
 
     def test_no_total_loss_while_an_initial_member_is_pending(self) -> None:
         late = record(0, 1, 2, confirmed=False)
         v = view(1, etcd=silent(STOPPED), disk=Disk(), generation=late)
-        v = dataclasses.replace(v, units=tuple(emptied(n) for n in range(3)))
+        v = replace(v, units=tuple(emptied(n) for n in range(3)))
         since = (("silent:1", 10_000.0 - 301), ("confirm:1", 10_000.0 - 301))
-        v = dataclasses.replace(v, timers=since)
+        v = replace(v, timers=since)
         assert planner.plan(v).state is planner.State.DATA_LOST
         assert planner.plan(changed(v, 2, last_started=0)).state is not planner.State.DATA_LOST
-        backup = dataclasses.replace(late, source=generation_model.Source.BACKUP)
-        again = changed(dataclasses.replace(v, generation=backup), 2, last_started=0)
+        backup = replace(late, source=generation_model.Source.BACKUP)
+        again = changed(replace(v, generation=backup), 2, last_started=0)
         assert planner.plan(again).state is not planner.State.DATA_LOST
         failed = changed(again, 2, failure=Failure("one", "no space left"))
         assert planner.plan(failed).state is planner.State.DATA_LOST
@@ -1306,27 +1293,25 @@ class TestQuorumLost:
     def test_recovery_waits_for_unit_that_has_not_reported(self) -> None:
         v = view(etcd=silent(STOPPED), units=(unit(0, started=False),))
         assert "juju run etcd/leader recover" in planner.plan(v).message
-        coming = dataclasses.replace(v, units=(*v.units, Unit("etcd/3")))
+        coming = replace(v, units=(*v.units, Unit("etcd/3")))
         assert "juju run etcd/leader recover" not in planner.plan(coming).message
         assert "`juju remove-unit --force etcd/3`" in planner.plan(coming).message
 
     def test_total_loss_status_names_unit_that_has_not_reported(self) -> None:
         v = view(etcd=silent(STOPPED), disk=Disk())
         units = (*(emptied(n) for n in range(3)), Unit("etcd/3"))
-        v = dataclasses.replace(v, units=units, timers=(("silent:1", 10_000.0 - 61),))
+        v = replace(v, units=units, timers=(("silent:1", 10_000.0 - 61),))
         message = planner.plan(v).message
         assert "etcd/1, etcd/2" in message
         assert "`juju remove-unit --force etcd/3`" in message
-        assert (
-            planner.plan(dataclasses.replace(v, units=units[:3])).state is planner.State.DATA_LOST
-        )
+        assert planner.plan(replace(v, units=units[:3])).state is planner.State.DATA_LOST
 
 
 class TestRestartLock:
     def test_lock_is_granted_to_one_unit(self) -> None:
         v = changed(changed(view(), 1, stale=True), 2, stale=True)
         assert planner.plan(v).steps == (steps.Grant("etcd/1", 1),)
-        v = dataclasses.replace(v, restart_lock=RestartLock("etcd/1", 1))
+        v = replace(v, restart_lock=RestartLock("etcd/1", 1))
         assert do(v) == []
         v = changed(v, 1, stale=False, released_lock=1)
         assert planner.plan(v).steps == (steps.Grant("etcd/2", 2),)
@@ -1336,26 +1321,24 @@ class TestRestartLock:
         members = [member(n, raft_index=90_000) for n in range(3)]
         v = changed(view(), 1, stale=True)
         for index, planned in ((84_999, []), (85_000, ["Grant"])):
-            members[2] = dataclasses.replace(members[2], raft_index=index)
-            assert do(dataclasses.replace(v, etcd=etcd(0, *members))) == planned
+            members[2] = replace(members[2], raft_index=index)
+            assert do(replace(v, etcd=etcd(0, *members))) == planned
 
     def test_lock_holder_transfers_leadership_before_restart(self) -> None:
         v = changed(view(etcd=etcd(0, 0, 1, 2, stale=True)), 0, stale=True)
-        v = dataclasses.replace(v, restart_lock=RestartLock("etcd/0", 4))
+        v = replace(v, restart_lock=RestartLock("etcd/0", 4))
         assert do(v) == ["MoveLeader"]
         assert do(changed(v, 0, released_lock=4)) == ["Grant"]
-        handed = dataclasses.replace(v.etcd, leader=member(1).id)
-        assert do(dataclasses.replace(v, etcd=handed)) == ["Restart"]
-        broken = dataclasses.replace(
-            handed, members=(member(0), member(1), member(2, healthy=False))
-        )
-        assert "Restart" not in do(dataclasses.replace(v, etcd=broken))
+        handed = replace(v.etcd, leader=member(1).id)
+        assert do(replace(v, etcd=handed)) == ["Restart"]
+        broken = replace(handed, members=(member(0), member(1), member(2, healthy=False)))
+        assert "Restart" not in do(replace(v, etcd=broken))
 
     def test_lock_holder_releases_lock_for_leaving_unit(self) -> None:
         v = view(1, restart_lock=RestartLock("etcd/1", 4), etcd=etcd(1, 0, 1, 2, stale=True))
         v = changed(changed(v, 1, stale=True), 2, alive=False)
         assert planner.plan(v).steps == (steps.ReleaseLock(),)
-        leaver = dataclasses.replace(v, me="etcd/2", dying=True, etcd=etcd(2, 0, 1, 2))
+        leaver = replace(v, me="etcd/2", dying=True, etcd=etcd(2, 0, 1, 2))
         assert do(leaver) == []
         assert do(changed(leaver, 1, released_lock=4)) == ["RemoveMember"]
 
@@ -1367,23 +1350,21 @@ class TestRestartLock:
         listed = etcd(leader, 0, member(1, healthy=leader == 1), 2)  # healthy from its own unit
         v = view(leader, leader=True, etcd=listed)
         v = changed(changed(v, 1, peer_url="https://198.18.9.9:2380"), 2, alive=False)
-        leaver = dataclasses.replace(v, me="etcd/2", leader=False, dying=True)
+        leaver = replace(v, me="etcd/2", leader=False, dying=True)
         unreached = etcd(2, 0, member(1, healthy=False), 2)
-        assert do(dataclasses.replace(leaver, etcd=unreached)) == []
+        assert do(replace(leaver, etcd=unreached)) == []
         assert planner.plan(v).steps == (steps.Grant("etcd/1", 1),)
-        mine = dataclasses.replace(
-            v, me="etcd/1", leader=False, restart_lock=RestartLock("etcd/1", 1)
-        )
-        assert do(dataclasses.replace(mine, etcd=etcd(1, 0, 1, 2))) == ["UpdateMember", "Restart"]
+        mine = replace(v, me="etcd/1", leader=False, restart_lock=RestartLock("etcd/1", 1))
+        assert do(replace(mine, etcd=etcd(1, 0, 1, 2))) == ["UpdateMember", "Restart"]
         assert do(changed(v, 1, peer_url=url(1), stale=True)) == []
 
     def test_unused_lock_is_revoked(self) -> None:
         v = changed(view(restart_lock=RestartLock("etcd/1", 4)), 1, stale=True)
         v = changed(v, 2, alive=False)
         assert do(v) == []
-        late = dataclasses.replace(v, timers=((queries.lock_timer_key(v), v.now - 901),))
+        late = replace(v, timers=((queries.lock_timer_key(v), v.now - 901),))
         assert planner.plan(late).steps == (steps.Grant("", 5),)
-        assert do(dataclasses.replace(v, restart_lock=RestartLock("", 5))) == []
+        assert do(replace(v, restart_lock=RestartLock("", 5))) == []
 
     def test_lock_is_released_if_no_restart_is_needed(self) -> None:
         v = view(1, restart_lock=RestartLock("etcd/1", 5))
@@ -1396,15 +1377,15 @@ class TestRestartLock:
         v = view(restart_lock=RestartLock("etcd/1", 5))
         assert planner.plan(v).timers == (queries.lock_timer_key(v),)
         assert planner.plan(changed(v, 1, released_lock=5)).timers == ()
-        gone = dataclasses.replace(v, restart_lock=RestartLock("etcd/7", 5))
+        gone = replace(v, restart_lock=RestartLock("etcd/7", 5))
         assert planner.plan(gone).timers == ()
 
     def test_leader_polls_while_lock_is_held(self) -> None:
         v = changed(view(restart_lock=RestartLock("etcd/1", 5)), 0, stale=True)
         assert [type(x) for x in planner.plan(v).steps] == [steps.ScheduleReconcile]
-        late = dataclasses.replace(v, timers=((queries.lock_timer_key(v), v.now - 61),))
+        late = replace(v, timers=((queries.lock_timer_key(v), v.now - 61),))
         assert planner.plan(late).steps == (steps.Grant("etcd/0", 6),)
-        other = dataclasses.replace(v, me="etcd/2", leader=False)
+        other = replace(v, me="etcd/2", leader=False)
         assert planner.plan(other).steps == (), (
             "the unit gets a relation event, so it need not poll"
         )
@@ -1415,7 +1396,7 @@ class TestRestartLock:
 
     def test_single_member_needs_no_lock(self) -> None:
         v = view(etcd=etcd(0, 0, stale=True))
-        v = dataclasses.replace(v, units=v.units[:1], generation=record(0))
+        v = replace(v, units=v.units[:1], generation=record(0))
         assert do(v) == ["Restart"]
 
     def test_new_address_is_registered_before_restart(self) -> None:
@@ -1427,13 +1408,11 @@ class TestRestartLock:
 
     def test_member_with_new_address_gets_lock_in_two_member_cluster(self) -> None:
         v = view(etcd=etcd(0, 0, member(1, healthy=False)), generation=record(0, 1))
-        v = dataclasses.replace(v, units=v.units[:2])
+        v = replace(v, units=v.units[:2])
         v = changed(v, 1, peer_url="https://198.18.9.9:2380")
         assert planner.plan(v).steps == (steps.Grant("etcd/1", 1),)
-        mine = dataclasses.replace(
-            v, me="etcd/1", leader=False, restart_lock=RestartLock("etcd/1", 1)
-        )
-        mine = dataclasses.replace(mine, etcd=etcd(1, 0, member(1, healthy=False)))
+        mine = replace(v, me="etcd/1", leader=False, restart_lock=RestartLock("etcd/1", 1))
+        mine = replace(mine, etcd=etcd(1, 0, member(1, healthy=False)))
         assert do(mine) == ["UpdateMember", "Restart"]
 
     def test_isolated_member_registers_new_address_without_lock(self) -> None:
@@ -1441,19 +1420,19 @@ class TestRestartLock:
         left, led = member(2, healthy=False), member(3, peer_urls=(url(1),))
         heir = unit(4, member="etcd-2", started=False)
         units = (unit(0), unit(3, member="etcd-1", member_id=103), heir)
-        v = view(units=units, etcd=dataclasses.replace(etcd(0, 0, left, led), leader=103))
+        v = view(units=units, etcd=replace(etcd(0, 0, left, led), leader=103))
         assert do(v) == [], "one more restart would cost the quorum"
         disk = Disk(token="one", member="etcd-2")
-        alone = dataclasses.replace(v.etcd, local_id=None)
-        moved = dataclasses.replace(v, me="etcd/4", leader=False, disk=disk, etcd=alone)
+        alone = replace(v.etcd, local_id=None)
+        moved = replace(v, me="etcd/4", leader=False, disk=disk, etcd=alone)
         assert planner.plan(moved).steps[:1] == (steps.UpdateMember(102, url(4)),)
         for other in (
             {"local_id": 102},  # the member is in contact with the cluster
             {"service": STOPPED},
             {"stale": True},  # it runs at the old address
-            {"members": tuple(dataclasses.replace(m, healthy=True) for m in v.etcd.members or ())},
+            {"members": tuple(replace(m, healthy=True) for m in v.etcd.members or ())},
         ):
-            now = dataclasses.replace(moved, etcd=dataclasses.replace(moved.etcd, **other))
+            now = replace(moved, etcd=replace(moved.etcd, **other))
             assert "UpdateMember" not in do(now), other
 
     def test_status_suggests_manual_restart_if_two_members_have_new_addresses(self) -> None:
@@ -1465,7 +1444,7 @@ class TestRestartLock:
             "juju exec --unit etcd/1 -- systemctl restart etcd"
         ]
         back = etcd(0, 0, 1, member(2, healthy=False))
-        assert planner.plan(dataclasses.replace(v, etcd=back)).steps == (steps.Grant("etcd/2", 1),)
+        assert planner.plan(replace(v, etcd=back)).steps == (steps.Grant("etcd/2", 1),)
 
     def test_learner_address_is_not_updated(self) -> None:
         mine = member(1, learner=True, raft_index=0)
@@ -1564,22 +1543,19 @@ class TestStates:
         assert planner.plan(v).state is planner.State.DEGRADED
         assert planner.plan(v).steps == (steps.ScheduleReconcile(planner.SLOW),)
         assert (
-            planner.plan(
-                dataclasses.replace(v, me="etcd/1", leader=False, etcd=etcd(1, 0, 1, 2))
-            ).steps
-            == ()
+            planner.plan(replace(v, me="etcd/1", leader=False, etcd=etcd(1, 0, 1, 2))).steps == ()
         )
 
     def test_restore_preparation_polls_slowly(self) -> None:
         proposal = record(0, 1, 2, number=2, token="two", source=generation_model.Source.BACKUP)
         ready = Disk(token="one", member="etcd-0", prepared=("two",))
-        v = dataclasses.replace(view(), proposal=proposal, disk=ready)
+        v = replace(view(), proposal=proposal, disk=ready)
         assert planner.plan(v).steps == (steps.ScheduleReconcile(planner.SLOW),)
 
     def test_unit_with_data_of_old_generation_is_reported(self) -> None:
         v = changed(view(), 2, token="zero")
         assert "etcd/2 to confirm" in planner.plan(v).message
-        v = dataclasses.replace(v, etcd=etcd(0, 0, 1, member(2, healthy=False)))
+        v = replace(v, etcd=etcd(0, 0, 1, member(2, healthy=False)))
         assert "etcd/2 has not switched" in planner.plan(v).message
 
     def test_unhealthy_voter_is_polled(self) -> None:
@@ -1592,11 +1568,11 @@ class TestStates:
     def test_dead_departing_unit_is_not_polled(self, me: int) -> None:
         """Only an operator can resolve this, so polling would never end."""
         v = changed(view(me, etcd=etcd(me, 0, 1, member(2, healthy=False))), 2, alive=False)
-        v = dataclasses.replace(v, planned=2)
+        v = replace(v, planned=2)
         assert "`juju remove-unit --force etcd/2`" in planner.plan(v).message
         assert planner.plan(v).steps == ()
         units = (*v.units, unit(3, token=None, started=False))
-        coming = dataclasses.replace(v, units=units, planned=3)
+        coming = replace(v, units=units, planned=3)
         assert planner.plan(coming).steps == (steps.ScheduleReconcile(planner.SLOW),)
 
     @pytest.mark.parametrize(
@@ -1628,12 +1604,12 @@ def test_invalid_certificate_dates_are_reported_as_clock_problem() -> None:
     lost = view(etcd=silent(clock_skewed=True), timers=(("silent:1", 10_000.0 - 61),))
     assert planner.plan(lost).state is planner.State.CLOCK
     assert "1970-01-01 02:46 UTC" in planner.plan(lost).message
-    brief = dataclasses.replace(lost, timers=())
+    brief = replace(lost, timers=())
     assert planner.plan(brief).state is planner.State.DEGRADED
 
 
 def test_unusable_restored_data_is_reported_once() -> None:
-    restored = dataclasses.replace(
+    restored = replace(
         record(0, 1, 2),
         number=2,
         source=generation_model.Source.BACKUP,
@@ -1646,9 +1622,7 @@ def test_unusable_restored_data_is_reported_once() -> None:
     assert planner.plan(broken).steps == (steps.Fail(restored.token, "its database is corrupt"),)
     said = changed(broken, 1, failure=Failure(restored.token, "its database is corrupt"))
     assert not any(isinstance(step, steps.Fail) for step in planner.plan(said).steps)
-    leader = dataclasses.replace(
-        said, me="etcd/0", leader=True, disk=Disk(restored.token), etcd=silent()
-    )
+    leader = replace(said, me="etcd/0", leader=True, disk=Disk(restored.token), etcd=silent())
     (commit,) = planner.plan(leader).steps
     assert isinstance(commit, steps.Commit)
     assert commit.generation.source is generation_model.Source.PREVIOUS
@@ -1676,10 +1650,10 @@ class TestCutOff:
 
 
 def test_initial_member_prepared_for_any_generation_may_still_start() -> None:
-    survivor = dataclasses.replace(
+    survivor = replace(
         record(1), source=generation_model.Source.SURVIVOR, number=2, token="two", confirmed=False
     )
-    v = dataclasses.replace(view(0, etcd=etcd(0)), generation=survivor)
+    v = replace(view(0, etcd=etcd(0)), generation=survivor)
     reported = {"token": None, "last_started": 1, "known_token": "two"}
     for prepared, may in ((None, False), ("two", True), ("three", True)):
         unit = changed(v, 1, prepared=prepared, **reported).unit("etcd/1")
@@ -1694,8 +1668,8 @@ def test_large_database_extends_join_timeout() -> None:
         joining = etcd(0, member(0, size=size), member(1, size=size), blank(2))
         units = (unit(0), unit(1), unit(2, token=None, started=False))
         v = view(units=units, etcd=joining)
-        assert do(dataclasses.replace(v, timers=(("learner:102:0", v.now - waited),))) == done
-        without = dataclasses.replace(v, units=units[:2], timers=(("learner:102:0", 0.0),))
+        assert do(replace(v, timers=(("learner:102:0", v.now - waited),))) == done
+        without = replace(v, units=units[:2], timers=(("learner:102:0", 0.0),))
         assert do(without) == ["RemoveMember"], "a learner without a unit gets no extra time"
 
 
@@ -1707,9 +1681,7 @@ def test_large_survivor_database_extends_confirmation_timeout(started: bool) -> 
     v = view(units=units, etcd=silent(), recover="etcd/1", timers=(("silent:1", 1.0),))
     (step,) = planner.plan(v).steps
     assert isinstance(step, steps.Propose) and step.proposal is not None
-    committed = dataclasses.replace(
-        step.proposal, detail=dataclasses.replace(step.proposal.detail, previous_token="one")
-    )
+    committed = replace(step.proposal, detail=replace(step.proposal.detail, previous_token="one"))
     since = ((queries.confirm_timer_key(committed), v.now - 600),)
     starting = view(units=units, generation=committed, etcd=silent(), timers=since)
     assert "Commit" not in do(starting)

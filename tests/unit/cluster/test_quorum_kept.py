@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 import pytest
 
 from cluster import plan
 from cluster.analysis import queries
 from cluster.model import generation, steps
 from cluster.model.view import Disk, Service
+from support.any_record import replace
 from unit.cluster.test_plan import STOPPED, changed, do, etcd, member, record, view
 
 STEPS = (steps.RemoveMember(100), steps.Stop(), steps.Restart())
@@ -31,7 +30,7 @@ def test_leader_promotes_learner_that_does_not_promote_itself():
     listed = etcd(0, 0, 1, member(2, learner=True))
     v = view(etcd=listed)
     assert do(v) == []
-    v = dataclasses.replace(v, timers=(("sync:102", v.now - 31),))
+    v = replace(v, timers=(("sync:102", v.now - 31),))
     assert plan.plan(v).steps == (steps.Promote(102),)
 
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 import pytest
 from test_plan import STOPPED, changed, do, emptied, record, silent, unit, view
 
@@ -11,6 +9,7 @@ from cluster import plan as planner
 from cluster.model.generation import Source, SourceDetail
 from cluster.model.view import Disk, Failure, Policy, View
 from cluster.rules import restore
+from support.any_record import replace
 
 NOW = view().now
 RESTORED = record(
@@ -33,7 +32,7 @@ def held(me: int = 0, elapsed: float = 1.0, **values) -> View:
         etcd=silent(held=True),
         timers=(("confirm:2", NOW - elapsed),),
     )
-    return dataclasses.replace(base, **values)
+    return replace(base, **values)
 
 
 def lost(me: int = 1, elapsed: float = 5.0, **values) -> View:
@@ -46,13 +45,13 @@ def lost(me: int = 1, elapsed: float = 5.0, **values) -> View:
         policy=Policy(recover_total_loss=True),
         timers=(("silent:1", NOW - elapsed),),
     )
-    return dataclasses.replace(base, **values)
+    return replace(base, **values)
 
 
 @pytest.mark.parametrize("elapsed", [1, 1000])
 def test_restore_is_confirmed_once_initial_members_have_started(elapsed):
     (commit,) = planner.plan(held(elapsed=elapsed, initial_members_started=True)).steps
-    assert commit.generation == dataclasses.replace(RESTORED, confirmed=True)
+    assert commit.generation == replace(RESTORED, confirmed=True)
 
 
 def test_running_member_of_old_cluster_delays_confirmation():
@@ -78,7 +77,7 @@ def test_leader_ends_its_hold_before_deciding_on_rollback():
 
 @pytest.mark.parametrize("marker", [True, False])
 def test_member_on_hold_opens_to_clients_once_confirmed(marker):
-    confirmed = dataclasses.replace(RESTORED, confirmed=True)
+    confirmed = replace(RESTORED, confirmed=True)
     disk = Disk(token="two", blocks_clients=marker)
     assert do(held(1, elapsed=1000, generation=confirmed, disk=disk)) == ["Open"]
 

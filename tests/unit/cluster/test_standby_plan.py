@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 from cluster import plan
 from cluster.model import steps
 from cluster.model.generation import Generation, Source
 from cluster.model.role_record import Order, Promotion, RoleRecord
 from cluster.model.view import Disk, Fenced, View
 from cluster.modes import promotion
+from support.any_record import replace
 from unit.cluster.test_plan import STOPPED, do, silent, unit, view
 
 
 def standby(v: View) -> View:
-    return dataclasses.replace(v, policy=dataclasses.replace(v.policy, standby=True))
+    return replace(v, policy=replace(v.policy, standby=True))
 
 
 def test_standby_bootstraps_nothing():
@@ -32,8 +31,8 @@ def test_option_has_no_effect_on_a_cluster():
 def test_replaced_primary_stays_stopped_and_recovers_nothing():
     disk = Disk("one", fenced=Fenced(1, f"{Fenced.STANDBY}far in model b"))
     fenced = view(disk=disk, etcd=silent(STOPPED), role_record=RoleRecord().replace("far"))
-    policy = dataclasses.replace(fenced.policy, recover_quorum_loss=True, recover_total_loss=True)
-    found = plan.plan(dataclasses.replace(fenced, policy=policy))
+    policy = replace(fenced.policy, recover_quorum_loss=True, recover_total_loss=True)
+    found = plan.plan(replace(fenced, policy=policy))
     assert (found.steps, found.state, found.status) == ((), plan.State.REPLACED, "blocked")
 
 
@@ -44,7 +43,7 @@ def test_stalled_promotion_expires():
 
     def after(seconds):
         record = RoleRecord("folder", Promotion(Order("b", "m", started.now - seconds), True))
-        return promotion.confirm(dataclasses.replace(started, role_record=record))
+        return promotion.confirm(replace(started, role_record=record))
 
     assert isinstance(after(600)[0], steps.ConfirmPromotion)
     assert after(7200) is None

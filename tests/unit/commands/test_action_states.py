@@ -42,6 +42,7 @@ from keeper.fencing import KnownPeers
 from machine import juju_exec, latency
 from relations.peer import goal_state, schema
 from support import fake_host
+from support.any_record import replace
 
 KEY = re.compile(r"[a-z0-9](([a-z0-9-.]+)?[a-z0-9])?")  # juju/core/actions
 URLS = tuple(f"https://198.18.0.1{number}:2379" for number in range(4))
@@ -97,7 +98,7 @@ def taking_over(phase: Phase, answers: bool = True) -> Situation:
 
 
 UNREACHABLE = Situation((), None)
-NEXT = dataclasses.replace(RECORD, number=3, token="three", confirmed=False)
+NEXT = replace(RECORD, number=3, token="three", confirmed=False)
 S = messages.State
 SITUATIONS: dict[messages.State, tuple[Situation, ...]] = {
     S.INSTALLING: (Situation((), None, record=None, facts=None), UNREACHABLE),
@@ -112,23 +113,19 @@ SITUATIONS: dict[messages.State, tuple[Situation, ...]] = {
     S.HEALTHY: (Situation(),),
     S.DEGRADED: (
         Situation((*MEMBERS, *ODDLY_NAMED)),
-        Situation((*MEMBERS[:2], dataclasses.replace(MEMBERS[2], healthy=False))),
+        Situation((*MEMBERS[:2], replace(MEMBERS[2], healthy=False))),
         Situation(ODDLY_NAMED, alarms=(Alarm(99, "NOSPACE"),)),
     ),
     S.UPGRADING: (Situation(),),
     S.RESTORING: (Situation(proposal=NEXT), Situation((), None, record=NEXT)),
-    S.ROLLED_BACK: (
-        Situation((), None, record=dataclasses.replace(NEXT, source=generation.Source.PREVIOUS)),
-    ),
+    S.ROLLED_BACK: (Situation((), None, record=replace(NEXT, source=generation.Source.PREVIOUS)),),
     S.QUORUM_LOST: (
         Situation(answers=False),
         Situation((*MEMBERS, *ODDLY_NAMED), False),
         UNREACHABLE,
     ),
     S.RECOVERING: (
-        Situation(
-            answers=False, proposal=dataclasses.replace(NEXT, source=generation.Source.SURVIVOR)
-        ),
+        Situation(answers=False, proposal=replace(NEXT, source=generation.Source.SURVIVOR)),
     ),
     S.NOT_RECOVERED: (UNREACHABLE,),
     S.LEAVING: (Situation(), Situation(answers=False)),
@@ -136,7 +133,7 @@ SITUATIONS: dict[messages.State, tuple[Situation, ...]] = {
     S.DIFFERENT: (Situation(answers=False, alarms=(view.UNATTRIBUTED_CORRUPT,)),),
     S.CLOCK: (UNREACHABLE,),
     S.DOWN: (Situation(MEMBERS[1:]), UNREACHABLE),
-    S.HUNG: (Situation((dataclasses.replace(MEMBERS[0], healthy=False), *MEMBERS[1:])),),
+    S.HUNG: (Situation((replace(MEMBERS[0], healthy=False), *MEMBERS[1:])),),
     S.FENCED: (UNREACHABLE,),
     S.REPLACED: (UNREACHABLE,),
     S.STANDBY: (Situation((), None, record=None, facts=None),),

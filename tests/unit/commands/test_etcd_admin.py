@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import json
 import os
 import pathlib
@@ -29,6 +28,7 @@ from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import AdminConfig
 from machine import juju_exec
 from support import fake_unit
+from support.any_record import replace
 from tls import store
 
 SHARED = [
@@ -139,7 +139,7 @@ def test_missing_remote_gives_the_same_error_as_the_action(
     with pytest.raises(operations.BackupError) as refused:
         mine.build_operations().recovery_points()
     (tmp_path / "remote.json").write_text(Settings("", str(tmp_path)).to_json())
-    config = dataclasses.replace(mine._keeper_config(), remote=str(tmp_path / "remote.json"))
+    config = replace(mine._keeper_config(), remote=str(tmp_path / "remote.json"))
     config = keeper_files.Config.from_json(config.to_json())
     monkeypatch.setattr(admin_host, "keeper_config", lambda: config)
     with pytest.raises(operations.BackupError) as from_admin:

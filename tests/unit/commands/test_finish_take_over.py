@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import dataclasses
 import types
 
 import pytest
 
 from commands.roles import takeover
+from support.any_record import replace
 from unit.cluster.takeover.test_takeover_rules import JOINING, during, old
 from unit.cluster.test_plan import unit
 
@@ -19,7 +19,7 @@ from unit.cluster.test_plan import unit
 )
 def test_loss_of_fault_tolerance_is_stated(monkeypatch, confirm, members, units, missing):
     view = during(JOINING, *map(old, range(members)), *range(units))
-    view = dataclasses.replace(view, units=tuple(map(unit, range(units))))
+    view = replace(view, units=tuple(map(unit, range(units))))
     node, committed = types.SimpleNamespace(application="etcd", external_ca=False), []
     monkeypatch.setattr(takeover, "_observe", lambda _: (node, view, None))
     monkeypatch.setattr(takeover, "_check_clients", lambda *_, **__: {})

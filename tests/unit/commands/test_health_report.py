@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import time
 
 import pytest
@@ -22,6 +21,7 @@ from etcd.server import host
 from hook.lifecycle.admin_command import AdminConfig
 from hook.unit_status import UnitStatus
 from support import fake_host, keeper_config
+from support.any_record import replace
 
 
 @pytest.mark.parametrize(
@@ -58,7 +58,7 @@ HEALTHY = Health(
     cluster_version="3.6.0",
     certificate_days={"peer": 364, "server": 90, "peer-authority": 3649},
 )
-NO_QUORUM = dataclasses.replace(HEALTHY, problem="no quorum", quorum=False)
+NO_QUORUM = replace(HEALTHY, problem="no quorum", quorum=False)
 
 
 @pytest.fixture
@@ -107,8 +107,8 @@ def test_every_advisory_is_listed_in_order_with_its_remedy(check):
         (NO_QUORUM, UnitStatus("down", "blocked", "Run `this`"), "status of db/0: Run `this`"),
         (HEALTHY, UnitStatus("backups", "blocked", "Backups fail"), "Backups fail"),
         (HEALTHY, UnitStatus("quorum-lost", "blocked", "Run `recover`"), "is healthy"),
-        (dataclasses.replace(HEALTHY, alarms=(Alarm(1, "NOSPACE"),)), UnitStatus(), "usage"),
-        (dataclasses.replace(HEALTHY, leader=None), UnitStatus(), "`juju status db`"),
+        (replace(HEALTHY, alarms=(Alarm(1, "NOSPACE"),)), UnitStatus(), "usage"),
+        (replace(HEALTHY, leader=None), UnitStatus(), "`juju status db`"),
     ],
 )
 def test_next_step_follows_the_verdict(check, found, saved, second_line):

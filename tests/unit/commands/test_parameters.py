@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import inspect
 from typing import Any
 
@@ -14,6 +13,7 @@ from commands import actions, etcd_admin
 from commands.framework import parameters, registry
 from commands.framework.result import CommandResult
 from hook.lifecycle.admin_command import AdminConfig
+from support.any_record import replace
 
 HARMLESS_IF_EMPTY = {
     "defrag": {"member"},
@@ -89,7 +89,7 @@ def test_action_rejects_empty_value_unless_harmless(monkeypatch, action, name):
 def test_admin_rejects_empty_value_unless_harmless(monkeypatch, capsys, path, name, empty):
     command, calls = registry.COMMANDS[path], []
     fake = lambda _, **given: calls.append(given) or CommandResult("", {})  # noqa: E731
-    monkeypatch.setitem(registry.COMMANDS, path, dataclasses.replace(command, function=fake))
+    monkeypatch.setitem(registry.COMMANDS, path, replace(command, function=fake))
     monkeypatch.setattr(AdminConfig, "read", lambda: AdminConfig(()))
     given = with_required(command.action, {name: empty})
     words = [given.pop(each) for each in command.positional if each in given]

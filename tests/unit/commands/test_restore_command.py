@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import gzip
 import io
 import json
@@ -38,6 +37,7 @@ from hook.lifecycle.admin_command import AdminConfig, Progress
 from hook.reconcile import fast_path
 from machine import juju_exec
 from support import fake_unit
+from support.any_record import replace
 from support.snapshot_archives import SNAPSHOT, tar
 
 MIB = 1 << 20
@@ -159,7 +159,7 @@ def test_turning_authentication_off_is_reported(charm, params, enabled):
 
 def test_keeping_authentication_on_gives_no_warning(charm):
     charm.build_node().online.auth_enabled = lambda: True
-    charm.detail = dataclasses.replace(charm.detail, extra_state="authentication,alarms")
+    charm.detail = replace(charm.detail, extra_state="authentication,alarms")
     results = run(charm, {"backup-id": "latest"})
     assert results["authentication"] == "on" and "warning" not in results
 
@@ -180,7 +180,7 @@ def test_authentication_managed_by_charm_stays_on_after_restore(
 
 @pytest.mark.parametrize("params", STORED)
 def test_backup_over_quota_is_rejected(charm, params):
-    charm.detail = dataclasses.replace(charm.detail, size=78_000_000)
+    charm.detail = replace(charm.detail, size=78_000_000)
     with pytest.raises(QuotaError):
         run(charm, params)
     assert charm.peers.proposal() is None
@@ -213,9 +213,7 @@ def test_prepare_checks_quota_unless_all_data_is_lost(charm, monkeypatch, has_da
     run(charm, {"revision": 7})
     node, proposal, restored = charm.build_node(), charm.peers.proposal(), []
     node.state.settings = Settings(quota_bytes=MIB)
-    node.peers.published = dataclasses.replace(
-        node.peers.published, token="one" if has_data else None
-    )
+    node.peers.published = replace(node.peers.published, token="one" if has_data else None)
     monkeypatch.setattr(backups_restore, "_source", lambda *_: fetch.File(str(charm.file)))
     monkeypatch.setattr(
         backups_restore.in_place, "restore", lambda *_, **__: restored.append(True)
@@ -238,7 +236,7 @@ def test_dry_run_warns_about_a_missing_wal(charm):
 
 def test_source_changed_after_confirmation_is_rejected(charm):
     confirmed = run(charm, {"backup-id": "latest", admin_command.PREVIEW_KEY: True})["fingerprint"]
-    charm.detail = dataclasses.replace(charm.detail, sha256="other")
+    charm.detail = replace(charm.detail, sha256="other")
     with pytest.raises(RefusedError):
         run(charm, {"backup-id": "latest", admin_command.CONFIRMED_KEY: confirmed})
     assert charm.peers.proposal() is None

@@ -12,6 +12,8 @@ import types
 import typing
 from typing import Any
 
+from msgspec import structs
+
 NOW = 1_790_000_000.0
 KEY = b"-----BEGIN PRIVATE KEY-----\nPLACEHOLDER\n-----END PRIVATE KEY-----\n"
 CSR = b"-----BEGIN CERTIFICATE REQUEST-----\nPLACEHOLDER\n-----END CERTIFICATE REQUEST-----\n"
@@ -38,10 +40,10 @@ def load(name: str) -> Any:
 
 
 def filled(kind: Any, /, **given: Any) -> Any:
-    """Return a dataclass instance in which no field has its default value."""
+    """Return a record in which no field has its default value."""
     hints = typing.get_type_hints(kind)
     values = {}
-    for field in dataclasses.fields(kind):
+    for field in _fields(kind):
         name = field.name
         values[name] = given.pop(name) if name in given else _value(field, hints[name])
         assert values[name] is None or values[name] != field.default, (kind, name)
@@ -49,7 +51,12 @@ def filled(kind: Any, /, **given: Any) -> Any:
     return kind(**values)
 
 
-def _value(field: dataclasses.Field[Any], hint: Any) -> Any:
+def _fields(kind: Any) -> Any:
+    """Return a record's fields. Releases up to 1.2 use dataclasses, and later ones Structs."""
+    return dataclasses.fields(kind) if dataclasses.is_dataclass(kind) else structs.fields(kind)
+
+
+def _value(field: Any, hint: Any) -> Any:
     origin, args = typing.get_origin(hint), typing.get_args(hint)
     if origin in (types.UnionType, typing.Union):
         return _value(field, args[0])
@@ -57,7 +64,7 @@ def _value(field: dataclasses.Field[Any], hint: Any) -> Any:
         return tuple(_value(field, args[0] if arg is ... else arg) for arg in args)
     if origin is dict:
         return {_value(field, args[0]): _value(field, args[1])}
-    if dataclasses.is_dataclass(hint):
+    if dataclasses.is_dataclass(hint) or hasattr(hint, "__struct_fields__"):
         return filled(hint)
     if issubclass(hint, tuple):  # a NamedTuple
         return hint(*(_value(field, each) for each in typing.get_type_hints(hint).values()))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
 
 import pytest
@@ -18,6 +17,7 @@ from etcd.datadir.root import DataRoot
 from etcd.faults import check_reports
 from keeper.backups import shared_checks
 from relations.peer import schema
+from support.any_record import replace
 from unit.formats.test_stored_formats import assert_kept, keys_beside, load, recode, samples
 
 
@@ -54,7 +54,7 @@ def test_published_local_snapshot_is_listed(path):
     found = LocalCatalog("etcd/1", None, {"etcd/0": text}).read()
     (entry,), (backup,) = json.loads(text)["snapshots"], found.manifests
     assert (found.local[backup.id].unit, found.local[backup.id].path) == ("etcd/0", entry["path"])
-    plain = dataclasses.replace(backup, id=backup.id.removeprefix("local-"))
+    plain = replace(backup, id=backup.id.removeprefix("local-"))
     assert_kept(entry["manifest"], plain.to_json())
 
 
@@ -86,7 +86,7 @@ def test_restore_without_a_segment_list_finds_its_segments_by_their_digest(path)
     assert load(path)["detail"]["segment_set"]
     detail = schema.decode_generation(path.read_text()).detail
     planned = archive.Segment.parse(path.with_name("segment-name.txt").read_text())
-    other = dataclasses.replace(planned, digest="0" * 32, last=99)
+    other = replace(planned, digest="0" * 32, last=99)
     plan = (keys_beside(path), 77, detail.revision, detail.segments, detail.segment_list)
     assert rebuild._planned_segments((other, planned), *plan) == (planned,)
     with pytest.raises(RemoteError):

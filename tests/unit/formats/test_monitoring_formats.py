@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import dataclasses
 import types
 
+from msgspec import structs
 from ops import testing
 
 from backup import keeper_files
@@ -19,7 +19,7 @@ from unit.formats.test_stored_formats import SAMPLES, assert_kept, load, recode,
 @samples("repairs.json")
 def test_stored_repair_log_is_read_back(path, monkeypatch):
     monkeypatch.setattr(repair_log, "FILE", path)
-    assert_kept(load(path)["repairs"], [dataclasses.asdict(each) for each in repair_log.read()])
+    assert_kept(load(path)["repairs"], [structs.asdict(each) for each in repair_log.read()])
 
 
 @samples("repairs.json")
@@ -34,7 +34,7 @@ def test_published_repair_log_is_read_back(path, tmp_path, monkeypatch):
     unit = load(path.with_name("databag-cluster-unit.json"))
     state = testing.State(relations=[testing.PeerRelation("cluster", local_unit_data=unit)])
     merged, _ = run_hook(state, merge)
-    assert_kept(load(path)["repairs"], [dataclasses.asdict(each) for each in merged])
+    assert_kept(load(path)["repairs"], [structs.asdict(each) for each in merged])
 
 
 @samples("keeper-tasks.json")

@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
 import pathlib
 import shutil
@@ -24,6 +23,7 @@ from hook.standby import export, merging, publishing
 from keeper import mode_file
 from relations.peer.relation import Peers
 from support import memory_store
+from support.any_record import replace
 from unit.formats.test_stored_formats import assert_kept, keys_beside, load, run_hook, samples
 
 EXPORT = pathlib.Path(__file__).parents[1] / "hook" / "standby_samples" / "export.txt"
@@ -88,9 +88,7 @@ def test_primary_keeps_the_folder_of_its_stored_export(path, monkeypatch):
         return peers.role_record().folders
 
     released = export.Export.from_text(EXPORT.read_text())
-    monkeypatch.setattr(
-        export, "build", lambda *_: dataclasses.replace(released, folder="renamed")
-    )
+    monkeypatch.setattr(export, "build", lambda *_: replace(released, folder="renamed"))
     content = dict.fromkeys(load(path), EXPORT.read_text())
     secret = testing.Secret(content, label=path.stem.removeprefix("secret-"), owner="app")
     app = load(path.with_name("databag-cluster-app.json"))
@@ -117,4 +115,4 @@ def test_stored_signed_document_is_read_back(path):
     documents = Documents(remote, "prod", keys_beside(path))
     found = documents.read_notice() or documents.read_promotion()
     stored = {k: v for k, v in load(path).items() if not k.startswith(("hmac_", "format"))}
-    assert_kept(stored, dataclasses.asdict(found))
+    assert_kept(stored, msgspec.to_builtins(found))

@@ -10,7 +10,6 @@ If a test fails after a field was renamed, give the codec the old key in `names=
 
 from __future__ import annotations
 
-import dataclasses
 import fcntl
 import gzip
 import json
@@ -24,6 +23,7 @@ import msgspec
 import ops
 import pytest
 from cryptography import fernet
+from msgspec import structs
 from ops import testing
 
 from backup import archiver_status, keeper_files
@@ -66,6 +66,7 @@ from relations.etcd_client_schema import Answer
 from relations.haproxy import Haproxy
 from relations.peer import external_cas, goal_state, schema
 from relations.peer.relation import BUNDLED, PACKAGE, Peers
+from support.any_record import replace
 from tls import ca, certificate, csr, deadline, issued, revocation, store
 
 SAMPLES = pathlib.Path(__file__).parent / "samples"
@@ -261,7 +262,7 @@ def test_stored_local_state_is_read_back(path, monkeypatch):
     state = local_state.LocalState("etcd/0")
     assert state.read_counters() == load(path)
     voters = state.known_voters()
-    assert dataclasses.astuple(voters) == (("etcd/0", "etcd/1"), "token-1")
+    assert structs.astuple(voters) == (("etcd/0", "etcd/1"), "token-1")
 
 
 @samples("since.json")
@@ -354,7 +355,7 @@ def test_stored_password_fingerprint_still_matches(path):
 def run_hook(state: testing.State, act: Any) -> tuple[Any, testing.State]:
     """Call `act(charm)` on the leader; return its result and the state after the hook."""
     context = testing.Context(ops.CharmBase, meta=META, app_name="etcd")
-    with context(context.on.update_status(), dataclasses.replace(state, leader=True)) as manager:
+    with context(context.on.update_status(), replace(state, leader=True)) as manager:
         return act(manager.charm), manager.run()
 
 

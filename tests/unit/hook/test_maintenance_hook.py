@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import fnmatch
 import pathlib
 import re
@@ -28,6 +27,7 @@ from hook.unit_status import UnitStatus
 from keeper.maintenance import store
 from machine import files
 from support import fake_unit
+from support.any_record import replace
 
 DEGRADED = UnitStatus("degraded", "waiting", "NOSPACE")
 HEALTHY = UnitStatus("healthy", "active", "Healthy")
@@ -125,7 +125,7 @@ def test_skipped_defrag_leaves_the_unit_active(amend):
     [
         ({}, Hold.NONE),
         ({"proposal": CONFIRMED}, Hold.RESTORE),
-        ({"generation": dataclasses.replace(CONFIRMED, confirmed=False)}, Hold.RESTORE),
+        ({"generation": replace(CONFIRMED, confirmed=False)}, Hold.RESTORE),
         ({"lock": RestartLock("etcd/0", 2)}, Hold.RESTART),
         ({"lock": RestartLock("etcd/9", 2)}, Hold.NONE),
         (
@@ -135,7 +135,7 @@ def test_skipped_defrag_leaves_the_unit_active(amend):
         ({"upgrade": Upgrade(1, "a", "b", Phase.FINISHED)}, Hold.NONE),
         ({"rotations": [Rotation("peer", "a", "b")]}, Hold.ROTATION),
         ({"units": [MEMBER, Unit("etcd/1")]}, Hold.MEMBERSHIP),
-        ({"units": [dataclasses.replace(MEMBER, alive=False)]}, Hold.MEMBERSHIP),
+        ({"units": [replace(MEMBER, alive=False)]}, Hold.MEMBERSHIP),
     ],
 )
 def test_cluster_operations_pause_maintenance(changes, hold):

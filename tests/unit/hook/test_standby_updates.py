@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 import base64
-import dataclasses
 import pathlib
 import secrets
 import time
@@ -25,6 +24,7 @@ from hook.standby import export as exports
 from hook.standby import merging
 from hook.standby.export import Export
 from support import memory_store, standby_app
+from support.any_record import replace
 from tls.ca import CA
 
 DAY = 86400.0
@@ -55,16 +55,16 @@ def test_released_export_matches_released_notice():
     assert notice == Notice(RELEASED.fingerprint, "token", 7)
     assert not RELEASED.primary.needs_export(notice) and not RELEASED.primary.lacks_update(notice)
     assert RELEASED.primary.needs_export(Notice("changed"))
-    assert dataclasses.replace(RELEASED, sequence=5).fingerprint == notice.export
+    assert replace(RELEASED, sequence=5).fingerprint == notice.export
 
 
 def test_released_export_reads_updates_after_twenty_years():
     keys = aged(RELEASED.keys, 20)
-    current = dataclasses.replace(RELEASED, keys=keys, revoked="a1:4000000000", sequence=9)
+    current = replace(RELEASED, keys=keys, revoked="a1:4000000000", sequence=9)
     merged = merging.apply(
         RELEASED, updates.parse(merging.to_update(current).to_bytes(), RELEASED.keys)
     )
-    assert merged == dataclasses.replace(current, revoked="a1:4000000000 b2:4000000000")
+    assert merged == replace(current, revoked="a1:4000000000 b2:4000000000")
     assert released_documents(keys).read_promotion().application == "standby"
 
 
@@ -72,7 +72,7 @@ def test_primary_without_updates_is_announced_30_days_ahead():
     due = RELEASED.keys.keys[0].made_at + signing.ROTATION_AGE
     assert not RELEASED.primary.key_warning(due - 60 * DAY)
     assert "juju refresh" in RELEASED.primary.key_warning(due - 30 * DAY)
-    assert not dataclasses.replace(RELEASED, sequence=1).primary.key_warning(due)
+    assert not replace(RELEASED, sequence=1).primary.key_warning(due)
 
 
 def test_promotion_order_verifies_with_keys_of_any_age():
@@ -152,7 +152,7 @@ def test_largest_export_fits_in_a_juju_secret(primary):
     operator_clients.add_revoked_serials(primary.node, serials)
     passwords.write_passwords(primary.peers, {f"u{n}": secrets.token_hex() for n in range(500)})
     current = primary.current()
-    current = dataclasses.replace(current, keys=aged(current.keys, 20))
+    current = replace(current, keys=aged(current.keys, 20))
     export, update = current.bounded(), merging.to_update(current)
     assert len(export.to_text()) <= exports.MAX_LENGTH
     assert len(base64.b64encode(bytes(exports.MAX_LENGTH + 1000))) < 8192
@@ -179,12 +179,12 @@ def test_old_ca_is_inherited_until_it_is_dropped(primary, tmp_path):
 
 def test_number_from_a_fast_clock_does_not_freeze_updates(primary):
     current = primary.update()
-    ahead = dataclasses.replace(current, sequence=current.sequence + 10**6)
+    ahead = replace(current, sequence=current.sequence + 10**6)
     assert updates.supersedes(current, ahead)
-    assert not updates.supersedes(dataclasses.replace(ahead, sequence=ahead.sequence - 1), ahead)
+    assert not updates.supersedes(replace(ahead, sequence=ahead.sequence - 1), ahead)
 
 
 def test_released_standby_finds_no_partial_export():
-    partial = dataclasses.replace(RELEASED, partial=True)
+    partial = replace(RELEASED, partial=True)
     assert "etcd-export-1:" not in partial.to_text()
     assert Export.from_text(partial.to_text()) == partial

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import time
 
 import pytest
@@ -25,6 +24,7 @@ from keeper.backups.archive_pruner import ArchivePruner
 from keeper.standby.primary import PrimaryLink
 from keeper.standby.publisher import UpdatePublisher
 from support import keeper_config, memory_store
+from support.any_record import replace
 from support.memory_store import DAY
 
 pytestmark = pytest.mark.slow
@@ -104,9 +104,7 @@ def test_notice_outlives_the_rule(bucket, config):
 
 @pytest.mark.parametrize("retention", [7, 90])
 def test_archive_stays_usable_while_its_segments_expire(bucket, config, tmp_path, retention):
-    settings = dataclasses.replace(
-        keeper_files.Config.read(config), archive_retention=retention * DAY
-    )
+    settings = replace(keeper_files.Config.read(config), archive_retention=retention * DAY)
     recorded, pruner = archive.Archive(bucket, "here"), ArchivePruner(tmp_path / "uploads")
     uploader = RecordingUploader(recorded.remote, tmp_path / "uploads", KEYS)
     tracker, primary = SegmentTracker(), Primary("here", KEYS, 10.0, "export")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import errno
 import os
 import pathlib
@@ -30,6 +29,7 @@ from keeper import fencing as keeper_fencing
 from keeper import systemd_unit
 from keeper.fencing import FenceGuard, KnownPeers
 from support import keeper_config
+from support.any_record import replace
 from tls import ca, generation_uri, store
 from tls.ca import CA, ClusterCAs
 from tls.generation_uri import GenerationId
@@ -167,9 +167,7 @@ def test_unverified_certificate_is_ignored(peers, tmp_path, version):
     signers = [
         OURS,  # retired
         rotated(same_name, 1),  # the CA of another cluster, with its own link certificates
-        dataclasses.replace(
-            same_name, links=rotated(current, 1).links
-        ),  # with copied link certificates
+        replace(same_name, links=rotated(current, 1).links),  # with copied link certificates
     ]
     for signer in signers:
         serving(peers, tmp_path, 8, LATER, signer=signer).context.maximum_version = version

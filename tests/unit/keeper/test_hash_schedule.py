@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import os
 import time
 
@@ -20,6 +19,7 @@ from keeper.archiver import hasher
 from keeper.backups import shared_checks
 from machine import procfs
 from support import keeper_config, memory_store
+from support.any_record import replace
 
 SIZE = 2 << 30
 MEMBERS = Comparison(tuple(Member(n, f"etcd-{n}", (), (), size=SIZE) for n in range(3)), {})
@@ -44,7 +44,7 @@ def start_keeper(tmp_path) -> watchdog.DataWatchdog:
 def share_backup(at: float, revision: int = 5, **changes) -> None:
     found = {"cluster_hash": HashKV(9, -1, revision), "confirmed_members": ("0", "1"), **changes}
     manifest = memory_store.add(memory_store.Store(), 0, revision, cluster_id=7)
-    shared_checks.write(keeper_files.STATUS, [(dataclasses.replace(manifest, **found), at)])
+    shared_checks.write(keeper_files.STATUS, [(replace(manifest, **found), at)])
 
 
 @pytest.mark.parametrize(("size", "hours"), [(1 << 20, 1 / 6), (1 << 30, 6), (64 << 30, 24)])
@@ -94,8 +94,8 @@ def test_copy_is_checked_only_when_all_voters_are_equal(tmp_path, now, monkeypat
     root.current.mkdir()
     page = 'etcd_network_snapshot_receive_success{From="1"} 1'
     dog._copy.notice_transfer(root, page)
-    assert not dog._copy_check_due(root, dataclasses.replace(MEMBERS, revisions={0: 5, 1: 5}))
-    running = dataclasses.replace(MEMBERS, revisions={0: 5, 1: 5, 2: 5})
+    assert not dog._copy_check_due(root, replace(MEMBERS, revisions={0: 5, 1: 5}))
+    running = replace(MEMBERS, revisions={0: 5, 1: 5, 2: 5})
     verdicts = (Verdict(Fault.NONE, confirmed=ids) for ids in ((0, 1), (0, 1, 2)))
     monkeypatch.setattr(worker, "check_member", lambda *_, **__: next(verdicts))
     for _ in range(2):
@@ -112,7 +112,7 @@ def test_comparison_waits_for_a_round_of_defragmentations(tmp_path, now, hidden,
     dog = start_keeper(tmp_path)
     now[0] += watchdog.choose_hash_interval(SIZE)
     monkeypatch.setattr(hiding, "was_used", lambda: True)
-    other = dataclasses.replace(MEMBERS.voters[1], defragmenting=hidden == "other")
+    other = replace(MEMBERS.voters[1], defragmenting=hidden == "other")
     dog._give_way_to_defrag([other], was_serving=hidden != "own")
     for due in (hidden is None, True):
         now[0] += 40

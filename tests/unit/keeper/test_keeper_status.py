@@ -2,21 +2,20 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 import pytest
 
 from backup import keeper_files
 from backup.remote import settings as remote_settings
 from keeper import systemd_unit
 from support import keeper_config
+from support.any_record import replace
 
 NOW = 1_795_000_000.0
 HEALTHY = keeper_config.healthy_status(NOW)
 
 
 def changed(**changes) -> keeper_files.Status:
-    return dataclasses.replace(HEALTHY, **changes)
+    return replace(HEALTHY, **changes)
 
 
 def test_healthy_status_is_summarised():

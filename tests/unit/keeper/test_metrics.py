@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import math
 import pathlib
 import re
@@ -19,6 +18,7 @@ from cluster.model.view import Fault
 from keeper import exporter, metrics
 from keeper.monitor import Reachability
 from support import keeper_config, memory_store
+from support.any_record import replace
 
 NOW = 1_795_000_000.0
 CONFIG = keeper_config.build(
@@ -85,7 +85,7 @@ def test_age_metrics_are_infinite_without_backups():
 
 @pytest.mark.parametrize("changes", [{"interval": 0.0}, {"remote": ""}])
 def test_only_interval_is_exported_when_backups_are_off(changes):
-    found = page(dataclasses.replace(CONFIG, **changes))
+    found = page(replace(CONFIG, **changes))
     assert [name for name in found if "backup" in name] == ["etcd_backup_interval_seconds"]
     assert found["etcd_backup_interval_seconds"] == 0
 
@@ -98,7 +98,7 @@ def test_backup_metrics_are_exported_without_etcd():
 
 
 def test_error_labels_are_escaped():
-    status = dataclasses.replace(STATUS, error='no "space"\nat \\ all', failures=2)
+    status = replace(STATUS, error='no "space"\nat \\ all', failures=2)
     text = metrics.render(CONFIG, status, None, NOW)
     wanted = r'etcd_backup_last_error{of="backup",error="no \"space\"\nat \\ all"} 1'
     assert wanted in text.splitlines()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import time
 
 import pytest
@@ -14,6 +13,7 @@ from keeper import reporting
 from keeper.backups.archiver_supervisor import ArchiverSupervisor
 from machine import juju_exec, processes
 from support import dead_process, keeper_config, memory_store
+from support.any_record import replace
 
 
 @pytest.fixture(autouse=True)
@@ -49,7 +49,7 @@ def test_failing_task_triggers_hook_at_start_and_end():
 def test_status_of_previous_generation_is_ignored():
     now = time.time()
     status = keeper_config.healthy_status(now)
-    failing = dataclasses.replace(status, generation=1, error="no quorum", failures=9)
+    failing = replace(status, generation=1, error="no quorum", failures=9)
     keeper_files.STATUS.write_text(failing.to_json())
     keeper_files.ARCHIVE_STATUS.write_text(
         archiver_status.Status(at=now, waiting_since=1.0).to_json()

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 import json
 import re
 from typing import NamedTuple
 
+import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -21,8 +21,7 @@ class Colour(enum.Enum):
     BLUE = "blue"
 
 
-@dataclasses.dataclass(frozen=True)
-class Point:
+class Point(msgspec.Struct, frozen=True):
     x: int
     y: int = 0
 
@@ -32,8 +31,7 @@ class Pair(NamedTuple):
     y: int
 
 
-@dataclasses.dataclass(frozen=True)
-class Record:
+class Record(msgspec.Struct, frozen=True):
     name: str
     colour: Colour = Colour.RED
     at: float = 0.0
@@ -42,12 +40,11 @@ class Record:
     points: tuple[Point, ...] = ()
     pair: tuple[str, int] = ("", 0)
     last: Pair | None = None
-    sizes: dict[str, int] = dataclasses.field(default_factory=dict[str, int])
+    sizes: dict[str, int] = msgspec.field(default_factory=dict[str, int])
     note: str = ""
 
 
-@dataclasses.dataclass(frozen=True)
-class Size:
+class Size(msgspec.Struct, frozen=True):
     x: int = 3
 
 
@@ -165,8 +162,7 @@ def test_form_limits_apply_to_strings_and_numbers():
         free.read({"name": "a" * 9})
 
 
-@dataclasses.dataclass(frozen=True)
-class Holder:
+class Holder(msgspec.Struct, frozen=True):
     points: tuple[Point, ...]
     owner: str
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import functools
 import json
 import pathlib
@@ -21,6 +20,7 @@ from hook.certificates import db_clients
 from hook.context import deployment
 from relations import db
 from relations.peer.relation import Peers
+from support.any_record import replace
 from tls import certificate, revocation
 from tls.ca import CA, ClusterCAs, Usage
 
@@ -81,7 +81,7 @@ class Unit:
     def set_peer_state(self, number: int, **fields: object) -> None:
         """Set the state that another unit has published."""
         bags = {**self._peers.peers_data, number: {"unit": json.dumps(fields)}}
-        self._peers = dataclasses.replace(self._peers, peers_data=bags)
+        self._peers = replace(self._peers, peers_data=bags)
 
     def relate(self, number: int) -> None:
         self.relations[number] = testing.Relation("db", id=number)
@@ -234,7 +234,7 @@ def test_replaced_ca_triggers_new_certificate(unit):
 
 def test_expiring_ca_causes_no_renewal_loop(unit):
     expiring = CA.create("etcd", db_clients.RENEW_BELOW - 1)
-    unit.replace(lambda cas: dataclasses.replace(cas, client=expiring))
+    unit.replace(lambda cas: replace(cas, client=expiring))
     assert unit.hook() == unit.hook()
 
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -11,6 +9,7 @@ from ops import testing
 
 from etcd.server import config as etcd_config
 from relations import db
+from support.any_record import replace
 
 CREDENTIALS = db.Credentials("cert", "key", "ca", "https://198.18.0.10:2379", "3.5.16")
 KEYS = {"client_cert", "client_key", "client_ca", "connection_string", "version"}
@@ -34,7 +33,7 @@ def test_connection_string_ignores_order(hosts, order):
 @pytest.mark.parametrize("field", sorted(KEYS))
 def test_incomplete_credentials_are_not_published(juju, field):
     db_relation = relation()
-    incomplete = dataclasses.replace(CREDENTIALS, **{field: ""})
+    incomplete = replace(CREDENTIALS, **{field: ""})
     with (
         juju.hook(testing.State(relations=[db_relation])) as charm,
         pytest.raises(ValueError, match=field),
@@ -51,7 +50,7 @@ def test_publish_changes_only_one_relation(juju):
         assert provider.relation_ids == tuple(sorted((one.id, two.id)))
         for each in (one, two):
             provider.publish(CREDENTIALS, each.id)
-        provider.publish(dataclasses.replace(CREDENTIALS, version="3.5.17"), two.id)
+        provider.publish(replace(CREDENTIALS, version="3.5.17"), two.id)
     assert juju.bag(one) == CREDENTIALS.to_databag()
     assert juju.bag(two) == {**CREDENTIALS.to_databag(), "version": "3.5.17"}
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
 import time
 
@@ -12,6 +11,7 @@ from ops import testing
 from hook.context import config_rollout, deployment
 from relations.peer.relation import Peers
 from relations.peer.schema import PeerError
+from support.any_record import replace
 from tls import issued as tls_issued
 from tls.ca import CA, ClusterCAs
 from tls.issued import IssuedCertificate
@@ -56,7 +56,7 @@ class Application:
     def set_state(self, values):
         bag = dict(self._peers.local_app_data)
         bag["state"] = json.dumps({**json.loads(bag["state"]), **values})
-        self._peers = dataclasses.replace(self._peers, local_app_data=bag)
+        self._peers = replace(self._peers, local_app_data=bag)
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import datetime
 import errno
 import functools
@@ -25,6 +24,7 @@ from hook.certificates.manager import CertificateStatus, Keyring
 from relations import certificates
 from relations.peer import schema
 from relations.peer.relation import Peers
+from support.any_record import replace
 from tls import certificate, renewal, store
 from tls.ca import CA, ClusterCAs, Pair
 
@@ -367,7 +367,7 @@ def test_recheck_succeeds_on_a_full_disk(unit, monkeypatch):
 def test_short_lived_certificate_is_rechecked_when_due(unit, monkeypatch, later, was_fresh):
     unit.ensure()
     now, load = time.time(), unit.disk.load
-    short = dataclasses.replace(unit.facts("server"), not_before=now - 2700, not_after=now + 4500)
+    short = replace(unit.facts("server"), not_before=now - 2700, not_after=now + 4500)
     monkeypatch.setattr(unit.disk, "load", lambda name: short if name == "server" else load(name))
     monkeypatch.setattr(certificate_manager.time, "time", lambda: now + later)
     unit.ensure()
@@ -558,8 +558,8 @@ def test_new_address_is_added_to_server_and_peer_certificates(unit, kind):
 
 def test_new_peer_ca_reissues_and_trusts_both(unit):
     unit.ensure()
-    new = dataclasses.replace(CA.create("new"), trust=cluster_cas().peer.cert)
-    unit.ensure(authorities=dataclasses.replace(cluster_cas(), peer=new))
+    new = replace(CA.create("new"), trust=cluster_cas().peer.cert)
+    unit.ensure(authorities=replace(cluster_cas(), peer=new))
     assert unit.facts("peer").signer == new.fingerprint
     assert set(unit.trusted_cas("peer")) == {new.cert, cluster_cas().peer.cert}
 
@@ -571,7 +571,7 @@ def test_replaced_client_ca_is_no_longer_trusted(unit, days):
     for _ in range(2):
         unit.ensure("nothing", app_data=app_data, trust_clients=True)
     new = CA.create("new client")
-    replaced = dataclasses.replace(cluster_cas(), client=new)
+    replaced = replace(cluster_cas(), client=new)
     assert unit.ensure(
         "nothing", app_data=app_data, trust_clients=True, authorities=replaced
     ).ready

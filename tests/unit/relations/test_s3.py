@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import dataclasses
 import json
 
 import ops
@@ -15,6 +14,7 @@ from backup.remote import settings as remote_settings
 from backup.remote.selection import Choice
 from backup.remote.settings import Settings
 from relations import s3
+from support.any_record import replace
 from tls.ca import CA
 
 # The library reads Juju's version through a deprecated function of ops.
@@ -207,7 +207,7 @@ def test_unapplied_setting_warns_and_changes_nothing_else(databag):
     settings = settings_with(**databag)
     (warning,) = settings.warnings
     assert warning.isprintable() and "hunter22" not in warning
-    assert dataclasses.replace(settings, warnings=()) == settings_with()
+    assert replace(settings, warnings=()) == settings_with()
 
 
 def test_unapplied_setting_is_logged_when_the_relation_changes(caplog):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import datetime
 import json
 import pathlib
@@ -16,6 +15,7 @@ from hypothesis import strategies as st
 from ops import testing
 
 from relations import certificates
+from support.any_record import replace
 from tls import certificate, csr
 from tls.ca import KeyType
 
@@ -139,7 +139,7 @@ def deny(juju, *errors: object, responses: tuple[object, ...] = (), raw: str = "
     """Return the response when the CA publishes these errors and certificates."""
     ca_relation = relation(*responses)
     bag = {**ca_relation.remote_app_data, "request_errors": raw or json.dumps(errors)}
-    return read_response(juju, dataclasses.replace(ca_relation, remote_app_data=bag))
+    return read_response(juju, replace(ca_relation, remote_app_data=bag))
 
 
 @pytest.mark.parametrize("code", [101, 102, 103, 999, 0])

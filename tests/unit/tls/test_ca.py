@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import datetime
 import functools
 import re
@@ -16,6 +15,7 @@ from cryptography.hazmat.primitives import serialization
 
 from cluster.model import rotation_record
 from cluster.model.rotation_record import Stage
+from support.any_record import replace
 from tls import ca, certificate
 from tls.ca import CA, ClusterCAs, KeyType, Usage
 
@@ -33,9 +33,7 @@ def test_secret_round_trip():
 
 def test_secret_keeps_both_cas_during_rotation():
     new = CA.create("new")
-    rotated = dataclasses.replace(
-        cluster_cas(), peer=dataclasses.replace(new, trust=cluster_cas().peer.cert)
-    )
+    rotated = replace(cluster_cas(), peer=replace(new, trust=cluster_cas().peer.cert))
     back = ClusterCAs.from_secret(rotated.to_secret())
     old_leaf = cluster_cas().peer.sign("etcd-0")
     new_leaf = back.peer.sign("etcd-0")
@@ -166,8 +164,8 @@ def test_rotation_stages_trust_and_sign_in_order(domain: str):
 def test_restarted_stage_changes_only_its_time():
     rotating = ClusterCAs.create("etcd").rotated("peer", None, "etcd", 5000.0)
     again = rotating.rotated("peer", Stage.TRUST, "etcd", 1000.0, again=True)
-    assert again.rotations == (dataclasses.replace(rotating.rotations[0], since=1000.0),)
-    assert dataclasses.replace(again.peer, rotation=rotating.peer.rotation) == rotating.peer
+    assert again.rotations == (replace(rotating.rotations[0], since=1000.0),)
+    assert replace(again.peer, rotation=rotating.peer.rotation) == rotating.peer
 
 
 def test_ca_bundle_is_the_same_whichever_ca_signs():

@@ -5,7 +5,6 @@ The released parsers are imported from git, so these tests need a clone with his
 
 from __future__ import annotations
 
-import dataclasses
 import datetime
 import importlib
 import io
@@ -29,6 +28,7 @@ from cluster.model import view
 from etcd.admin import membership
 from etcd.server import config as etcd_config
 from hook.context import settings as charm_settings
+from support.any_record import as_dict
 from values import durations
 
 ROOT = pathlib.Path(__file__).parents[3]
@@ -193,11 +193,11 @@ D4DEE071 = {
 
 def meaning(parsed, retention_class) -> dict:
     """Return the settings in a form that does not depend on spelling."""
-    found = {f.name: getattr(parsed, f.name) for f in dataclasses.fields(parsed) if f.compare}
+    found = as_dict(parsed)
     if hasattr(parsed, "maintenance"):  # a field in d4dee071, and now a property
-        found["maintenance"] = dataclasses.asdict(parsed.maintenance)
+        found["maintenance"] = as_dict(parsed.maintenance)
     found = {name.removeprefix("auto_"): value for name, value in found.items()}
-    retention = dataclasses.asdict(retention_class.parse(parsed.backup_retention))
+    retention = as_dict(retention_class.parse(parsed.backup_retention))
     found["backup_retention"] = {
         rule: min(value, durations.MAX_SECONDS) for rule, value in retention.items() if value
     }

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
 
 import progress
 from backup.admin import diff
@@ -34,8 +35,7 @@ class Terminating(NamedTuple):
     began: int
 
 
-@dataclasses.dataclass
-class Findings:
+class Findings(msgspec.Struct):
     """Facts about a plan that may need the operator's attention.
 
     Attributes:
@@ -53,12 +53,12 @@ class Findings:
 
     existed: int = 0
     size: int = 0
-    terminating: list[Terminating] = dataclasses.field(default_factory=list[Terminating])
-    unusable_namespaces: list[bytes] = dataclasses.field(default_factory=list[bytes])
+    terminating: list[Terminating] = msgspec.field(default_factory=list[Terminating])
+    unusable_namespaces: list[bytes] = msgspec.field(default_factory=list[bytes])
     encrypted_namespace: bool = False
-    conflicts: list[Conflict] = dataclasses.field(default_factory=list[Conflict])
+    conflicts: list[Conflict] = msgspec.field(default_factory=list[Conflict])
     encrypted_services: bool = False
-    collected: list[bytes] = dataclasses.field(default_factory=list[bytes])
+    collected: list[bytes] = msgspec.field(default_factory=list[bytes])
 
 
 class Planner:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import itertools
 import json
 import pathlib
 from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
 
 import errors
 from backup import create
@@ -33,8 +35,7 @@ _MAX_NAMED_SKIPPED = 1000  # the most skipped keys that an `Outcome` lists by na
 _ROW_OVERHEAD = 50  # minimum bytes per key in etcd's database, in addition to name and value
 
 
-@dataclasses.dataclass(frozen=True)
-class Site:
+class Site(msgspec.Struct, frozen=True):
     """The cluster in which keys are undeleted, and this unit's access to it.
 
     Attributes:
@@ -50,8 +51,7 @@ class Site:
     quota: int = 0
 
 
-@dataclasses.dataclass(frozen=True)
-class Outcome:
+class Outcome(msgspec.Struct, frozen=True):
     """What an undelete did, or would do.
 
     Attributes:
@@ -125,7 +125,7 @@ def undelete(
         findings, backup = _fill_plan(plan, client, past, point, selection)
         if found and not found.earlier and not plan.count():  # Look further back.
             earlier = Search(client, past, selection, found.revision).find_in_history()
-            found = dataclasses.replace(found, earlier=earlier)
+            found = structs.replace(found, earlier=earlier)
         problem = _space_problem(client, site.quota, findings.size + plan.count() * _ROW_OVERHEAD)
         if confirm and problem:
             raise BackupError(f"{problem}. Nothing was changed")

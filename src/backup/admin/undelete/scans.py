@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import bisect
 import collections
-import dataclasses
 from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
 
 from backup.admin.undelete.grouping import MAX_GAP, Deletes
 from etcd.client import bulk
@@ -143,8 +144,7 @@ def _is_same_key(entry: KeyValue, other: KeyValue | None) -> bool:
     return bool(other and (other.key, other.create_revision) == (entry.key, entry.create_revision))
 
 
-@dataclasses.dataclass
-class _ArchivedDelete:
+class _ArchivedDelete(msgspec.Struct):
     """The deletes of one revision, while the earlier writes to their keys are still being read."""
 
     revision: int

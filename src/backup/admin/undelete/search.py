@@ -7,9 +7,10 @@ key. Snapshots are the last resort, because they lack the writes between them an
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import itertools
 from typing import TYPE_CHECKING
+
+import msgspec
 
 import errors
 import progress
@@ -30,8 +31,7 @@ if TYPE_CHECKING:
 _MAX_SNAPSHOTS = 5  # each has to be restored into a temporary etcd
 
 
-@dataclasses.dataclass(frozen=True)
-class Found:
+class Found(msgspec.Struct, frozen=True):
     """The most recent deletion of selected keys.
 
     Attributes:

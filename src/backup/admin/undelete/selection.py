@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import dataclasses
 import fnmatch
 import functools
 import os
 import re
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from backup.admin.operations import BackupError
 from backup.admin.undelete import kubernetes
@@ -26,8 +27,7 @@ _TRANSIENT_RESOURCES = (b"events", b"leases", b"masterleases")
 _CHARM_PREFIX = b"/etcd-charm/"
 
 
-@dataclasses.dataclass(frozen=True)
-class Selection:
+class Selection(msgspec.Struct, frozen=True, dict=True):
     """The keys that the operator asked for. A key must meet all conditions that are given.
 
     Attributes:

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 import pytest
 
 from backup.admin import backup_table
 from backup.catalog.listing import Listing, Location
 from backup.catalog.pins import Pin
 from etcd.admin import formatting
+from support.any_record import replace
 from support.memory_store import manifest
 
 NOW = 1_800_000_000.0
@@ -20,7 +19,7 @@ def remote(*backups, **fields) -> Listing:
 
 
 def disks(*found) -> Listing:
-    named = [(unit, dataclasses.replace(each, id=f"local-{each.id}")) for unit, each in found]
+    named = [(unit, replace(each, id=f"local-{each.id}")) for unit, each in found]
     locations = {each.id: Location(unit, "/file") for unit, each in named}
     return Listing(tuple(each for _, each in named), local=locations)
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import pathlib
 import types
 
@@ -21,6 +20,7 @@ from backup.remote import lsjson
 from backup.restore import fetch
 from backup.verify import Verification
 from support import memory_store
+from support.any_record import replace
 from unit.backup.catalog.test_catalog import NOW, manifest, signed_manifests
 
 CLAIMANT = Claimant("etcd", "prod", "01234567-89ab", "t")
@@ -66,7 +66,7 @@ def test_delete_is_rejected_in_a_foreign_folder(ours):
     with pytest.raises(operations.BackupError, match="belongs to application etcd of model stage"):
         commands.delete("latest")
     assert folder.deleted == []
-    folder.listing = dataclasses.replace(folder.listing, owner=CLAIMANT.to_owner(1))
+    folder.listing = replace(folder.listing, owner=CLAIMANT.to_owner(1))
     commands.delete("latest")
     assert folder.deleted == [folder.listing.manifests[0].id]
 
@@ -111,9 +111,7 @@ def test_verifying_a_backup_keeps_its_archive_verification_time(tmp_path, monkey
     )
 
     def verify_meanwhile(*_: object, **__: object) -> Verification:
-        memory_store.folder(store, keys).write_manifest(
-            dataclasses.replace(made, archive_verified_at=5.0)
-        )
+        memory_store.folder(store, keys).write_manifest(replace(made, archive_verified_at=5.0))
         return Verification(30, 1, 7, 1, None, 1.0, 1)
 
     monkeypatch.setattr(fetch, "fetch", lambda *_: fetch.Fetched(tmp_path, 1, ""))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
 
 import hypothesis
@@ -18,6 +17,7 @@ from backup.catalog.signing import Keys
 from backup.remote import error_map, lsjson
 from backup.remote.error_map import RemoteError
 from support import memory_store
+from support.any_record import replace
 
 NOW = 1_795_000_000.0
 CONTENT = b"0123456789"
@@ -64,7 +64,7 @@ def test_manifest_with_implausible_duration_is_read(
     """Earlier charm revisions stored such durations. The backup itself is good."""
     made = manifest(duration=took)
     read = Manifest.from_json(made.to_json())
-    assert read == dataclasses.replace(made, duration=0.0)
+    assert read == replace(made, duration=0.0)
 
 
 def test_manifest_times_and_ids_are_readable():
@@ -167,7 +167,7 @@ def test_incomplete_backups_are_not_listed():
 def test_truncated_backup_is_not_listed(size, whole):
     """Some stores report no size, which must not count as truncation."""
     before, one = manifest(NOW - 60, revision=6), manifest()
-    there = [*entries(before), *entries(dataclasses.replace(one, stored_size=size))]
+    there = [*entries(before), *entries(replace(one, stored_size=size))]
     listing = backup_listing.build_listing(there, texts(before, one), NOW)
     assert backup_listing.select(listing, "latest") == (one if whole else before)
 
@@ -349,7 +349,7 @@ def test_unsigned_verified_backup_is_kept_until_a_signed_backup_is_verified():
         )
         == set()
     )
-    ours = dataclasses.replace(new, verified_at=NOW)
+    ours = replace(new, verified_at=NOW)
     listing = backup_listing.build_listing(
         entries(old, ours), texts(old) | signed_manifests(ours), NOW, KEYS
     )
@@ -373,8 +373,8 @@ def test_verifying_deleted_backup_leaves_no_manifest():
     kept, gone = (memory_store.add(store, days, 5, verified_at=None) for days in (0, 1))
     folder.delete(gone)
     with pytest.raises(RemoteError, match="was deleted"):
-        folder.update_manifest(dataclasses.replace(gone, verified_at=NOW))
-    folder.update_manifest(dataclasses.replace(kept, verified_at=NOW))
+        folder.update_manifest(replace(gone, verified_at=NOW))
+    folder.update_manifest(replace(kept, verified_at=NOW))
     found = folder.read()
     assert found.problems == () and found.newest_verified is None and found.protected_backup
 

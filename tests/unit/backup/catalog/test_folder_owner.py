@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
 
 import pytest
@@ -14,6 +13,7 @@ from backup.catalog.repository import Catalog
 from backup.catalog.write_access import Claimant, find_access
 from backup.remote import lsjson
 from support import memory_store
+from support.any_record import replace
 from unit.backup.catalog.test_catalog import NOW, manifest
 
 OURS = Claimant("etcd", "prod", "01234567-89ab", "token", "")
@@ -45,19 +45,19 @@ def test_error_for_foreign_folder_suggests_take_over():
     ],
 )
 def test_own_or_continued_folder_is_writable(changes):
-    heir = dataclasses.replace(OURS, continues="c0de")
-    by = dataclasses.replace(THEIRS, **changes)
+    heir = replace(OURS, continues="c0de")
+    by = replace(THEIRS, **changes)
     assert denial(heir, listed(by=by), "shared", 0xDEF) == ""
 
 
 def may_inherit(listing: Listing, at: float, owner_wrote_at: int = int(NOW)) -> bool:
     """Return whether an application that restored a backup of `THEIRS` may write at a time."""
-    heir = dataclasses.replace(OURS, continues="abc", owner_wrote_at=owner_wrote_at)
-    return not denial(heir, dataclasses.replace(listing, listed_at=at), "shared", 0xDEF)
+    heir = replace(OURS, continues="abc", owner_wrote_at=owner_wrote_at)
+    return not denial(heir, replace(listing, listed_at=at), "shared", 0xDEF)
 
 
 def beating(at: float) -> Listing:
-    return dataclasses.replace(listed(by=THEIRS), heartbeat=owner.Heartbeat(at, 120.0))
+    return replace(listed(by=THEIRS), heartbeat=owner.Heartbeat(at, 120.0))
 
 
 @pytest.mark.parametrize("owner_wrote_at", [int(NOW), 0], ids=["recorded", "earlier revision"])
@@ -72,14 +72,14 @@ def test_owner_still_running_after_the_restore_keeps_the_folder():
 
 
 def test_owner_keeps_the_folder_during_a_slow_backup():
-    slow = dataclasses.replace(manifest(NOW - 3600), duration=900.0)
-    assert not may_inherit(dataclasses.replace(beating(NOW), manifests=(slow,)), NOW + 1800)
+    slow = replace(manifest(NOW - 3600), duration=900.0)
+    assert not may_inherit(replace(beating(NOW), manifests=(slow,)), NOW + 1800)
 
 
 @pytest.mark.parametrize("by", [THEIRS, None], ids=["owner file", "no owner file"])
 def test_backup_times_replace_heartbeats_if_owner_sends_none(by):
     backups = (
-        dataclasses.replace(manifest(at), cluster_id=0xABC, token="theirs", duration=0.0)
+        replace(manifest(at), cluster_id=0xABC, token="theirs", duration=0.0)
         for at in (NOW, NOW - 600)
     )
     listing = listed(*backups, by=by)
@@ -106,13 +106,13 @@ def test_newest_backup_determines_owner_if_owner_file_is_missing():
     assert denial(OURS, NOBODYS, "shared", 1) == ""
     assert "another cluster" in denial(OURS, listed(other), "shared", 1)
     assert denial(OURS, listed(other), "prod-01234567/etcd", 1), "a name is not an identity"
-    restored = dataclasses.replace(OURS, generation=other.generation + 1)
+    restored = replace(OURS, generation=other.generation + 1)
     assert not denial(restored, listed(other), "prod-01234567/etcd", 1), "from the first release"
     assert denial(OURS, listed(other), "shared", other.cluster_id) == ""
-    assert denial(OURS, listed(dataclasses.replace(other, token="token")), "shared", 1) == ""
-    sealed = dataclasses.replace(listed(other), authentic=frozenset({other.id}))
+    assert denial(OURS, listed(replace(other, token="token")), "shared", 1) == ""
+    sealed = replace(listed(other), authentic=frozenset({other.id}))
     assert denial(OURS, sealed, "shared", 1) == ""
-    continuing = dataclasses.replace(OURS, continues=f"{other.cluster_id:x}")
+    continuing = replace(OURS, continues=f"{other.cluster_id:x}")
     assert denial(continuing, listed(other), "shared", 1) == ""
 
 
@@ -161,7 +161,7 @@ def test_new_owner_is_read_without_modification_times(
 
     store = Dateless()
     folder = Catalog(store, "shared", tmp_path)  # type: ignore[arg-type]
-    heir = dataclasses.replace(THEIRS, model="store", token="thiers")
+    heir = replace(THEIRS, model="store", token="thiers")
     for claimed in (THEIRS, heir):
         folder.write_owner(claimed)
         assert folder.read().owner == claimed

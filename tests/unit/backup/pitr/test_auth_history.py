@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 import pytest
 
 from backup.catalog.listing import Listing
@@ -11,6 +9,7 @@ from backup.pitr import archive, auth_history
 from backup.pitr.recovery_points import RecoveryPointError, RecoveryPoints
 from etcd.changelog import segment
 from support import memory_store
+from support.any_record import replace
 
 SECOND = 10**9
 
@@ -61,7 +60,7 @@ def test_uncertain_auth_state_uses_earlier_users_and_keeps_auth_enabled(revision
 def test_auth_state_is_chosen_by_time_on_idle_cluster():
     times = ((100, 3), (200, 3), (201, 4), (300, 4))
     idle = tuple(segment.AuthReading(t * SECOND, 9, n, False, 9, t * SECOND) for t, n in times)
-    headers = [dataclasses.replace(header(), auth=idle)]
+    headers = [replace(header(), auth=idle)]
     targets = [auth_history.target_at(9, at, [], headers) for at in (150.0, 250.0)]
     assert targets == [auth_history.AuthTarget(3), auth_history.AuthTarget(4)]
 

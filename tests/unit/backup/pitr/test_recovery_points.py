@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import pathlib
 import re
 import types
@@ -20,6 +19,7 @@ from backup.pitr import archive, history, recovery_points
 from backup.pitr.history import HistoryReader, RecoveryPoint
 from backup.pitr.recovery_points import RebuildPlan, RecoveryPointError, RecoveryPoints
 from support import memory_store
+from support.any_record import replace
 
 CLUSTER = 7
 
@@ -82,7 +82,7 @@ def test_forged_backups_are_not_used_as_base():
     found = RecoveryPoints(listing, changes)
     assert found.plan_rebuild(75) == RebuildPlan(75, ours, changes)
     assert found.plan_pruning(80.0) == (frozenset({ours.id}), ())
-    alone = dataclasses.replace(found, segments=())
+    alone = replace(found, segments=())
     assert alone.plan_rebuild(75, CLUSTER).base == nearer[0], (
         "an unsigned base is used, with a warning, if nothing else can restore the revision"
     )
@@ -254,7 +254,7 @@ def test_restore_target_with_unsigned_segment_is_not_authentic():
     for way, believed in (((ours,), True), ((ours, forged), False)):
         moment = RestoreTarget(RebuildPlan(70, base(50), way), found, 0)
         assert moment.authentic(keys) is believed
-        assert not dataclasses.replace(moment, found=held(base(50))).authentic(keys)
+        assert not replace(moment, found=held(base(50))).authentic(keys)
 
 
 @pytest.mark.parametrize(("revision", "named"), [(70, "10m"), (0, "")])
@@ -352,7 +352,7 @@ def test_archive_is_bounded_with_few_backups(
         backups = (base(at), *found.listing.manifests)
         found = held(*backups, *found.segments, *parts)
         needed, old = found.plan_pruning(since=max(at - 2000, 0))
-        listing = dataclasses.replace(found.listing, archive_bases=needed)
+        listing = replace(found.listing, archive_bases=needed)
         listing = listing.without(listing.expired_ids(retention, at))
         found = RecoveryPoints(listing, tuple(s for s in found.segments if s not in old))
         counts.append(len(found.segments))

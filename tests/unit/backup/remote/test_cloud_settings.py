@@ -6,7 +6,6 @@ These cases must never run rclone: it would contact a real metadata or token ser
 from __future__ import annotations
 
 import configparser
-import dataclasses
 import pathlib
 
 import pytest
@@ -14,6 +13,7 @@ import pytest
 from backup.remote import process, settings
 from backup.remote.error_map import RemoteError
 from keeper import systemd_unit
+from support.any_record import replace
 
 WEB_IDENTITY = "AWS_ROLE_ARN=arn:x\nAWS_WEB_IDENTITY_TOKEN_FILE=/run/token"
 ROLE = "type = s3\nenv_auth = true\n"
@@ -76,7 +76,7 @@ def test_web_identity_with_vpc_endpoint_is_rejected():
 
 @pytest.mark.parametrize("more", [(), (("NO_PROXY", "10.0.0.0/8"),)])
 def test_metadata_services_bypass_the_proxy(more):
-    remote = dataclasses.replace(build(ROLE), proxies=(("HTTP_PROXY", "http://proxy:1"), *more))
+    remote = replace(build(ROLE), proxies=(("HTTP_PROXY", "http://proxy:1"), *more))
     direct = set(process._environment(remote)["NO_PROXY"].split(","))
     assert direct >= {"169.254.169.254", "metadata.google.internal", *dict(more).values()}
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 import pytest
 
 from cluster.access import accounts, admission, plan, trust
@@ -21,6 +19,7 @@ from cluster.access.model import (
     Request,
 )
 from cluster.model.overlap import Overlap
+from support.any_record import replace
 
 OVERLAP = 3600.0
 
@@ -92,13 +91,13 @@ class Leader:
         return self.view.record
 
     def change(self, **fields) -> None:
-        self.view = dataclasses.replace(self.view, **fields)
+        self.view = replace(self.view, **fields)
 
     def ask(self, *requests: Request) -> None:
         self.change(requests=requests, related=bool(requests))
 
     def plan(self) -> plan.AccessPlan:
-        return plan.plan_access(dataclasses.replace(self.view, etcd=self.etcd.read()))
+        return plan.plan_access(replace(self.view, etcd=self.etcd.read()))
 
     def hook(self, after: float = 1.0) -> plan.AccessPlan:
         self.change(now=self.view.now + after)
@@ -270,7 +269,7 @@ def test_user_name_already_in_use_is_rejected(serving, user):
 )
 def test_invalid_or_already_used_prefix_is_rejected(serving, prefix):
     serving.change(db_related=True, clients=(OperatorClient("writer", prefix="/w/"),))
-    serving.ask(request(1, "app"), dataclasses.replace(request(2, "other"), prefix=prefix))
+    serving.ask(request(1, "app"), replace(request(2, "other"), prefix=prefix))
     assert codes(serving.settle()) == {2: Refusal.PREFIX}
     assert "other" not in serving.etcd.users
 
@@ -306,7 +305,7 @@ def test_no_access_is_granted_while_etcd_is_unavailable(serving):
 @pytest.mark.parametrize("request_id", ["", "another"], ids=["updated", "replaced"])
 @pytest.mark.parametrize("user", ["app", "renamed"])
 def test_renewal_keeps_old_certificate_working(serving, user, request_id):
-    serving.ask(dataclasses.replace(request(1, user, "/app/", "renewed"), id=request_id))
+    serving.ask(replace(request(1, user, "/app/", "renewed"), id=request_id))
     for _ in range(4):
         serving.hook(trust.SETTLE)
         assert "app" in serving.trusted() and serving.etcd.prefixes("app") == {"/app/"}
@@ -412,7 +411,7 @@ def test_unconfirmed_renewals_keep_the_first_certificate(serving):
 
 def test_old_certificate_stays_trusted_until_new_request_is_answered(serving):
     serving.change(overlap=Overlap(0.0))
-    serving.ask(dataclasses.replace(request(1, "app", name="renewed"), id="next"))
+    serving.ask(replace(request(1, "app", name="renewed"), id="next"))
     for _ in range(3):
         serving.hook(trust.SETTLE)
     assert not serving.answered() and serving.trusted() == {"app", "renewed"}

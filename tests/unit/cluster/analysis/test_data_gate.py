@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 import pytest
 
 from cluster import plan
@@ -13,6 +11,7 @@ from cluster.model import steps
 from cluster.model.generation import Source
 from cluster.model.role_record import RoleRecord
 from cluster.model.view import Ahead, Disk, Fenced, Policy
+from support.any_record import replace
 from unit.cluster.test_plan import STOPPED, changed, record, silent, unit, view
 
 SECOND = record(0, 1, 2, number=2, token="two")
@@ -53,42 +52,42 @@ def test_evidence_of_an_outdated_record(started, served, expected):
 
 
 def test_rollback_sets_newer_data_aside():
-    rollback = dataclasses.replace(SECOND, number=4, source=Source.PREVIOUS, confirmed=False)
-    assert data_gate.judge(dataclasses.replace(OUTDATED, generation=rollback)) is Verdict.SET_ASIDE
+    rollback = replace(SECOND, number=4, source=Source.PREVIOUS, confirmed=False)
+    assert data_gate.judge(replace(OUTDATED, generation=rollback)) is Verdict.SET_ASIDE
 
 
 @pytest.mark.parametrize("disk", [Disk("three"), Disk("two"), Disk("one"), Disk()])
 @pytest.mark.parametrize("generation", [SECOND, None])
 def test_no_unit_acts_on_an_outdated_record(disk, generation):
-    seen = dataclasses.replace(OUTDATED, disk=disk, generation=generation, etcd=silent(STOPPED))
+    seen = replace(OUTDATED, disk=disk, generation=generation, etcd=silent(STOPPED))
     found = plan.plan(changed(seen, 0, ahead=None))
     assert (found.state, found.steps, found.timers) == (plan.State.RECORD_OUTDATED, (), ())
 
 
 def test_recover_records_the_newest_served_data():
     seen = changed(OUTDATED, 1, token="five", ahead=Ahead(5, "two", 2))
-    (commit,) = plan.decide(dataclasses.replace(seen, recover="etcd/0"))
+    (commit,) = plan.decide(replace(seen, recover="etcd/0"))
     new = commit.generation
     assert (new.number, new.token, new.detail.first_revision) == (6, "three", 2000)
     assert new.confirmed
-    assert data_gate.judge(dataclasses.replace(seen, generation=new)) is Verdict.SERVE
+    assert data_gate.judge(replace(seen, generation=new)) is Verdict.SERVE
 
 
 def test_outdated_proposal_is_withdrawn():
     proposal = record(0, 1, 2, number=3, token="other")
-    (step,) = plan.decide(dataclasses.replace(OUTDATED, proposal=proposal))
+    (step,) = plan.decide(replace(OUTDATED, proposal=proposal))
     assert step.proposal is None and step.reason
 
 
 def test_departing_unit_waits_for_the_record():
-    leaving = changed(dataclasses.replace(OUTDATED, dying=True), 0, alive=False)
+    leaving = changed(replace(OUTDATED, dying=True), 0, alive=False)
     assert [type(step) for step in plan.decide(leaving)] == [steps.ScheduleReconcile]
     assert not plan.decide(changed(changed(leaving, 1, alive=False), 2, alive=False))
 
 
 def test_order_stops_data_that_is_ahead():
     replaced = changed(OUTDATED, 1, replaced_by="standby far at 2026")
-    assert isinstance(plan.decide(dataclasses.replace(replaced, leader=False))[0], steps.Fence)
+    assert isinstance(plan.decide(replace(replaced, leader=False))[0], steps.Fence)
 
 
 @pytest.mark.parametrize("step", [steps.Start(), steps.Restart(), steps.EndHold()])
@@ -99,13 +98,13 @@ def test_no_rule_can_start_replaced_data(step, disk):
 
 def test_only_a_primary_that_starts_reads_the_remote():
     assert plan.depends_on_order(ON_VOLUME)
-    assert not plan.depends_on_order(dataclasses.replace(ON_VOLUME, role_record=RoleRecord()))
+    assert not plan.depends_on_order(replace(ON_VOLUME, role_record=RoleRecord()))
     assert not plan.depends_on_order(view(role_record=ON_VOLUME.role_record))
 
 
 def test_unreachable_remote_delays_only_a_new_unit():
-    blind = dataclasses.replace(ON_VOLUME, order_problem="no response")
+    blind = replace(ON_VOLUME, order_problem="no response")
     assert not plan.decide(blind) and data_gate.ORDER_TIMER in plan.timer_keys(blind)
     assert plan.decide(changed(blind, 0, last_started=1)) == (steps.Start(),)
     timers = ((data_gate.ORDER_TIMER, blind.now - data_gate.ORDER_WAIT - 1),)
-    assert plan.decide(dataclasses.replace(blind, timers=timers)) == (steps.Start(),)
+    assert plan.decide(replace(blind, timers=timers)) == (steps.Start(),)

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 import pytest
 
 from cluster import plan as planner
 from cluster.analysis import join_limits
 from cluster.model.repair import Repair
 from cluster.model.view import Disk, Link, Service
+from support.any_record import replace
 from unit.cluster.status.test_reasons import is_listed
 from unit.cluster.test_plan import do, etcd, member, view
 
@@ -53,6 +52,6 @@ def test_unit_rejoins_after_its_third_replacement():
 def test_learner_that_only_waits_for_a_dead_voter_stays(links, index, removed):
     learner, timer = member(1, learner=True, raft_index=index), f"learner:101:{index}"
     seen = etcd(0, 0, learner, DEAD, member(4, name="by-hand"), unverified_links=links)
-    overdue = dataclasses.replace(view(etcd=seen), timers=((timer, 0.0),))
+    overdue = replace(view(etcd=seen), timers=((timer, 0.0),))
     assert (do(overdue) == ["RemoveMember"]) is removed
     assert (timer in planner.plan(overdue).timers) is removed

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 import pytest
 
 from cluster import plan as planner
 from cluster.analysis import learner_links
 from cluster.model.view import Link, Service, View
 from cluster.plan import State
+from support.any_record import replace
 from unit.cluster.status.test_reasons import is_listed
 from unit.cluster.takeover.test_takeover_rules import JOINING, during, old
 from unit.cluster.test_plan import changed, do, etcd, member, url, view
@@ -22,13 +21,13 @@ joins = pytest.mark.parametrize("base", [ORDINARY, TAKEOVER], ids=["ordinary", "
 
 
 def lacking(base: View, *links: Link, **values) -> View:
-    observed = dataclasses.replace(base.etcd, unverified_links=links, **values)
-    return dataclasses.replace(base, etcd=observed)
+    observed = replace(base.etcd, unverified_links=links, **values)
+    return replace(base, etcd=observed)
 
 
 def later(base: View) -> View:
     began = base.now - learner_links.WAIT - 1
-    return dataclasses.replace(base, timers=tuple((k, began) for k in planner.plan(base).timers))
+    return replace(base, timers=tuple((k, began) for k in planner.plan(base).timers))
 
 
 @joins
@@ -44,10 +43,8 @@ def test_failing_link_blocks_promotion_and_is_named(base: View, link: Link, targ
 
 def test_dead_voter_is_named_as_a_possible_cause():
     blocked = lacking(ORDINARY, INBOUND._replace(source=INBOUND.target, target=INBOUND.source))
-    members = [
-        dataclasses.replace(m, healthy=m.id != INBOUND.source) for m in blocked.etcd.members
-    ]
-    dead = dataclasses.replace(blocked, etcd=dataclasses.replace(blocked.etcd, members=members))
+    members = [replace(m, healthy=m.id != INBOUND.source) for m in blocked.etcd.members]
+    dead = replace(blocked, etcd=replace(blocked.etcd, members=members))
     assert "remove its unit" not in learner_links.describe_failure(later(blocked))
     assert "remove its unit" in learner_links.describe_failure(later(dead))
 

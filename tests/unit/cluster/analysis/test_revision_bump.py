@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -13,6 +11,7 @@ from cluster.analysis import revision_bump
 from cluster.model import generation, steps
 from cluster.model.generation import Generation, SourceDetail
 from cluster.model.view import Disk, DiskFacts, Failure, Policy, View
+from support.any_record import replace
 from unit.cluster import test_plan
 
 REVISIONS = st.integers(0, revision_bump.LIMIT - 1)
@@ -20,7 +19,7 @@ REVISIONS = st.integers(0, revision_bump.LIMIT - 1)
 
 def record(**detail: int | str) -> Generation:
     made = test_plan.record(0, number=4, token="four", source=generation.Source.BACKUP)
-    return dataclasses.replace(made, detail=SourceDetail(**detail))
+    return replace(made, detail=SourceDetail(**detail))
 
 
 @given(REVISIONS, REVISIONS, st.lists(st.none() | REVISIONS), REVISIONS, REVISIONS)
@@ -89,16 +88,16 @@ def test_repeated_restore_reuses_no_revision() -> None:
         lost = test_plan.changed(lost, unit, token=None, known_token="one", no_quorum=True)
     first = detail_of(lost)
     assert first.first_revision == 70 + revision_bump.MARGIN
-    again = dataclasses.replace(record(), detail=first)
+    again = replace(record(), detail=first)
     for unit in range(3):
         lost = test_plan.changed(lost, unit, known_token=again.token)
-    second = detail_of(dataclasses.replace(lost, generation=again))
+    second = detail_of(replace(lost, generation=again))
     assert second.first_revision == first.first_revision + revision_bump.MARGIN
     assert second.revision == first.revision == 50
 
 
 def test_first_revision_after_recovery_considers_all_disks() -> None:
-    made = dataclasses.replace(test_plan.record(0, 1, 2), detail=SourceDetail(first_revision=9000))
+    made = replace(test_plan.record(0, 1, 2), detail=SourceDetail(first_revision=9000))
     v = test_plan.view(
         generation=made,
         recover="etcd/0",
@@ -111,7 +110,7 @@ def test_first_revision_after_recovery_considers_all_disks() -> None:
 
 
 def test_rollback_keeps_highest_revision() -> None:
-    failed = dataclasses.replace(
+    failed = replace(
         record(first_revision=5000, previous_token="three", previous_number=3), confirmed=False
     )
     v = test_plan.view(generation=failed, disk=Disk(token="four"))

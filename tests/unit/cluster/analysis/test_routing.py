@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import Any
 
 import pytest
@@ -13,6 +12,7 @@ from cluster.analysis.routing import Backend, Pool
 from cluster.model import steps
 from cluster.model.generation import Generation, InitialMember, Source
 from cluster.model.view import Disk, Etcd, Member, RestartLock, Service, Unit, View
+from support.any_record import replace
 
 STABLE = ("https://etcd.example.com:2379",)
 COVERS = frozenset({"etcd.example.com"})
@@ -21,7 +21,7 @@ COVERS = frozenset({"etcd.example.com"})
 def backend(number: int, port: int = 2379, alive: bool = True, **values: Any) -> Backend:
     address = f"10.0.0.{number}"
     unit = Unit(f"etcd/{number}", alive, f"https://{address}:2380", f"https://{address}:{port}")
-    return Backend(dataclasses.replace(unit, token="one", started=True), address, **values)
+    return Backend(replace(unit, token="one", started=True), address, **values)
 
 
 def member(number: int, **values: Any) -> Member:
@@ -62,9 +62,7 @@ def test_pool_omits_departing_unit():
 def test_load_balancer_omits_member_holding_restart_lock():
     lock = RestartLock("etcd/2", 4)
     assert choose(lock=lock) == pool(0, 1)
-    done = dataclasses.replace(
-        BACKENDS[2], unit=dataclasses.replace(BACKENDS[2].unit, released_lock=4)
-    )
+    done = replace(BACKENDS[2], unit=replace(BACKENDS[2].unit, released_lock=4))
     assert choose(lock=lock, backends=(*BACKENDS[:2], done)) == pool(0, 1, 2)
 
 
@@ -151,7 +149,7 @@ def lock_holder(waited: float, *, balanced: bool = True, healthy: bool = True) -
         restart_lock=RestartLock("etcd/2", 1),
         balanced=balanced,
     )
-    return dataclasses.replace(view, timers=((queries.lock_timer_key(view), view.now - waited),))
+    return replace(view, timers=((queries.lock_timer_key(view), view.now - waited),))
 
 
 def test_restart_waits_for_the_drain():

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import types
 
 import pytest
@@ -13,6 +12,7 @@ from commands.members import cluster_commands
 from hook.lifecycle.admin_command import AdminConfig
 from relations.peer import schema
 from support import fake_host
+from support.any_record import replace
 
 
 def placed(layout: str) -> tuple[list[Member], list[Unit]]:
@@ -35,7 +35,7 @@ def test_warning_names_zone_whose_loss_would_cost_quorum(layout, named):
 
 def test_learner_does_not_count_for_zone_warning():
     members, units = placed("abca")
-    members[3] = dataclasses.replace(members[3], learner=True)
+    members[3] = replace(members[3], learner=True)
     assert zones.warning(members, units) == ""
 
 

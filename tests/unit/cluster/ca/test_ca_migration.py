@@ -15,6 +15,7 @@ import pytest
 from cluster.ca import migration
 from cluster.ca.migration import Context, TrackedCA
 from cluster.model import overlap
+from support.any_record import replace
 from support.marks import quick_first
 
 OURS = "ours"
@@ -243,7 +244,7 @@ TRUSTED_AT = migration._trusted_at
 
 
 def ignore_applications(since: int, context: migration.Context) -> float:
-    return TRUSTED_AT(since, dataclasses.replace(context, applications=False))
+    return TRUSTED_AT(since, replace(context, applications=False))
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import Any
 
 import pytest
@@ -14,11 +13,12 @@ from cluster.model.generation import Generation
 from cluster.model.rotation_record import Rotation
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import Disk, Etcd, Member, Service, Unit, View
+from support.any_record import replace
 
 Stage = rotation_record.Stage
 NOW = 100_000.0
 PEER = Rotation("peer", "old", "new", since=NOW - 100)
-CLIENT = dataclasses.replace(PEER, domain="client")
+CLIENT = replace(PEER, domain="client")
 BOTH = ("new", "old")
 DONE: dict[Stage, dict[str, Any]] = {
     Stage.TRUST: {"trusted_cas": BOTH, "presented_cas": ("old",)},
@@ -46,11 +46,11 @@ def view(record: Rotation | None, *finished: Stage, **values: Any) -> View:
         etcd=Etcd(Service.RUNNING, members, 7, 0, 0), fresh_token="two",
         rotations=(record,) if record else (),
     )  # fmt: skip
-    return dataclasses.replace(base, **values)
+    return replace(base, **values)
 
 
 def at(record: Rotation, stage: Stage, **values: Any) -> Rotation:
-    return dataclasses.replace(record, stage=stage, **values)
+    return replace(record, stage=stage, **values)
 
 
 @pytest.mark.parametrize("record", [PEER, CLIENT], ids=lambda each: each.domain)
@@ -65,10 +65,10 @@ def test_stage_waits_for_every_unit(record, stage):
     if before:
         assert rotation.advance(view(current, stage, before, stage)) is None
     done = view(current, stage, stage, stage)
-    leaving = dataclasses.replace(done.units[1], alive=False, trusted_cas=(), presented_cas=())
+    leaving = replace(done.units[1], alive=False, trusted_cas=(), presented_cas=())
     units = (done.units[0], leaving, done.units[2])
-    assert rotation.advance(dataclasses.replace(done, units=units)) is None
-    assert rotation.pending_units(dataclasses.replace(done, units=units), current) == ["etcd/1"]
+    assert rotation.advance(replace(done, units=units)) is None
+    assert rotation.pending_units(replace(done, units=units), current) == ["etcd/1"]
 
 
 @pytest.mark.parametrize(
@@ -92,8 +92,8 @@ def test_learn_stage_lasts_for_the_ca_overlap_period():
     three = (Stage.MIGRATE_CLIENTS,) * 3
 
     def advances(since: float, **ended: float) -> bool:
-        known = view(dataclasses.replace(learning, since=since), *three)
-        known = dataclasses.replace(known, overlap=overlap.Overlap(3600, **ended))
+        known = view(replace(learning, since=since), *three)
+        known = replace(known, overlap=overlap.Overlap(3600, **ended))
         return rotation.advance(known) is not None
 
     assert not advances(NOW - 3599)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import datetime
 import itertools
 from typing import Any
@@ -23,6 +22,7 @@ from cluster.maintenance.model import (
     Situation,
     State,
 )
+from support.any_record import replace
 
 MIB = 1 << 20
 QUOTA = 1000  # MiB
@@ -37,7 +37,7 @@ LONG_DOWN = Past(down_for=policy.DOWN_WAIT)
 def database(number: int, sizes: tuple[int, int], **changes: Any) -> Database:
     size, in_use = (each * MIB for each in sizes)
     plain = Database(number + 1, f"etcd-{number}", True, size, in_use, QUOTA * MIB)
-    return dataclasses.replace(plain, **changes)
+    return replace(plain, **changes)
 
 
 def situation(*members: Database | tuple[int, int], me: int = 0, **changes: Any) -> Situation:
@@ -45,7 +45,7 @@ def situation(*members: Database | tuple[int, int], me: int = 0, **changes: Any)
     found = [m if isinstance(m, Database) else database(n, m) for n, m in enumerate(members)]
     others = (*found[:me], *found[me + 1 :])
     plain = Situation(found[me], others, found[-1].id, len(found), MONDAY_NOON, 1 << 40)
-    return dataclasses.replace(plain, **changes)
+    return replace(plain, **changes)
 
 
 def decide(*members: Database | tuple[int, int], **changes: Any) -> Decision:

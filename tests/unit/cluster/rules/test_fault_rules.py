@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 import pytest
 
 from cluster import plan
@@ -13,6 +11,7 @@ from cluster.model import view as view_model
 from cluster.model.view import Alarm, RestartLock, Unit, View
 from cluster.rules import alarms, stalls
 from model import check
+from support.any_record import replace
 from unit.cluster.test_plan import changed, do, etcd, member, silent, view
 
 Fault = view_model.Fault
@@ -72,7 +71,7 @@ def test_hung_member_without_quorum_restarts_after_timeout():
     alone = changed(view(1, etcd=silent(leader=None, fault=Fault.HUNG)), 1, fault=Fault.HUNG)
     assert do(alone) == []
     since = ((queries.no_quorum_timer_key(alone.generation), alone.now - 61),)
-    later = dataclasses.replace(alone, timers=since)
+    later = replace(alone, timers=since)
     assert do(later) == ["Restart"]
     assert plan.plan(later).state is plan.State.DEGRADED
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 import pytest
 
 from cluster import plan as planner
@@ -14,6 +12,7 @@ from cluster.model.upgrade_record import Phase, Upgrade
 from cluster.model.view import Alarm, Disk, Fault, Policy, RestartLock, Service, View
 from cluster.status import repairs
 from model import check
+from support.any_record import replace
 from unit.cluster.test_plan import blank, changed, etcd, fresh, member, record, silent, unit, view
 
 LOCK = RestartLock("etcd/1", 1)
@@ -84,13 +83,13 @@ def test_total_loss_recovery_is_recorded():
     lost = fresh(policy=Policy(recover_total_loss=True), newest_backup=RemoteBackup(id="b"))
     (step,) = planner.decide(lost)
     assert isinstance(step, steps.Propose) and step.proposal is not None
-    confirm = steps.Commit(dataclasses.replace(step.proposal, confirmed=True))
+    confirm = steps.Commit(replace(step.proposal, confirmed=True))
     assert kind(view(generation=step.proposal), confirm) == "recovery"
 
 
 def test_release_rollback_is_recorded():
     rolling = Upgrade(1, "3.5.16-a", "3.5.35-b", Phase.ROLLING)
-    returning = dataclasses.replace(rolling, phase=Phase.RETURNING)
+    returning = replace(rolling, phase=Phase.RETURNING)
     assert kind(view(upgrade=rolling), steps.Restart(rolling.to)) == ""
     assert kind(view(upgrade=returning), steps.Restart(rolling.previous)) == "release"
     assert kind(view(etcd=silent()), steps.SwitchBack(1, rolling.previous, "exits")) == "release"

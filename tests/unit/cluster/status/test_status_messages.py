@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import re
 import statistics
 
@@ -27,6 +26,7 @@ from cluster.model.view import (
 )
 from cluster.status import messages
 from cluster.status.messages import State
+from support.any_record import replace
 from unit.cluster.takeover.test_takeover_rules import JOINING, REMOVING, awaiting_takeover, during
 from unit.cluster.test_plan import (
     STOPPED,
@@ -65,9 +65,9 @@ TYPICAL: dict[State, tuple[View, list[str]]] = {
         ["juju remove-unit --force etcd/2"],
     ),
     State.UPGRADING: (in_phase(cluster(), Phase.ROLLING, 1), []),
-    State.RESTORING: (view(proposal=dataclasses.replace(NEXT, source=Source.BACKUP)), []),
+    State.RESTORING: (view(proposal=replace(NEXT, source=Source.BACKUP)), []),
     State.ROLLED_BACK: (
-        view(generation=dataclasses.replace(NEXT, source=Source.PREVIOUS, detail=ROLLBACK)),
+        view(generation=replace(NEXT, source=Source.PREVIOUS, detail=ROLLBACK)),
         [],
     ),
     State.QUORUM_LOST: (view(etcd=silent(), units=(unit(0),)), [f"{RUN} recover"]),
@@ -149,7 +149,7 @@ def test_statuses_fit_a_terminal():
 
 
 def test_last_failure_is_reported():
-    rolled_back = dataclasses.replace(NEXT, source=Source.PREVIOUS, detail=ROLLBACK)
+    rolled_back = replace(NEXT, source=Source.PREVIOUS, detail=ROLLBACK)
     assert messages.describe_last_failure(State.HEALTHY, "", rolled_back).endswith(ROLLBACK.reason)
     assert messages.describe_last_failure(State.HEALTHY, "etcd/2 left", rolled_back).endswith(
         "etcd/2 left"
@@ -158,7 +158,7 @@ def test_last_failure_is_reported():
     assert not messages.describe_last_failure(State.NOT_RECOVERED, "etcd/2 left", NEXT)
 
 
-RESTORED = dataclasses.replace(NEXT, source=Source.BACKUP)
+RESTORED = replace(NEXT, source=Source.BACKUP)
 LOCKED = RestartLock("etcd/2", 1)
 
 
@@ -185,7 +185,7 @@ def test_preparation_status_names_late_unit_and_deadline():
     waiting = view(proposal=RESTORED, disk=Disk("one", prepared=("two",)), timers=timers)
     _, message = messages.describe(changed(waiting, 1, prepared="two"))
     assert message.endswith("for etcd/2, at most until 03:45:00 UTC")
-    early = dataclasses.replace(waiting, timers=(("proposal:two", 9_990.0),))
+    early = replace(waiting, timers=(("proposal:two", 9_990.0),))
     assert messages.describe(changed(early, 1, prepared="two"))[1].endswith("for etcd/2")
 
 
@@ -229,7 +229,7 @@ def test_bootstrap_waits_for_late_member():
     late = view(generation=record(0, 1, 2, confirmed=False), etcd=ONE_DOWN)
     state, message = messages.describe(late)
     assert state is State.BOOTSTRAPPING and "etcd-2" in message
-    overdue = dataclasses.replace(late, timers=(("confirm:1", 0.0),))
+    overdue = replace(late, timers=(("confirm:1", 0.0),))
     assert messages.describe(overdue)[0] is State.DEGRADED
 
 
@@ -271,7 +271,7 @@ def test_full_disk_of_another_unit_comes_before_the_advice_to_recover():
 
 def test_future_ca_is_reported_at_once_as_a_clock_problem():
     alone = view(etcd=silent(ca_valid_from=2 * 86400.0), units=(unit(0),))
-    for each in (alone, dataclasses.replace(alone, **TIMED_OUT)):
+    for each in (alone, replace(alone, **TIMED_OUT)):
         state, message = messages.describe(each)
         assert state is State.CLOCK and "1970-01-03 00:00 UTC" in message and RUN not in message
 

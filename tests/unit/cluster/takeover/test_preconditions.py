@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import Any
 
 import pytest
@@ -10,6 +9,7 @@ import pytest
 from cluster.model.view import Alarm, Member, Releases
 from cluster.takeover import preconditions
 from cluster.takeover.preconditions import Joiner, OldCluster
+from support.any_record import replace
 
 MIB, GIB = 1 << 20, 1 << 30
 UNIT = Joiner("etcd", Releases("3.6.16-b", "3.6.16-b", bundled=("3.5.35-b",)), 2 * GIB, 10 * GIB)
@@ -18,7 +18,7 @@ UNIT = Joiner("etcd", Releases("3.6.16-b", "3.6.16-b", bundled=("3.5.35-b",)), 2
 def member(number: int, **values: Any) -> Member:
     urls = (f"https://old{number}:2380",), (f"https://old{number}:2379",)
     base = Member(number, f"etcd{number}", *urls, healthy=True, version="3.5.16", size=100 * MIB)
-    return dataclasses.replace(base, **values)
+    return replace(base, **values)
 
 
 def cluster(*members: Member, **values: Any) -> OldCluster:
@@ -30,7 +30,7 @@ def with_second(**values: Any) -> OldCluster:
 
 
 def failed(old: OldCluster, **values: Any) -> dict[str, str]:
-    checks = preconditions.check_all(old, dataclasses.replace(UNIT, **values))
+    checks = preconditions.check_all(old, replace(UNIT, **values))
     return {check.name: check.message for check in checks if not check.ok}
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import re
 from typing import Any
 
@@ -17,6 +16,7 @@ from cluster.modes import table
 from cluster.plan import State
 from cluster.status import messages, reasons
 from cluster.takeover import requests, rules
+from support.any_record import replace
 from unit.cluster.status.test_reasons import is_listed, pattern
 from unit.cluster.test_plan import changed, etcd, fresh, member, record, silent, unit, view
 
@@ -33,12 +33,12 @@ def during(phase: Phase, *members: int | Member, me: int = 0, **values: Any) -> 
     """Return two units that have seen the phase. By default they serve alongside `old0`."""
     seen = etcd(me, *members or (old(0), 0, 1))
     listed = [m for m in seen.members if m.name.startswith("old")]
-    takeover = rules.with_old_members(dataclasses.replace(TAKEOVER, phase=phase), listed)
+    takeover = rules.with_old_members(replace(TAKEOVER, phase=phase), listed)
     generation = record(source=Source.TAKEOVER, takeover=takeover)
     report = Failure(rules.report_key(generation), "")
     units = tuple(unit(n, takeover=report) for n in range(2))
     base = view(me, generation=generation, units=units, etcd=seen)
-    return dataclasses.replace(base, **{"policy": Policy(take_over=True), **values})
+    return replace(base, **{"policy": Policy(take_over=True), **values})
 
 
 def awaiting_takeover(problem: str = "") -> View:
@@ -51,15 +51,15 @@ def awaiting_takeover(problem: str = "") -> View:
 
 def without_data(base: View, problem: str = "", **values: Any) -> View:
     report = Failure(rules.report_key(base.generation), problem)
-    stopped = dataclasses.replace(base.etcd, service=Service.STOPPED, local_id=None)
-    base = dataclasses.replace(base, disk=Disk(), etcd=stopped)
+    stopped = replace(base.etcd, service=Service.STOPPED, local_id=None)
+    base = replace(base, disk=Disk(), etcd=stopped)
     return changed(base, 0, token=None, takeover=report, **values)
 
 
 def dying(base: View, *numbers: int) -> View:
     for number in numbers:
         base = changed(base, number, alive=False)
-    return dataclasses.replace(base, dying=True)
+    return replace(base, dying=True)
 
 
 NO_QUORUM = during(JOINING, etcd=silent())
@@ -136,7 +136,7 @@ def test_second_takeover_is_a_new_generation():
 STATUSES: list[tuple[View, State, str]] = [
     (awaiting_takeover(), BLOCKED, "Ready to take over. Run `juju run etcd/leader take-over`"),
     (awaiting_takeover("no route"), BLOCKED, "Cannot take over: no route"),
-    (dataclasses.replace(awaiting_takeover(), ready=False), State.INSTALLING, "Installing"),
+    (replace(awaiting_takeover(), ready=False), State.INSTALLING, "Installing"),
     (WITHDRAWN, BLOCKED, "was cancelled"),
     (without_data(during(JOINING, old(0)), "no route"), BLOCKED, "Cannot join: no route"),
     (without_data(during(JOINING, old(0))), State.JOINING, "Joining"),
@@ -144,7 +144,7 @@ STATUSES: list[tuple[View, State, str]] = [
     (without_data(during(JOINING)), BLOCKED, r"missing.*`juju remove-unit etcd/0`"),
     (during(JOINING, disk=Disk("one", broken="bad page")), BLOCKED, "bad page"),
     (NO_QUORUM, DEGRADED, "Waiting for quorum"),
-    (dataclasses.replace(NO_QUORUM, timers=(("silent:1", 0.0),)), BLOCKED, "No quorum"),
+    (replace(NO_QUORUM, timers=(("silent:1", 0.0),)), BLOCKED, "No quorum"),
     (during(JOINING), State.TAKEOVER_SERVING, r"old0.*`juju run etcd/leader finish-take-over`"),
     (during(JOINING, DOWN, 0, 1), DEGRADED, "^old0 is not responding$"),
     (during(JOINING, old(0, diverged=True), 0, 1), DEGRADED, "old0 has different data"),
@@ -216,12 +216,12 @@ def test_leader_drops_the_endpoint_of_a_removed_member(phase: Phase):
 
 def test_leader_adds_the_index_to_a_record_of_an_earlier_revision():
     current = during(JOINING).generation
-    earlier = dataclasses.replace(current, takeover=dataclasses.replace(current.takeover, index=0))
+    earlier = replace(current, takeover=replace(current.takeover, index=0))
     assert planner.decide(during(JOINING, generation=earlier)) == (Commit(current),)
 
 
 def test_status_names_another_cluster():
-    other = dataclasses.replace(silent(), other_cluster="https://old:2379")
+    other = replace(silent(), other_cluster="https://old:2379")
     assert "runs at old:2379" in planner.plan(during(JOINING, etcd=other)).message
 
 

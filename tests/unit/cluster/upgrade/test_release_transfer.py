@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 import pytest
 
 from cluster import plan
 from cluster.model import steps
 from cluster.model.view import Disk, ReleaseOffer, Releases, Service, Unit, View
 from cluster.upgrade import rollout
+from support.any_record import replace
 from unit.cluster import test_plan as small
 from unit.cluster.upgrade.test_rollout import NEW, NEXT, OLD, Phase, cluster, in_phase
 
@@ -20,8 +19,8 @@ LOAN = ReleaseOffer(OLD, "https://m1:20000/snapshot.db", 1, "0" * 64)
 def newcomer(view: View, has: str) -> View:
     """Return the same cluster as seen by a new fourth unit that has this release."""
     own = small.unit(3, token=None, started=False, last_started=0)
-    etcd = dataclasses.replace(view.etcd, service=Service.STOPPED, local_id=None)
-    return dataclasses.replace(
+    etcd = replace(view.etcd, service=Service.STOPPED, local_id=None)
+    return replace(
         view,
         me=own.name,
         leader=False,
@@ -60,36 +59,33 @@ def test_new_unit_requests_lowest_release(
 def test_unit_fetches_offer_and_joins() -> None:
     view = small.changed(newcomer(cluster(to=NEXT), NEXT), 3, requested_release=OLD)
     assert small.do(view) == []
-    other = dataclasses.replace(LOAN, release=NEW)
+    other = replace(LOAN, release=NEW)
     view = small.changed(small.changed(view, 1, release_offer=LOAN), 2, release_offer=other)
     assert plan.plan(view).steps == (steps.FetchRelease((LOAN,)),)
-    assert small.do(dataclasses.replace(view, releases=Releases(OLD, NEXT, NEXT))) == JOINS
+    assert small.do(replace(view, releases=Releases(OLD, NEXT, NEXT))) == JOINS
 
 
 @pytest.mark.parametrize(("has", "step"), [("3.7.3-d", "RequestRelease"), (OLD, "Bootstrap")])
 def test_late_initial_member_gets_the_members_release(has: str, step: str) -> None:
     view = newcomer(cluster(generation=small.record(0, 1, 2, 3)), has)
-    unstarted = dataclasses.replace(small.blank(3), name="etcd-3", learner=False)
-    etcd = dataclasses.replace(view.etcd, members=(*view.etcd.members, unstarted))
-    assert small.do(dataclasses.replace(view, etcd=etcd)) == [step]
+    unstarted = replace(small.blank(3), name="etcd-3", learner=False)
+    etcd = replace(view.etcd, members=(*view.etcd.members, unstarted))
+    assert small.do(replace(view, etcd=etcd)) == [step]
 
 
 def test_local_release_needs_no_transfer():
     view = newcomer(in_phase(cluster(to=NEXT), Phase.ROLLING, 0), NEXT)
-    view = dataclasses.replace(view, releases=Releases(NEXT, NEXT, OLD))
+    view = replace(view, releases=Releases(NEXT, NEXT, OLD))
     assert plan.plan(view).steps == (steps.Switch(OLD),)
 
 
 def test_member_serves_while_requested() -> None:
     view = cluster(1, to=NEXT, leader=False)
-    asked = dataclasses.replace(view, units=(*view.units, Unit("etcd/3", requested_release=OLD)))
+    asked = replace(view, units=(*view.units, Unit("etcd/3", requested_release=OLD)))
     assert plan.plan(asked).steps == (steps.ServeRelease(OLD),)
     lent = Releases(OLD, NEXT, served=True)
-    assert (
-        small.do(small.changed(dataclasses.replace(asked, releases=lent), 1, release_offer=LOAN))
-        == []
-    )
-    assert small.do(dataclasses.replace(view, releases=lent)) == ["StopServingRelease"]
+    assert small.do(small.changed(replace(asked, releases=lent), 1, release_offer=LOAN)) == []
+    assert small.do(replace(view, releases=lent)) == ["StopServingRelease"]
 
 
 def test_upgrade_waits_for_new_member():
@@ -97,4 +93,4 @@ def test_upgrade_waits_for_new_member():
     assert small.do(view) == ["RecordUpgrade"]
     untold = small.changed(view, 2, token=None, release="", released_lock=0)
     well = ((rollout.healthy_timer_key(untold), view.now - 60),)
-    assert small.do(dataclasses.replace(untold, timers=well)) == []
+    assert small.do(replace(untold, timers=well)) == []

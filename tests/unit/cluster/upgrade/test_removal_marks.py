@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 import pytest
 
 from cluster.model import steps
@@ -12,6 +10,7 @@ from cluster.model.view import Policy, Releases, RestartLock, Unit, View
 from commands.members import upgrade as actions
 from model import simulator
 from relations.peer import schema
+from support.any_record import replace
 from unit.cluster import test_plan as small
 from unit.cluster.test_liveness import Events
 from unit.cluster.upgrade.test_route import V35, V36, cluster
@@ -26,7 +25,7 @@ class MarkedWorld(simulator.World):
     def releases(self, machine: simulator.Machine) -> Releases:
         holds = machine.current is not None and machine.current.member == self.holder
         marks = self.marked if holds else ()
-        return dataclasses.replace(super().releases(machine), marked_removed=marks)
+        return replace(super().releases(machine), marked_removed=marks)
 
     def member_ids(self) -> list[int]:
         return [m.current.member for m in self.machines.values() if m.current]
@@ -65,11 +64,11 @@ def marked(**changes: object) -> View:
     values = {
         "me": "etcd/1",
         "leader": False,
-        "etcd": dataclasses.replace(view.etcd, local_id=101),
+        "etcd": replace(view.etcd, local_id=101),
         "upgrade": Upgrade(1, V35, V36, generation=1),
         "restart_lock": RestartLock("etcd/1", 1),
     }
-    return dataclasses.replace(view, **values | changes)
+    return replace(view, **values | changes)
 
 
 @pytest.mark.parametrize(
@@ -96,8 +95,8 @@ def test_check_names_the_member_and_passes():
 
 def test_check_fails_if_the_only_member_is_marked():
     view = small.changed(cluster(V35, V36), 0, marked_removed=(100,))
-    alone = dataclasses.replace(view.etcd, members=(view.etcd.members or ())[:1])
-    result = actions.pre_upgrade_check(dataclasses.replace(view, units=view.units[:1], etcd=alone))
+    alone = replace(view.etcd, members=(view.etcd.members or ())[:1])
+    result = actions.pre_upgrade_check(replace(view, units=view.units[:1], etcd=alone))
     assert "juju add-unit etcd" in result.text
     assert "run" not in result.results
 

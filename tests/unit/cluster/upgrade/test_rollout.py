@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import Any
 
 import pytest
@@ -15,6 +14,7 @@ from cluster.model.rotation_record import Rotation
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import Disk, Failure, Policy, Releases, RestartLock, Service, Unit, View
 from cluster.upgrade import direct_switch, preflight, rollout
+from support.any_record import replace
 from unit.cluster import test_plan as small
 
 OLD, NEW, NEXT = "3.5.35-a", "3.5.36-b", "3.6.16-c"
@@ -26,7 +26,7 @@ def cluster(me: int = 0, to: str = NEW, **values: Any) -> View:
     units = tuple(small.unit(n, release=OLD, staged=to, member_id=100 + n) for n in range(3))
     members = (small.member(n, version=upgrade_record.version_of(OLD)) for n in range(3))
     base = small.view(me, units=units, etcd=small.etcd(me, *members), releases=Releases(OLD, to))
-    return dataclasses.replace(base, **values)
+    return replace(base, **values)
 
 
 def in_phase(view: View, phase: Phase, *done: int, settled: bool = True) -> View:
@@ -42,15 +42,13 @@ def in_phase(view: View, phase: Phase, *done: int, settled: bool = True) -> View
             "released_lock": number,
         }
         view = small.changed(view, number, **values)
-        members[number] = dataclasses.replace(
-            members[number], version=upgrade_record.version_of(record.to)
-        )
+        members[number] = replace(members[number], version=upgrade_record.version_of(record.to))
     for number in {0, 1, 2} - set(done):
         view = small.changed(view, number, checked_upgrade=1 if phase is Phase.ROLLING else 0)
-    etcd = dataclasses.replace(view.etcd, members=tuple(members))
-    view = dataclasses.replace(view, upgrade=record, etcd=etcd)
+    etcd = replace(view.etcd, members=tuple(members))
+    view = replace(view, upgrade=record, etcd=etcd)
     since = ((rollout.healthy_timer_key(view), view.now - 60 * settled),)
-    return dataclasses.replace(view, timers=since)
+    return replace(view, timers=since)
 
 
 def test_staged_patch_starts_automatically() -> None:
@@ -88,8 +86,8 @@ def test_policy_limits_automatic_upgrades(policy: str, to: str, begins: bool) ->
 )
 def test_path_check_names_next_release(runs: str, to: str, expected: str) -> None:
     view = cluster(to=to)
-    members = (dataclasses.replace(m, version="") for m in view.etcd.members or ())
-    view = dataclasses.replace(view, etcd=dataclasses.replace(view.etcd, members=tuple(members)))
+    members = (replace(m, version="") for m in view.etcd.members or ())
+    view = replace(view, etcd=replace(view.etcd, members=tuple(members)))
     for number in range(3):
         view = small.changed(view, number, release=runs)
     assert expected in preflight._path_problem(view)
@@ -99,14 +97,14 @@ def test_path_check_names_next_release(runs: str, to: str, expected: str) -> Non
 def test_each_check_reports_its_problem() -> None:
     assert not any(gate.problem for gate in preflight.run_checks(cluster()))
     view = small.changed(cluster(), 2, staged="")
-    sick = dataclasses.replace((view.etcd.members or ())[1], healthy=False)
+    sick = replace((view.etcd.members or ())[1], healthy=False)
     members = (*(view.etcd.members or ())[:1], sick, *(view.etcd.members or ())[2:])
-    view = dataclasses.replace(view, etcd=dataclasses.replace(view.etcd, members=members))
+    view = replace(view, etcd=replace(view.etcd, members=members))
     problems = [gate.problem for gate in preflight.run_checks(view) if gate.problem]
     staging, health = problems
     assert "etcd/2 none" in staging
     assert "etcd-1" in health
-    rotating = dataclasses.replace(cluster(), rotations=(Rotation("peer", "old", "new"),))
+    rotating = replace(cluster(), rotations=(Rotation("peer", "old", "new"),))
     problems = [gate.problem for gate in preflight.run_checks(rotating) if gate.problem]
     (conflict,) = problems
     assert "rotation" in conflict
@@ -148,14 +146,14 @@ def test_followers_upgrade_first() -> None:
 def test_next_unit_waits_to_settle() -> None:
     """The lock is granted first, so that slow hooks on the leader add no delay."""
     view = in_phase(cluster(2), Phase.ROLLING, 1, settled=False)
-    assert small.do(dataclasses.replace(view, me="etcd/0", leader=True)) == ["Grant"]
-    view = dataclasses.replace(view, restart_lock=RestartLock("etcd/2", 7))
-    view = dataclasses.replace(view, timers=((rollout.healthy_timer_key(view), view.now - 7),))
+    assert small.do(replace(view, me="etcd/0", leader=True)) == ["Grant"]
+    view = replace(view, restart_lock=RestartLock("etcd/2", 7))
+    view = replace(view, timers=((rollout.healthy_timer_key(view), view.now - 7),))
     assert planner.plan(view).steps == (
         steps.ScheduleReconcile(planner.QUICK, rollout.SETTLE_TIME - 7),
     )
-    assert planner.plan(dataclasses.replace(view, now=view.now + 3)).steps == (steps.Restart(NEW),)
-    leader = dataclasses.replace(view, me="etcd/0", leader=True)
+    assert planner.plan(replace(view, now=view.now + 3)).steps == (steps.Restart(NEW),)
+    leader = replace(view, me="etcd/0", leader=True)
     assert planner.plan(leader).steps == (steps.ScheduleReconcile(planner.SLOW),), (
         "a relation event announces the restart, so slow polling is enough"
     )
@@ -164,32 +162,30 @@ def test_next_unit_waits_to_settle() -> None:
 def test_lagging_member_blocks_restart() -> None:
     """A lagging member responds, but acknowledges no writes until it has the whole database."""
     view = in_phase(cluster(2), Phase.ROLLING, 1)
-    members = [dataclasses.replace(m, raft_index=90_000) for m in view.etcd.members or ()]
+    members = [replace(m, raft_index=90_000) for m in view.etcd.members or ()]
     for index, leaders, turn in ((84_999, [], []), (85_000, ["Grant"], ["Restart"])):
-        members[1] = dataclasses.replace(members[1], raft_index=index)
-        etcd = dataclasses.replace(view.etcd, members=tuple(members))
-        seen = dataclasses.replace(view, etcd=etcd)
-        assert small.do(dataclasses.replace(seen, me="etcd/0", leader=True)) == leaders
-        assert small.do(dataclasses.replace(seen, restart_lock=RestartLock("etcd/2", 7))) == turn
+        members[1] = replace(members[1], raft_index=index)
+        etcd = replace(view.etcd, members=tuple(members))
+        seen = replace(view, etcd=etcd)
+        assert small.do(replace(seen, me="etcd/0", leader=True)) == leaders
+        assert small.do(replace(seen, restart_lock=RestartLock("etcd/2", 7))) == turn
 
 
 def test_holder_restarts_with_release() -> None:
     view = in_phase(cluster(2), Phase.ROLLING, 1)
     assert small.do(view) == []
-    view = dataclasses.replace(view, restart_lock=RestartLock("etcd/2", 7))
+    view = replace(view, restart_lock=RestartLock("etcd/2", 7))
     assert planner.plan(view).steps == (steps.Restart(NEW),)
 
 
 def test_unhealthy_member_releases_lock() -> None:
     """The unhealthy member may need the lock to recover, for a new address or new options."""
-    view = dataclasses.replace(
-        in_phase(cluster(2), Phase.ROLLING, 1), restart_lock=RestartLock("etcd/2", 7)
-    )
-    sick = dataclasses.replace((view.etcd.members or ())[0], healthy=False)
-    etcd = dataclasses.replace(view.etcd, members=(sick, *(view.etcd.members or ())[1:]))
+    view = replace(in_phase(cluster(2), Phase.ROLLING, 1), restart_lock=RestartLock("etcd/2", 7))
+    sick = replace((view.etcd.members or ())[0], healthy=False)
+    etcd = replace(view.etcd, members=(sick, *(view.etcd.members or ())[1:]))
     for waited, planned in ((59, []), (61, ["ReleaseLock"])):
         since = ((queries.lock_timer_key(view), view.now - waited),)
-        assert small.do(dataclasses.replace(view, etcd=etcd, timers=since)) == planned
+        assert small.do(replace(view, etcd=etcd, timers=since)) == planned
 
 
 @pytest.mark.parametrize("phase", [Phase.ROLLING, Phase.RETURNING])
@@ -204,18 +200,18 @@ def test_moved_unit_gets_lock_first(phase: Phase) -> None:
 def test_failed_release_switches_back(phase: Phase) -> None:
     view = in_phase(cluster(1), phase, 1)
     etcd = small.silent(Service.FAILED, failure="it panics")
-    view = dataclasses.replace(view, etcd=etcd, releases=Releases(NEW, NEW, OLD))
+    view = replace(view, etcd=etcd, releases=Releases(NEW, NEW, OLD))
     assert planner.plan(view).steps == (steps.SwitchBack(1, OLD, "it panics"),)
-    moved = dataclasses.replace(view.releases, data="3.6.0")
-    assert "SwitchBack" not in small.do(dataclasses.replace(view, releases=moved))
+    moved = replace(view.releases, data="3.6.0")
+    assert "SwitchBack" not in small.do(replace(view, releases=moved))
 
 
 def test_large_database_extends_start() -> None:
     """Otherwise a large cluster could never be upgraded."""
     view = in_phase(cluster(1), Phase.ROLLING, 1)
-    etcd = dataclasses.replace(view.etcd, local_id=None)
-    view = dataclasses.replace(view, etcd=etcd, releases=Releases(NEW, NEW, OLD))
-    large = dataclasses.replace(view.releases, size=8 * 10**9)
+    etcd = replace(view.etcd, local_id=None)
+    view = replace(view, etcd=etcd, releases=Releases(NEW, NEW, OLD))
+    large = replace(view.releases, size=8 * 10**9)
     patient = Policy(quorum_wait=150)  # with a long election timeout
     for releases, waited, planned, policy in (
         (view.releases, 61, True, view.policy),
@@ -224,7 +220,7 @@ def test_large_database_extends_start() -> None:
         (large, 500, True, view.policy),
     ):
         since = ((rollout.start_timer_key(Upgrade(1, OLD, NEW)), view.now - waited),)
-        seen = dataclasses.replace(view, releases=releases, timers=since, policy=policy)
+        seen = replace(view, releases=releases, timers=since, policy=policy)
         found = small.do(seen)
         assert ("SwitchBack" in found) is planned
 
@@ -236,7 +232,7 @@ def test_failure_rolls_back_other_units() -> None:
     (step,) = planner.plan(view).steps
     assert isinstance(step, steps.RecordUpgrade)
     assert step.record.phase is Phase.RETURNING and step.record.reason == "etcd/0: it panics"
-    view = dataclasses.replace(view, upgrade=step.record)
+    view = replace(view, upgrade=step.record)
     assert planner.plan(view).steps == (steps.Grant("etcd/2", 1),)
 
 
@@ -244,7 +240,7 @@ def test_failure_rolls_back_other_units() -> None:
 def test_raised_version_prevents_rollback(version: str, restarts: bool) -> None:
     view = in_phase(cluster(2, to=NEXT), Phase.RETURNING, 1, 2)
     releases = Releases(NEXT, NEXT, OLD, data=version)
-    view = dataclasses.replace(view, restart_lock=RestartLock("etcd/2", 7), releases=releases)
+    view = replace(view, restart_lock=RestartLock("etcd/2", 7), releases=releases)
     assert small.do(view) == (["Restart"] if restarts else [])
 
 
@@ -252,18 +248,18 @@ def test_impossible_rollback_finishes():
     """The last member of the old version has left, so the cluster version has risen."""
     view = in_phase(cluster(to=NEXT), Phase.RETURNING, 0, 1)
     members = (view.etcd.members or ())[:2]
-    view = dataclasses.replace(
+    view = replace(
         view,
         units=view.units[:2],
-        etcd=dataclasses.replace(view.etcd, members=members),
+        etcd=replace(view.etcd, members=members),
         releases=Releases(NEXT, NEXT, OLD, data="3.6.0"),
     )
     assert view.upgrade is not None
-    record = dataclasses.replace(view.upgrade, reason="etcd/2: it panics")
-    (step,) = planner.plan(dataclasses.replace(view, upgrade=record)).steps
-    assert step == steps.RecordUpgrade(dataclasses.replace(record, phase=Phase.FINISHED))
-    earlier = dataclasses.replace(view.releases, data="3.5.0")
-    back = dataclasses.replace(view, upgrade=record, releases=earlier)
+    record = replace(view.upgrade, reason="etcd/2: it panics")
+    (step,) = planner.plan(replace(view, upgrade=record)).steps
+    assert step == steps.RecordUpgrade(replace(record, phase=Phase.FINISHED))
+    earlier = replace(view.releases, data="3.5.0")
+    back = replace(view, upgrade=record, releases=earlier)
     assert small.do(back) == ["Grant"]
 
 
@@ -275,8 +271,8 @@ def test_failed_etcd_takes_later_patch(offered: str, answers: bool, takes: bool)
     view = cluster(1, to=offered, releases=Releases(OLD, offered))
     failed = small.silent(Service.FAILED, failure="it panics")
     if answers:
-        failed = dataclasses.replace(failed, members=view.etcd.members, leader=100)
-    found = planner.plan(dataclasses.replace(view, etcd=failed)).steps
+        failed = replace(failed, members=view.etcd.members, leader=100)
+    found = planner.plan(replace(view, etcd=failed)).steps
     assert (steps.Switch(offered) in found) is takes
 
 
@@ -284,13 +280,13 @@ def test_failed_etcd_takes_later_patch(offered: str, answers: bool, takes: bool)
 def test_wiped_unit_joins_with_usable_release(done: tuple[int, ...], takes: bool) -> None:
     view = in_phase(cluster(2, to=NEXT), Phase.ROLLING, *done)
     view = small.changed(view, 2, token=None, member_id=None, started=False, release="", staged="")
-    lost = dataclasses.replace((view.etcd.members or ())[2], healthy=False, version="")
+    lost = replace((view.etcd.members or ())[2], healthy=False, version="")
     members = (*(view.etcd.members or ())[:2], lost)
-    etcd = dataclasses.replace(view.etcd, service=Service.STOPPED, members=members, local_id=None)
-    view = dataclasses.replace(view, etcd=etcd, disk=Disk(), releases=Releases(OLD, NEXT))
+    etcd = replace(view.etcd, service=Service.STOPPED, members=members, local_id=None)
+    view = replace(view, etcd=etcd, disk=Disk(), releases=Releases(OLD, NEXT))
     assert small.do(view) == (["Switch"] if takes else ["RemoveMember"])
     if takes:
-        view = dataclasses.replace(view, releases=Releases(NEXT, NEXT, OLD))
+        view = replace(view, releases=Releases(NEXT, NEXT, OLD))
         assert small.do(view) == ["RemoveMember"]
 
 
@@ -318,11 +314,11 @@ def test_incompatible_release_does_not_join(
 def test_late_failure_keeps_others_upgraded() -> None:
     view = in_phase(cluster(to=NEXT), Phase.ROLLING, 0, 1)
     releases = Releases(NEXT, NEXT, OLD, data="3.6.0")
-    view = dataclasses.replace(view, releases=releases)
+    view = replace(view, releases=releases)
     view = small.changed(view, 2, upgrade_failure=Failure("1", "no room"))
     (step,) = planner.plan(view).steps
     assert isinstance(step, steps.RecordUpgrade) and step.record.phase is Phase.FINISHED
-    reported = planner.plan(dataclasses.replace(view, upgrade=step.record)).advisories[0].message
+    reported = planner.plan(replace(view, upgrade=step.record)).advisories[0].message
     assert "etcd/2: no room" in reported
 
 
@@ -332,21 +328,21 @@ def test_downgrade_converts_storage_first() -> None:
     record = Upgrade(1, OLD, "3.4.45-d", generation=1)
     for number in range(3):
         view = small.changed(view, number, checked_upgrade=1)
-    view = dataclasses.replace(view, upgrade=record)
+    view = replace(view, upgrade=record)
     (step,) = planner.plan(view).steps
     assert isinstance(step, steps.RecordUpgrade) and step.record.phase is Phase.DOWNGRADING_STORAGE
-    view = dataclasses.replace(view, upgrade=step.record)
+    view = replace(view, upgrade=step.record)
     for stores, wanted in (
         (("3.5.0", "3.4.0", "3.4.0"), steps.EnableDowngrade("3.4.0")),
         (("3.4.0", "", "3.4.0"), steps.EnableDowngrade("3.4.0")),
-        (("3.4.0",) * 3, steps.RecordUpgrade(dataclasses.replace(record, phase=Phase.ROLLING))),
+        (("3.4.0",) * 3, steps.RecordUpgrade(replace(record, phase=Phase.ROLLING))),
     ):
         members = zip(view.etcd.members or (), stores, strict=True)
-        reported = tuple(dataclasses.replace(m, storage_version=store) for m, store in members)
-        seen = dataclasses.replace(view, etcd=dataclasses.replace(view.etcd, members=reported))
+        reported = tuple(replace(m, storage_version=store) for m, store in members)
+        seen = replace(view, etcd=replace(view.etcd, members=reported))
         assert planner.plan(seen).steps == (wanted,)
     late = ((rollout.preparation_timer_key(step.record), view.now - rollout.DRY_RUN_TIMEOUT - 1),)
-    (step,) = planner.plan(dataclasses.replace(view, timers=late)).steps
+    (step,) = planner.plan(replace(view, timers=late)).steps
     assert isinstance(step, steps.RecordUpgrade) and step.record.phase is Phase.FAILED
 
 
@@ -354,7 +350,7 @@ def test_downgrade_converts_storage_first() -> None:
 def test_downgrade_starts_stopped_etcd_first(phase: Phase) -> None:
     view = in_phase(cluster(to="3.4.45-d"), phase)
     stopped = small.silent(Service.STOPPED)
-    assert small.do(dataclasses.replace(view, etcd=stopped)) == ["Start"]
+    assert small.do(replace(view, etcd=stopped)) == ["Start"]
 
 
 def test_downgrade_yields_to_other_changes() -> None:
@@ -363,7 +359,7 @@ def test_downgrade_yields_to_other_changes() -> None:
     assert small.do(view) == ["EnableDowngrade"]
     stale = small.changed(view, 1, stale=True)
     assert planner.plan(stale).steps == (steps.Grant("etcd/1", 1),)
-    leaves = small.changed(dataclasses.replace(view, dying=True), 0, alive=False)
+    leaves = small.changed(replace(view, dying=True), 0, alive=False)
     assert small.do(leaves) == ["MoveLeader", "RemoveMember"]
 
 
@@ -377,27 +373,27 @@ def test_failed_upgrade_is_not_retried() -> None:
 def test_restore_ends_upgrade() -> None:
     view = in_phase(cluster(), Phase.ROLLING, 1)
     assert view.generation is not None
-    later = dataclasses.replace(view.generation, number=2)
-    (step,) = planner.plan(dataclasses.replace(view, generation=later)).steps
+    later = replace(view.generation, number=2)
+    (step,) = planner.plan(replace(view, generation=later)).steps
     assert isinstance(step, steps.RecordUpgrade)
     assert (step.record.phase, step.record.reason) == (Phase.FAILED, "the cluster was replaced")
-    view = dataclasses.replace(view, generation=later, upgrade=step.record)
+    view = replace(view, generation=later, upgrade=step.record)
     assert planner.plan(view).steps == (
         steps.RecordUpgrade(Upgrade(2, OLD, NEW, generation=2)),
     ), "units run different releases"
-    view = dataclasses.replace(view, policy=Policy(upgrades="none"))
+    view = replace(view, policy=Policy(upgrades="none"))
     assert "`juju run etcd/leader upgrade`" in planner.plan(view).advisories[0].message
 
 
 def test_interrupted_rollback_is_reported():
     view = in_phase(cluster(), Phase.RETURNING, 1)
     assert view.generation is not None and view.upgrade is not None
-    failed = dataclasses.replace(view.upgrade, reason="etcd/0: it panics")
-    later = dataclasses.replace(view.generation, number=2)
-    view = dataclasses.replace(view, generation=later, upgrade=failed)
+    failed = replace(view.upgrade, reason="etcd/0: it panics")
+    later = replace(view.generation, number=2)
+    view = replace(view, generation=later, upgrade=failed)
     (step,) = planner.plan(view).steps
     assert isinstance(step, steps.RecordUpgrade)
-    plan = planner.plan(dataclasses.replace(view, upgrade=step.record))
+    plan = planner.plan(replace(view, upgrade=step.record))
     assert plan.steps == (), "a failed release is not retried"
     assert "etcd/0: it panics" in plan.advisories[0].message
 
@@ -405,8 +401,8 @@ def test_interrupted_rollback_is_reported():
 def test_paused_upgrade_grants_no_lock() -> None:
     view = in_phase(cluster(), Phase.ROLLING)
     assert view.upgrade is not None
-    paused = dataclasses.replace(view.upgrade, paused=True)
-    plan = planner.plan(dataclasses.replace(view, upgrade=paused))
+    paused = replace(view.upgrade, paused=True)
+    plan = planner.plan(replace(view, upgrade=paused))
     assert not [step for step in plan.steps if isinstance(step, steps.Grant)]
     assert "paused until you run resume-upgrade" in plan.message
 
@@ -414,11 +410,11 @@ def test_paused_upgrade_grants_no_lock() -> None:
 def test_paused_upgrade_still_rolls_back() -> None:
     view = in_phase(cluster(), Phase.ROLLING, 1, 2)
     assert view.upgrade is not None
-    view = dataclasses.replace(view, upgrade=dataclasses.replace(view.upgrade, paused=True))
+    view = replace(view, upgrade=replace(view.upgrade, paused=True))
     (step,) = planner.plan(small.changed(view, 1, upgrade_failure=Failure("1", "it panics"))).steps
     assert isinstance(step, steps.RecordUpgrade)
     assert (step.record.phase, step.record.paused) == (Phase.RETURNING, False)
-    again = dataclasses.replace(view, upgrade=dataclasses.replace(step.record, paused=True))
+    again = replace(view, upgrade=replace(step.record, paused=True))
     assert "resume-upgrade" in planner.plan(again).message
 
 
@@ -427,17 +423,17 @@ def test_paused_downgrade_has_no_timeout() -> None:
     view = in_phase(cluster(to="3.4.45-d"), Phase.DOWNGRADING_STORAGE)
     assert view.upgrade is not None
     key = rollout.preparation_timer_key(view.upgrade)
-    paused = dataclasses.replace(view.upgrade, paused=True)
+    paused = replace(view.upgrade, paused=True)
     assert key in planner.plan(view).timers
-    assert key not in planner.plan(dataclasses.replace(view, upgrade=paused)).timers
+    assert key not in planner.plan(replace(view, upgrade=paused)).timers
 
 
 def test_pause_releases_lock() -> None:
     """Units that join or leave wait for the lock to be released."""
     view = in_phase(cluster(1), Phase.ROLLING)
     assert view.upgrade is not None
-    paused = dataclasses.replace(view.upgrade, paused=True)
-    view = dataclasses.replace(view, upgrade=paused, restart_lock=RestartLock("etcd/1", 7))
+    paused = replace(view.upgrade, paused=True)
+    view = replace(view, upgrade=paused, restart_lock=RestartLock("etcd/1", 7))
     assert small.do(view) == ["ReleaseLock"]
 
 
@@ -449,8 +445,8 @@ def test_large_database_extends_dry_run() -> None:
         (rollout.preparation_timer_key(view.upgrade), view.now - 2 * rollout.DRY_RUN_TIMEOUT),
     )
     for size, given_up in ((0, True), (8 * 10**9, False)):
-        releases = dataclasses.replace(view.releases, size=size)
-        late = dataclasses.replace(view, timers=since, releases=releases)
+        releases = replace(view.releases, size=size)
+        late = replace(view, timers=since, releases=releases)
         assert ("RecordUpgrade" in small.do(late)) is given_up
 
 
@@ -461,12 +457,11 @@ def downgrading(phase: Phase, store: str) -> View:
     for number in range(3):
         view = small.changed(view, number, release=runs, staged=older, checked_upgrade=1)
     members = tuple(
-        dataclasses.replace(m, version="3.6.16", storage_version=store)
-        for m in view.etcd.members or ()
+        replace(m, version="3.6.16", storage_version=store) for m in view.etcd.members or ()
     )
-    etcd = dataclasses.replace(view.etcd, members=members)
+    etcd = replace(view.etcd, members=members)
     record = Upgrade(1, runs, older, phase, generation=1)
-    return dataclasses.replace(view, etcd=etcd, upgrade=record)
+    return replace(view, etcd=etcd, upgrade=record)
 
 
 def test_newer_release_cannot_join_downgrade() -> None:
@@ -480,8 +475,8 @@ def test_newer_release_cannot_join_downgrade() -> None:
 
 def enabled(view: View) -> View:
     """Return the view with members that report an enabled downgrade."""
-    members = tuple(dataclasses.replace(m, downgrading=True) for m in view.etcd.members or ())
-    return dataclasses.replace(view, etcd=dataclasses.replace(view.etcd, members=members))
+    members = tuple(replace(m, downgrading=True) for m in view.etcd.members or ())
+    return replace(view, etcd=replace(view.etcd, members=members))
 
 
 @pytest.mark.parametrize(
@@ -491,8 +486,8 @@ def enabled(view: View) -> View:
 def test_leftover_downgrade_is_cancelled(phase: Phase, generation: int, cancels: bool) -> None:
     view = enabled(downgrading(phase, "3.5.0"))
     assert view.upgrade
-    record = dataclasses.replace(view.upgrade, generation=generation)
-    planned = rollout.cancel_downgrade(dataclasses.replace(view, upgrade=record))
+    record = replace(view.upgrade, generation=generation)
+    planned = rollout.cancel_downgrade(replace(view, upgrade=record))
     assert planned == ((steps.CancelDowngrade(),) if cancels else None)
 
 
@@ -504,7 +499,7 @@ def test_join_waits_for_downgrade() -> None:
 
 def test_waiting_unit_does_not_block_downgrade() -> None:
     view = downgrading(Phase.DOWNGRADING_STORAGE, "3.6.0")
-    view = dataclasses.replace(view, units=(*view.units, Unit("etcd/3")))
+    view = replace(view, units=(*view.units, Unit("etcd/3")))
     assert small.do(view) == ["EnableDowngrade"]
 
 
@@ -519,15 +514,15 @@ def test_upgraded_storage_aborts_downgrade():
     view = downgrading(Phase.ROLLING, "3.6.0")
     (step,) = planner.plan(view).steps
     assert isinstance(step, steps.RecordUpgrade) and step.record.phase is Phase.RETURNING
-    turn = dataclasses.replace(view, restart_lock=RestartLock(view.me, 7), leader=False)
+    turn = replace(view, restart_lock=RestartLock(view.me, 7), leader=False)
     assert steps.Restart("3.5.36-b") not in planner.plan(turn).steps
 
 
 def test_patch_rescues_member_without_rollback() -> None:
     patch = "3.6.17-d"
     view = in_phase(cluster(1, to=NEXT), Phase.ROLLING, 0, 1, 2)
-    failed = dataclasses.replace(view.etcd, service=Service.FAILED, local_id=None)
-    view = dataclasses.replace(view, etcd=failed, releases=Releases(NEXT, patch, OLD, "3.6"))
+    failed = replace(view.etcd, service=Service.FAILED, local_id=None)
+    view = replace(view, etcd=failed, releases=Releases(NEXT, patch, OLD, "3.6"))
     assert direct_switch.patch_failed_member(view) == (steps.Switch(patch), steps.Start())
     patched = small.changed(view, 1, release=patch, previous_release=NEXT)
     assert not rollout.target_release(patched, patched.units[1]), "the unit must keep the patch"
@@ -544,14 +539,14 @@ def restoring(view: View) -> View:
     assert view.generation
     source = generation.Source.BACKUP
     proposal = Generation(2, "next", source, view.generation.initial_members)
-    return dataclasses.replace(view, proposal=proposal)
+    return replace(view, proposal=proposal)
 
 
 def test_incompatible_initial_member_fails_restore() -> None:
     far = Releases("3.7.3-d", "3.7.3-d")
     view = restoring(cluster(2, disk=Disk(), releases=far, etcd=small.silent()))
-    stopped = dataclasses.replace(view.etcd, service=Service.STOPPED)
-    (step,) = planner.plan(dataclasses.replace(view, etcd=stopped)).steps
+    stopped = replace(view.etcd, service=Service.STOPPED)
+    (step,) = planner.plan(replace(view, etcd=stopped)).steps
     assert isinstance(step, steps.Fail)
     assert "3.7.3" in step.reason and "3.5.35" in step.reason
 
@@ -585,7 +580,7 @@ def test_distant_versions_withdraw_restore(other: str, withdrawn: bool) -> None:
 def test_rollback_keeps_old_release() -> None:
     view = small.changed(cluster(1), 2, release=NEW)
     assert view.generation
-    back = dataclasses.replace(view.generation, number=3, source=generation.Source.PREVIOUS)
+    back = replace(view.generation, number=3, source=generation.Source.PREVIOUS)
     stopped, disk = small.silent(Service.STOPPED), Disk(retained=(back.token,))
-    view = dataclasses.replace(view, generation=back, etcd=stopped, disk=disk)
+    view = replace(view, generation=back, etcd=stopped, disk=disk)
     assert small.do(view) == ["PutBack", "Start"]

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 import pytest
 
 from cluster import plan as planner
@@ -11,6 +9,7 @@ from cluster.model import steps, upgrade_record
 from cluster.model.upgrade_record import Phase, Upgrade
 from cluster.model.view import Policy, Releases, View
 from cluster.upgrade import preflight, rollout
+from support.any_record import replace
 from unit.cluster import test_plan as small
 from unit.cluster.upgrade.test_release_transfer import JOINS, newcomer
 
@@ -86,13 +85,13 @@ def after_first_upgrade(offered: str, data: str, **changes: object) -> tuple[ste
     """Return the leader's step when all members have run 3.5 for a while, on the way to 3.6."""
     record = Upgrade(1, V34, V35, Phase.ROLLING, generation=1, goal=V36)
     view = cluster(V35, offered)
-    view = dataclasses.replace(
+    view = replace(
         view,
-        upgrade=dataclasses.replace(record, **changes),
-        releases=dataclasses.replace(view.releases, data=data),
+        upgrade=replace(record, **changes),
+        releases=replace(view.releases, data=data),
     )
     timers = ((rollout.healthy_timer_key(view), view.now - 60),)
-    return rollout.advance(dataclasses.replace(view, timers=timers)) or ()
+    return rollout.advance(replace(view, timers=timers)) or ()
 
 
 @pytest.mark.parametrize("paused", [False, True])
@@ -120,7 +119,7 @@ def test_route_ends_after_failure_or_new_goal(offered: str, reason: str):
 )
 def test_new_unit_joins_with_the_members_release(runs: str, expected: list[str]):
     view = newcomer(cluster(runs, V36, "none"), V36)
-    view = dataclasses.replace(view, releases=Releases(V36, V36, bundled=BUNDLED))
+    view = replace(view, releases=Releases(V36, V36, bundled=BUNDLED))
     assert small.do(view) == expected
 
 

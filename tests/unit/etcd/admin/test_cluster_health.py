@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import re
 
 import pytest
@@ -11,6 +10,7 @@ from cluster.model import view
 from cluster.model.view import Alarm, Member
 from etcd.admin.health import EndpointHealth, Health
 from etcd.client import responses
+from support.any_record import replace
 
 URLS = [f"https://198.18.0.1{i}:2379" for i in range(3)]
 MEMBERS = tuple(
@@ -49,7 +49,7 @@ def test_healthy_text_and_results_agree():
 
 @pytest.mark.parametrize(("free", "warned"), [(17 * 1024**3, False), (9 * 1024**3, True)])
 def test_free_disk_space_below_quota_gives_a_warning(free: int, warned: bool):
-    report = dataclasses.replace(HEALTHY, free=free)
+    report = replace(HEALTHY, free=free)
     assert ("will run short" in report.to_text()) is warned
     assert report.to_results()["disk-free"] == str(free)
 
@@ -60,7 +60,7 @@ def test_problems_are_listed():
         EndpointHealth(URLS[2], False, 0.0, "no answer"),
     )
     alarm = Alarm(11, "NOSPACE")
-    sick = dataclasses.replace(HEALTHY, endpoints=endpoints, alarms=(alarm,), problem="no leader")
+    sick = replace(HEALTHY, endpoints=endpoints, alarms=(alarm,), problem="no leader")
     assert not sick.healthy
     assert "cluster is unhealthy: no leader" in sick.to_text()
     assert f"{URLS[2]} is unhealthy: no answer" in sick.to_text()
@@ -72,23 +72,22 @@ def test_problems_are_listed():
 @pytest.mark.parametrize("names", [(), ("", "", ""), ("By_Hand", "a.b", "https://x"), ("a", "a")])
 def test_result_keys_are_valid_for_any_names(names):
     members = tuple(
-        dataclasses.replace(member, name=name)
-        for member, name in zip(MEMBERS, names, strict=False)
+        replace(member, name=name) for member, name in zip(MEMBERS, names, strict=False)
     )
-    keys = dataclasses.replace(HEALTHY, members=members).to_results()
+    keys = replace(HEALTHY, members=members).to_results()
     assert all(re.fullmatch(r"[a-z0-9]([a-z0-9.-]*[a-z0-9])?", key) for key in keys), keys
     assert sum(key.endswith(".url") for key in keys) == len(HEALTHY.endpoints)
 
 
 def test_learner_or_empty_member_list_is_unhealthy():
-    learner = dataclasses.replace(MEMBERS[2], learner=True)
-    assert not dataclasses.replace(HEALTHY, members=(*MEMBERS[:2], learner)).healthy
-    assert not dataclasses.replace(HEALTHY, members=(), endpoints=()).healthy
+    learner = replace(MEMBERS[2], learner=True)
+    assert not replace(HEALTHY, members=(*MEMBERS[:2], learner)).healthy
+    assert not replace(HEALTHY, members=(), endpoints=()).healthy
 
 
 def test_mixed_versions_are_listed():
-    new = dataclasses.replace(STATUSES[2], version="3.6.8", storage_version="3.6.0")
-    mixed = dataclasses.replace(HEALTHY, statuses=(*STATUSES[:2], new), cluster_version="3.5.0")
+    new = replace(STATUSES[2], version="3.6.8", storage_version="3.6.0")
+    mixed = replace(HEALTHY, statuses=(*STATUSES[:2], new), cluster_version="3.5.0")
     lines, keys = mixed.to_text().splitlines(), mixed.to_results()
     assert (
         "members run different versions: etcd 3.5.16 on etcd-0, etcd-1; etcd 3.6.8 on etcd-2"
@@ -102,14 +101,12 @@ def test_mixed_versions_are_listed():
 
 
 def test_single_version_is_not_listed():
-    words = dataclasses.replace(HEALTHY, cluster_version="3.5.0").to_text()
+    words = replace(HEALTHY, cluster_version="3.5.0").to_text()
     assert "different versions" not in words and "cluster version" not in words
 
 
 def test_lagging_cluster_version_is_listed():
-    assert (
-        "cluster version 3.4.0" in dataclasses.replace(HEALTHY, cluster_version="3.4.0").to_text()
-    )
+    assert "cluster version 3.4.0" in replace(HEALTHY, cluster_version="3.4.0").to_text()
 
 
 @pytest.mark.parametrize(
@@ -124,10 +121,10 @@ def test_lagging_cluster_version_is_listed():
     ],
 )
 def test_reason_key_matches_health_result(changes, last_status, expected):
-    assert dataclasses.replace(HEALTHY, **changes).reason(last_status) == expected
+    assert replace(HEALTHY, **changes).reason(last_status) == expected
 
 
 def test_alarms_are_unknown_if_they_cannot_be_listed():
-    keys = dataclasses.replace(HEALTHY, alarms=None).to_results()
+    keys = replace(HEALTHY, alarms=None).to_results()
     assert (keys["healthy"], keys["alarms"]) == ("false", "unknown")
     assert keys["problem"]

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
 
 from cluster.model.view import Member
 from etcd.admin import formatting
 from etcd.admin.formatting import Endpoints
 from etcd.client import responses
+from support.any_record import replace
 
 MEMBER = Member(10, "etcd-0", ("https://198.18.0.10:2380",), ("https://198.18.0.10:2379",))
 STATUS = responses.EndpointStatus(
@@ -29,7 +29,7 @@ def test_endpoint_table_shows_roles_and_errors():
 
 def test_member_tables_fit_a_terminal():
     url, member_id = "https://172.31.100.100:2379", 2**64 - 1
-    status = dataclasses.replace(
+    status = replace(
         STATUS, member_id=member_id, db_size=10**8, db_in_use=10**8, raft_applied=10**7
     )
     probes = (responses.Probe(url, status), responses.Probe(url, None, "a long error " * 20))
@@ -40,7 +40,7 @@ def test_member_tables_fit_a_terminal():
 
 
 def test_endpoint_table_shows_versions():
-    new = dataclasses.replace(STATUS, version="3.6.8", storage_version="3.6.0")
+    new = replace(STATUS, version="3.6.8", storage_version="3.6.0")
     table = Endpoints((responses.Probe(new.endpoint, new),), "3.5.0").table()
     assert "| 3.6.8   | 3.6.0 " in table and table.endswith("\ncluster version 3.5.0")
 
@@ -61,7 +61,7 @@ def test_table_cell_cannot_add_rows():
 
 
 def test_records_are_valid_json():
-    follower = dataclasses.replace(STATUS, member_id=11)
+    follower = replace(STATUS, member_id=11)
     probes = tuple(responses.Probe(each.endpoint, each) for each in (STATUS, follower))
     told = json.loads(formatting.to_json(Endpoints(probes, "3.5.0").records()))
     assert told[0]["is_leader"] and told[1]["member_id"] == "b" and not told[1]["is_leader"]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import os
 import time
 import types
@@ -11,6 +10,7 @@ import pytest
 
 from cluster.model.view import Fault
 from etcd.faults import fault_reports, stall
+from support.any_record import replace
 
 OLDER = stall.Sample(at=100.0, applied=50, syncs=((1.0, 100.0), (1.0, 100.0)))
 
@@ -33,7 +33,7 @@ OLDER = stall.Sample(at=100.0, applied=50, syncs=((1.0, 100.0), (1.0, 100.0)))
     ],
 )
 def test_diagnosis_distinguishes_hung_from_busy_or_slow(changes, stalled_for, expected):
-    newer = dataclasses.replace(OLDER, at=110.0, **changes)
+    newer = replace(OLDER, at=110.0, **changes)
     assert stall.diagnose(OLDER, newer, stalled_for) is expected
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import hashlib
 import json
 import pathlib
@@ -25,6 +24,7 @@ from etcd.server.exit_reason import Failure, FailureKind
 from keeper import systemd_unit
 from machine import processes, systemd
 from support import start_script
+from support.any_record import replace
 
 CONFIG = etcd_config.Config(
     name="etcd-0",
@@ -39,7 +39,7 @@ CONFIG = etcd_config.Config(
 
 @pytest.mark.parametrize("version", [(3, 4, 23), (3, 5, 16), (3, 6, 11), (3, 7, 1)])
 def test_config_uses_options_of_its_version(version):
-    text = etcd_config.render(dataclasses.replace(CONFIG, version=version))
+    text = etcd_config.render(replace(CONFIG, version=version))
     told = yaml.safe_load(text)
     experimental = [key for key in told if key.startswith("experimental-")]
     assert bool(experimental) == (version < (3, 6, 0))
@@ -54,7 +54,7 @@ def test_config_uses_options_of_its_version(version):
 
 
 def test_bootstrap_config_has_initial_cluster():
-    founding = dataclasses.replace(
+    founding = replace(
         CONFIG,
         token="abc",
         initial=InitialClusterState.NEW,
@@ -68,7 +68,7 @@ def test_bootstrap_config_has_initial_cluster():
 
 def test_plaintext_url_is_rejected():
     with pytest.raises(errors.EtcdError, match="only serves TLS"):
-        dataclasses.replace(CONFIG, metrics_urls=("http://127.0.0.1:2381",))
+        replace(CONFIG, metrics_urls=("http://127.0.0.1:2381",))
 
 
 def test_ipv6_url_has_brackets():
@@ -106,7 +106,7 @@ def machine(tmp_path, monkeypatch):
 def test_ensure_config_reports_changes(machine):
     assert etcd_config.ensure_config(CONFIG)
     assert not etcd_config.ensure_config(CONFIG)
-    assert etcd_config.ensure_config(dataclasses.replace(CONFIG, heartbeat_ms=200))
+    assert etcd_config.ensure_config(replace(CONFIG, heartbeat_ms=200))
 
 
 def test_unit_file_has_hardening_and_start_conditions(machine):
@@ -368,7 +368,7 @@ def held_root(machine) -> DataRoot:
     """Return a data root whose unconfirmed data has started on hold."""
     root = closed_root(machine)
     etcd_config.CRL.touch()
-    etcd_config.ensure_config(dataclasses.replace(CONFIG, revoked=etcd_config.CRL))
+    etcd_config.ensure_config(replace(CONFIG, revoked=etcd_config.CRL))
     hold.request()
     assert started(machine) == str(hold.CONFIG)
     return root
@@ -443,14 +443,14 @@ def test_unblocking_restarts_running_etcd(machine, ran):
 
 @pytest.mark.parametrize("version", [(3, 4, 23), (3, 5, 16), (3, 6, 11), (3, 7, 1)])
 def test_first_start_options_need_no_restart(machine, version):
-    usual = dataclasses.replace(CONFIG, version=version)
-    first = dataclasses.replace(usual, compare=False)
+    usual = replace(CONFIG, version=version)
+    first = replace(usual, compare=False)
     service.ensure_unit(machine)
     assert etcd_config.ensure_config(first)
     started(machine)
     assert etcd_config.ensure_config(usual)
     assert not service.needs_restart()
-    etcd_config.ensure_config(dataclasses.replace(usual, gateway=False))
+    etcd_config.ensure_config(replace(usual, gateway=False))
     assert service.needs_restart()
 
 
@@ -459,9 +459,7 @@ def test_config_or_ca_change_needs_restart(machine):
         (etcd_config.TLS / name).mkdir(parents=True)
         (etcd_config.TLS / name / "ca.pem").write_text("CA 1")
     service.ensure_unit(machine)
-    etcd_config.ensure_config(
-        dataclasses.replace(CONFIG, token="t", initial=InitialClusterState.NEW)
-    )
+    etcd_config.ensure_config(replace(CONFIG, token="t", initial=InitialClusterState.NEW))
     assert not service.needs_restart()
     started(machine)
     assert not service.needs_restart()
@@ -471,7 +469,7 @@ def test_config_or_ca_change_needs_restart(machine):
     assert not service.needs_restart()
     (etcd_config.TLS / "server" / "cert.pem").write_text("a new leaf")
     assert not service.needs_restart()
-    etcd_config.ensure_config(dataclasses.replace(CONFIG, quota_bytes=1024**3))
+    etcd_config.ensure_config(replace(CONFIG, quota_bytes=1024**3))
     assert service.needs_restart()
     started(machine)
     assert not service.needs_restart()

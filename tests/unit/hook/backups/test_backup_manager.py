@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
 import types
 
@@ -28,6 +27,7 @@ from hook.context.settings import Settings
 from keeper import systemd_unit
 from relations.peer import schema
 from support import fake_unit, memory_store
+from support.any_record import replace
 
 
 def taken(version: str, storage: str = "") -> types.SimpleNamespace:
@@ -89,7 +89,7 @@ def test_failed_archive_replay_falls_back_to_the_backup(tmp_path, monkeypatch):
         restore.prepare(mine._node, proposal, initial_member, mine)
     peers.published = Unit("etcd/0", failure=Failure("x", str(caught.value)))
     assert mine._latest_source(mine._assess()).revision == 20, "the wording is ignored"
-    peers.published = dataclasses.replace(peers.published, replay_failed=True)
+    peers.published = replace(peers.published, replay_failed=True)
     found = mine._latest_source(mine._assess())
     assert (found.source, found.revision) == ("remote", 10)
 

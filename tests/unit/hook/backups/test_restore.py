@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import datetime
 import hashlib
 import os
@@ -38,6 +37,7 @@ from hook.backups import restore
 from hook.backups.manager import Backups
 from machine import files
 from support import fake_unit
+from support.any_record import replace
 
 if TYPE_CHECKING:
     pass
@@ -77,7 +77,7 @@ def high_of(made: Generation) -> int:
 @pytest.mark.parametrize("newest", ["live", "told", "record", "backups", "snapshot"])
 def test_first_revision_exceeds_all_known_revisions(tmp_path, newest):
     known = {"live": 1, "told": 2, "record": 3, "backups": 4, "snapshot": 5, newest: 7000}
-    record = dataclasses.replace(OLD, detail=SourceDetail(first_revision=known["record"]))
+    record = replace(OLD, detail=SourceDetail(first_revision=known["record"]))
     node = unit(tmp_path, known["live"], 10**6, known["told"], record)
     detail = SourceDetail(revision=known["snapshot"], first_revision=known["backups"])
     made = restore.build_proposal(node, detail)
@@ -313,7 +313,7 @@ def test_restore_replaces_unusable_attached_data(tmp_path):
     node, detail = fake_unit.create(tmp_path, peers), SourceDetail(revision=5)
     with pytest.raises(errors.DataError, match="attached disks"):
         restore.build_proposal(node, detail)
-    peers.published = dataclasses.replace(told, failure=Failure("x", "the log is damaged"))
+    peers.published = replace(told, failure=Failure("x", "the log is damaged"))
     assert restore.build_proposal(node, detail).number == 1
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import types
 
 import pytest
@@ -22,6 +21,7 @@ from commands.recovery import restore, restore_source
 from hook.backups import restore as backups_restore
 from hook.context.local_state import LocalState
 from support import fake_unit
+from support.any_record import replace
 
 DETAIL = SharedFile(
     unit="etcd/0",
@@ -66,14 +66,14 @@ def test_file_is_served_at_proposed_url(served, tmp_path, monkeypatch):
 
 
 def test_remote_backup_is_not_served(served, tmp_path, monkeypatch):
-    backup = dataclasses.replace(RECORD, detail=RemoteBackup())
+    backup = replace(RECORD, detail=RemoteBackup())
     backups_restore.start_share(node(tmp_path, monkeypatch), backup)
     assert served.share is None
 
 
 LONG_AGO = 1.0
-ROLLED_BACK = dataclasses.replace(RECORD, detail=SourceDetail())
-CONFIRMED = dataclasses.replace(RECORD, confirmed=True)
+ROLLED_BACK = replace(RECORD, detail=SourceDetail())
+CONFIRMED = replace(RECORD, confirmed=True)
 
 
 @pytest.mark.parametrize(
@@ -85,7 +85,7 @@ CONFIRMED = dataclasses.replace(RECORD, confirmed=True)
         ({"committed": CONFIRMED}, False),
         ({"committed": RECORD, "began": LONG_AGO}, False),  # timed out
         (
-            {"committed": dataclasses.replace(RECORD, detail=SourceDetail())},
+            {"committed": replace(RECORD, detail=SourceDetail())},
             False,
         ),  # rolled back
         ({"proposal": RECORD, "unit": "etcd/1"}, False),  # another unit serves the file

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import pathlib
 import re
 
@@ -266,7 +265,7 @@ def test_integer_outside_its_limits_is_rejected(name):
     "word", re.findall(r"\b([a-z]+)=", OPTIONS["backup-retention"]["description"])
 )
 def test_retention_rules_match_description(word):
-    fields = {field.name for field in dataclasses.fields(schedule.Retention)}
+    fields = set(schedule.Retention.__struct_fields__)
     described = re.findall(r"\b([a-z]+)=", OPTIONS["backup-retention"]["description"])
     assert set(described) == fields and word in fields
     for unit in ("h", "d", "w") if word == "age" else ("",):

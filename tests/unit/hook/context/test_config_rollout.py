@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import json
 import os
 import pathlib
@@ -25,6 +24,7 @@ from hook.context.settings import Settings, SettingsError
 from hook.context.unit import Node
 from machine import files, juju_exec
 from support import fake_unit
+from support.any_record import replace
 
 CONFIG = yaml.safe_load((pathlib.Path(__file__).parents[4] / "config.yaml").read_text())
 DEFAULTS = {key: o["default"] for key, o in CONFIG["options"].items() if "default" in o}
@@ -169,7 +169,7 @@ def test_rejection_is_withdrawn_whatever_its_wording(application):
     wanted = Settings.parse(application.raw).fingerprint
     unit = application.told["etcd/1"]
     rejection = view.Failure(wanted, "too much (etcd/9)")
-    application.told["etcd/1"] = dataclasses.replace(unit, rejected_options=rejection)
+    application.told["etcd/1"] = replace(unit, rejected_options=rejection)
     application.all_agree()
     assert application.state[config_rollout.REFUSED_BY] == f"{wanted} etcd/1"
     application.told["etcd/1"] = unit

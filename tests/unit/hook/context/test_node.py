@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import errno
 import os
 import pathlib
@@ -27,6 +26,7 @@ from hook.lifecycle import admin_command
 from hook.reconcile import driver
 from machine import procfs
 from support import fake_unit
+from support.any_record import replace
 
 RESTORED = Generation(
     2, "two", generation.Source.BACKUP, (InitialMember("etcd/0", "https://a:2380"),)
@@ -55,7 +55,7 @@ def put(made: Node, token: str, *, closed: bool) -> None:
 def test_admin_certificate_changes_while_clients_are_blocked(
     tmp_path, token, closed, confirmed, expected
 ):
-    made = unit(tmp_path, dataclasses.replace(RESTORED, confirmed=confirmed))
+    made = unit(tmp_path, replace(RESTORED, confirmed=confirmed))
     if token:
         put(made, token, closed=closed)
     assert made.current_admin_tls().cert.parent.name == expected

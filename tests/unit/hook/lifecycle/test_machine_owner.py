@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import errno
 import json
 import os
@@ -30,6 +29,7 @@ from hook.reconcile import fast_path
 from keeper import systemd_unit
 from machine import files, libraries, processes, systemd
 from relations.peer import goal_state
+from support.any_record import replace
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -123,9 +123,7 @@ def test_binaries_and_empty_dirs_are_no_etcd(machine: Machine):
     assert machine_owner.claim(FIRST, new)
 
 
-@pytest.mark.parametrize(
-    "second", [SECOND, dataclasses.replace(FIRST, unit="etcd/1")], ids=["other", "same"]
-)
+@pytest.mark.parametrize("second", [SECOND, replace(FIRST, unit="etcd/1")], ids=["other", "same"])
 def test_second_unit_is_rejected(machine: Machine, second: machine_owner.Owner):
     machine.place(FIRST)
     machine_owner.claim(FIRST, new)
@@ -158,7 +156,7 @@ def test_claim_waits_for_cleanup(machine: Machine, monkeypatch: pytest.MonkeyPat
     )
     monkeypatch.setattr(time, "monotonic", lambda: now[0])
     monkeypatch.setattr(time, "sleep", sleep)
-    assert machine_owner.claim(dataclasses.replace(FIRST, unit="etcd/1"), new)
+    assert machine_owner.claim(replace(FIRST, unit="etcd/1"), new)
     assert now[0] >= ends
 
 
@@ -200,13 +198,13 @@ def test_same_application_takes_over(machine: Machine):
     kept = machine.keep("db")
     note = machine.record.with_name("etcd-0.json")
     note.write_text("{}")
-    assert machine_owner.claim(dataclasses.replace(FIRST, unit="etcd/4"), new)
+    assert machine_owner.claim(replace(FIRST, unit="etcd/4"), new)
     assert kept.exists()
     assert note.exists()
 
 
 @pytest.mark.parametrize(
-    "second", [SECOND, dataclasses.replace(FIRST, model_uuid="uuid-2")], ids=["other", "same name"]
+    "second", [SECOND, replace(FIRST, model_uuid="uuid-2")], ids=["other", "same name"]
 )
 def test_orphaned_data_gets_working_advice(machine: Machine, second: machine_owner.Owner):
     machine_owner.claim(FIRST, new)
@@ -271,7 +269,7 @@ def test_claim_clears_foreign_state(machine: Machine):
     for path in (machine.record.with_name("etcd-0.json"), machine.memory / "since.json"):
         path.write_text("{}")
     (machine.memory / "other-3.db").touch()
-    machine_owner.claim(dataclasses.replace(FIRST, model_uuid="uuid-2"), new)
+    machine_owner.claim(replace(FIRST, model_uuid="uuid-2"), new)
     assert [p.name for p in machine.record.parent.iterdir()] == ["owner.json"]
     assert [p.name for p in machine.memory.iterdir()] == ["other-3.db"]
 
@@ -517,7 +515,7 @@ def test_cleanup_is_skipped_if_unit_is_back(
     lines = text.splitlines()
     assert f"ConditionPathExists=!{tmp_path}/unit-etcd-0" in lines
     (condition,) = (x.partition("=")[2] for x in lines if x.startswith("ExecCondition="))
-    records = (None, FIRST, dataclasses.replace(FIRST, unit="etcd/01"), SECOND)
+    records = (None, FIRST, replace(FIRST, unit="etcd/01"), SECOND)
     for record, cleans in zip(records, (True, True, False, False), strict=True):
         if record:
             machine_owner.FILE.write_text(record.to_json())

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
 import pathlib
 import types
@@ -25,6 +24,7 @@ from hook.unit_status import UnitStatus
 from keeper import systemd_unit
 from machine import apt, files, juju_exec, procfs, systemd
 from relations.peer.relation import Peers
+from support.any_record import replace
 
 BUNDLED = "etcd-3.6.16-0123456789ab.tar.gz"
 RELEASED = {"authorities-mark": "some"}
@@ -105,9 +105,7 @@ def test_missing_ca_secret_does_not_stop_install(
     monkeypatch.setattr(charm.EtcdCharm, "_reconcile", lambda *_: None)
     told = {"state": json.dumps({"authorities-mark": "some"})}
     cluster = testing.PeerRelation("cluster", local_app_data=told)
-    context.run(
-        context.on.install(), dataclasses.replace(before, leader=True, relations={cluster})
-    )
+    context.run(context.on.install(), replace(before, leader=True, relations={cluster}))
     assert machine.busy
 
 
@@ -261,7 +259,7 @@ def test_no_resource_installs_bundled_release(
 
 def deployed(before: testing.State, state: dict[str, str], source: str = "auto") -> testing.State:
     cluster = testing.PeerRelation("cluster", local_app_data={"state": json.dumps(state)})
-    return dataclasses.replace(before, relations={cluster}, config={"etcd-source": source})
+    return replace(before, relations={cluster}, config={"etcd-source": source})
 
 
 @pytest.mark.parametrize("event", ["install", "upgrade_charm"])
@@ -286,17 +284,13 @@ def test_source_follows_option_and_cluster(
 
 def test_resource_outranks_source(context, machine, before, tmp_path):
     (tmp_path / "none").write_bytes(b"a release")
-    context.run(
-        context.on.install(), dataclasses.replace(before, config={"etcd-source": "bundled"})
-    )
+    context.run(context.on.install(), replace(before, config={"etcd-source": "bundled"}))
     assert machine.tarballs == ["none"]
 
 
 def test_new_deployment_keeps_bundled_source(context, machine, before, monkeypatch):
     monkeypatch.setattr(charm.EtcdCharm, "_reconcile", lambda *_: None)
-    after = context.run(
-        context.on.install(), dataclasses.replace(deployed(before, {}), leader=True)
-    )
+    after = context.run(context.on.install(), replace(deployed(before, {}), leader=True))
     assert "authorities-mark" in next(iter(after.relations)).local_app_data["state"]
     context.run(context.on.upgrade_charm(), after)
     assert machine.tarballs == [BUNDLED, BUNDLED]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import pathlib
 import shutil
 
@@ -18,6 +17,7 @@ from etcd.server import service
 from hook.lifecycle import release_transfer
 from relations.peer import schema
 from support import fake_unit, programs
+from support.any_record import replace
 
 
 class Network:
@@ -77,9 +77,7 @@ def test_download_tries_next_member(
 ):
     node = machine(tmp_path / "new", monkeypatch, "3.6.16")
     attached = staging.staged()
-    release_transfer.fetch_release(
-        node, (dataclasses.replace(loan, url="https://away:1/snapshot.db"), loan)
-    )
+    release_transfer.fetch_release(node, (replace(loan, url="https://away:1/snapshot.db"), loan))
     assert (staging.active(), staging.staged()) == (loan.release, attached)
     assert service.version() == (3, 5, 35)
     assert not list(node.download_dir.iterdir())
@@ -98,7 +96,7 @@ def test_bad_download_changes_nothing(
 ):
     node = machine(tmp_path / "new", monkeypatch, "3.6.16")
     with pytest.raises(errors.InstallError, match=f"{why}.*or attach a release of 3.5.35"):
-        release_transfer.fetch_release(node, (dataclasses.replace(loan, **wrong),))
+        release_transfer.fetch_release(node, (replace(loan, **wrong),))
     assert service.version() == (3, 6, 16)
 
 

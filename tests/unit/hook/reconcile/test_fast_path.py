@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
 import pathlib
 import time
@@ -23,6 +22,7 @@ from hook.context.unit import Observation
 from hook.reconcile import fast_path, observe
 from hook.unit_status import UnitStatus
 from machine import apt
+from support.any_record import replace
 from tls import certificate, pem_files
 
 MEMBERS = tuple(
@@ -76,8 +76,8 @@ def test_unit_keeps_its_status_if_nothing_changed(unit):
 
 
 def test_writes_do_not_count_as_change(unit):
-    moved = tuple(dataclasses.replace(member, raft_index=1000) for member in MEMBERS)
-    unit.etcd = dataclasses.replace(ETCD, members=moved)
+    moved = tuple(replace(member, raft_index=1000) for member in MEMBERS)
+    unit.etcd = replace(ETCD, members=moved)
     assert fast_path.status_if_unchanged() == MESSAGE
 
 
@@ -85,8 +85,8 @@ def test_writes_do_not_count_as_change(unit):
     "change",
     [
         {"members": MEMBERS[:2]},
-        {"members": (*MEMBERS[:2], dataclasses.replace(MEMBERS[2], healthy=False))},
-        {"members": (*MEMBERS[:2], dataclasses.replace(MEMBERS[2], corrupt=True))},
+        {"members": (*MEMBERS[:2], replace(MEMBERS[2], healthy=False))},
+        {"members": (*MEMBERS[:2], replace(MEMBERS[2], corrupt=True))},
         {"members": None},
         {"leader": 2},
         {"leader": None},
@@ -98,7 +98,7 @@ def test_writes_do_not_count_as_change(unit):
     ids=str,
 )
 def test_cluster_change_needs_reconcile(unit, change):
-    unit.etcd = dataclasses.replace(ETCD, **change)
+    unit.etcd = replace(ETCD, **change)
     assert fast_path.status_if_unchanged() == ""
 
 

@@ -25,6 +25,7 @@ from machine import files
 from relations import haproxy
 from relations.peer import goal_state, schema
 from support import fake_unit
+from support.any_record import replace
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -173,7 +174,7 @@ def test_leader_answers_a_drain_request(start, tmp_path):
 def test_isolated_member_asks_leader_to_drain_it(start):
     hook = start(state={"load-balancer": "true"})
     hook.charm.peers.is_leader = lambda: False
-    isolated = (dataclasses.replace(MEMBERS[0], healthy=False), *MEMBERS[1:])
+    isolated = (replace(MEMBERS[0], healthy=False), *MEMBERS[1:])
     for members, drains in ((isolated, "etcd-0"), (MEMBERS, None), (None, "etcd-0")):
         hook.balancer.update(members)
         assert hook.charm.peers.extras("etcd/0").get("drains") == drains

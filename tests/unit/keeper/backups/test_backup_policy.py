@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import time
 
 import pytest
@@ -13,6 +12,7 @@ from backup.keeper_status import Status
 from keeper.backups import policy
 from keeper.backups.policy import Poll, Timers, Verifying, View
 from support import keeper_config, memory_store
+from support.any_record import replace
 
 NOW = time.time()
 
@@ -24,7 +24,7 @@ def decide(age: float, interval: float = 30.0, **changes) -> policy.Step:
     stored = assess(Stored("here", listing, has_keys=False), config.claimant, 7)
     poll, done = Poll(7, 9, "3.5.16", elected=True), (policy.ListFolder, policy.Supervise)
     view = View(NOW, config, poll, stored, Status(), done=done)
-    return policy.next_step(dataclasses.replace(view, **changes))
+    return policy.next_step(replace(view, **changes))
 
 
 @pytest.mark.parametrize(

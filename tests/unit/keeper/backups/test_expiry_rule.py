@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
 import time
 
@@ -17,6 +16,7 @@ from backup.remote.error_map import Kind, RemoteError
 from backup.remote.settings import Settings
 from keeper.backups.replicator import Replicator
 from support import memory_store
+from support.any_record import replace
 from support.memory_store import DAY
 from support.scheduled_unit import KEYS, Owner, build_copy_job
 
@@ -138,7 +138,7 @@ def test_folder_that_stopped_release_1_1_is_used_again(site):
 def test_folder_of_the_first_release_gets_an_owner_and_a_signed_backup(site):
     """Its backups are unsigned, so they are never verified, and nothing else clears an error."""
     memory_store.add(site.store, 0, site.etcd.written, verified_at=None)
-    site.keeper.status = dataclasses.replace(site.keeper.status, verification_error="interrupted")
+    site.keeper.status = replace(site.keeper.status, verification_error="interrupted")
     status = site.wait(0, writes=0)
     assert status.verified_id and not status.problem_message(site.now)
     assert not any(site.wait(10).mismatch for _ in range(8)) and OWNER in site.store.objects

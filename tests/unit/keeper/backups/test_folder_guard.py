@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import os
 import types
 
@@ -22,6 +21,7 @@ from backup.standby.survey import Survey
 from keeper.backups.archiver_supervisor import ArchiverSupervisor
 from keeper.backups.replicator import Replicator
 from support import keeper_config, memory_store
+from support.any_record import replace
 from support.scheduled_unit import INTERVAL, KEYS, Owner, build_copy_job
 
 
@@ -178,7 +178,7 @@ def test_secondary_remote_records_a_revert_and_notices_an_unmount(unit, monkeypa
     assert memory_store.folder(copy).read().reverted == {7}
     copy.objects.clear()
     with pytest.raises(error_map.RemoteError, match="start-over"):
-        replicator._sync(dataclasses.replace(job, elected=True))
+        replicator._sync(replace(job, elected=True))
     assert not copy.objects
 
 

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 import pytest
 
 from backup import keeper_files
 from backup.catalog.owner import Heartbeat, Owner
 from support import memory_store
+from support.any_record import replace
 from support.scheduled_unit import HOUR, Unit
 from unit.keeper.backups.test_replicator import Copied
 
@@ -20,7 +19,7 @@ def deploy(tmp_path, monkeypatch, **changes) -> Unit:
     unit = Unit(tmp_path, monkeypatch)
     config = keeper_files.Config.read(tmp_path / "config")
     changes = {**IDENTITY, "owner_wrote_at": int(unit.now), **changes}
-    (tmp_path / "config").write_text(dataclasses.replace(config, **changes).to_json())
+    (tmp_path / "config").write_text(replace(config, **changes).to_json())
     return unit
 
 

@@ -6,6 +6,7 @@ import time
 from typing import TYPE_CHECKING
 
 import pytest
+from msgspec import structs
 
 from backup import keeper_files
 from backup.catalog import pins
@@ -58,7 +59,7 @@ def copied(
     store: memory_store.Store, config: keeper_files.Config, tmp_path: pathlib.Path
 ) -> dict[str, object]:
     """Run one round of copying, and return its status fields."""
-    return vars(Replicator(tmp_path / "copies")._sync(build_copy_job(config, store)))
+    return structs.asdict(Replicator(tmp_path / "copies")._sync(build_copy_job(config, store)))
 
 
 def test_locked_pin_does_not_block_copies(store, second, config, tmp_path):

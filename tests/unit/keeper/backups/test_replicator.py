@@ -7,6 +7,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from msgspec import structs
 
 from backup import keeper_files
 from backup.pitr import archive
@@ -37,7 +38,7 @@ class Copied:
         given = {"interval": 3600.0, "copy": "far", "archive_retention": 7 * DAY, **changes}
         config = keeper_config.build(folder=self.folder, **given)
         self.copying._run_round(build_copy_job(config, self.first, needed=needed))
-        return vars(self.copying._status)
+        return structs.asdict(self.copying._status)
 
     @property
     def revisions(self) -> list[int]:

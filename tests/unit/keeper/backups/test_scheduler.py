@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import errno
 import pathlib
 import tempfile
@@ -21,6 +20,7 @@ from keeper.backups import scheduler
 from keeper.backups.scheduler import BackupScheduler
 from machine import processes
 from support import dead_process, keeper_config, memory_store
+from support.any_record import replace
 from support.scheduled_unit import HOUR, Unit
 
 if TYPE_CHECKING:
@@ -401,9 +401,7 @@ def test_other_units_soon_see_the_first_backup_and_its_verification(tmp_path, mo
     unit.advance(5, every=5)
     first = unit.take()
     assert unit.advance(20, every=5).newest == first.id
-    memory_store.folder(unit.store).write_manifest(
-        dataclasses.replace(first, verified_at=unit.now)
-    )
+    memory_store.folder(unit.store).write_manifest(replace(first, verified_at=unit.now))
     assert unit.advance(65, every=5).verified_id == first.id
 
 

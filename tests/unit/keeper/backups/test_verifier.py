@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import dataclasses
 import hashlib
 import time
 
 import pytest
+from msgspec import structs
 
 from backup import schedule, worker
 from backup.pitr import archive
@@ -42,7 +42,7 @@ def test_timeout_scales_with_backup_size(store, tmp_path, monkeypatch: pytest.Mo
     """Otherwise no large backup is verified, and `recover-total-loss` has nothing to restore."""
     manifest = memory_store.add(store, 0, 30, verified_at=None, size=8 * 10**9)
     given = []
-    found = dataclasses.asdict(Verification(30, 1, 5, 1, matched=True, seconds=1.0, memory=0))
+    found = structs.asdict(Verification(30, 1, 5, 1, matched=True, seconds=1.0, memory=0))
     monkeypatch.setattr(worker, "_child", lambda *args, **_: given.append(args) or found)
     config = keeper_config.build(folder=tmp_path)
     verifier.verify_backup(config, memory_store.folder(store), manifest)

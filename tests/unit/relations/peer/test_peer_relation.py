@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
 import pathlib
 import threading
@@ -27,6 +26,7 @@ from relations.peer.databags import LeadershipLostError
 from relations.peer.goal_state import DanglingError
 from relations.peer.relation import Peers
 from relations.peer.schema import PeerError
+from support.any_record import replace
 from tls.ca import ClusterCAs
 
 RECORD = Generation(
@@ -220,16 +220,16 @@ def test_leader_proposes_and_commits_generation(juju):
 
 def test_confirmed_restore_is_remembered_after_later_generations(juju):
     """Later data descends from the restore, but the record of a recovery does not say so."""
-    restore = dataclasses.replace(RECORD, source=generation.Source.BACKUP)
-    confirmed = dataclasses.replace(restore, confirmed=True)
-    recovery = dataclasses.replace(
+    restore = replace(RECORD, source=generation.Source.BACKUP)
+    confirmed = replace(restore, confirmed=True)
+    recovery = replace(
         confirmed, number=2, source=generation.Source.SURVIVOR, detail=generation.Survivor()
     )
     with juju.hook(state(peer(), leader=True)) as charm:
         peers = Peers(charm)
         peers.set_generation(restore)
         assert peers.restored() is None
-        for record in (confirmed, recovery, dataclasses.replace(restore, number=3)):
+        for record in (confirmed, recovery, replace(restore, number=3)):
             peers.set_generation(record)
             assert (peers.generation(), peers.restored()) == (record, confirmed)
 
@@ -352,7 +352,7 @@ def test_leader_creates_cas_once(juju):
     assert juju.out is not None
     (secret,) = juju.out.secrets
     assert (secret.owner, secret.label) == ("app", "authorities")
-    with juju.hook(dataclasses.replace(juju.out, leader=False)) as charm:
+    with juju.hook(replace(juju.out, leader=False)) as charm:
         assert Peers(charm).ensure_authorities() == created
 
 
@@ -361,7 +361,7 @@ def test_missing_secrets_are_not_recreated(juju):
         peers = Peers(charm)
         peers.ensure_authorities()
         keys = peers.ensure_backup_keys(Keys())
-    with juju.hook(dataclasses.replace(juju.out, secrets=[])) as charm:
+    with juju.hook(replace(juju.out, secrets=[])) as charm:
         peers = Peers(charm)
         with pytest.raises(PeerError, match="secret 'authorities'"):
             peers.ensure_authorities()
@@ -375,7 +375,7 @@ def test_non_leader_reports_missing_ca_secret(juju):
     with juju.hook(state(peer(), leader=True)) as charm:
         Peers(charm).ensure_authorities()
     with (
-        juju.hook(dataclasses.replace(juju.out, leader=False, secrets=[])) as charm,
+        juju.hook(replace(juju.out, leader=False, secrets=[])) as charm,
         pytest.raises(PeerError, match="secret 'authorities'"),
     ):
         Peers(charm).ensure_authorities()
@@ -415,7 +415,7 @@ def test_rotation_stage_reaches_every_unit(juju):
         peers.rotate("client", Stage.PRESENT)  # a late request from a previous leader
         assert peers.rotations() == (started_rotation,)
         peers.rotate("client", Stage.TRUST)
-    with juju.hook(dataclasses.replace(juju.out, leader=False)) as charm:
+    with juju.hook(replace(juju.out, leader=False)) as charm:
         peers = Peers(charm)
         (advanced,) = peers.rotations()
         assert advanced.stage is Stage.MIGRATE_CLIENTS
@@ -538,7 +538,7 @@ def test_replaced_cas_reach_every_unit(juju):
         assert peers.ensure_authorities() == second
         assert peers.authorities_fingerprint() == second.fingerprint
     assert juju.out is not None
-    with juju.hook(dataclasses.replace(juju.out, leader=False)) as charm:
+    with juju.hook(replace(juju.out, leader=False)) as charm:
         assert Peers(charm).authorities() == second
 
 
