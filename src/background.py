@@ -44,11 +44,14 @@ class Task:
     """
 
     def __init__(self, name: str, timeout: float = math.inf) -> None:
-        self._name, self._timeout = name, timeout
+        self._name = name
+        self._timeout = timeout
         self._thread: threading.Thread | None = None
         self._stopping = threading.Event()
         self._deadline = math.inf
-        self._failures, self._first_failure, self._last_failure = 0, 0.0, 0.0
+        self._failures = 0
+        self._first_failure = 0.0
+        self._last_failure = 0.0
         self.error = ""
         _tasks[name] = self
 
@@ -115,14 +118,18 @@ class Task:
 
     def record_success(self) -> None:
         """End a series of failures."""
-        self._failures, self.error = 0, ""
+        self._failures = 0
+        self.error = ""
 
     def record_failure(self, message: str, cause: BaseException | None = None) -> None:
         """Count and log a failure. Call this directly for work that runs in a child process."""
-        now, changed = time.monotonic(), message != self.error
+        now = time.monotonic()
+        changed = message != self.error
         if not self._failures:
             self._first_failure = now
-        self._failures, self._last_failure, self.error = self._failures + 1, now, message
+        self._failures = self._failures + 1
+        self._last_failure = now
+        self.error = message
         # A task may fail every few seconds for weeks, so log the same error less and less often.
         if changed or self._failures.bit_count() == 1:
             text = "The background task %s failed (attempt %d): %s"

@@ -96,8 +96,11 @@ class Phase:
         measure: Callable[[], int] | None = None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        self._name, self._total, self._unit = name, total, unit
-        self._measure, self._clock = measure, clock
+        self._name = name
+        self._total = total
+        self._unit = unit
+        self._measure = measure
+        self._clock = clock
         self._done: int | None = None
         self._began = clock()
         self._samples = collections.deque([(self._began, 0)])
@@ -209,12 +212,14 @@ def throttle(show: Callable[[Report], None], seconds: float) -> Callable[[Report
 
     It passes on the first report of each phase, and then at most one report every `seconds`.
     """
-    name, due = "", 0.0
+    name = ""
+    due = 0.0
 
     def throttled(report: Report) -> None:
         nonlocal name, due
         if report.phase != name or time.monotonic() >= due:
-            name, due = report.phase, time.monotonic() + seconds
+            name = report.phase
+            due = time.monotonic() + seconds
             show(report)
 
     return throttled

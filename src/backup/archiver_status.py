@@ -89,7 +89,8 @@ class Status(msgspec.Struct, frozen=True):
             return ""
         behind = self.head - self.stored
         text = "the archive has every change"
-        since, verified = backups.window_since, backups.archive_verified_at
+        since = backups.window_since
+        verified = backups.archive_verified_at
         if self.gap_end > backups.newest_revision:
             text = "the archive's newest changes cannot be restored until the next backup"
             since = 0.0

@@ -78,7 +78,8 @@ class BackupComparison:
 
     def close(self) -> None:
         """Stop the child process, if it is still running."""
-        run, self._run = self._run, None
+        run = self._run
+        self._run = None
         if run:
             run.cancel()
 

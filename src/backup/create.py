@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import fcntl
+import functools
 import math
 import os
 import pathlib
@@ -199,9 +200,11 @@ def stage_snapshot(
     taken_at = time.time()
     with work_directory(workdir) as folder, contextlib.ExitStack() as stack:
         membership = client.observe()
-        members, local = membership.members, cluster.local
+        members = membership.members
+        local = cluster.local
         if (trusted := source.restrict(cluster, membership)) is not cluster:
-            cluster, client = trusted, stack.enter_context(trusted.client())
+            cluster = trusted
+            client = stack.enter_context(trusted.client())
         status = client.status(cluster.local if pace else None)
         stamp = source.read_stamp(client, local, origin.data_root, status.cluster_id)
         # Leave a second margin for etcd's writes, unless the database is small.
@@ -212,7 +215,8 @@ def stage_snapshot(
             _check_space(workdir, 0)  # etcd may have used the space meanwhile.
 
         def take(must_finish: bool) -> responses.Download:
-            path, announce = folder / "snapshot.db", lambda: begun(cluster, folder)
+            path = folder / "snapshot.db"
+            announce = functools.partial(begun, cluster, folder)
             return worker.snapshot(cluster, path, watch_disk, pace, announce, must_finish)
 
         with snapshot_lock(lock_timeout, lock):
@@ -344,7 +348,8 @@ class _Progress:
         finished = 0 < total <= done
         late = time.monotonic() - self._last >= _PROGRESS_INTERVAL
         if self._say and not self._done and (late or finished):
-            self._last, self._done = time.monotonic(), finished
+            self._last = time.monotonic()
+            self._done = finished
             self._say(f"{sizes.format_amounts(done, total)} {self._what}")
 
 
@@ -384,7 +389,8 @@ def _await_compaction(client: Client) -> None:
 
     def has_settled() -> bool:
         nonlocal in_use
-        before, in_use = in_use, client.status().db_in_use
+        before = in_use
+        in_use = client.status().db_in_use
         return in_use >= before
 
     waiting.wait_until(has_settled, _COMPACTION_WAIT, interval=2.0)

@@ -33,7 +33,8 @@ _JITTER = 0.1  # share of the interval by which a backup may start early; it nev
 # or from the remote. Both have little effect on etcd's writes. The read limit is higher, because
 # etcd cannot reuse its pages during the read. The transfer limit is lower, because transfers come
 # in bursts and put load on two machines.
-_READ_RATE, _TRANSFER_RATE = 16 << 20, 4 << 20
+_READ_RATE = 16 << 20
+_TRANSFER_RATE = 4 << 20
 _SHARE = 0.25  # share of the interval that a backup may take
 _RETRY = (15.0, 900.0)  # delay after the first failure, and the longest delay
 _RETRY_LEAST = 10.0

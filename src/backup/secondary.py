@@ -101,7 +101,8 @@ def merge_listings(primary: Listing, copy: Listing) -> Listing:
     known = {manifest.id for manifest in primary.manifests}
     alone = tuple(manifest for manifest in copy.manifests if manifest.id not in known)
     times = {m.id: each.time_of(m) for each in (copy, primary) for m in each.manifests}
-    signers, both = {**copy.signers, **primary.signers}, (*primary.manifests, *alone)
+    signers = {**copy.signers, **primary.signers}
+    both = (*primary.manifests, *alone)
     return structs.replace(
         primary,
         manifests=listing.sort_newest_first(both, times, time.time(), signers),
@@ -151,7 +152,8 @@ def diff_archives(
     """
     both = dict.fromkeys((*primary, *copy))
     needed, old = RecoveryPoints(copied, tuple(both)).plan_pruning(since)
-    gone, sizes = set(old), {segment: segment.size for segment in copy}
+    gone = set(old)
+    sizes = {segment: segment.size for segment in copy}
 
     def lacks(segment: archive.Segment) -> bool:
         """Return whether a segment's copy is missing, or incomplete after a failed upload."""

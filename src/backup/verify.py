@@ -373,7 +373,8 @@ def _classify_failure(path: pathlib.Path, message: str, lacks_resources: bool) -
     if lacks_resources:
         return InconclusiveError(message)
     with contextlib.suppress(errors.SnapshotError):
-        source, installed = snapshot.written_by(path), service.version()
+        source = snapshot.written_by(path)
+        installed = service.version()
         if source > installed[:2]:
             return InconclusiveError(
                 f"the backup is from etcd {versions.dotted(source)}, and the installed etcd "

@@ -243,7 +243,8 @@ def _child(
         session=True,
     )
     assert process.stdin and process.stdout  # noqa: S101
-    killer, limit = background.Task("worker-timeout"), seconds + _GRACE
+    killer = background.Task("worker-timeout")
+    limit = seconds + _GRACE
     result: dict[str, Any] = {}
     began = time.monotonic()
     try:
@@ -308,10 +309,12 @@ def _download(
     request: dict[str, Any], cluster: Cluster, path: pathlib.Path, report: Callable[[int], None]
 ) -> dict[str, Any]:
     with cluster.client() as client:
-        pacer, source = None, None
+        pacer = None
+        source = None
         if rate := request["pace"]:
             # A keeper from before a refresh does not retry a cancelled snapshot.
-            source, must_finish = cluster.local, request.get("must_finish", True)
+            source = cluster.local
+            must_finish = request.get("must_finish", True)
             pacer = snapshot_pace.Pacer(client, source, rate, path.parent, must_finish=must_finish)
 
         def progress(done: int) -> None:

@@ -82,7 +82,8 @@ _FOLLOW_UP_STEPS = (
     steps.Grant,
 )
 """Steps after which the unit schedules another hook soon, because it may have to act next."""
-_OBSERVE, _READ_CLOCK = Observe(), ReadClock()
+_OBSERVE = Observe()
+_READ_CLOCK = ReadClock()
 Request = Observe | Planned | ReadClock | ShowStatus | Execute | ScheduleHook
 
 
@@ -117,11 +118,9 @@ def run(
         decide: the planner; `plan` by default.
     """
     plan = yield from _observe_and_plan(decide, leader)
-    until, rounds, shown = (
-        (yield _READ_CLOCK) + (LEADER_LEAVE_WAIT if leader else LEAVE_WAIT),
-        0,
-        "",
-    )
+    until = (yield _READ_CLOCK) + (LEADER_LEAVE_WAIT if leader else LEAVE_WAIT)
+    rounds = 0
+    shown = ""
     # Counts consecutive rounds that made progress. Such rounds may run past a departing unit's
     # time limit, so that the unit can leave even on a slow machine.
     progress = 0

@@ -81,7 +81,8 @@ def register_new_address(view: View) -> Steps | None:
     Otherwise the member would depend on its own connections to members that have not moved yet. A
     new port can wait, because etcd also listens on the registered port.
     """
-    url, member = queries.own_unit(view).peer_url, queries.own_member(view)
+    url = queries.own_unit(view).peer_url
+    member = queries.own_member(view)
     if url is None or member is None or member.learner or not queries.has_own_data(view):
         return None
     moved = all(old.rpartition(":")[0] != url.rpartition(":")[0] for old in member.peer_urls)

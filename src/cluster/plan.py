@@ -194,7 +194,8 @@ RULES: tuple[tuple[Rule, set[tuple[bool, bool]], Modes], ...] = (
 
 def plan(view: View) -> Plan:
     """Return this unit's next steps and status."""
-    steps, keys = decide(view), timer_keys(view)
+    steps = decide(view)
+    keys = timer_keys(view)
     state, message = messages.describe(view)
     withheld = pause.list_withheld(view, _rules) if view.mode.paused else ()
     if not steps and not view.dying and _needs_polling(view, state):
@@ -253,7 +254,8 @@ def only_awaits_new_units(view: View) -> bool:
     Such a unit need not poll: a new unit triggers a relation event, and the Juju leader watches
     the timeouts.
     """
-    members, own = view.etcd.members, queries.own_member(view)
+    members = view.etcd.members
+    own = queries.own_member(view)
     if view.leader or members is None or own is None or own.id != view.etcd.local_id:
         return False
     if queries.own_unit(view).cut_off:

@@ -306,7 +306,8 @@ def _add_argument(
 ) -> None:
     """Add a parameter. It has no default here, so that an empty value differs from none."""
     schema = command.schemas[name]
-    types, default = parameters.types(schema), schema.get("default")
+    types = parameters.types(schema)
+    default = schema.get("default")
     summary = " ".join(schema["description"].split()).replace("%", "%%")
     options: dict[str, Any] = {"default": argparse.SUPPRESS, "help": summary}
     if types == ["boolean"] and default:
@@ -383,7 +384,8 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 def _run_command(args: argparse.Namespace) -> CommandResult:
     given = {name: value for name, value in vars(args).items() if value is not None}
-    path, _ = given.pop("command"), given.pop("output")
+    path = given.pop("command")
+    _ = given.pop("output")
     command = registry.COMMANDS[path]
     if unknown := sorted(given.keys() - command.schemas.keys()):  # flags of the parent command
         raise parameters.ParameterError(f"`{path}` does not take --{unknown[0]}. Remove the flag")

@@ -26,7 +26,8 @@ def decode_varint(data: Buffer, at: int) -> tuple[int, int]:
     try:
         if (result := data[at]) < 0x80:  # most integers fit in one byte
             return result, at + 1
-        result, shift = result & 0x7F, 7
+        result = result & 0x7F
+        shift = 7
         at += 1
         while shift < 70:
             byte = data[at]
@@ -48,12 +49,15 @@ def iter_fields(data: Buffer) -> Iterator[tuple[int, int | Buffer]]:
     Raises:
         ValueError: the data is not a valid message.
     """
-    at, end = 0, len(data)
+    at = 0
+    end = len(data)
     while at < end:
-        tag, at = data[at], at + 1
+        tag = data[at]
+        at = at + 1
         if tag >= 0x80:
             tag, at = decode_varint(data, at - 1)
-        number, kind = tag >> 3, tag & 7
+        number = tag >> 3
+        kind = tag & 7
         value: int | Buffer
         if kind == _VARINT:
             value, at = decode_varint(data, at)
@@ -61,7 +65,8 @@ def iter_fields(data: Buffer) -> Iterator[tuple[int, int | Buffer]]:
             size, at = decode_varint(data, at)
             if at + size > end:
                 raise ValueError("a protobuf field is truncated")
-            value, at = data[at : at + size], at + size
+            value = data[at : at + size]
+            at = at + size
         elif kind in (_FIXED64, _FIXED32):
             size = 8 if kind == _FIXED64 else 4
             if at + size > end:

@@ -80,7 +80,8 @@ def check_healthy_unit(node: Node) -> Iterator[Advisory]:
             f"Once every client has a certificate from this application, run {command}",
         )
     with contextlib.suppress(OSError, errors.EtcdError):
-        root, kept = node.root, node.root.list_retained()
+        root = node.root
+        kept = node.root.list_retained()
         if len(kept) > 1 and files.used_bytes(root.kept_dir) > files.free_bytes(root.path):
             yield Advisory(
                 Topic.RETAINED_DATA,

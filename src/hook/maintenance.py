@@ -25,7 +25,8 @@ def instruct_keeper(node: Node) -> None:
     Raises:
         OSError: the file cannot be written.
     """
-    mode, peers = node.mode, node.peers
+    mode = node.mode
+    peers = node.peers
     mode_file.write(mode, peers.role_record())
     if not keeper_files.CONFIG.exists():
         return

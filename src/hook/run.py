@@ -203,7 +203,9 @@ def run_planner(
         message = f"Preparing the recovery from {recover}"
         plan = structs.replace(plan, state=State.RECOVERING, message=message)
         node.schedule_reconcile_exactly(0)
-    etcd, before, now = view.etcd, view.generation, node.peers.generation()
+    etcd = view.etcd
+    before = view.generation
+    now = node.peers.generation()
     if before and now and before.token != now.token:  # This hook has replaced those members.
         etcd = structs.replace(etcd, members=None)
     return unit_context.with_observation(node, etcd, view.disk), plan
@@ -236,7 +238,8 @@ def serve_clients(
 
     `steady` means that the planner has nothing left to do, and found the same voters as before.
     """
-    balancer, leader = LoadBalancer(node, charm.haproxy), node.peers.is_leader()
+    balancer = LoadBalancer(node, charm.haproxy)
+    leader = node.peers.is_leader()
     balancer.publish_address()
     address_changed = balancer.update(node.members)
     # Publish even in update-status if this unit's state has changed: Juju sends no event when etcd
@@ -289,7 +292,8 @@ def configure_tools(charm: Charm, node: ObservedNode) -> Problem | None:
         problem = Problem.from_write_error(error)
     # Publishing before a cluster exists would raise alerts for units that only wait to start.
     if charm.cos.related and node.runs("publish_monitoring"):
-        port, ca = node.settings.metrics_port, operator_clients.server_ca(node)
+        port = node.settings.metrics_port
+        ca = operator_clients.server_ca(node)
         charm.cos.publish(port, ca, served=keeper_files.CONFIG.exists())
     return problem
 

@@ -53,7 +53,8 @@ class UnitStatus(msgspec.Struct, frozen=True):
 
     def render(self, unit: str, further: Iterable[Advisory] = ()) -> str:
         """Return the text for `juju status`. `further` advisories are ranked with its own."""
-        found, active = (*self.advisories, *further), self.status == "active"
+        found = (*self.advisories, *further)
+        active = self.status == "active"
         return untrusted.printable(
             advisory.add_to_status(self.message, found, unit, active=active)
         )

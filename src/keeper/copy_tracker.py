@@ -34,7 +34,8 @@ class CopyTracker:
         """
         self._transfers = metrics.describe_transfers(page)
         before = copy_record.read(root.current)
-        started, inode = metrics.start_time(page), inspection.database_inode(root.etcd_dir)
+        started = metrics.start_time(page)
+        inode = inspection.database_inode(root.etcd_dir)
         # A restart resets etcd's count. Only a hidden defragmentation explains a new file then.
         restarted = started != before.started and not hiding.was_used()
         replaced = restarted and before.inode not in (0, inode)

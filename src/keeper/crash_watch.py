@@ -28,7 +28,8 @@ class CrashWatch:
 
     def poll(self) -> None:
         """Record new crashes, forget old ones, and trigger a hook if that changed anything."""
-        now, started = time.time(), _read_start_time()
+        now = time.time()
+        started = _read_start_time()
         stored = crashes.read(keeper_files.CRASHES)
         recent = crashes.select_recent(stored, now)
         if started != self._checked_start:

@@ -56,11 +56,10 @@ class DiskWatch:
         if self._samples and (count < self._samples[-1][0] or slow < self._samples[-1][1]):
             self._samples.clear()  # etcd has restarted.
         self._samples.append((count, slow))
-        count, slow = count - self._samples[0][0], slow - self._samples[0][1]
-        was_slow, is_slow = (
-            self._report.exists(),
-            slow >= max(_MIN_SLOW_SYNCS, _SLOW_SHARE * count),
-        )
+        count = count - self._samples[0][0]
+        slow = slow - self._samples[0][1]
+        was_slow = self._report.exists()
+        is_slow = slow >= max(_MIN_SLOW_SYNCS, _SLOW_SHARE * count)
         if is_slow:
             keeper_files.write(self._report, str(math.ceil(100 * slow / count)))
         else:

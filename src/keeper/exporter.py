@@ -75,7 +75,8 @@ class Exporter:
     def apply_config(self) -> None:
         """Listen on the configured port. If the port is in use, the next call tries again."""
         config = self._read_config()
-        host, port = keeper_files.METRICS_HOST, config.metrics_port if config else 0
+        host = keeper_files.METRICS_HOST
+        port = config.metrics_port if config else 0
         if self._scrapers:
             host = config.metrics_address if config else ""
         if self._server and self._server.place == (host, port) and self._task.running:
@@ -94,7 +95,8 @@ class Exporter:
 
     def close(self) -> None:
         """Stop serving."""
-        server, self._server = self._server, None
+        server = self._server
+        self._server = None
         if server is not None:
             self._task.stop()
             server.server_close()
@@ -104,7 +106,8 @@ class Exporter:
         config = self._read_config()
         seen = metrics.scrape_etcd(config) if config is not None else None
         status = keeper_files.Status.read(self._status)
-        closed, reason = service.blocks_clients() or hiding.is_active(), keeper_files.read_reason()
+        closed = service.blocks_clients() or hiding.is_active()
+        reason = keeper_files.read_reason()
         archived = archiver_status.Status.read(
             self._status.with_name(keeper_files.ARCHIVE_STATUS.name)
         )

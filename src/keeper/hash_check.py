@@ -15,7 +15,8 @@ from etcd.client.api import Client
 from etcd.faults import consistency
 
 if __name__ == "__main__":
-    config, began = keeper_files.Config.read(pathlib.Path(sys.argv[1])), time.monotonic()
+    config = keeper_files.Config.read(pathlib.Path(sys.argv[1]))
+    began = time.monotonic()
     with Client([config.local], config.tls) as client:
         fault = consistency.check_member(client, config.local).fault
     sys.stdout.write(f"{fault.value if fault else 'unknown'} {time.monotonic() - began:.3f}\n")

@@ -90,7 +90,8 @@ class LocalSnapshots:
             config = keeper_files.Config.read(self._paths.config)
         except ValueError:  # The charm has not configured the keeper yet.
             return
-        store, status = LocalStore(config.data_root), keeper_files.Status.read(self._paths.status)
+        store = LocalStore(config.data_root)
+        status = keeper_files.Status.read(self._paths.status)
         try:
             self._free_space(config, store)
             if config.takes_local_snapshots(status):
@@ -106,7 +107,8 @@ class LocalSnapshots:
         self._announce(store)
 
     def _succeed(self, unchanged_at: float = 0.0) -> None:
-        self._progress, self._due_since = schedule.Progress(unchanged_at=unchanged_at), math.inf
+        self._progress = schedule.Progress(unchanged_at=unchanged_at)
+        self._due_since = math.inf
         self.status = LocalStatus()
 
     def _fail(self, error: Exception, before: keeper_files.Status) -> None:
@@ -138,9 +140,11 @@ class LocalSnapshots:
         if not (snapshots := store.read()) or self._is_restoring():
             self._short_since = math.inf
             return
-        now, disk = time.monotonic(), shutil.disk_usage(config.data_root)
+        now = time.monotonic()
+        disk = shutil.disk_usage(config.data_root)
         if now - self._measured_at >= _STATUS_INTERVAL:
-            self._database_size, self._measured_at = _measure_database(config), now
+            self._database_size = _measure_database(config)
+            self._measured_at = now
         needed = policy.reserve(disk.total, self._database_size)
         # An operation may use the reserve for as long as it takes.
         short = disk.free < needed and self._read_hold() not in _OPERATIONS
@@ -156,8 +160,10 @@ class LocalSnapshots:
             each.delete()
 
     def _take_if_due(self, config: Config, store: LocalStore) -> None:
-        root, now = DataRoot(config.data_root), time.time()
-        stamp, snapshots = root.stamp(), store.read()
+        root = DataRoot(config.data_root)
+        now = time.time()
+        stamp = root.stamp()
+        snapshots = store.read()
         if stamp is None or root.blocks_clients() or self._is_restoring():
             return
         # A snapshot from before a restore does not protect the current data.
@@ -222,7 +228,8 @@ class LocalSnapshots:
     def _take(self, config: Config, client: Client, store: LocalStore, size: int) -> LocalSnapshot:
         workdir = pathlib.Path(config.workdir)  # The scheduler may clear `own_workdir`.
         create.remove_stale_directories(workdir)
-        disk, hold = shutil.disk_usage(config.data_root), self._read_hold()
+        disk = shutil.disk_usage(config.data_root)
+        hold = self._read_hold()
         needed, margin = policy.space_to_take(disk.total, size)
         if disk.free + store.make_room(needed - disk.free, keep=1) < needed:
             raise errors.TargetError(

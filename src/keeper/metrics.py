@@ -161,7 +161,8 @@ def render(
 
 def _unit(config: keeper_files.Config, now: float) -> Iterator[str]:
     yield _gauge("etcd_charm_units", "Number of Juju units.", config.units)
-    ends, starts = config.certificates, config.certificates_from
+    ends = config.certificates
+    starts = config.certificates_from
     text = "Days until each of this unit's certificates and CAs expires."
     days = {name: (end - now) / _DAY for name, end in ends.items()}
     yield _labelled("etcd_charm_certificate_days", text, "certificate", days)

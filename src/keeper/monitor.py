@@ -115,8 +115,10 @@ class ClusterMonitor:
             self._notice_own_member(responds=False)
             return _POLL_INTERVAL
         self._notice_own_member(responds=True)
-        now, before = self._clock(), self._seen
-        self._seen, self._seen_at = found, now
+        now = self._clock()
+        before = self._seen
+        self._seen = found
+        self._seen_at = now
         if before is None or before.problems != found.problems:
             return _POLL_INTERVAL if found.problems == self._reported else _CONFIRM_DELAY
         if found.problems != self._reported:
@@ -147,7 +149,9 @@ class ClusterMonitor:
         if self._reported_at is None or now - self._reported_at > 2 * self._backoff.maximum:
             self._backoff.reset()
         self._gap = self._backoff.next_delay()
-        self._reported, self._reported_at, self._rechecked_at = found.problems, now, now
+        self._reported = found.problems
+        self._reported_at = now
+        self._rechecked_at = now
 
     def _recheck_due(self, now: float) -> bool:
         """Return whether to trigger another hook on the Juju leader while a unit is unreachable.

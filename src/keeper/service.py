@@ -83,7 +83,8 @@ def _start_tasks(
 ) -> list[background.Task]:
     """Start every task except the scheduler. `on_removal` is called if the unit is removed."""
     trigger = hooks.request
-    monitor, guard = ClusterMonitor(trigger), FenceGuard(trigger, on_removal)
+    monitor = ClusterMonitor(trigger)
+    guard = FenceGuard(trigger, on_removal)
     exporter = Exporter(sight=lambda: monitor.reachability)
     remote_exporter = Exporter(sight=lambda: monitor.reachability, remote=True)
     exporter.apply_config()
@@ -133,7 +134,8 @@ def main() -> int:
     signal.signal(signal.SIGTERM, _exit)
     signal.signal(signal.SIGINT, _exit)
     os.environ.setdefault("PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION", "python")
-    hooks, started_with = reporting.HookTrigger(), _code_ctime()
+    hooks = reporting.HookTrigger()
+    started_with = _code_ctime()
     snapshots = local_snapshots.LocalSnapshots(local_snapshots.Paths(), hooks.request)
     scheduler = BackupScheduler(hooks.request, local_status=lambda: snapshots.status)
 

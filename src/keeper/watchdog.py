@@ -68,7 +68,8 @@ class _Notifier:
         if fault is self._fault or time.monotonic() - self._at < _TRIGGER_GAP:
             return
         self._trigger_hook()
-        self._fault, self._at = fault, time.monotonic()
+        self._fault = fault
+        self._at = time.monotonic()
         log.warning("The fault state of this unit's etcd member is now: %s", fault.value)
 
 
@@ -100,7 +101,8 @@ class StallWatchdog:
         pid = fault_reports.ready_pid() if sample else 0
         if pid != self._pid:
             self._samples.clear()
-            self._pid, self._began = pid, time.monotonic()
+            self._pid = pid
+            self._began = time.monotonic()
         fault = self._diagnose(sample) if sample and pid else Fault.NONE
         report = fault_reports.Report(fault, pid=pid, at=time.monotonic())
         fault_reports.write(fault_reports.STALL, report)
@@ -185,7 +187,8 @@ class DataWatchdog:
         self._not_before = 0.0  # monotonic seconds
         self._backoff = Backoff(_HASH_RETRY, HASH_INTERVALS[1])
         self._suspicious = False
-        self._deadline, self._problem = (last := check_reports.read()).deadline, last.problem
+        self._deadline = (last := check_reports.read()).deadline
+        self._problem = last.problem
         self._agreed = last.agreed
         self._announced = True  # An earlier keeper process may have announced an overdue check.
 
@@ -200,7 +203,9 @@ class DataWatchdog:
         return _REVISION_INTERVAL
 
     def _compare(self, config: keeper_files.Config) -> None:
-        root, was_serving, self._was_serving = DataRoot(config.data_root), self._was_serving, False
+        root = DataRoot(config.data_root)
+        was_serving = self._was_serving
+        self._was_serving = False
         with Client([config.local], config.tls) as online:
             here = online.status(config.local)
             if fault_reports.read(fault_reports.DATA).member_id != here.member_id:
@@ -211,7 +216,8 @@ class DataWatchdog:
             comparison = found.comparison
             if comparison is None or here.member_id not in comparison.revisions:
                 return
-        fault, self._was_serving = None, True
+        fault = None
+        self._was_serving = True
         if here.member_id in comparison.diverged:
             fault = Fault.DIVERGED
         elif len(comparison.voters) == 1:
@@ -245,7 +251,9 @@ class DataWatchdog:
         That is one interval after this keeper or a backup last confirmed the member. It is at once
         if a backup has found a difference, or etcd's own check at a start was left to the keeper.
         """
-        now, shared, name = time.time(), shared_checks.read(self._status), f"{member_id:x}"
+        now = time.time()
+        shared = shared_checks.read(self._status)
+        name = f"{member_id:x}"
         if not hiding.was_used():  # That restart was planned.
             self._unchecked_at = _read_mtime(service.UNCHECKED_CONFIG) or self._unchecked_at
         doubts = (self._unchecked_at, shared.differing.get(name, 0.0))
@@ -265,7 +273,8 @@ class DataWatchdog:
         suspicious = comparison.disputed or bool(
             keeper_files.Status.read(self._status).verification_error
         )
-        new_sign, self._suspicious = suspicious and not self._suspicious, suspicious
+        new_sign = suspicious and not self._suspicious
+        self._suspicious = suspicious
         reported = fault_reports.read(fault_reports.DATA).fault is not Fault.NONE
         due = self._due_at(comparison, member_id) <= time.time() or reported
         return new_sign or (due and time.monotonic() >= self._not_before)
@@ -279,7 +288,8 @@ class DataWatchdog:
         with_all: bool = False,
     ) -> Fault | None:
         """Compare the hashes and schedule the next comparison. Return the fault, if known."""
-        began, timeout = time.time(), 4 * copy_hashes.estimate_timeout(comparison.voters)
+        began = time.time()
+        timeout = 4 * copy_hashes.estimate_timeout(comparison.voters)
         verdict = worker.check_member(
             worker.cluster_from_config(config), timeout, with_all=with_all
         )

@@ -43,7 +43,8 @@ def install(*names: str, fetched: str = "true", waits: int = LOCK_TIMEOUT) -> bo
         return False
     wait_until(lambda: not any(map(_is_locked, _LOCKS)), waits, interval=1)
     _finish_interrupted_run()
-    apt, options = _fetch(), ["--option=Dpkg::Options::=--force-confold"]
+    apt = _fetch()
+    options = ["--option=Dpkg::Options::=--force-confold"]
     options += [
         "--option=Acquire::Retries=1",
         f"--option=DPkg::Lock::Timeout={waits}",

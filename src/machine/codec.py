@@ -173,7 +173,8 @@ class Codec(Generic[_Record]):
             return structs.replace(value, **checked)
         if hasattr(value, "_fields"):  # a NamedTuple
             return value._make(map(self._bounded, value._fields, value))
-        form, kind = self._forms.get(name, self._otherwise), cast("object", type(value))
+        form = self._forms.get(name, self._otherwise)
+        kind = cast("object", type(value))
         if form.sanitize and kind is str:
             return untrusted.printable(value, form.max_length)
         if not form.allows(value) or (kind is dict and not all(map(_DEFAULT_FORM.allows, value))):

@@ -232,7 +232,9 @@ def open_directory_safely(path: pathlib.Path, create: bool = False) -> Generator
     Raises:
         OSError: the directory cannot be opened, or the path has an unsafe symlink.
     """
-    descriptor, left, links = os.open("/", _DIRECTORY_FLAGS), list(path.parts[1:]), _MAX_SYMLINKS
+    descriptor = os.open("/", _DIRECTORY_FLAGS)
+    left = list(path.parts[1:])
+    links = _MAX_SYMLINKS
     try:
         while left:
             name = left.pop(0)
@@ -454,7 +456,8 @@ def space_problem(path: pathlib.Path, size: int) -> str:
     Raises:
         OSError: the file system cannot be queried.
     """
-    free, needed = free_bytes(path), size + SPACE_MARGIN
+    free = free_bytes(path)
+    needed = size + SPACE_MARGIN
     if free >= needed:
         return ""
     return f"{path} has {free >> 20} MiB free, but {math.ceil(needed / 2**20)} MiB are needed"
@@ -477,7 +480,8 @@ def is_mount(path: pathlib.Path) -> bool:
 
 def mount_point(path: pathlib.Path) -> pathlib.Path:
     """Return the mount point of the file system that contains `path`. Symlinks are followed."""
-    resolved, mounted = path.resolve(), _mount_points()
+    resolved = path.resolve()
+    mounted = _mount_points()
     places = (place for place in (resolved, *resolved.parents) if os.fsencode(place) in mounted)
     return next(places, pathlib.Path("/"))
 

@@ -35,7 +35,9 @@ def measure_syncs(folder: pathlib.Path, seconds: float) -> tuple[list[float], st
     command = processes.python("machine.latency", str(folder), str(seconds))
     child = processes.start(command, stdout=processes.PIPE)
     assert child.stdout is not None  # noqa: S101 - for the type checker
-    until, output, problem = time.monotonic() + seconds + HANG_TIMEOUT, b"", ""
+    until = time.monotonic() + seconds + HANG_TIMEOUT
+    output = b""
+    problem = ""
     with child.stdout as pipe:
         while select.select([pipe], [], [], max(until - time.monotonic(), 0))[0]:
             if not (block := os.read(pipe.fileno(), 1 << 16)):
@@ -53,7 +55,8 @@ def measure_syncs(folder: pathlib.Path, seconds: float) -> tuple[list[float], st
 
 def _write_and_sync(folder: str, seconds: float) -> None:
     """Print the milliseconds of each sync. The file has no name, so nothing can be left behind."""
-    until, record = time.monotonic() + seconds, os.urandom(RECORD_BYTES)
+    until = time.monotonic() + seconds
+    record = os.urandom(RECORD_BYTES)
     with tempfile.TemporaryFile(dir=folder, buffering=0) as file:
         with contextlib.suppress(OSError):  # etcd also allocates its log in advance if it can.
             os.posix_fallocate(file.fileno(), 0, MAX_SYNCS * RECORD_BYTES)

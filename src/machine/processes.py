@@ -34,7 +34,9 @@ PROXIES = ("HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
 """The proxy variables. Only programs that connect to a backup remote receive them."""
 WORKER = "etcd-worker"
 """An unprivileged user for processing untrusted input."""
-DEVNULL, PIPE, STDOUT = subprocess.DEVNULL, subprocess.PIPE, subprocess.STDOUT
+DEVNULL = subprocess.DEVNULL
+PIPE = subprocess.PIPE
+STDOUT = subprocess.STDOUT
 _SETPRIV = ("/usr/bin/setpriv", "--clear-groups", "--no-new-privs")
 _PR_SET_PDEATHSIG = 1
 _AUTOGROUP = pathlib.Path("/proc/self/autogroup")

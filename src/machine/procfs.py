@@ -106,7 +106,8 @@ def mount_options(folder: pathlib.Path) -> list[str]:
 
 def _find_mount(folder: pathlib.Path) -> tuple[str, str, str, str]:
     """Return the device, mount point, type and options of a folder's mount, or empty texts."""
-    path, found = pathlib.Path(os.path.realpath(folder)), ("", "", "", "")
+    path = pathlib.Path(os.path.realpath(folder))
+    found = ("", "", "", "")
     with contextlib.suppress(OSError):
         for row in (_PROC / "self/mounts").read_text(errors="replace").splitlines():
             device, point, kind, options = (x.replace("\\040", " ") for x in row.split()[:4])

@@ -81,7 +81,8 @@ def printable(text: str, limit: int = 2000, lines: bool = False) -> str:
 
 def _sanitize_record(record: logging.LogRecord) -> bool:
     """Replace terminal control characters. As a log filter, this drops no record."""
-    record.msg, record.args = printable(record.getMessage(), _MAX_LOG_MESSAGE, lines=True), ()
+    record.msg = printable(record.getMessage(), _MAX_LOG_MESSAGE, lines=True)
+    record.args = ()
     return True
 
 

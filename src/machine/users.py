@@ -83,8 +83,10 @@ def reading_as_owner(folder: pathlib.Path) -> Generator[None]:
     if os.access(folder, os.R_OK) or not folder.exists():
         yield
         return
-    libc, owner = _load_libc(), folder.stat()
-    gid, uid = libc.setfsgid(owner.st_gid), libc.setfsuid(owner.st_uid)
+    libc = _load_libc()
+    owner = folder.stat()
+    gid = libc.setfsgid(owner.st_gid)
+    uid = libc.setfsuid(owner.st_uid)
     try:
         yield
     finally:
@@ -106,7 +108,8 @@ def find_access_problem(name: str, folder: pathlib.Path) -> str:
     A folder with an access control list is assumed to let the user in.
     """
     with contextlib.suppress(KeyError, OSError):  # The user or the folder does not exist yet.
-        user, folder = pwd.getpwnam(name), folder.resolve()
+        user = pwd.getpwnam(name)
+        folder = folder.resolve()
         for each in (*reversed(folder.parents), folder):
             if not _may_enter(user, each.stat()) and _ACL not in os.listxattr(each):
                 return f"the user {name} cannot enter {each}. Run `sudo chmod a+x {each}`"

@@ -26,7 +26,8 @@ def flush_steadily(directory: pathlib.Path) -> Generator[None]:
 
     This does not slow the writer, so a writer that can outrun the disk must limit its own rate.
     """
-    done, syncfs = threading.Event(), ctypes.CDLL(None).syncfs
+    done = threading.Event()
+    syncfs = ctypes.CDLL(None).syncfs
 
     def flush() -> None:
         while not done.wait(_INTERVAL):

@@ -255,7 +255,8 @@ class Certificates:
     def _unit_response(self, bag: Mapping[str, str]) -> Response | None:
         """Return the older protocol's response in a provider unit's databag, or None."""
         name = _key_prefix(self._charm.unit.name)
-        cert, key = bag.get(f"{name}.server.cert", ""), bag.get(f"{name}.server.key", "")
+        cert = bag.get(f"{name}.server.cert", "")
+        key = bag.get(f"{name}.server.key", "")
         if not cert or not key or not bag.get("ca"):
             return None
         try:

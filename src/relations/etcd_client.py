@@ -281,7 +281,8 @@ class ClientRelation:
             secret = self._charm.model.get_secret(label=label)
             secret.set_content(content)
         except ops.SecretNotFoundError:
-            secret, uri = self._charm.app.add_secret(content, label=label), None
+            secret = self._charm.app.add_secret(content, label=label)
+            uri = None
         if uri:
             return uri
         uri = secret.id or secret.get_info().id

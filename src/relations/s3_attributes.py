@@ -53,7 +53,8 @@ def parse(text: str) -> Attributes:
     entry is `name=value` or `name: value`.
     """
     headers, warnings = _read_headers(text.strip())
-    encryption, kms_key = headers.pop(_ENCRYPTION, ""), headers.pop(_KMS_KEY, "")
+    encryption = headers.pop(_ENCRYPTION, "")
+    kms_key = headers.pop(_KMS_KEY, "")
     encryption = encryption or ("aws:kms" if kms_key else "")
     encryption = "AES256" if encryption.upper() == "AES256" else encryption.lower()
     if problem := remote_settings.encryption_problem(encryption, kms_key):

@@ -147,7 +147,8 @@ class CA(records.Redacted, frozen=True):
         end = datetime.datetime.fromtimestamp(
             int(now + CA_DAYS * certificate.DAY), datetime.timezone.utc
         )
-        name, period = old.subject, (old.not_valid_before_utc, end)
+        name = old.subject
+        period = (old.not_valid_before_utc, end)
         extensions = [(each.value, each.critical) for each in old.extensions]
         key = self.signing_key()
         cert = build_certificate(name, name, key.public_key(), period, extensions, key)
@@ -256,7 +257,8 @@ class CA(records.Redacted, frozen=True):
         from cryptography.hazmat.primitives.asymmetric import ec
 
         key = ec.generate_private_key(ec.SECP256R1())
-        name, now = subject(common_name), _now()
+        name = subject(common_name)
+        now = _now()
         extensions = [
             (x509.BasicConstraints(ca=True, path_length=0), True),
             (_key_usage(authority=True), True),
@@ -311,7 +313,8 @@ class CA(records.Redacted, frozen=True):
         names += [x509.UniformResourceIdentifier(uri) for uri in uris]
         if names:
             extensions.append((x509.SubjectAlternativeName(names), False))
-        name, public = subject(common_name), key.public_key()
+        name = subject(common_name)
+        public = key.public_key()
         cert = build_certificate(name, issuer.subject, public, period, extensions, signer)
         return Pair(cert, key_pem(key))
 

@@ -226,7 +226,8 @@ def parse(cert: bytes, ca: bytes) -> Facts:
 
     chain = load_all(cert, "the certificate")
     roots = load_all(ca, "the CA certificate")
-    leaf, above = chain[0], _issuers_of(chain, roots)
+    leaf = chain[0]
+    above = _issuers_of(chain, roots)
     verified = [*above, *_issuers_above(above[-1], roots)]
     first = min(verified, key=lambda each: each.not_valid_after_utc)
     with parse_errors("the certificate"):
@@ -270,7 +271,8 @@ def check_pair(
     """
     if len(cert) > MAX_PEM_BYTES or len(key) > _MAX_KEY_BYTES:
         raise CertificateError("the certificate or its private key is too long")
-    facts, leaf = parse(cert, ca), load_all(cert, "the certificate")[0]
+    facts = parse(cert, ca)
+    leaf = load_all(cert, "the certificate")[0]
     with parse_errors("the certificate"):
         _check_usable(leaf)
     now = time.time() if now is None else now

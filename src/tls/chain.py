@@ -85,7 +85,8 @@ def check(chain: Chain, now: float) -> None:
 
     for each in certificate.load_all(chain.issuers, "the CA certificate"):
         name = certificate.common_name_of(each.subject)
-        begins, ends = each.not_valid_before_utc.timestamp(), each.not_valid_after_utc.timestamp()
+        begins = each.not_valid_before_utc.timestamp()
+        ends = each.not_valid_after_utc.timestamp()
         if ends <= now:
             days = (now - ends) / certificate.DAY
             raise certificate.CertificateError(f"the CA '{name}' expired {days:.0f} days ago")

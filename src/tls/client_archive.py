@@ -266,11 +266,15 @@ def pack(files: Mapping[str, tuple[bytes, int]], *, classic: bool = False) -> by
     with tarfile.open(fileobj=out, mode="w:gz") as tar:
         if classic:
             folder = tarfile.TarInfo(_CLASSIC_FOLDER)
-            folder.type, folder.mode, folder.mtime = tarfile.DIRTYPE, 0o755, int(time.time())
+            folder.type = tarfile.DIRTYPE
+            folder.mode = 0o755
+            folder.mtime = int(time.time())
             tar.addfile(folder)
         for member, (content, mode) in files.items():
             info = tarfile.TarInfo(f"{_CLASSIC_FOLDER}/{member}" if classic else member)
-            info.size, info.mode, info.mtime = len(content), mode, int(time.time())
+            info.size = len(content)
+            info.mode = mode
+            info.mtime = int(time.time())
             tar.addfile(info, io.BytesIO(content))
     return out.getvalue()
 

@@ -122,7 +122,8 @@ def read(certificates: store.Store) -> list[Entry]:
     verifies: dict[str, list[str]] = {}
     known: dict[str, Details] = {}
     for name in NAMES:
-        published, facts = certificates.read(name), certificates.load(name)
+        published = certificates.read(name)
+        facts = certificates.load(name)
         if published is None or facts is None:
             continue
         own, *chain = details(published[0])

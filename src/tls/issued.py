@@ -105,7 +105,8 @@ def _parse_entry(serial: str, entry: Any) -> IssuedCertificate | None:
         name, issued_at, expires_at, unit, *optional = entry
     except (TypeError, ValueError):
         return None
-    signer, access = optional[0] if optional else "", Access(*optional[1:4])
+    signer = optional[0] if optional else ""
+    access = Access(*optional[1:4])
     valid_times = all(type(each) is int and 0 <= each < 10**12 for each in (issued_at, expires_at))
     valid_types = [type(each) for each in (name, unit, signer, *access)] == [str] * 4 + [bool] * 2
     if not (valid_times and valid_types and access.prefix.isprintable()):

@@ -64,7 +64,8 @@ class Leaf(msgspec.Struct, frozen=True):
             return self.pem
         key = ec.generate_private_key(ec.SECP256R1())
         past = datetime.datetime(2000, 1, 1, tzinfo=datetime.timezone.utc)
-        name, not_a_ca = self.issuer, [(x509.BasicConstraints(ca=False, path_length=None), True)]
+        name = self.issuer
+        not_a_ca = [(x509.BasicConstraints(ca=False, path_length=None), True)]
         period = (past, past)
         return self.pem + ca.build_certificate(name, name, key.public_key(), period, not_a_ca, key)
 

@@ -83,7 +83,8 @@ def render(signer: CA, serials: Mapping[str, int]) -> bytes:
     from cryptography import x509
     from cryptography.hazmat.primitives import hashes, serialization
 
-    issuer, key = x509.load_pem_x509_certificate(signer.cert), signer.signing_key()
+    issuer = x509.load_pem_x509_certificate(signer.cert)
+    key = signer.signing_key()
     now = datetime.datetime.now(datetime.timezone.utc)
     builder = (
         x509.CertificateRevocationListBuilder()

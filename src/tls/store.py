@@ -148,7 +148,8 @@ class Store:
 
     def _is_secure(self, name: str) -> bool:
         """Return whether the published directory has the expected owner, group and mode."""
-        details, readers = self.path(name).stat(), self._readers(name)
+        details = self.path(name).stat()
+        readers = self._readers(name)
         mode = stat.S_IMODE(details.st_mode)
         expected = (os.geteuid(), 0o700 if readers is None else 0o750)
         return (details.st_uid, mode) == expected and readers in (None, details.st_gid)

@@ -42,7 +42,8 @@ def translate(raw: Raw, declared: Iterable[Option]) -> Raw:
     for option in declared:
         if (value := _read_alias(raw, option)) is None:
             continue
-        alias, own = ALIASES[option.name], raw.get(option.name, option.default)
+        alias = ALIASES[option.name]
+        own = raw.get(option.name, option.default)
         structs.replace(option, name=alias).check(value, option.parse)
         if own not in (option.default, value):
             raise InvalidValueError(

@@ -7,7 +7,9 @@ import re
 from values.invalid import AmbiguousValueError, InvalidValueError
 
 MINUTE, HOUR, DAY = 60, 3600, 86400
-WEEK, MONTH, YEAR = 7 * DAY, 30 * DAY, 365 * DAY
+WEEK = 7 * DAY
+MONTH = 30 * DAY
+YEAR = 365 * DAY
 MAX_SECONDS = 10**15
 """The longest duration, in seconds. Longer values are capped, so that they can be stored."""
 
@@ -83,7 +85,8 @@ def format_seconds(seconds: float, *, days: bool = True) -> str:
 
     `days` allows the unit `d`, which etcd does not understand.
     """
-    text, left = "", int(seconds)
+    text = ""
+    left = int(seconds)
     for name in "dhms" if days else "hms":
         count, left = divmod(left, _UNITS[name])
         text += f"{count}{name}" if count else ""

@@ -57,7 +57,8 @@ def _normalize_retention(text: str, raw: Raw) -> str:
 
 
 def _normalize_watch_progress(text: str, _: Raw) -> str:
-    seconds, (low, high) = durations.parse(text), WATCH_PROGRESS_LIMITS
+    seconds = durations.parse(text)
+    (low, high) = WATCH_PROGRESS_LIMITS
     if not low <= seconds <= high:
         raise InvalidValueError(f"Use a duration from {low}s to {durations.format_seconds(high)}")
     return _etcd_duration(text, seconds)

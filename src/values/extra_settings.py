@@ -77,7 +77,8 @@ def parse(text: str, charm_options: Collection[str] = ()) -> ExtraSettings:
     pairs, problems = settings_text.split(text)
     found: dict[str, str] = {}
     for typed_name, typed in pairs:
-        name, value = _canonical_name(typed_name), typed.rstrip(", ")
+        name = _canonical_name(typed_name)
+        value = typed.rstrip(", ")
         value = value.lower() if value.lower() in ("true", "false") else value
         if not _NAME.fullmatch(name):
             hint = "" if name.isascii() else ": use plain hyphens and straight quotes"

@@ -58,7 +58,8 @@ def parse(text: str) -> Window:
         return Window(days, zone=zone)
     if bool(match[4]) != bool(match[7]):
         raise InvalidValueError("Write am or pm after both times, as in 2am-4am")
-    start, end = _parse_time(*match.group(2, 3, 4)), _parse_time(*match.group(5, 6, 7))
+    start = _parse_time(*match.group(2, 3, 4))
+    end = _parse_time(*match.group(5, 6, 7))
     if start == end:
         raise InvalidValueError(
             "The window opens and closes at the same time. Use two different times"
@@ -81,7 +82,8 @@ def _parse_zone(name: str) -> datetime.tzinfo:
 
 
 def _parse_time(hour: str, minute: str | None, half_day: str | None) -> int:
-    hours, minutes = times.hour_of_day(int(hour), half_day), int(minute or 0)
+    hours = times.hour_of_day(int(hour), half_day)
+    minutes = int(minute or 0)
     if minutes > 59 or 60 * hours + minutes > _MINUTES_PER_DAY:
         raise InvalidValueError("Use times from 00:00 to 24:00")
     return 60 * hours + minutes

@@ -80,7 +80,9 @@ def serve_target(backups: operations.Operations, target: RestoreTarget) -> Gener
 
     This raises the same exceptions as `read_target`.
     """
-    base, revision, listing = target.plan.base, target.plan.revision, target.found.listing
+    base = target.plan.base
+    revision = target.plan.revision
+    listing = target.found.listing
     remote = other = None
     if listing.local:
         backups.require_own(listing, base)
@@ -143,8 +145,10 @@ def differences(
 
     `then` holds the earlier entries and `now` the later ones. Both must be in key order.
     """
-    old, new = iter(then), iter(now)
-    before, after = next(old, None), next(new, None)
+    old = iter(then)
+    new = iter(now)
+    before = next(old, None)
+    after = next(new, None)
     while before or after:
         if before and (after is None or before.key < after.key):
             yield Difference(before.key, before, None)
@@ -155,7 +159,8 @@ def differences(
         elif before and after:
             if before.value != after.value:
                 yield Difference(before.key, before, after)
-            before, after = next(old, None), next(new, None)
+            before = next(old, None)
+            after = next(new, None)
 
 
 def summarise(found: Iterable[Difference], count: int, path: str = "") -> DiffSummary:

@@ -54,7 +54,8 @@ def choose(backups: operations.Operations, cluster_name: str = "") -> RestoreTar
 
 def _choose_remote(backups: operations.Operations, cluster_name: str) -> RestoreTarget:
     found = backups.assess(cluster_name, with_archive=True)
-    listing, archive = found.listing, backups.archive(cluster_name)
+    listing = found.listing
+    archive = backups.archive(cluster_name)
     if listing.primary_error:
         raise BackupError(
             f"cannot tell which data is the newest: {listing.primary_error}. Nothing was changed. "

@@ -276,7 +276,8 @@ class Operations(msgspec.Struct, frozen=True):
 
     def _add_problems(self, found: Assessment) -> RecoveryPoints:
         """Return the recovery points, with what retention and the assessment have to report."""
-        points, name = found.points, self.claimant.application
+        points = found.points
+        name = self.claimant.application
         needed, _ = points.plan_pruning(points.retention_cutoff(self.archive_retention))
         listing = structs.replace(points.listing, archive_bases=needed)
         problems = [found.denial] if found.mismatch == missing.CAUSE else []
@@ -333,7 +334,8 @@ class Operations(msgspec.Struct, frozen=True):
         found, manifest = self.find(wanted, sound=False)
         listing = found.listing
         if listing.local:
-            source, remote = fetch.local_source_of(listing.local[manifest.id], manifest), None
+            source = fetch.local_source_of(listing.local[manifest.id], manifest)
+            remote = None
             self.require_own(listing, manifest)
         else:
             source = fetch.source_of(self.folder, manifest)

@@ -148,7 +148,8 @@ def check_leases(
     backups: operations.Operations, target: RestoreTarget, cluster_name: str = ""
 ) -> lease_check.LeaseCheck:
     """Count the keys that would be restored with a guessed TTL. This may download the backup."""
-    plan, listing = target.plan, target.found.listing
+    plan = target.plan
+    listing = target.found.listing
     if plan.revision == plan.base.revision:
         return lease_check.LeaseCheck()
     remote = archive = None
@@ -283,7 +284,8 @@ def open_history(
     backups: operations.Operations, cluster_name: str = ""
 ) -> Generator[HistoryReader]:
     """Yield a reader of the archive of this cluster, or of `cluster_name`."""
-    found, place = backups.recovery_points(cluster_name), backups.archive(cluster_name)
+    found = backups.recovery_points(cluster_name)
+    place = backups.archive(cluster_name)
     if cluster_name and not (found.listing.manifests or found.segments):
         raise operations.BackupError("; ".join(found.listing.problems))
     with create.work_directory(backups.workdir) as folder:

@@ -73,7 +73,8 @@ def copy(path: pathlib.Path, target: pathlib.Path, limit: int, *, sha256: bool =
     Raises:
         OSError: reading or writing failed, or the source is not a regular file or is too large.
     """
-    hashed, size = hashlib.sha256(), 0
+    hashed = hashlib.sha256()
+    size = 0
     with (
         open(path, "rb", opener=files.regular_file_opener) as read,
         open(target, "xb", opener=lambda name, flags: os.open(name, flags, 0o600)) as output,

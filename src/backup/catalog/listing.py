@@ -271,7 +271,8 @@ def select(listing: Listing, wanted: str, *, sound: bool = True) -> Manifest:
     Raises:
         LookupError: no backup matches, or several do.
     """
-    newest_first, wanted = listing.manifests, wanted.strip()
+    newest_first = listing.manifests
+    wanted = wanted.strip()
     if is_alias(wanted):
         wanted = wanted.lower()
     if not wanted:

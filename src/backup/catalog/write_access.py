@@ -124,7 +124,8 @@ def find_family(listing: Listing, cluster_id: int) -> frozenset[int]:
     keys = {listing.signer_of(m) for m in listing.manifests if m.cluster_id == cluster_id}
     family = {m.cluster_id for m in listing.manifests if listing.signer_of(m) in keys}
     family.add(cluster_id)
-    recorded, owner = _recorded_clusters(listing.owner), _owner_cluster(listing)
+    recorded = _recorded_clusters(listing.owner)
+    owner = _owner_cluster(listing)
     if owner in family:
         family |= recorded
     elif cluster_id in recorded and owner not in listing.cluster_ids:
@@ -182,7 +183,8 @@ def _is_owner(
         own: the clusters that the application has backed up.
         certain: the clusters that are its own even if the owner file names another application.
     """
-    owner, cluster = listing.owner, _owner_cluster(listing)
+    owner = listing.owner
+    cluster = _owner_cluster(listing)
     if owner is None:
         return not listing.has_owner_file and (not listing.manifests or cluster in own)
     if cluster and cluster in certain:

@@ -150,14 +150,16 @@ class Assessment(msgspec.Struct, frozen=True, dict=True):
     @property
     def is_claimed(self) -> bool:
         """Whether the owner file names the running cluster, or ownership is not recorded."""
-        owner, wanted = self.listing.owner, self.claimant.to_owner(self.cluster_id)
+        owner = self.listing.owner
+        wanted = self.claimant.to_owner(self.cluster_id)
         same = owner is not None and structs.replace(owner, clusters=()) == wanted
         return same or not self.claimant.application
 
     @property
     def fork_message(self) -> str:
         """The cause and the way out, for two remotes that hold different histories."""
-        name, cluster_id = self.claimant.application, self.cluster_id
+        name = self.claimant.application
+        cluster_id = self.cluster_id
         command = write_access.name_new_folder(name, self.stored.folder, cluster_id)
         return (
             "the secondary remote has another history of this cluster, from before it went back "
@@ -169,7 +171,8 @@ def assess(
     stored: Stored, claimant: Claimant, cluster_id: int = 0, known: Collection[int] = ()
 ) -> Assessment:
     """Return what the stored backups mean for an application. See `write_access.find_access`."""
-    listing, segments = stored.listing, tuple(stored.segments)
+    listing = stored.listing
+    segments = tuple(stored.segments)
     access = write_access.find_access(
         claimant, listing, stored.folder, cluster_id, known, secondary=stored.secondary
     )
@@ -187,7 +190,8 @@ def assess(
     for each in listing.reverted:
         segments = archive.without_fork(segments, each)
 
-    denial, mismatch = access.denial, ""
+    denial = access.denial
+    mismatch = ""
     if not denial and cluster_id in listing.reverted:
         mismatch = reverted.CAUSE
         denial = reverted.describe(claimant.application, stored.folder, cluster_id)

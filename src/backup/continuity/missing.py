@@ -77,7 +77,8 @@ class Remembered(msgspec.Struct, frozen=True):
         It need not be empty. The disk under a mount point may hold much older backups, or a single
         backup whose upload began after the share was unmounted.
         """
-        seen, stored = self.seen, listing.stored_ids
+        seen = self.seen
+        stored = listing.stored_ids
         if seen is None or seen.oldest in stored or seen.newest in stored:
             return False
         if listing.has_owner_file:

@@ -94,7 +94,8 @@ def _find_other_cluster(found: Assessment, base: Manifest, revision: int) -> Man
 
 def _compare_with_cluster(found: Assessment, base: Manifest, revision: int) -> Iterator[str]:
     """Yield a warning if the application has, or had, other data than the stored history."""
-    token, local = found.claimant.token, found.stored.local
+    token = found.claimant.token
+    local = found.stored.local
     if base.cluster_id in found.listing.foreign and not found.claimant.continues:
         if token:
             yield "WARNING: this data is from another cluster, and replaces this cluster's own"

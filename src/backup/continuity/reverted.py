@@ -66,7 +66,8 @@ def read_archive_tips(
     Raises:
         RemoteError: the archive cannot be read.
     """
-    reached, newest = 0, list[Segment]()
+    reached = 0
+    newest = list[Segment]()
 
     def consider(entry: lsjson.Entry) -> None:
         nonlocal reached

@@ -14,7 +14,8 @@ if TYPE_CHECKING:
 
 def summarise(status: Status, found: Assessment, now: float) -> Status:
     """Return `status`, with the fields that describe the stored backups taken from `found`."""
-    listing, newest = found.listing, found.newest
+    listing = found.listing
+    newest = found.newest
 
     def taken_at(backup: Manifest | None) -> float:
         return found.taken_at(backup, status.unit, now) if backup else 0.0

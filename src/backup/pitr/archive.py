@@ -126,10 +126,13 @@ class Segment(records.PartlyCompared, frozen=True):
         match = _NAME.fullmatch(name)
         if not match:
             return None
-        cluster_id, first, last = int(match[1], 16), int(match[2]), int(match[3])
+        cluster_id = int(match[1], 16)
+        first = int(match[2])
+        last = int(match[3])
         if not 0 < first <= last + 1:
             return None
-        began, ended = int(match[4]) / 1000, int(match[5]) / 1000
+        began = int(match[4]) / 1000
+        ended = int(match[5]) / 1000
         return cls(cluster_id, first, last, began, ended, match[6], match[7], size, stored)
 
     def signed(self, keys: Keys, now: float) -> Segment:
@@ -249,7 +252,8 @@ class Archive:
         """
         missing, refused = self._download(segments, folder)
         if missing:
-            first, last = missing[0].first, missing[0].last
+            first = missing[0].first
+            last = missing[0].last
             raise refused or RemoteError(
                 error_map.Kind.CORRUPT,
                 f"the archive segment with revisions {first} to {last} is damaged",
@@ -281,11 +285,13 @@ class Archive:
 
         Return the segments that are still missing afterwards, and the first error or None.
         """
-        missing, refused = _missing(segments, folder), None
+        missing = _missing(segments, folder)
+        refused = None
         for remote in filter(None, (self.remote, self._copy)):
             if not missing:
                 break
-            names, largest = [s.file for s in missing], max(s.max_size for s in missing)
+            names = [s.file for s in missing]
+            largest = max(s.max_size for s in missing)
             try:
                 remote.child(f"{segments[0].cluster_id:x}").get_all(names, folder, largest)
             except RemoteError as error:
@@ -306,13 +312,15 @@ class Archive:
             RemoteError: the remote fails for another reason.
         """
         names = [each.name for each in sorted(segments, key=lambda segment: segment.ended)]
-        done, count = 0, 1
+        done = 0
+        count = 1
         with error_map.ignore_protected():
             self.remote.delete_all(self._leftovers)
         with error_map.ignore_protected():
             while done < len(names):  # start with small batches, because each refusal is slow
                 self.remote.delete_all(names[done : done + count])
-                done, count = min(done + count, len(names)), min(10 * count, _BATCH)
+                done = min(done + count, len(names))
+                count = min(10 * count, _BATCH)
         return done
 
 
@@ -341,7 +349,8 @@ def trusted_segments(segments: Sequence[Segment], keys: Keys | None) -> tuple[Se
     ours = {segment for segment in segments if keys and segment.is_authentic(keys)}
     if not ours:
         return tuple(segments)
-    clusters, began = {segment.cluster_id for segment in ours}, dict[int, float]()
+    clusters = {segment.cluster_id for segment in ours}
+    began = dict[int, float]()
     for segment in sorted(segments, key=lambda s: s.sort_key):
         if segment in ours or segment.cluster_id not in clusters:
             began.setdefault(segment.cluster_id, segment.began)

@@ -62,7 +62,8 @@ class AuthTarget(msgspec.Struct, frozen=True):
 
     def remarks(self, base: Manifest) -> list[str]:
         """Return what the operator must know about a restore from this backup."""
-        held, remarks = state_of(base), list[str]()
+        held = state_of(base)
+        remarks = list[str]()
         if self.uncertain:
             remarks.append(
                 "users, roles or authentication changed close to the recovery point, and it is "
@@ -154,7 +155,8 @@ def _readings(
 ) -> list[segment.AuthReading]:
     readings = [reading for header in headers for reading in header.auth]
     for backup in backups:
-        began, ended = backup.taken_at, backup.taken_at + backup.duration
+        began = backup.taken_at
+        ended = backup.taken_at + backup.duration
         readings.append(
             segment.AuthReading(
                 int(began * 1e9),

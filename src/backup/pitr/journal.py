@@ -70,7 +70,8 @@ class Reader:
 
     def take_new(self) -> tuple[Segment, ...] | None:
         """Return the uploads since the previous call, or None if some may have been missed."""
-        lines, previous = _lines(self._path), self._last
+        lines = _lines(self._path)
+        previous = self._last
         self._last = lines[-1] if lines else None
         if previous is None or previous not in lines:
             return None
@@ -126,6 +127,8 @@ class CachedListing:
         else:
             found = archive.list_segments()
             self._expires = time.monotonic() + listing_lifetime(len(found))
-        self._packed, self._settings = msgspec.msgpack.encode(found), settings
-        self._added, self._deleted = [], set()
+        self._packed = msgspec.msgpack.encode(found)
+        self._settings = settings
+        self._added = []
+        self._deleted = set()
         return found

@@ -77,7 +77,8 @@ def check_replay(
     start = next((at for at, each in enumerate(headers) if not each.has_all_ttls), None)
     if start is None:
         return ""
-    archived, keys = ArchivedLeases.from_headers(headers), LeasedKeys()
+    archived = ArchivedLeases.from_headers(headers)
+    keys = LeasedKeys()
     after = max(plan.base.revision, headers[start].first - 1)
     for change in segment.iter_changes(paths[start:], plan.base.cluster_id, after, plan.revision):
         keys.apply(change.revision, change.row)

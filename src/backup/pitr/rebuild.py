@@ -55,7 +55,8 @@ def rebuild(
     Raises:
         RemoteError: the rebuild failed. The file at `path` is then unusable.
     """
-    downloads, warning = path.with_name("segments"), ""
+    downloads = path.with_name("segments")
+    warning = ""
 
     def find_leases(missing: LeasedKeys) -> ArchivedLeases:
         trusted = archive.trusted_segments(source.list_segments(base.cluster_id), keys)
@@ -201,7 +202,8 @@ def _holding(segments: Sequence[archive.Segment], revisions: set[int]) -> list[a
 
 def _check_space(folder: pathlib.Path, size: int) -> None:
     """Raise an error if the disk has no space for `size` more bytes."""
-    needed, free = SPACE_MARGIN + size, shutil.disk_usage(folder).free
+    needed = SPACE_MARGIN + size
+    free = shutil.disk_usage(folder).free
     if free < needed:
         raise RemoteError(
             error_map.Kind.FULL,

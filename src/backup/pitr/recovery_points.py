@@ -121,16 +121,19 @@ class RecoveryPoints(msgspec.Struct, frozen=True, dict=True):
 
     def _window_of(self, base: Manifest) -> Window:
         """Return the range of revisions that can be rebuilt from one backup."""
-        own, at = self.timelines.get(base.cluster_id, []), self.listing.time_of(base)
+        own = self.timelines.get(base.cluster_id, [])
+        at = self.listing.time_of(base)
         held = (
             s.began for s in own if base.oldest_revision <= s.first and s.last <= base.revision
         )
-        last, ended = base.revision, at
+        last = base.revision
+        ended = at
         for segment in own:
             if segment.first > last + 1:
                 break
             if segment.last >= last:
-                last, ended = segment.last, max(ended, segment.ended)
+                last = segment.last
+                ended = max(ended, segment.ended)
         return Window(base.cluster_id, base.oldest_revision, last, min(at, next(held, at)), ended)
 
     def plan_rebuild(
@@ -147,7 +150,8 @@ class RecoveryPoints(msgspec.Struct, frozen=True, dict=True):
         Raises:
             RecoveryPointError: the revision cannot be restored. The message says what can be.
         """
-        signed, mismatch = self.listing.authentic, (auth or auth_history.AuthTarget()).mismatch
+        signed = self.listing.authentic
+        mismatch = (auth or auth_history.AuthTarget()).mismatch
         newest = sorted(self.listing.sound, key=lambda m: m.id not in signed)
         for timeline in dict.fromkeys(m.cluster_id for m in newest):
             if cluster_id in (None, timeline) and (plans := self._plans(revision, timeline)):
@@ -275,7 +279,8 @@ class RecoveryPoints(msgspec.Struct, frozen=True, dict=True):
             # Also accept the revision just before a segment, because the segment holds the changes
             # that follow that revision.
             if any(segment.first - 1 <= revision <= segment.last for segment in own):
-                first, last = revision - count, revision + count
+                first = revision - count
+                last = revision + count
                 return tuple(s for s in own if max(s.first, first) <= min(s.last, last))
         raise RecoveryPointError(f"the archive does not have revision {revision}: {self.summary}")
 
@@ -342,7 +347,8 @@ class RecoveryPoints(msgspec.Struct, frozen=True, dict=True):
         """
         left = RecoveryPoints(self.listing.without({base.id}), self.segments)
         reach = self._window_of(base)
-        found, first = list[str](), reach.first
+        found = list[str]()
+        first = reach.first
         for window in (*left.windows, None):
             if window and (window.cluster_id != base.cluster_id or window.last < first):
                 continue
@@ -363,7 +369,8 @@ class RecoveryPoints(msgspec.Struct, frozen=True, dict=True):
         If a gap separates `run` from the earlier backups, return the first later backup whose
         revisions overlap `run`, or None if there is no such backup yet.
         """
-        first, last = run[0].first, max(segment.last for segment in run)
+        first = run[0].first
+        last = max(segment.last for segment in run)
         choices = self._candidates(run[0].cluster_id)
         for bases in choices:
             for base in [base for base in bases if base.revision < first][-1:]:
@@ -397,7 +404,8 @@ class RecoveryPoints(msgspec.Struct, frozen=True, dict=True):
         """The restorable range and the number of gaps in it, described for the operator."""
         if not self.windows:
             return "there are no recovery points"
-        first, last = self.windows[0], self.windows[-1]
+        first = self.windows[0]
+        last = self.windows[-1]
         count = len(self.gaps)
         gaps = {0: "no gap", 1: "1 gap"}.get(count, f"{count} gaps")
         # Round up to a time that is restorable, but not past the end of the range.
@@ -452,11 +460,13 @@ def segment_chain(
     they overlap, the one that reaches furthest is used.
     """
     found: list[archive.Segment] = []
-    reached, best = after, None
+    reached = after
+    best = None
     for segment in sorted(segments, key=lambda s: (s.first, s.last, s.name)):
         if segment.first > reached + 1 and best is not None:
             found.append(best)
-            reached, best = best.last, None
+            reached = best.last
+            best = None
         if segment.first > reached + 1 or reached >= until:
             break
         if segment.last > (best.last if best else reached):
@@ -478,7 +488,8 @@ def find_gap_end(segments: Iterable[archive.Segment], after: int) -> int:
     `after` is the revision of the newest backup, which makes earlier gaps irrelevant. A backup of
     the returned revision, or of a later one, makes the newest changes restorable again.
     """
-    end, reached = 0, after
+    end = 0
+    reached = after
     for each in sorted(segments, key=lambda s: s.first):
         if each.first > reached + 1:
             end = each.first - 1
@@ -499,7 +510,8 @@ def _split_at_gaps(segments: Iterable[archive.Segment]) -> list[list[archive.Seg
 
 
 def _describe_gap(before: Window, after: Window) -> str:
-    since, until = manifest.format_time(before.ended), manifest.format_time(math.ceil(after.began))
+    since = manifest.format_time(before.ended)
+    until = manifest.format_time(math.ceil(after.began))
     if before.cluster_id != after.cluster_id:
         return f"gap: {since} to {until}: cluster {before.cluster_id:x} was replaced"
     return f"gap: revisions {before.last + 1} to {after.first - 1}, {since} to {until}"

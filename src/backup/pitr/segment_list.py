@@ -29,7 +29,9 @@ _MAX_LENGTH = 4000  # characters, which is about 250 runs; a record's field hold
 
 def encode(chosen: Collection[Segment], listed: Iterable[Segment]) -> str:
     """Return the list of some of the `listed` segments, or "" if it would be too long."""
-    previous, left, runs = _link(listed), set(chosen), list[str]()
+    previous = _link(listed)
+    left = set(chosen)
+    runs = list[str]()
     for last in sorted(chosen, key=lambda each: each.sort_key, reverse=True):
         if last not in left:
             continue
@@ -48,7 +50,8 @@ def encode(chosen: Collection[Segment], listed: Iterable[Segment]) -> str:
 
 def decode(text: str, listed: Collection[Segment]) -> tuple[Segment, ...] | None:
     """Return the segments in a list, oldest first. Return None if any of them is not `listed`."""
-    previous, found = _link(listed), list["Segment"]()
+    previous = _link(listed)
+    found = list["Segment"]()
     by_digest = {each.digest[:_DIGITS]: each for each in listed}
     for run in [] if text == EMPTY else text.split(" "):
         if not (match := _RUN.fullmatch(run)):

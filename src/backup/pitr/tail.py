@@ -98,7 +98,8 @@ def archive_missing_revisions(
         with bbolt.File(database) as file:
             _warn_about_log(data_dir, file)
             try:
-                end, reachable = _find_end(catalog, recorded, cluster_id, folder), True
+                end = _find_end(catalog, recorded, cluster_id, folder)
+                reachable = True
             except RemoteError as error:
                 log.warning(
                     "Cannot find out where the archive ends, so the most recent revisions are "
@@ -106,7 +107,8 @@ def archive_missing_revisions(
                     error,
                 )
                 after = max(bbolt.compacted_revision(file), bbolt.revision(file) - _BLIND)
-                end, reachable = _End(after, stopped), False
+                end = _End(after, stopped)
+                reachable = False
             if end.revision >= bbolt.revision(file):
                 return True
             _check_continues(file, end)
@@ -199,12 +201,17 @@ def _write(
     member stopped, so a restore to an earlier time never includes a later write.
     """
     (folder / f"{header.cluster_id:x}").mkdir(mode=0o700, parents=True)
-    ttls, unrecorded = leases.read_ttls(file), sorted(end.unrecorded)
-    state, newest, at = auth.read_state(file), bbolt.revision(file), int(stopped * 1e9)
+    ttls = leases.read_ttls(file)
+    unrecorded = sorted(end.unrecorded)
+    state = auth.read_state(file)
+    newest = bbolt.revision(file)
+    at = int(stopped * 1e9)
     reading = segment.AuthReading(at, newest, *state, newest, at)
     header = structs.replace(header, auth_revision=state.revision, auth=(reading,))
     responses = _responses(file, header, end.revision)
-    last, began, total = end.revision, min(end.at, stopped), 0
+    last = end.revision
+    began = min(end.at, stopped)
+    total = 0
     while last < newest:
         if total > _TOTAL_SIZE:
             log.warning(
@@ -228,7 +235,9 @@ def _write(
         name = name.signed(keys, time.time())
         (folder / "next").replace(folder / name.name)
         yield name
-        last, began, total = done.last, stopped, total + done.size
+        last = done.last
+        began = stopped
+        total = total + done.size
 
 
 def _fill(writer: segment.Writer, responses: Iterator[bytes], at: int) -> list[int]:
@@ -260,7 +269,8 @@ def _responses(file: bbolt.File, header: segment.Header, after: int) -> Iterator
 
 def _rows(file: bbolt.File, first: int) -> Iterator[tuple[int, bool, bytes]]:
     """Yield (revision, deleted, row) for each change from revision `first` on."""
-    start, bucket = replay.ROW_KEY.pack(first, b"_", 0), file.bucket(b"key")
+    start = replay.ROW_KEY.pack(first, b"_", 0)
+    bucket = file.bucket(b"key")
     if bucket is None:
         raise FormatError("the database has no bucket named key")
     for key, row in file.items(bucket, start):

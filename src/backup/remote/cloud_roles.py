@@ -30,7 +30,8 @@ def translate(options: Mapping[str, str], variables: Mapping[str, str]) -> dict[
         # Never use the machine's identity in place of another that the operator has named.
         if any(map(options.get, _AZURE_LOGINS)) or any(map(variables.get, _AZURE_LOGIN_VARIABLES)):
             return {}
-        client, named = variables.get("AZURE_CLIENT_ID"), any("msi_" in key for key in options)
+        client = variables.get("AZURE_CLIENT_ID")
+        named = any("msi_" in key for key in options)
         return {"use_msi": "true"} | ({"msi_client_id": client} if client and not named else {})
     usual = _AWS_ENDPOINT.fullmatch(_without_scheme(options.get("endpoint", "")))
     if usual and _uses_web_identity(options, variables):

@@ -65,7 +65,8 @@ def find_problem(text: str, remote: str) -> str:
     options = _read_sections(text.split("\n")).get(remote)
     if options is None:
         return ""
-    values, where = _values(options), f"the section [{remote}] of rclone-config"
+    values = _values(options)
+    where = f"the section [{remote}] of rclone-config"
     if not values.get("type"):
         return f"{where} has no type. Add a line such as `type = s3`"
     if values["type"] != "s3":

@@ -59,7 +59,8 @@ def _entry(raw: Any) -> Entry | None:
     if not isinstance(raw, dict):
         return None
     found = cast("dict[str, Any]", raw)
-    name, size = found.get("Path"), found.get("Size")
+    name = found.get("Path")
+    size = found.get("Size")
     if not isinstance(name, str) or not isinstance(size, int) or not 0 < len(name) <= 4096:
         return None
     tier = str(found.get("Tier", ""))

@@ -63,7 +63,8 @@ def url_problem(path: str, remotes: Mapping[str, str]) -> str:
     url = _URL.fullmatch(path)
     if not url or name in remotes:
         return ""
-    scheme, rest = url[1].lower(), url[2]
+    scheme = url[1].lower()
+    rest = url[2]
     if scheme == "file":
         return f"backup-remote cannot be a URL. For a local folder, write /{rest.lstrip('/')}"
     wanted_type = _SCHEME_TYPES.get(scheme)

@@ -158,8 +158,11 @@ class Process:
         on_stats: Callable[[int], object] | None,
     ) -> tuple[bytes, bytes]:
         """Read until the pipes close. Return standard output and the end of standard error."""
-        out, stderr, pending = bytearray(), b"", b""
-        deadline, seen = time.monotonic() + timeout, 0
+        out = bytearray()
+        stderr = b""
+        pending = b""
+        deadline = time.monotonic() + timeout
+        seen = 0
         with selectors.DefaultSelector() as selector:
             for stream in filter(None, (process.stdout, process.stderr)):
                 selector.register(stream, selectors.EVENT_READ)
@@ -183,7 +186,8 @@ class Process:
                         f"{self.location} sent a response of more than {limit} bytes",
                     )
                 if check and (now := check()) != seen:
-                    deadline, seen = time.monotonic() + timeout, now
+                    deadline = time.monotonic() + timeout
+                    seen = now
                 if time.monotonic() > deadline:
                     raise TimeoutError
         return bytes(out), stderr + pending
@@ -235,7 +239,8 @@ class Process:
 
     def _check_token_destination(self) -> None:
         """Raise RemoteError if rclone would send a web identity token to the wrong service."""
-        options, variables = self.settings.store_options, dict(self.settings.environment)
+        options = self.settings.store_options
+        variables = dict(self.settings.environment)
         if cloud_roles.needs_separate_sts(options, variables) and (
             version := self._version_below(cloud_roles.SEPARATE_STS_SINCE)
         ):

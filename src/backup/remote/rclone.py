@@ -157,7 +157,8 @@ class Remote(Process):
         `local` is made world-readable, so its directory must be private. Never reuse `name` for
         other content.
         """
-        total, sent = local.stat().st_size, 0
+        total = local.stat().st_size
+        sent = 0
 
         def report(done: int) -> None:
             nonlocal sent
@@ -345,7 +346,8 @@ class Remote(Process):
         Raises:
             RemoteError: the listing failed, and `on_entry` may have seen only a part of it.
         """
-        count, deadline = 0, time.monotonic() + _BULK_TIMEOUT
+        count = 0
+        deadline = time.monotonic() + _BULK_TIMEOUT
 
         def progress() -> int:
             """Return the number of entries listed so far, or -1 once the deadline has passed.

@@ -85,7 +85,8 @@ class Settings(records.Redacted, frozen=True):
     @property
     def remote_names(self) -> list[str]:
         """The name of the remote in `path`, followed by those that it wraps, as `crypt` does."""
-        remotes, name = self._remotes, self.path.partition(":")[0]
+        remotes = self._remotes
+        name = self.path.partition(":")[0]
         names: list[str] = []
         while name in remotes and name not in names:
             names.append(name)
@@ -313,7 +314,8 @@ def from_config(path: str, config: str, bandwidth: str = "", environment: str = 
 
 def _problem(settings: Settings) -> str:
     """Return why the settings are invalid, or "" if they are valid."""
-    path, config = settings.path, settings.config
+    path = settings.path
+    config = settings.config
     if len(config) > _MAX_CONFIG:
         return f"rclone-config is longer than {_MAX_CONFIG} characters. Remove unused remotes"
     if "RCLONE_ENCRYPT_V0" in config:

@@ -138,7 +138,8 @@ def fetch(
 
 def _fetch_file(source: File, directory: pathlib.Path) -> Fetched:
     """Copy a local file and check the copy, because the original may change at any time."""
-    path, target = pathlib.Path(source.path), directory / _FILE
+    path = pathlib.Path(source.path)
+    target = directory / _FILE
     target.unlink(missing_ok=True)
     try:
         size = path.stat().st_size
@@ -170,8 +171,10 @@ def _fetch_shared(source: SharedFile, directory: pathlib.Path, tls: TLS | None) 
 def _fetch_unit_snapshot(
     source: UnitSnapshot, directory: pathlib.Path, tls: TLS | None
 ) -> Fetched:
-    stored, target = pathlib.Path(source.path), directory / _FILE
-    download, name = directory / "compressed", f"snapshot {source.id}"
+    stored = pathlib.Path(source.path)
+    target = directory / _FILE
+    download = directory / "compressed"
+    name = f"snapshot {source.id}"
     if source.url:
         shared = SharedFile(url=source.url, size=source.stored_size, sha256=source.stored_sha256)
         stored = _fetch_shared(shared, directory, tls).path.replace(download)

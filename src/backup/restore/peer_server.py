@@ -148,7 +148,8 @@ class _Handler(http.server.BaseHTTPRequestHandler):
         buffer = memoryview(bytearray(_CHUNK))
         while left > 0 and (got := os.preadv(_INPUT, [buffer[: min(_CHUNK, left)]], offset)):
             self.connection.sendall(buffer[:got])
-            offset, left = offset + got, left - got
+            offset = offset + got
+            left = left - got
 
 
 def main() -> None:

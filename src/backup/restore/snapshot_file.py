@@ -240,7 +240,8 @@ def copy_database(
 
 def _unpack(path: pathlib.Path, directory: pathlib.Path, max_size: int) -> Copy:
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-    output, target = directory / "unpacking", directory / unpacker.DATABASE
+    output = directory / "unpacking"
+    target = directory / unpacker.DATABASE
     for leftover in (output, target, directory / unpacker.LOGS):
         files.remove(leftover)
     output.mkdir(mode=0o700)
@@ -265,7 +266,8 @@ def _unpack(path: pathlib.Path, directory: pathlib.Path, max_size: int) -> Copy:
 
 
 def _error_of(result: dict[str, Any], limits: unpacker.Limits) -> UnpackError:
-    reason, size = Reason(result["reason"]), int(result["size"])
+    reason = Reason(result["reason"])
+    size = int(result["size"])
     message = untrusted.printable(str(result["message"]))
     if reason is Reason.TOO_LARGE and size > limits.room:
         message += f", but only {limits.room >> 20} MiB are available on etcd's data disk"

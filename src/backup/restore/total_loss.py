@@ -54,7 +54,8 @@ def last_restore_source(record: Generation, listing: Listing, folder: str) -> Re
     Raises:
         RemoteError: the source of the last restore is no longer available.
     """
-    detail, present = record.detail, {manifest.id for manifest in listing.manifests}
+    detail = record.detail
+    present = {manifest.id for manifest in listing.manifests}
     if not isinstance(detail, RemoteBackup) or (
         detail.folder == folder and detail.id not in present
     ):

@@ -227,7 +227,8 @@ class _Reader:
 
     def read(self, size: int = _CHUNK) -> bytes:
         """Return up to `size` bytes. The result is shorter only at the end of the stream."""
-        block, self._peeked = self._peeked[:size], self._peeked[size:]
+        block = self._peeked[:size]
+        self._peeked = self._peeked[size:]
         if len(block) < size:
             block += self._source.read(size - len(block))
         self.position += len(block)

@@ -43,7 +43,8 @@ class Notice(msgspec.Struct, frozen=True):
     dismissed: tuple[str, ...] = ()
 
 
-_NOTICE, _PROMOTION = codec.Codec(Notice), codec.Codec(Order)
+_NOTICE = codec.Codec(Notice)
+_PROMOTION = codec.Codec(Order)
 
 
 class Documents:

@@ -57,7 +57,8 @@ class Follower:
         """Download the primary's update, and keep it unless this unit has a newer one."""
         found = updates.download(self._remote.child(self.primary.folder), self.primary.keys)
         if found is not None and updates.supersedes(found, self.update):
-            self.update, self.primary = found, self.primary.updated(found)
+            self.update = found
+            self.primary = self.primary.updated(found)
             self.mirror.path.mkdir(mode=0o700, parents=True, exist_ok=True)
             files.write(self.mirror.path / updates.FILE, found.to_bytes(), 0o600)
 
@@ -71,7 +72,8 @@ class Follower:
 
         Without the `tracker` of earlier calls, the whole archive is listed.
         """
-        found, folder = earlier, self.primary.folder
+        found = earlier
+        folder = self.primary.folder
         if found is None:
             notice = self.documents.read_notice()  # first, so that the update is at least as new
             self.fetch_update()
@@ -79,7 +81,8 @@ class Follower:
             found = structs.replace(found, order=self.documents.read_promotion())
         if not (newest := surveys.newest_backups(found.listing)):
             return found
-        archive, point = Archive(self._remote, folder), self.mirror.point()
+        archive = Archive(self._remote, folder)
+        point = self.mirror.point()
         segments = (tracker or SegmentTracker()).poll(
             archive, self.primary, newest[0].cluster_id, point.base if point else None
         )
@@ -87,7 +90,8 @@ class Follower:
 
     def fetch_changes(self, survey: Survey) -> None:
         """Download the signed segments that follow the mirror's backup. Skip damaged segments."""
-        point, held = self.mirror.point(), set(self.mirror.segments())
+        point = self.mirror.point()
+        held = set(self.mirror.segments())
         if point is None:
             return
         wanted = [

@@ -142,7 +142,8 @@ class Mirror:
         with self._lock(fcntl.LOCK_SH):
             if (point := self.point()) is None:
                 raise errors.DataError("this unit has no verified backup of the primary yet")
-            base, paths = point.base, [self.path / each.name for each in point.chain]
+            base = point.base
+            paths = [self.path / each.name for each in point.chain]
             if problem := files.space_problem(self.path, base.size):
                 raise errors.TargetError(problem)
             target.unlink(missing_ok=True)

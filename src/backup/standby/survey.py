@@ -80,7 +80,8 @@ class Survey(msgspec.Struct, frozen=True):
 
     def shortfall(self, point: Point) -> str:
         """Return why `point` is not the newest state that the remote shows, or ""."""
-        listing, newest = self.listing, next(iter(newest_backups(self.listing)), point.base)
+        listing = self.listing
+        newest = next(iter(newest_backups(self.listing)), point.base)
         notice = self.notice
         if notice and notice.moved_to:
             return f"the primary now uses the folder {notice.moved_to}. Deploy a new standby"

@@ -50,7 +50,8 @@ class SegmentTracker:
             self._known = set(archive.list_segments(cluster_id))
             self._listed_at = self._news_at = time.monotonic()
         elif max(map(_position, newest)) > max(map(_position, newest & self._known)):
-            self._known, self._news_at = newest | self._known, time.monotonic()
+            self._known = newest | self._known
+            self._news_at = time.monotonic()
         if base is not None and base.cluster_id == cluster_id:
             self._known = {each for each in self._known if mirror.is_needed(each, base)}
         return tuple(sorted(self._known, key=lambda each: each.sort_key))

@@ -130,10 +130,12 @@ def _relation_permissions(prefix: str) -> list[Permission]:
 
     Without that read access, etcd would reject a listing or a watch of the whole prefix.
     """
-    whole, own = Permission.for_prefix(prefix), Permission.for_prefix(CHARM_PREFIX)
+    whole = Permission.for_prefix(prefix)
+    own = Permission.for_prefix(CHARM_PREFIX)
     if not CHARM_PREFIX.startswith(prefix):
         return [whole]
-    below, above = whole._replace(range_end=own.key), whole._replace(key=own.range_end)
+    below = whole._replace(range_end=own.key)
+    above = whole._replace(key=own.range_end)
     return [below, own._replace(mode=READ), above]
 
 
@@ -169,7 +171,8 @@ def plan_account(
     """Yield the changes for one user. Old access is revoked before new access is granted."""
     if etcd.is_foreign(user) or not (account.create or user in etcd.permissions):
         return
-    role, held = ROLE_PREFIX + user, etcd.user_roles.get(user, frozenset())
+    role = ROLE_PREFIX + user
+    held = etcd.user_roles.get(user, frozenset())
     granted = etcd.permissions.get(user, frozenset())
     if user not in etcd.permissions:
         yield Change(Operation.ADD_ROLE, role=role)

@@ -142,7 +142,8 @@ class Admission:
         )
 
     def _check_user(self, request: Request, certificate: ClientCertificate) -> Rejection | None:
-        user, view = certificate.user, self._view
+        user = certificate.user
+        view = self._view
         holder = self._holders.get(user)
         if holder == request.relation:
             return None
@@ -159,7 +160,8 @@ class Admission:
         return Rejection(Refusal.USER_TAKEN, f"the common name {user!r} {reason}", _OTHER_NAME)
 
     def _check_prefix(self, request: Request, certificate: ClientCertificate) -> Rejection | None:
-        prefix, grant = request.prefix, self.grants.get(request.key)
+        prefix = request.prefix
+        grant = self.grants.get(request.key)
         if grant is not None and grant.prefix == prefix:
             return None
         if not prefix or not prefix.isprintable() or len(prefix.encode()) > MAX_PREFIX_BYTES:

@@ -45,7 +45,8 @@ def plan_access(view: AccessView) -> AccessPlan:
     While etcd is unavailable, no new request is accepted. A withdrawn request still loses its
     grant in the record.
     """
-    etcd, since = view.etcd, _managed_since(view)
+    etcd = view.etcd
+    since = _managed_since(view)
     due = _enable_time(view, since)
     enable = due is not None and bool(view.record.managed_since) and view.now >= due
     enforced = etcd is not None and view.option is not False and (etcd.enabled or enable)

@@ -106,7 +106,8 @@ def release_time(trust: Trust, loaded_version: int) -> float:
 
 
 def _release(trust: Trust) -> Trust:
-    version, pins = trust.version + 1, dict(trust.pins)
+    version = trust.version + 1
+    pins = dict(trust.pins)
     for fingerprint in trust.queued:
         pin = pins[fingerprint]
         added, dropped = (pin.added, version) if pin.listed else (version, 0)

@@ -40,7 +40,8 @@ def may_be_away(members: Sequence[Member], member: Member, kind: Absence) -> boo
     if any(each.defragmenting for each in members):
         return False
     others = [each for each in members if not each.learner and each.id != member.id]
-    able, voters = sum(is_caught_up(members, each) for each in others), len(others) + 1
+    able = sum(is_caught_up(members, each) for each in others)
+    voters = len(others) + 1
     if kind is Absence.REMOVAL:
         return able >= quorum(voters - 1)
     if kind is Absence.RESTART and voters < REDUNDANT:

@@ -53,7 +53,8 @@ class Verdict(enum.Enum):
 
 def judge(view: View) -> Verdict:
     """Compare this unit's disk, Juju's record and any promotion order."""
-    record, disk = view.generation, view.disk
+    record = view.generation
+    disk = view.disk
     if view.mode.orders:
         return Verdict.REPLACED
     if units_ahead(record, view.units):

@@ -45,7 +45,8 @@ def _timer_key(link: Link) -> str:
 
 def timer_keys(view: View) -> list[str]:
     """Return the key of a timer for each unverified link. None runs while this learner is down."""
-    links, down = _unverified(view), view.etcd.service is not Service.RUNNING
+    links = _unverified(view)
+    down = view.etcd.service is not Service.RUNNING
     if links and down and queries.own_member(view) == queries.learner(view):
         return []
     return [_timer_key(link) for link in links]
@@ -62,7 +63,8 @@ def allow_promotion(view: View) -> bool:
 
 def lacks_only_dead_voters(view: View) -> bool:
     """Return whether there are unverified links, and each involves a voter that is down."""
-    down, links = {m.id for m in queries.voters(view) if not m.healthy}, _unverified(view)
+    down = {m.id for m in queries.voters(view) if not m.healthy}
+    links = _unverified(view)
     return bool(links) and all(down & {link.source, link.target} for link in links)
 
 

@@ -104,7 +104,8 @@ def choose_pool(
         staying = {each.address for each in backends if each.unit.alive}
         hosts = tuple(host for host in previous.hosts if host in staying)
         return Pool(hosts, previous.port) if hosts else previous
-    drained, names = drain_requests(backends, members), hosts_of(published)
+    drained = drain_requests(backends, members)
+    names = hosts_of(published)
     usable = [(each, member) for each, member in serving if names <= each.covers] or serving
     undisturbed = [
         each

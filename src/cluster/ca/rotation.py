@@ -78,7 +78,8 @@ def advance(view: View) -> Steps | None:
 
 def is_stable(view: View) -> bool:
     """Return whether there is quorum, every member has a unit, and no restore or upgrade runs."""
-    generation, members = view.generation, view.etcd.members
+    generation = view.generation
+    members = view.etcd.members
     return (
         generation is not None
         and not view.mode.has(Operation.BOOTSTRAP, Operation.UPGRADE, *RESTORES)
@@ -150,7 +151,8 @@ def describe_progress(view: View) -> list[str]:
 
 def _describe_stage(view: View, record: Rotation) -> str:
     if record.stage is Stage.MIGRATE_CLIENTS:
-        until, finish = _deadline(view, record), wording.action_command(view, "finish-rotation")
+        until = _deadline(view, record)
+        finish = wording.action_command(view, "finish-rotation")
         if _awaits_applications(view, record):
             return overlap.describe_unconfirmed(view.overlap.unconfirmed, "the new CA", finish)
         if until <= record.since + RELATION_DELAY:

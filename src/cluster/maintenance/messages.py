@@ -26,7 +26,8 @@ def describe_full(
     `needs_operator` must be true for `report`. `can_restart` means that the members can restart
     with other options, which a higher `quota-backend-bytes` requires.
     """
-    application, usage = unit.rpartition("/")[0], juju_run.quoted(unit, "usage")
+    application = unit.rpartition("/")[0]
+    usage = juju_run.quoted(unit, "usage")
     if report.state is State.REPEATED:
         text = (
             f"Database is full again after repeated clean-ups. Find the busiest keys with {usage}"

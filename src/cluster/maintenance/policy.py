@@ -145,7 +145,8 @@ def _plan_defrag(now: Situation) -> Decision:
 
 
 def _obstacle_to_planned_defrag(now: Situation) -> State | None:
-    options, past = now.options, now.past
+    options = now.options
+    past = now.past
     hidden = needs_hiding(now.own.in_use, len(now.members), full=False)
     stalls_clients = not now.others or not (hidden or blocking.is_allowed(now.own.in_use))
     obstacles = {
@@ -228,7 +229,8 @@ def _compact(now: Situation) -> Decision | None:
     Return None if there is nothing to compact or wait for. etcd's figure for the bytes in use is
     then up to date.
     """
-    history, past = now.history, now.past
+    history = now.history
+    past = now.past
     if not now.settled:
         return Decision(State.COMPACTING)
     if not _needs_compaction(now):

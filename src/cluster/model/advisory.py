@@ -97,7 +97,8 @@ def add_to_status(message: str, found: Iterable[Advisory], unit: str, *, active:
     ]
     if not shown:
         return message
-    first, health = shown[0], juju_run.quoted(unit, "health")
+    first = shown[0]
+    health = juju_run.quoted(unit, "health")
     if len(shown) > 1:
         return f"{message}; {first.message}; for {len(shown) - 1} more, run {health}"
     needs_remedy = first.detail and "`" not in first.message

@@ -76,7 +76,8 @@ def minor_of(text: str) -> MinorVersion:
 
 def is_later(new: str, old: str) -> bool:
     """Return whether both texts are versions, and `new` is the later one."""
-    to, runs = parse(new), parse(old)
+    to = parse(new)
+    runs = parse(old)
     return to is not None and runs is not None and to > runs
 
 

@@ -117,7 +117,8 @@ def lift_fence(view: View) -> Steps | None:
     A fence file that was written to a full disk is empty. If its data is still the committed
     generation's, no restore has caused that fence, so it counts as the overruled order's.
     """
-    fence, dismissed = view.disk.fenced, view.role_record.dismissed
+    fence = view.disk.fenced
+    dismissed = view.role_record.dismissed
     empty = fence.number and not fence.where
     ours = empty and dismissed and queries.has_own_data(view) and view.proposal is None
     return (steps.Unfence(),) if ours or fence.order in dismissed else None

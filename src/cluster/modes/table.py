@@ -12,8 +12,12 @@ from cluster.model.declaration import Flag, Verdict
 from cluster.model.mode import Mode, Operation, Stage
 from cluster.modes import refusals
 
-NEW, OWN, TAKEOVER = Stage.NO_CLUSTER, Stage.OWN_CLUSTER, Stage.TAKEOVER
-STANDBY, PROMOTION, REPLACED = Stage.STANDBY, Stage.PROMOTION, Stage.REPLACED
+NEW = Stage.NO_CLUSTER
+OWN = Stage.OWN_CLUSTER
+TAKEOVER = Stage.TAKEOVER
+STANDBY = Stage.STANDBY
+PROMOTION = Stage.PROMOTION
+REPLACED = Stage.REPLACED
 
 
 class InPause(enum.Enum):
@@ -24,7 +28,9 @@ class InPause(enum.Enum):
     ONLY = "only"  # it runs only during a pause
 
 
-RUNS, WAITS, ONLY = InPause.RUNS, InPause.WAITS, InPause.ONLY
+RUNS = InPause.RUNS
+WAITS = InPause.WAITS
+ONLY = InPause.ONLY
 
 
 class Modes:

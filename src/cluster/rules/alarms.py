@@ -104,7 +104,8 @@ def start_and_arm(view: View) -> Steps:
     The check shows only that members differ, so this member's data may be the correct copy. The
     alarm blocks writes until the comparison is done.
     """
-    arm, start = steps.Arm(view_model.UNATTRIBUTED_CORRUPT), steps.Start(compare=False)
+    arm = steps.Arm(view_model.UNATTRIBUTED_CORRUPT)
+    start = steps.Start(compare=False)
     return (start, arm) if view.etcd.members is None else (arm, start)
 
 

@@ -125,7 +125,8 @@ def depends_on_backups(view: View) -> bool:
 
 def loss_wait_left(view: View) -> float:
     """Return the seconds until an automatic recovery may start, or infinity if none is due."""
-    generation, policy = view.generation, view.policy
+    generation = view.generation
+    policy = view.policy
     automatic = policy.recover_quorum_loss or policy.recover_total_loss
     if generation is None or view.etcd.members is not None or not automatic:
         return math.inf

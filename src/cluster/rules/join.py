@@ -115,7 +115,8 @@ def join(view: View) -> Steps | None:
     """
     if not may_join(view) or view.generation is None:
         return None
-    own, member = queries.own_unit(view), queries.own_member(view)
+    own = queries.own_unit(view)
+    member = queries.own_member(view)
     if member is not None:
         if queries.has_started(member) or not member.learner:
             return None

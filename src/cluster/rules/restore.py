@@ -62,10 +62,8 @@ def prepare_time_left(view: View, proposal: Generation) -> float:
     then applies too: twice the time that the first unit took, plus `Policy.prepare_lag`. This
     second limit is never less than `Policy.prepare_deadline`.
     """
-    waited, limit = (
-        view.elapsed(proposal_timer_key(proposal)),
-        prepare_timeout(proposal, view.policy),
-    )
+    waited = view.elapsed(proposal_timer_key(proposal))
+    limit = prepare_timeout(proposal, view.policy)
     if any_prepared(view):
         took = waited - view.elapsed(ready_timer_key(proposal))
         limit = min(limit, max(view.policy.prepare_deadline, 2 * took + view.policy.prepare_lag))

@@ -86,7 +86,8 @@ def restart(view: View) -> Steps | None:
     """Restart this unit's etcd if that is needed and safe. Register a changed peer URL first."""
     if view.disk.token is None or view.disk.broken or not view.ready:
         return None
-    own, member = queries.own_unit(view), queries.own_member(view)
+    own = queries.own_unit(view)
+    member = queries.own_member(view)
     if member is None:
         return _restart_without_quorum(view)
     moved = queries.has_moved(member, own) and not member.learner

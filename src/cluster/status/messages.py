@@ -161,10 +161,8 @@ def _check_lifecycle(view: View) -> Status | None:
         return _describe_attached_disks(view)
     if view.bootstrap_blocker:
         return State.AWAITING_DECISION, f"Not bootstrapped: {view.bootstrap_blocker}"
-    ready, planned = (
-        len(queries.ready_initial_members(view)),
-        max(view.planned, len(queries.alive_units(view))),
-    )
+    ready = len(queries.ready_initial_members(view))
+    planned = max(view.planned, len(queries.alive_units(view)))
     return (
         State.BOOTSTRAPPING,
         f"Waiting to bootstrap the cluster: {ready} of {planned} units ready",
@@ -201,7 +199,8 @@ def _describe_attached_disks(view: View) -> Status:
 
 def _describe_survivor_choice(view: View, headline: str) -> Status:
     """Report the progress of choosing which unit's data a recovery starts from."""
-    waiting, best = bootstrap.pending_conditions(view), bootstrap.best_survivor(view)
+    waiting = bootstrap.pending_conditions(view)
+    best = bootstrap.best_survivor(view)
     if waiting:
         return State.RECOVERING, (
             f"{headline}. Waiting for {', '.join(waiting)}. "
@@ -314,7 +313,8 @@ def _other_unit_has_data(view: View) -> bool:
 
 def _check_gate(view: View) -> Status | None:
     """Report why this unit must not start the committed generation's data that it has."""
-    verdict, where = data_gate.judge(view), view.disk.fenced.where
+    verdict = data_gate.judge(view)
+    where = view.disk.fenced.where
     if verdict is Verdict.AWAIT_ORDER:
         until = _time_in(view, data_gate.ORDER_WAIT - view.elapsed(data_gate.ORDER_TIMER))
         return State.AWAITING_REMOTE, (
@@ -360,7 +360,8 @@ def _check_stalled(view: View) -> Status | None:
 
 def _check_restore(view: View) -> Status | None:
     """Report a restore, recovery or rollback in progress."""
-    proposal, generation = view.proposal, view.generation
+    proposal = view.proposal
+    generation = view.generation
     if proposal is not None and proposal.source is Source.SURVIVOR:
         return State.RECOVERING, _describe_survivor_preparation(view, proposal)
     if proposal is not None:
@@ -577,7 +578,8 @@ def _check_overdue_restore(view: View, generation: Generation) -> Status | None:
         return None
     if not queries.is_confirm_overdue(view) or not queries.quorum_timed_out(view):
         return None
-    token, advice = generation.token, _reconnect_advice(view)
+    token = generation.token
+    advice = _reconnect_advice(view)
     failures = [f"{u.name}: {f.reason}" for u in view.units if (f := u.failure_of(token))]
     why = f" ({'; '.join(failures)})" if failures else ""
     return State.QUORUM_LOST, _sentences(
@@ -589,7 +591,8 @@ def _check_overdue_restore(view: View, generation: Generation) -> Status | None:
 
 def _may_be_loading(view: View, generation: Generation) -> bool:
     """Return whether this unit's etcd may still be reading its database after a start."""
-    facts, etcd = view.disk.facts, view.etcd
+    facts = view.disk.facts
+    etcd = view.etcd
     if facts is None or etcd.local_id is not None or etcd.service is not Service.RUNNING:
         return False
     timeout = view.policy.quorum_wait + facts.size / queries.DISK_READ_RATE

@@ -91,7 +91,8 @@ def status_note(view: View) -> str:
     """Return a note on the newest repair that replaced data, or "" if none did recently."""
     for repair in view.repairs:
         if repair.replaced_data and abs(view.now - repair.at) < NOTE_PERIOD:
-            when, health = wording.format_time(repair.at), wording.action_command(view, "health")
+            when = wording.format_time(repair.at)
+            health = wording.action_command(view, "health")
             return f"{repair.summary} at {when}. See {health}"
     return ""
 

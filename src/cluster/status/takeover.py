@@ -67,7 +67,8 @@ def _describe_withdrawal_wait(view: View) -> str:
 
 def _describe_own_member(view: View) -> tuple[str, str] | None:
     """Report what keeps this unit's member from serving, other than an ordinary join."""
-    own, has_data = queries.own_member(view), queries.has_own_data(view)
+    own = queries.own_member(view)
+    has_data = queries.has_own_data(view)
     lost = own is not None and not has_data and queries.has_started(own)
     if lost or (has_data and view.disk.broken and own is not None):
         return BLOCKED, (
@@ -87,7 +88,8 @@ def _describe_own_member(view: View) -> tuple[str, str] | None:
 
 
 def _describe_cluster(view: View) -> tuple[str, str] | None:
-    old, own = queries.old_members(view), queries.own_member(view)
+    old = queries.old_members(view)
+    own = queries.own_member(view)
     if not old:  # The leader is about to begin the next phase.
         return BUSY, "Finishing the takeover: waiting for the leader"
     names = ", ".join(map(wording.member_label, old))

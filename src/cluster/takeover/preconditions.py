@@ -19,7 +19,8 @@ if TYPE_CHECKING:
 
 DISK_COPIES = 3
 """How many times the database must fit on a unit's disk: the data, its transfer, and a backup."""
-_MIB, _GIB = 1 << 20, 1 << 30
+_MIB = 1 << 20
+_GIB = 1 << 30
 _OLDEST = (3, 4)  # the first version with learners
 _BY_SNAPSHOT = "Migrate with a snapshot instead"
 _PORT_OK = "This unit reaches every member, and they trust each other's certificates"

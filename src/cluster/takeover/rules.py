@@ -81,7 +81,9 @@ def advance(view: View) -> Steps | None:
     The old members may also leave by themselves, as those of the classic charm do. The takeover
     then finishes without a request, because there is no cluster to go back to.
     """
-    record, phase, members = view.generation, queries.takeover_phase(view), view.etcd.members
+    record = view.generation
+    phase = queries.takeover_phase(view)
+    members = view.etcd.members
     if record is None or phase is None:
         return None
     if phase is Phase.SWITCHING:
@@ -106,10 +108,12 @@ def with_old_members(takeover: Takeover, old: Sequence[Member]) -> Takeover:
 
 def update_endpoints(view: View) -> Steps | None:
     """Leader: record a change of the old members, so that no unit contacts a removed one."""
-    record, old = view.generation, queries.old_members(view)
+    record = view.generation
+    old = queries.old_members(view)
     if record is None or record.takeover is None or not old or view.dying:
         return None
-    before, after = record.takeover, with_old_members(record.takeover, old)
+    before = record.takeover
+    after = with_old_members(record.takeover, old)
     first_index = after.index > before.index == 0
     if set(after.endpoints) == set(before.endpoints) and not first_index:
         return None
@@ -224,7 +228,8 @@ def all_withdraw(view: View) -> bool:
 
 def may_have_member(view: View) -> bool:
     """Return whether the cluster may list a member of this unit, even if its data is lost."""
-    own, record = queries.own_unit(view), view.generation
+    own = queries.own_unit(view)
+    record = view.generation
     joined = record is not None and own.last_started >= record.number
     return joined or own.joins > 0 or queries.has_own_data(view)
 
@@ -244,7 +249,8 @@ def withdraw(view: View) -> Steps | None:
         if not may_have_member(view):
             return stop
         return local_member.start(view) or retry_start(view) or wait
-    old, own = queries.old_members(view), queries.own_member(view)
+    old = queries.old_members(view)
+    own = queries.own_member(view)
     for member in view.etcd.members:
         unit = queries.unit_of(view, member)
         leaves = all_withdraw(view) or member == own or unit is None or not unit.alive

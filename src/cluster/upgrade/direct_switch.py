@@ -51,7 +51,9 @@ def has_startable_data(view: View) -> bool:
     Such data was prepared for a restore or a recovery, or is retained for a rollback. The unit
     must keep its current etcd release, because no other release was tested on that data.
     """
-    record, proposal, disk = view.generation, view.proposal, view.disk
+    record = view.generation
+    proposal = view.proposal
+    disk = view.disk
     if proposal is not None and proposal.token in disk.prepared:
         return True
     if record is None:
@@ -77,7 +79,8 @@ def patch_failed_member(view: View) -> Steps | None:
     """
     if view.etcd.service is not Service.FAILED or view.disk.token is None:
         return None
-    record, here = rollout.current_record(view), view.releases
+    record = rollout.current_record(view)
+    here = view.releases
     holds_up = record is not None and record.phase.in_progress and record.to == here.active
     stuck = (view.etcd.members is None or holds_up) and not has_startable_data(view)
     later = versions.is_later_patch(here.offered, here.active)

@@ -54,7 +54,8 @@ def route(view: View) -> tuple[str, ...]:
     newest bundled release. The route passes through the earlier bundled releases, unless the goal
     is the operator's own release and can be reached directly.
     """
-    units, runs = upgrade_units(view), lowest_release(view)
+    units = upgrade_units(view)
+    runs = lowest_release(view)
     highest = max((versions.minor_of(unit.release) for unit in units), default=(0, 0))
     shared = (r for r in view.releases.bundled if all(r in unit.bundled for unit in units))
     ahead = [r for r in shared if versions.is_later(r, runs) and versions.minor_of(r) >= highest]
@@ -82,7 +83,8 @@ def _check_marks(view: View) -> tuple[Check, ...]:
     marked = removal_marks.marked_members(view, (route(view) or ("",))[-1])
     if not marked:
         return ()
-    name, names = "no member is marked as removed", wording.join_names([m.name for m in marked])
+    name = "no member is marked as removed"
+    names = wording.join_names([m.name for m in marked])
     if len(queries.voters(view)) > 1:
         return (Check(name, repair=f"the upgrade first has {names} leave and join again"),)
     problem = (
@@ -109,7 +111,8 @@ def _staging_problem(view: View) -> str:
 
 def _describe_next_release(view: View) -> str:
     """Return how to get a later release. An attached resource hides the bundled releases."""
-    here, application = view.releases, view.application
+    here = view.releases
+    application = view.application
     attach = "Attach one with `juju attach-resource`"
     select = f"run `juju config {application} etcd-source=bundled`"
     if here.bundled and (here.packaged or not versions.is_later(here.bundled[-1], here.offered)):
@@ -124,7 +127,8 @@ def _describe_next_release(view: View) -> str:
 
 def _path_problem(view: View) -> str:
     """Return why the route is unsafe, and what to attach instead."""
-    releases, runs = route(view), lowest_release(view)
+    releases = route(view)
+    runs = lowest_release(view)
     if releases and versions.minor_of(releases[0]) < versions.minor_of(runs):
         runs = max((runs, *(u.release for u in upgrade_units(view))), key=versions.minor_of)
     problems = map(_step_problem, (runs, *releases), releases)
@@ -132,10 +136,12 @@ def _path_problem(view: View) -> str:
 
 
 def _step_problem(runs: str, release: str) -> str:
-    to, before = versions.parse(release), versions.parse(runs)
+    to = versions.parse(release)
+    before = versions.parse(runs)
     if to is None or before is None or to[:2] == before[:2]:
         return ""
-    name, now = versions.dotted(to), versions.dotted(before)
+    name = versions.dotted(to)
+    now = versions.dotted(before)
     if to < before:
         return _downgrade_problem(name, now)
     if to[:2] not in versions.MINORS:
@@ -147,7 +153,8 @@ def _step_problem(runs: str, release: str) -> str:
 
 
 def _downgrade_problem(to: str, runs: str) -> str:
-    minor, now = versions.minor_of(to), versions.minor_of(runs)
+    minor = versions.minor_of(to)
+    now = versions.minor_of(runs)
     if now < FIRST_DOWNGRADABLE:
         return (
             f"etcd {to} cannot read the data of {runs}. Attach a release of "
@@ -202,7 +209,8 @@ def lowest_release(view: View) -> str:
 
 def all_healthy(view: View) -> bool:
     """Return whether all members are healthy voters that run the release their units report."""
-    members, generation = view.etcd.members or (), view.generation
+    members = view.etcd.members or ()
+    generation = view.generation
     units = [(member, queries.unit_of(view, member)) for member in members]
     return (
         bool(members)

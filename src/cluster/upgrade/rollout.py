@@ -161,7 +161,8 @@ def restart_order(view: View, units: list[Unit]) -> list[Unit]:
     Units with a new address or new options precede all others, because the cluster may be
     unhealthy until they have restarted.
     """
-    record, lead = current_record(view), view.etcd.leader
+    record = current_record(view)
+    lead = view.etcd.leader
     if record is None or not record.phase.in_progress:
         return units
     units = sorted(units, key=lambda u: lead is not None and u.member_id == lead)
@@ -252,7 +253,8 @@ def begin(view: View) -> Steps | None:
 
     Retries and downgrades are manual. So is the move to a bundled release, unless one is staged.
     """
-    record, staged = current_record(view), preflight.staged_release(view)
+    record = current_record(view)
+    staged = preflight.staged_release(view)
     if not staged or (record is not None and record.phase.in_progress):
         return None
     new = new_record(view)
@@ -471,7 +473,8 @@ def describe_progress(view: View) -> str:
     record = current_record(view)
     if record is None or not record.phase.in_progress:
         return ""
-    units, to = preflight.upgrade_units(view), upgrade_record.version_of(record.to)
+    units = preflight.upgrade_units(view)
+    to = upgrade_record.version_of(record.to)
     to += f" (then {upgrade_record.version_of(record.goal)})" if record.goal else ""
     paused = ", paused until you run resume-upgrade" if record.paused else ""
     if record.phase is Phase.CHECKING:
@@ -491,7 +494,8 @@ def describe_progress(view: View) -> str:
 
 def list_advisories(view: View) -> list[Advisory]:
     """Return why the last upgrade failed, or that another release is available."""
-    record, route = current_record(view), preflight.route(view)
+    record = current_record(view)
+    route = preflight.route(view)
     if not route:
         return []
     tried = _was_tried(record, route[0])

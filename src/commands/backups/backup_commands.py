@@ -113,7 +113,8 @@ def preview(
 def history(host: Host, prefix: str, since: str, count: int, cluster_name: str) -> CommandResult:
     """List the most recent archived changes to keys with a prefix."""
     changes = restore_target.history(host.backups(), prefix, since, count + 1, cluster_name)
-    truncated, changes = len(changes) > count, changes[-count:]
+    truncated = len(changes) > count
+    changes = changes[-count:]
     text = f"Changes to keys with prefix {prefix!r} (since={since}): {len(changes)}"
     if truncated:
         text += (

@@ -54,7 +54,8 @@ def _report(host: ActionHost, target: str, since: str) -> CommandResult:
 
 def _statuses(charm: CharmInterface) -> str:
     """Return this unit's status as text. On the leader, add the other units' statuses."""
-    model, own = charm.model, charm.model.unit.status
+    model = charm.model
+    own = charm.model.unit.status
     found: dict[str, Any] = {
         "juju-version": str(model.juju_version),
         "model": model.name,

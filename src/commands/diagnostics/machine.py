@@ -30,7 +30,8 @@ _TOPICS = (Topic.LOW_MEMORY, Topic.CRASHES)
 
 @registry.action("check-machine")
 def _check_machine(host: ActionHost, duration: str) -> dict[str, Any]:
-    seconds, node = _parse_duration(duration), host.node
+    seconds = _parse_duration(duration)
+    node = host.node
     # The data is about to move to attached storage, and the data root may not exist yet.
     root = node.move_to or node.root.path
     folder = next(path for path in (root, *root.parents) if path.is_dir())

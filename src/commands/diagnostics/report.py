@@ -50,7 +50,8 @@ def run(unit: str, target: str, since: str, more: Sections | None = None) -> Com
     Raises:
         ReportError: a parameter is invalid, or the file cannot be written.
     """
-    directory, seconds = pathlib.Path(target), _parse_since(since)
+    directory = pathlib.Path(target)
+    seconds = _parse_since(since)
     if not directory.is_absolute():
         raise ReportError(f"target {target!r} is not an absolute path. No report was written")
     now = datetime.datetime.now(datetime.timezone.utc)
@@ -112,12 +113,14 @@ def _pack(folder: str, contents: dict[str, str]) -> bytes:
 
     Every file passes through this function, so removing secrets here cannot miss a file.
     """
-    secrets, buffer = list(redaction.read_secrets()), io.BytesIO()
+    secrets = list(redaction.read_secrets())
+    buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w:gz", compresslevel=6) as tarball:
         for name, text in contents.items():
             data = f"{redaction.remove_secrets(text, secrets).strip()}\n".encode(errors="replace")
             entry = tarfile.TarInfo(f"{folder}/{name}")
-            entry.size, entry.mtime = len(data), int(time.time())
+            entry.size = len(data)
+            entry.mtime = int(time.time())
             tarball.addfile(entry, io.BytesIO(data))
     return buffer.getvalue()
 

@@ -130,12 +130,14 @@ def run(
         RequestError: a parameter is invalid.
         errors.EtcdError: the database cannot be read.
     """
-    sample, prefix = request.sample_seconds(), request.prefix.encode()
+    sample = request.sample_seconds()
+    prefix = request.prefix.encode()
     with scan.scan(data_dir, sample) as found:
         groups = found.tally.by_prefix(prefix, request.depth, request.top + 1, request.sort)
         total = found.tally.total()
         selected = found.tally.total(prefix) if prefix else total
-    truncated, groups = len(groups) > request.top, groups[: request.top]
+    truncated = len(groups) > request.top
+    groups = groups[: request.top]
     status = _local_status(connect)
     growth = trend.estimate(status.cluster_id, time.time()) if status else None
     room = space.measure(data_dir, etcd_config.quota())
@@ -215,7 +217,8 @@ def _record(group: PrefixUsage, seconds: float) -> dict[str, Any]:
 
 
 def _describe_database(database: _Database) -> Iterator[str]:
-    found, room = database.found, database.room
+    found = database.found
+    room = database.room
     in_use = f", {format_size(database.in_use)} in use" if database.status else ""
     yield (
         f"Database {format_size(found.file_bytes)}{in_use}, quota "
@@ -242,7 +245,8 @@ def _describe_forecast(database: _Database) -> Iterator[str]:
         yield "The disk's limit has been reached. etcd stops when the disk is full."
         return
     limit = "the disk's limit" if database.room.is_limited_by_disk else "the quota"
-    sample, expected = format_duration(max(database.found.seconds, 1)), database.by_sample()
+    sample = format_duration(max(database.found.seconds, 1))
+    expected = database.by_sample()
     if database.total.writes:
         cause = ", unless history is compacted" if expected.by_history else ""
         when = _describe_time(expected.seconds, cause)
@@ -253,10 +257,8 @@ def _describe_forecast(database: _Database) -> Iterator[str]:
         yield "A long-term trend is shown once this member has run for an hour or two."
     else:
         daily = format_size(round(max(database.growth.rate, 0) * 86400))
-        period, when = (
-            format_duration(database.growth.seconds),
-            _describe_time(database.by_trend()),
-        )
+        period = format_duration(database.growth.seconds)
+        when = _describe_time(database.by_trend())
         yield f"At the growth rate of the last {period} ({daily} a day), {limit} {when}."
 
 

@@ -56,7 +56,8 @@ class AdminHost(msgspec.Struct):
     @property
     def caller(self) -> str:
         """See `Host`."""
-        unit, person = keeper_config().unit, os.environ.get("SUDO_USER", "")
+        unit = keeper_config().unit
+        person = os.environ.get("SUDO_USER", "")
         return f"{person} on {unit}" if person.isprintable() and person else unit
 
     def client(self) -> Client:

@@ -74,7 +74,8 @@ def check_mode(name: str, host: Host, params: Mapping[str, Any]) -> str:
     """
     if actions.ACTIONS[name].always_runs:
         return ""  # Such a command must also work when the mode cannot be read.
-    mode, application = host.mode, host.application
+    mode = host.mode
+    application = host.application
     preview = bool(params.get("dry_run")) or not params.get("confirm", True)
     full = bool(conflicts.select(name, mode, Verdict.IF_FULL)) and _is_full(host)
     if refusal := table.describe_refusal(name, mode, application, preview=preview, full=full):

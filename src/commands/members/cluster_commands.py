@@ -32,7 +32,8 @@ from tls import client_archive, inventory, store
 @registry.shared("health", "health")
 def health(host: Host) -> CommandResult:
     """Report the cluster's health; exit with code 1 if it is unhealthy."""
-    now, mode = time.time(), host.mode
+    now = time.time()
+    mode = host.mode
     extra = {"role": mode.role.value, "operations": mode.summary}
     extra |= {"paused": "true"} if mode.paused else {}
     if mode.stage is Stage.STANDBY:
@@ -62,8 +63,10 @@ def _standby_health(host: Host, now: float, extra: dict[str, str]) -> CommandRes
 def member_list(host: Host) -> CommandResult:
     """List etcd's members, with the availability zones of their units."""
     with host.client() as client:
-        found, units = client.observe().members, host.config.units
-    zone_of, warning = zones.by_member(found, units), zones.warning(found, units)
+        found = client.observe().members
+        units = host.config.units
+    zone_of = zones.by_member(found, units)
+    warning = zones.warning(found, units)
     text = formatting.member_table(found, zone_of) + (f"\nWarning: {warning}" if warning else "")
     records = [
         {**record, "zone": zone_of.get(member.id)}
@@ -135,7 +138,8 @@ def defrag(host: Host, member: str) -> CommandResult:
     """Defragment the members one at a time, the raft leader last."""
     # No hook can run during an action, so the members cannot be taken out of the load balancer.
     drained = contextlib.nullcontext if host.in_action else drain.drained
-    local, root = host.config.member, service.configured_data_root()
+    local = host.config.member
+    root = service.configured_data_root()
     free = {local: DataRoot(root).free_bytes()} if root else {}
     # A backup may be reading from this unit's member.
     lock = create.local_member_lock(local, compact_defrag.SNAPSHOT_WAIT)
@@ -206,6 +210,7 @@ def snapshot(host: Host, target: str, keys_version: str, file: str = "") -> Comm
 
 def certificates(cert_store: store.Store) -> CommandResult:
     """List this unit's certificates and the CAs that it knows."""
-    found, now = inventory.read(cert_store), time.time()
+    found = inventory.read(cert_store)
+    now = time.time()
     text = formatting.format_table(inventory.COLUMNS, inventory.rows(found, now))
     return CommandResult(text, inventory.records(found, now), output_key="certificates")

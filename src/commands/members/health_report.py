@@ -88,7 +88,8 @@ def _describe_backups(config: keeper_files.Config | None, cluster_id: int) -> di
     if config:
         elsewhere = not archiver_status.Status.read().is_active(time.time())
         current = current_status.read(config, current.status, cluster_id, with_archive=elsewhere)
-    status, now = current.status, time.time()
+    status = current.status
+    now = time.time()
     text = keeper_files.unresponsive_message(now) or status.summary(now, current.archived_until)
     local = local_snapshots.describe_health(config, status, now) if config else ""
     if config and local and config.off:

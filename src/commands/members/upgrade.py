@@ -49,7 +49,8 @@ def _change_release(host: ActionHost, confirm: bool = False) -> dict[str, Any]:
 @registry.action("resume-upgrade")
 def _pause_or_resume(host: ActionHost) -> dict[str, Any]:
     host.require_leader()
-    record, paused = host.charm.peers.upgrade(), host.action == "pause-upgrade"
+    record = host.charm.peers.upgrade()
+    paused = host.action == "pause-upgrade"
     if record is None or not record.is_running_on(host.charm.peers.generation()):
         raise RefusedError("No upgrade or downgrade is in progress. Nothing was changed")
     host.charm.peers.set_upgrade(structs.replace(record, paused=paused))
@@ -62,7 +63,8 @@ def pre_upgrade_check(view: View, local: Sequence[preflight.Check] = ()) -> Comm
 
     `local` has the results of checks that need this machine as well as the view.
     """
-    found, record = (*preflight.run_checks(view), *local), rollout.new_record(view)
+    found = (*preflight.run_checks(view), *local)
+    record = rollout.new_record(view)
     rows = [(gate.name, "no" if gate.problem else "yes") for gate in found]
     notes = [
         f"Failed: {gate.problem}" if gate.problem else f"Note: {gate.repair}"
@@ -100,7 +102,8 @@ def plan_release_change(view: View, verb: str, local: Sequence[preflight.Check] 
         )
     record = rollout.new_record(view)
     if record.action != verb:
-        old, new = upgrade_record.version_of(record.previous), upgrade_record.version_of(record.to)
+        old = upgrade_record.version_of(record.previous)
+        new = upgrade_record.version_of(record.to)
         raise membership.OperatorError(
             f"To change etcd from {old} to {new}, run the {record.action} action instead. "
             "Nothing was changed"

@@ -35,13 +35,15 @@ def is_needed(node: Node) -> bool:
 
 def run(host: ActionHost, unit: str, *, confirm: bool) -> dict[str, Any]:
     """Describe the change of the record or, with `confirm`, make it."""
-    node, command = host.node, juju_run.command(host.application, "recover")
+    node = host.node
+    command = juju_run.command(host.application, "recover")
     if unit:
         raise RefusedError(
             "Juju's records are older than etcd's data, so no unit can be chosen yet. Nothing was "
             f"changed. Run `{command}` without unit"
         )
-    before, units = node.peers.generation(), node.peers.units()
+    before = node.peers.generation()
+    units = node.peers.units()
     if not confirm:
         message = _describe(outdated_record.build_record(before, units).token, units)
         disks = {

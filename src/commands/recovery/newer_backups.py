@@ -27,7 +27,8 @@ def compare(host: ActionHost, revision: int) -> str:
         backups = host.charm.build_backups(host.node)
         if backups.refusal:
             return ""
-        operations, task = backups.build_operations(), background.Task("list-backups")
+        operations = backups.build_operations()
+        task = background.Task("list-backups")
         task.start(lambda: found.append(operations.recovery_points()))
         task.wait(_TIMEOUT)
     if not found:

@@ -28,7 +28,8 @@ def _recover(host: ActionHost, unit: str, confirm: bool) -> dict[str, Any]:
         return follow_disks.run(host, unit, confirm=confirm)
     # A quick check is enough with `confirm`: the planner checks again, and allows for an election.
     _check_no_quorum(node, quick=confirm)
-    committed, own = node.peers.generation(), node.root.inspect_disk(facts=True)
+    committed = node.peers.generation()
+    own = node.root.inspect_disk(facts=True)
     # Ignore units that have been off since before the last restore. They still report the data
     # that the restore replaced.
     current = [u for u in node.peers.units() if not committed or u.token == committed.token]

@@ -56,7 +56,8 @@ def _members_from_databags(node: Node) -> tuple[dict[str, str], list[str]]:
         A map from each member's peer URL to its unit name, and a list of the units whose address
         is no longer published.
     """
-    committed, units = node.peers.generation(), node.peers.units()
+    committed = node.peers.generation()
+    units = node.peers.units()
     if committed is None:
         return {}, []
     urls = {each.unit: each.peer_url for each in committed.initial_members}

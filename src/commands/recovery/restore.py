@@ -164,7 +164,8 @@ def _keep_authentication(node: Node, source: Source) -> Source:
     If authentication were turned on only after the restore, every client could access all keys
     until then.
     """
-    detail, managed = source.detail, node.settings.authentication
+    detail = source.detail
+    managed = node.settings.authentication
     if managed is None:
         managed = bool(access_record.read_record(node.peers).managed_since)
     if not managed or auth_history.AUTHENTICATION in detail.extra_state:
@@ -176,7 +177,8 @@ def _keep_authentication(node: Node, source: Source) -> Source:
 
 
 def _results(source: Source, proposal: Generation, warning: str, state: str) -> dict[str, str]:
-    detail, high = source.detail, proposal.detail.first_revision
+    detail = source.detail
+    high = proposal.detail.first_revision
     backup = detail if isinstance(detail, RemoteBackup) else None
     carried = detail.extra_state.split(",")
     sentences = [

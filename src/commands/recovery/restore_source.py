@@ -92,7 +92,8 @@ def open_source(charm: CharmInterface, node: Node, params: Mapping[str, Any]) ->
 
 def _stored_source(charm: CharmInterface, node: Node, params: Mapping[str, Any]) -> Source:
     """Return the backup or the point in time that the parameters name."""
-    backups, cluster_name = charm.build_backups(node), params.get("cluster-name", "")
+    backups = charm.build_backups(node)
+    cluster_name = params.get("cluster-name", "")
     if params.get("backup-id"):
         source = _backup_source(backups, params["backup-id"], cluster_name)
     elif latest.is_named(params.get("time")):

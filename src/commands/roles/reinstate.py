@@ -41,7 +41,8 @@ class Findings(msgspec.Struct):
 @registry.action("reinstate")
 def _reinstate(host: ActionHost, confirm: bool, force: bool) -> dict[str, str]:
     host.require_leader()
-    peers, labels = host.charm.peers, host.mode.orders
+    peers = host.charm.peers
+    labels = host.mode.orders
     results = {"overrules": "\n".join(labels)}
     found = Findings()
     if not (confirm and force):  # A remote that hangs must not hold up a forced action.
@@ -64,7 +65,8 @@ def _reinstate(host: ActionHost, confirm: bool, force: bool) -> dict[str, str]:
 
 
 def _check_remotes(host: ActionHost, labels: Sequence[str]) -> Findings:
-    peers, backups = host.charm.peers, host.charm.build_backups(host.node)
+    peers = host.charm.peers
+    backups = host.charm.build_backups(host.node)
     if backups.refusal:
         return Findings([f"the promoted application cannot be checked: {backups.refusal}"])
     remotes = [each for each in (backups.remote(), backups.secondary_remote()) if each]
@@ -80,7 +82,8 @@ def check_successors(
 
     Any standby that has replaced such an application, as in a fail-back, is checked too.
     """
-    found, queue = Findings(), list(orders)
+    found = Findings()
+    queue = list(orders)
     for order in queue:
         name = f"the promoted application {order.application} in model {order.model}"
         activity: list[successor.Activity] = []

@@ -66,7 +66,8 @@ _PARTIAL = (
 @registry.action("export-credentials")
 def _export_credentials(host: ActionHost) -> dict[str, Any]:
     host.require_leader()
-    node, backups = host.node, host.charm.build_backups(host.node)
+    node = host.node
+    backups = host.charm.build_backups(host.node)
     settings = node.settings
     if backups.refusal:
         raise RefusedError(f"Nothing was exported, because {backups.refusal}")
@@ -110,7 +111,8 @@ class _Preview(msgspec.Struct, frozen=True):
 @registry.action("promote")
 def _promote(host: ActionHost, confirm: bool, force: bool, rehearsal: bool) -> dict[str, Any]:
     host.require_leader()
-    node, backups = host.node, host.charm.build_backups(host.node)
+    node = host.node
+    backups = host.charm.build_backups(host.node)
     record = node.peers.role_record()
     export = exports.read(host.charm.model, node)
     follower = Follower(backups.remote(), export.primary, backups.workdir)
@@ -134,7 +136,8 @@ def _promote(host: ActionHost, confirm: bool, force: bool, rehearsal: bool) -> d
         exports.adopt(node, export, _charm_users(path))
         fenced = "no, because this is a rehearsal" if rehearsal else _test_fencing(follower)
     application, model, _ = node.peers.identity
-    first, author = proposal.detail.first_revision, secrets.token_hex(8)
+    first = proposal.detail.first_revision
+    author = secrets.token_hex(8)
     order = Order(application, model, float(int(time.time())), first, author)
     begun = promotion.begin(order, record.promotion, preview.order, writable=fenced == _FENCED)
     node.peers.set_role_record(record.follow(export.folder).promote(None if rehearsal else begun))
@@ -165,7 +168,9 @@ def _list_stranded(node: Node, export: exports.Export) -> list[str]:
 
 def _preview(follower: Follower, peers: Peers, *, rehearsal: bool) -> _Preview:
     """Bring this unit's mirror up to date if the remote responds, and judge the result."""
-    status, survey, obstacles = Status.read(), None, list[str]()
+    status = Status.read()
+    survey = None
+    obstacles = list[str]()
     try:
         survey = follower.survey()
         _catch_up(follower, survey)
@@ -175,10 +180,13 @@ def _preview(follower: Follower, peers: Peers, *, rehearsal: bool) -> _Preview:
         why = "; ".join(obstacles) or status.problem(time.time()) or "see juju status"
         raise RefusedError(f"This unit has no verified backup yet: {why}. Nothing was changed")
     warnings = [_USERS_CHANGED] if follower.mirror.auth_state(point)[1] else []
-    highest, seen_at = max(point.revision, point.base.highest_revision), status.primary_seen_at
-    outdated, shortfall = status.export_outdated, status.shortfall
+    highest = max(point.revision, point.base.highest_revision)
+    seen_at = status.primary_seen_at
+    outdated = status.export_outdated
+    shortfall = status.shortfall
     if survey is not None:
-        notice, shortfall = survey.notice, survey.shortfall(point)
+        notice = survey.notice
+        shortfall = survey.shortfall(point)
         noticed = notice.highest_revision if notice else 0
         highest = max(highest, noticed, survey.listing.highest_revision)
         seen_at = max(seen_at, survey.last_written)
@@ -239,7 +247,8 @@ def _test_fencing(follower: Follower) -> str:
 
 
 def _describe(preview: _Preview) -> dict[str, Any]:
-    point, at = preview.point, manifest.format_time(preview.point.at)
+    point = preview.point
+    at = manifest.format_time(preview.point.at)
     results = {
         "backup-id": point.base.id,
         "revision": str(point.revision),

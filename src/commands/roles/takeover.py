@@ -117,7 +117,8 @@ def _finish(host: ActionHost, confirm: bool, force: bool, drop_old_ca: bool) -> 
     node, view, _ = _observe(host)
     if drop_old_ca:
         return _drop_old_ca(node, confirm=confirm)
-    old, phase = queries.old_members(view), queries.takeover_phase(view)
+    old = queries.old_members(view)
+    phase = queries.takeover_phase(view)
     gone = view.etcd.members is not None and not old
     if gone and phase in (Phase.JOINING, Phase.REMOVING, Phase.SWITCHING):
         node.schedule_reconcile_exactly(0)

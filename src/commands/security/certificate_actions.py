@@ -125,8 +125,10 @@ def _check_authentication(host: ActionHost) -> CommandResult:
 
 @registry.action("certificates")
 def _certificates(host: ActionHost) -> CommandResult:
-    charm, found = host.charm, cluster_commands.certificates(host.node.certificates)
-    relation_id, now = charm.certificates.relation_id, time.time()
+    charm = host.charm
+    found = cluster_commands.certificates(host.node.certificates)
+    relation_id = charm.certificates.relation_id
+    now = time.time()
     if near := deadline.announced(deadline.read(keeper_files.DEADLINES), now):
         text = "\n".join(each.describe(now) for each in near)
         found = structs.replace(found, results={"deadlines": text})
@@ -142,7 +144,8 @@ def _certificates(host: ActionHost) -> CommandResult:
 
 @registry.action("list-client-certificates")
 def _list_client_certificates(host: ActionHost) -> CommandResult:
-    node, now = host.node, time.time()
+    node = host.node
+    now = time.time()
     scrapers = operator_clients.scraper_certificates(node, expired=True)
     states = [
         *operator_clients.certificate_states(node, expired=True),

@@ -45,7 +45,9 @@ class CheckedClient(Client):
     ) -> None:
         """Create a client. `local` is None unless this unit has data of the known cluster."""
         super().__init__(endpoints, tls, check=self._check_endpoint)
-        self._known, self._peer_tls, self._local = known, peer_tls, local
+        self._known = known
+        self._peer_tls = peer_tls
+        self._local = local
 
     def _check_endpoint(self, url: str, timeout: float) -> None:
         """Return if the endpoint may be used.
@@ -54,7 +56,8 @@ class CheckedClient(Client):
             errors.OtherClusterError: it belongs to another cluster.
             errors.EtcdError: it does not respond, or it is behind and has no quorum.
         """
-        local, known = self._local, self._known
+        local = self._local
+        known = self._known
         if local and url == local.url:
             return
         applied = inspection.applied_index(local.data_dir) if local else 0

@@ -217,8 +217,10 @@ def _defragment_member(
     done: Sequence[DefragResult],
 ) -> DefragResult:
     """Defragment one of `members` members, through its keeper if it should be hidden."""
-    url, reason = member.client_urls[0], ""
-    status, began = client.status(url), time.monotonic()
+    url = member.client_urls[0]
+    reason = ""
+    status = client.status(url)
+    began = time.monotonic()
     if policy.needs_hiding(status.db_in_use, members, full=full):
         client.avoid(url)
         # The member restarts, copies its database, and catches up.
@@ -263,7 +265,8 @@ def defragment_endpoint(
     Raises:
         errors.EtcdError: the defragmentation failed, or the member did not come back.
     """
-    before, began = client.status(url).db_size, time.monotonic()
+    before = client.status(url).db_size
+    began = time.monotonic()
     blocking_calls.defragment(client, url, estimate_timeout(before), asked=asked)
     seconds = time.monotonic() - began
     return before, await_reads(client, url), seconds

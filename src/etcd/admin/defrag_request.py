@@ -43,7 +43,8 @@ def send(client: Client, member_id: int, timeout: float) -> tuple[Stage, str]:
     Raises:
         errors.EtcdError: the request could not be sent.
     """
-    lease, began = client.grant(_TTL), time.monotonic()
+    lease = client.grant(_TTL)
+    began = time.monotonic()
     try:
         client.put(_key(member_id), Stage.REQUESTED.value, lease)
         while (waited := time.monotonic() - began) < timeout:

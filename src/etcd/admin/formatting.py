@@ -205,7 +205,8 @@ def to_json(value: Any) -> str:
 def format_size(count: int) -> str:
     """Format a number of bytes in decimal units, as etcdctl does: `20 kB`, `1.3 GB`."""
     power = sum(count >= 1000**n for n in (1, 2, 3))
-    amount, unit = count / 1000**power, ("B", "kB", "MB", "GB")[power]
+    amount = count / 1000**power
+    unit = ("B", "kB", "MB", "GB")[power]
     return f"{amount:.1f} {unit}" if power and amount < 10 else f"{amount:.0f} {unit}"
 
 

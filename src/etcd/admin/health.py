@@ -324,18 +324,21 @@ def check_health(
 
     The arguments after `client` are copied to the result. See `Health`.
     """
-    problem, cluster_id = "", None
+    problem = ""
+    cluster_id = None
     members: tuple[Member, ...] = ()
     comparison = None
     try:
         membership = client.observe()
-        members, cluster_id = membership.members, membership.cluster_id
+        members = membership.members
+        cluster_id = membership.cluster_id
         comparison = _compare(client, membership)
     except errors.EtcdError as error:
         problem = str(error)
         with contextlib.suppress(errors.EtcdError):
             membership = client.members(linearizable=False)
-            members, cluster_id = membership.members, membership.cluster_id
+            members = membership.members
+            cluster_id = membership.cluster_id
     urls = tuple(m.client_urls[0] for m in members if m.client_urls) or client.endpoints
     hidden = [url for m in members if m.defragmenting for url in m.client_urls]
     probes = [

@@ -148,7 +148,8 @@ def _probe_peer(member: Member, cluster_id: int, tls: TLSFiles) -> _PeerProbe:
     etcd checks a peer's certificate against the same CA in both directions, and also against the
     address that the peer connects from.
     """
-    url, managed = urllib.parse.urlsplit(member.peer_urls[0]), False
+    url = urllib.parse.urlsplit(member.peer_urls[0])
+    managed = False
     try:
         context = https.context(tls.ca, tls.cert, tls.key)
         with contextlib.closing(

@@ -55,7 +55,8 @@ def _read_metrics(client: Client, member: Member) -> str:
 
 def has_all_connections(peer_url: str, members: Sequence[Member]) -> bool:
     """Return whether the learner on this machine is visibly connected to and from every voter."""
-    port, connections = urllib.parse.urlsplit(peer_url).port, procfs.connections()
+    port = urllib.parse.urlsplit(peer_url).port
+    connections = procfs.connections()
     callers = {host for (_, local_port), (host, _) in connections if local_port == port}
     called = {remote for _, remote in connections}
     voters = (_resolve(member.peer_urls) for member in members if not member.learner)

@@ -75,7 +75,8 @@ def _echoes(peer_url: str, tls: TLSFiles, *, large: bool) -> bool:
     Raises:
         OSError: the port is unreachable, or the member rejects the connection.
     """
-    url, context = urllib.parse.urlsplit(peer_url), https.context(tls.ca, tls.cert, tls.key)
+    url = urllib.parse.urlsplit(peer_url)
+    context = https.context(tls.ca, tls.cert, tls.key)
     records = socket.getaddrinfo(url.hostname, url.port, type=socket.SOCK_STREAM)
     family, kind, _, _, address = records[0]
     with socket.socket(family, kind) as plain:
@@ -164,7 +165,8 @@ def _raft_headers(status: EndpointStatus) -> dict[str, str]:
 
 
 def _connect(peer_url: str, tls: TLSFiles, timeout: float) -> http.client.HTTPSConnection:
-    url, context = urllib.parse.urlsplit(peer_url), https.context(tls.ca, tls.cert, tls.key)
+    url = urllib.parse.urlsplit(peer_url)
+    context = https.context(tls.ca, tls.cert, tls.key)
     return http.client.HTTPSConnection(
         url.hostname or "", url.port, timeout=timeout, context=context
     )

@@ -107,7 +107,8 @@ class ContinuityChecker:
             elif field == _CANCELED and value:
                 raise errors.GapError(f"etcd cancelled the watch after revision {self.last}")
         found: list[Change] = []
-        last, rows = self.last, dict[bytes, bytes]()
+        last = self.last
+        rows = dict[bytes, bytes]()
         for event in events:
             change = _decode_event(event)
             if change.revision != last or not rows:
@@ -147,7 +148,8 @@ class Packer:
         """
         complete = None
         if revision != self._revision:
-            self._revision, self._revision_size = revision, 0
+            self._revision = revision
+            self._revision_size = 0
             if len(self._events) >= SPLIT_SIZE:
                 complete = self.flush()
         field = protowire.bytes_field(_EVENTS, event)
@@ -162,7 +164,8 @@ class Packer:
 
     def flush(self) -> bytes:
         """Return a response with the events that were added since the previous response."""
-        events, self._events = self._events, bytearray()
+        events = self._events
+        self._events = bytearray()
         return self.head + events
 
 
@@ -227,7 +230,8 @@ def _decode_event(event: bytes) -> Change:
     deleted = False
     at = 0
     if event[0] == _TYPE:
-        deleted, at = event[1] == 1, 2
+        deleted = event[1] == 1
+        at = 2
     if event[at] != _KV:
         raise ValueError("an event has no key")
     size, at = protowire.decode_varint(event, at + 1)

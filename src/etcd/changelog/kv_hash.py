@@ -84,7 +84,8 @@ def _possible_hashes(
     tree: bbolt.Tree, revision: int, compact_revision: int, folder: pathlib.Path
 ) -> Iterator[int]:
     """Yield the usual hash, and then that of the special case."""
-    end, uncompacted = _revision_prefix(revision + 1), _revision_prefix(compact_revision + 1)
+    end = _revision_prefix(revision + 1)
+    uncompacted = _revision_prefix(compact_revision + 1)
     if compact_revision <= 0:
         yield _hash(tree, end, b"", bytearray())
         return
@@ -102,7 +103,8 @@ def _hash(tree: bbolt.Tree, end: bytes, uncompacted: bytes, latest: bytearray) -
         uncompacted: the first revision after the compaction. All rows from there on are hashed.
         latest: the result of `_mark_latest_rows`. An earlier row is hashed only if it is marked.
     """
-    result, marks = wal.crc32c(0, b"key"), itertools.chain(latest, itertools.repeat(0))
+    result = wal.crc32c(0, b"key")
+    marks = itertools.chain(latest, itertools.repeat(0))
     for (revision, _, _, size, mask), marked in zip(_read_rows(tree, end), marks, strict=False):
         if marked or revision >= uncompacted:
             result = wal.crc32c(result, bytes(size)) ^ mask
@@ -111,7 +113,8 @@ def _hash(tree: bbolt.Tree, end: bytes, uncompacted: bytes, latest: bytearray) -
 
 def _mark_latest_rows(tree: bbolt.Tree, end: bytes, folder: pathlib.Path) -> bytearray:
     """Return a byte for each row before `end`: 1 if it is the latest row of a live key, else 0."""
-    rows, count = _read_rows(tree, end), 0
+    rows = _read_rows(tree, end)
+    count = 0
     with contextlib.ExitStack() as stack:
         groups = [
             stack.enter_context(tempfile.SpooledTemporaryFile(_GROUP_BUFFER, dir=str(folder)))

@@ -117,8 +117,10 @@ def roll_forward(
                 raise errors.ArchiveError(
                     f"the snapshot is already at revision {newest}, after revision {revision}"
                 )
-            leased, rows = LeasedKeys.read(change.file), change.open_right_edge(b"key")
-            last, number = 0, 0
+            leased = LeasedKeys.read(change.file)
+            rows = change.open_right_edge(b"key")
+            last = 0
+            number = 0
             for archived in segment.iter_changes(segments, cluster_id, newest, revision):
                 number = number + 1 if archived.revision == last else 0
                 last = archived.revision

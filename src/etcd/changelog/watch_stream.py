@@ -71,7 +71,9 @@ class WatchStream:
         """
         self.waited = 0.0
         self.catching_up = False
-        self._source, self._tls, self._start = normalize_url(source), tls, start
+        self._source = normalize_url(source)
+        self._tls = tls
+        self._start = start
         self._http = h2.connection.H2Connection(h2.config.H2Configuration())
         self._open = contextlib.ExitStack()
         self._last_request_at = 0.0  # monotonic time of the last request
@@ -199,7 +201,8 @@ class WatchStream:
             TimeoutError: the member stopped responding.
             OSError: the connection failed.
         """
-        idle, frames = 0.0, bytearray()
+        idle = 0.0
+        frames = bytearray()
         while idle < (_CATCH_UP_TIMEOUT if self.catching_up else _TIMEOUT):
             if time.monotonic() >= self._next_probe_at:
                 self._send_probe()
@@ -213,7 +216,8 @@ class WatchStream:
             taken = 0
             for event in self._http.receive_data(b"".join(merge_data_frames(frames))):
                 if isinstance(event, h2.events.DataReceived):
-                    idle, taken = 0.0, taken + event.flow_controlled_length
+                    idle = 0.0
+                    taken = taken + event.flow_controlled_length
                     yield event.data
                 else:
                     self._raise_if_ended(event)
@@ -279,7 +283,8 @@ def merge_data_frames(received: bytearray) -> Iterator[bytes]:
     faster: etcd sends each response in its own frame, and h2 takes longer to handle a frame than
     the archiver takes to handle a response.
     """
-    at, data = 0, bytearray()
+    at = 0
+    data = bytearray()
     while len(received) - at >= _FRAME.size:
         first, flags, stream = _FRAME.unpack_from(received, at)
         size, kind = divmod(first, 256)
@@ -334,7 +339,8 @@ class ResponseReader:
             size = _PREFIX.unpack_from(buffer)[1]  # compression was not requested
             if size > events.SPLIT_SIZE:
                 del buffer[: _PREFIX.size]
-                self._splitter, self._missing = Splitter(), size
+                self._splitter = Splitter()
+                self._missing = size
                 continue
             end = _PREFIX.size + size
             if len(buffer) < end:

@@ -109,7 +109,8 @@ class Client:
 
         etcd visits every key to count it.
         """
-        start, end = _bytes(prefix) or b"\0", bulk.prefix_end(_bytes(prefix))
+        start = _bytes(prefix) or b"\0"
+        end = bulk.prefix_end(_bytes(prefix))
         return self._range(key=start, range_end=end, count_only=True, revision=revision).count
 
     def has_revision(self, revision: int) -> bool:

@@ -70,7 +70,9 @@ def iter_prefix(
     first. Otherwise, with a revision of 0, each page has the latest data, and a compaction cannot
     interrupt the read.
     """
-    narrowed, start, limit = prefix, prefix or b"\0", _GROWTH
+    narrowed = prefix
+    start = prefix or b"\0"
+    limit = _GROWTH
     while True:
         end = prefix_end(narrowed)
         page = _read_page(transport, start, end, limit, revision)
@@ -87,7 +89,8 @@ def iter_prefix(
         elif end == prefix_end(prefix):
             return
         else:
-            start, narrowed = end, narrowed.rstrip(b"\xff")[:-1]
+            start = end
+            narrowed = narrowed.rstrip(b"\xff")[:-1]
 
 
 def iter_directories(transport: Transport, prefix: bytes, revision: int) -> Iterator[bytes]:
@@ -95,7 +98,8 @@ def iter_directories(transport: Transport, prefix: bytes, revision: int) -> Iter
 
     For example, with the prefix `a/`, the keys `a/b/1` and `a/b/2` yield `a/b/` once.
     """
-    start, end = prefix, prefix_end(prefix)
+    start = prefix
+    end = prefix_end(prefix)
     while found := _read_page(transport, start, end, 1, revision, keys_only=True).entries:
         name, slash, _ = found[0].key[len(prefix) :].partition(b"/")
         if slash:
@@ -181,7 +185,8 @@ def _read_page(
 
 def _decode(message: protowire.Buffer) -> KeyValue:
     """Decode a `mvccpb.KeyValue`."""
-    texts, numbers = {1: b"", 5: b""}, {2: 0, 3: 0, 4: 0, 6: 0}
+    texts = {1: b"", 5: b""}
+    numbers = {2: 0, 3: 0, 4: 0, 6: 0}
     for field, value in protowire.iter_fields(message):
         if isinstance(value, int):
             numbers[field] = value

@@ -98,7 +98,8 @@ class Election:
 
     def resign(self) -> None:
         """Give up the key, if this candidate holds it."""
-        lease, self._lease = self._lease, 0
+        lease = self._lease
+        self._lease = 0
         if lease:
             with contextlib.suppress(errors.EtcdError):
                 self._client.revoke(lease)

@@ -164,5 +164,6 @@ class Channel:
             yield
         except grpc.RpcError as error:
             status: Any = error
-            code, details = status.code().name, status.details() or ""
+            code = status.code().name
+            details = status.details() or ""
             raise error_map.translate(self.endpoint, code, details, timeout) from error

@@ -51,7 +51,8 @@ class Pacer:
     ) -> None:
         self._client = client
         self._endpoint = endpoint
-        quota, status = metrics.quota(client.metrics(endpoint)), client.status(endpoint)
+        quota = metrics.quota(client.metrics(endpoint))
+        status = client.status(endpoint)
         self._start = Room(quota, status.db_size, status.db_in_use)
         if folder:
             left = files.free_bytes(folder) - status.db_size

@@ -26,13 +26,15 @@ def limit_rate(rate: float) -> Callable[[int], None]:
     If the stream stalls, it does not speed up afterwards to catch up, because etcd uses a whole
     CPU core while it sends a snapshot at full speed.
     """
-    began, counted = time.monotonic(), 0
+    began = time.monotonic()
+    counted = 0
 
     def pause(done: int) -> None:
         nonlocal began, counted
         if done - counted >= _STRIDE:
             time.sleep(max(0.0, (done - counted) / rate - (time.monotonic() - began)))
-            began, counted = time.monotonic(), done
+            began = time.monotonic()
+            counted = done
 
     return pause
 

@@ -109,7 +109,8 @@ def set_owner_and_mode(descriptor: int, mode: int, owner: str | None) -> bool:
     group of the user `owner`.
     """
     details = os.fstat(descriptor)
-    uid, gid = os.geteuid(), files.owner_ids(owner)[1] if mode == GROUP_TRAVERSE else -1
+    uid = os.geteuid()
+    gid = files.owner_ids(owner)[1] if mode == GROUP_TRAVERSE else -1
     if details.st_uid == uid and details.st_mode & 0o7777 == mode and gid in (-1, details.st_gid):
         return False
     os.fchown(descriptor, uid, gid)

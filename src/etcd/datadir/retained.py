@@ -61,7 +61,8 @@ def copy(source: pathlib.Path, directory_fd: int, owner: str | None) -> None:
     Raises:
         OSError: the copy could not be completed.
     """
-    name, part = source.name, f"{source.name}.part"
+    name = source.name
+    part = f"{source.name}.part"
     if (found := ownership.lstat(name, directory_fd)) and ownership.is_own_directory(found):
         return  # an earlier hook made the copy but died before it removed the original
     directory = files.descriptor_path(directory_fd)

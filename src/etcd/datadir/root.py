@@ -272,7 +272,8 @@ class DataRoot:
         """Raise `errors.TargetError` if another root has too little space for the current data."""
         with contextlib.suppress(OSError):
             files.remove(other._current_part)  # left by an interrupted move
-        free, needed = other.free_bytes(), self.used_bytes()
+        free = other.free_bytes()
+        needed = self.used_bytes()
         if free < needed:
             raise errors.TargetError(
                 f"{other.path} has {free // 2**20} MiB free, but etcd's data needs "
@@ -322,7 +323,8 @@ class DataRoot:
 
     def finish_prepare(self, token: str) -> None:
         """Set the owner of prepared data, flush it, and rename it to its final name."""
-        part, final = self._part(token), self.prepared_dir / token
+        part = self._part(token)
+        final = self.prepared_dir / token
         files.remove(final)
         ownership.grant_to_etcd(part, self.owner)
         files.rename(part, final)
@@ -426,11 +428,13 @@ class DataRoot:
             broken: why etcd cannot use the current data, or "" if no problem is known.
             facts: also read the raft term, raft index and revision of the data.
         """
-        token, member = None, ""
+        token = None
+        member = ""
         try:
             stamp = self.stamp()
             if stamp is not None and not inspection.is_untouched(self.etcd_dir):
-                token, member = stamp.token, stamp.member
+                token = stamp.token
+                member = stamp.member
         except errors.DataError as error:
             broken = broken or str(error)
             token = ""

@@ -27,7 +27,8 @@ def measure(data_dir: pathlib.Path, quota: int, in_use: int = 0) -> Room:
     """
     with users.reading_as_owner(data_dir):
         size = inspection.database_size(data_dir)
-        log, pinned = _used_bytes(data_dir / "member" / "wal"), _count_pinned_files(data_dir)
+        log = _used_bytes(data_dir / "member" / "wal")
+        pinned = _count_pinned_files(data_dir)
     return Room(
         quota,
         size,

@@ -75,7 +75,8 @@ def announce(client: Client, member_id: int, *, overdue: bool) -> None:
     Raises:
         errors.EtcdError: etcd did not respond, or an alarm prevents new leases.
     """
-    lease, announced = _lease_of(member_id), is_announced(client, member_id)
+    lease = _lease_of(member_id)
+    announced = is_announced(client, member_id)
     if overdue and announced:
         client.keep_alive(lease)
     elif overdue:

@@ -70,7 +70,8 @@ def check_member(
             return Verdict(problem=f"the cluster has compacted revision {revision}")
         # This includes a linearizable read on each member, so each has applied all of `staged`.
         membership = client.observe(here)
-        base, subject = membership.comparison, here.member_id
+        base = membership.comparison
+        subject = here.member_id
         if base is None or len(base.revisions) < base.quorum:
             return Verdict(problem="too few members respond")
         if staged and (subject not in base.revisions or subject in base.diverged):

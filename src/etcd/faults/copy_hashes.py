@@ -77,7 +77,8 @@ def hash_copies(
     The hash is None if the pages of the member's database are damaged. A member is left out if it
     could not be copied, or has compacted the revision.
     """
-    timeout, rate = estimate_timeout(members), staged.rate if staged else READ_RATE
+    timeout = estimate_timeout(members)
+    rate = staged.rate if staged else READ_RATE
     result: dict[int, HashKV | None] = {}
     usable: dict[Member, Outline] = {}
     problems: list[str] = []

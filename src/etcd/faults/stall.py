@@ -88,7 +88,8 @@ def diagnose(older: Sample, newer: Sample, stalled_for: float) -> Fault:
     for (seconds_before, count_before), (seconds, count) in zip(
         older.syncs, newer.syncs, strict=False
     ):
-        spent, syncs = seconds - seconds_before, count - count_before
+        spent = seconds - seconds_before
+        syncs = count - count_before
         if syncs > 0 and spent / syncs >= _SLOW_SYNC and spent >= (newer.at - older.at) / 2:
             return Fault.SLOW_DISK
     return Fault.BUSY if 0 < older.applied < newer.applied else Fault.HUNG

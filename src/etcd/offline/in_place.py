@@ -54,7 +54,8 @@ def restore(
         OSError: reading or writing failed.
     """
     workdir = directory.with_name(f"{directory.name}.work")
-    extract, restored = workdir / "extract.db", workdir / "data"
+    extract = workdir / "extract.db"
+    restored = workdir / "data"
     database = restored / "member" / "snap" / "db"
     files.remove(workdir)
     workdir.mkdir(mode=0o700)
@@ -117,7 +118,8 @@ def _apply_changes(restored_extract: pathlib.Path, path: pathlib.Path) -> None:
     with bbolt.File(restored_extract) as new, bbolt_writer.edit(path) as editor:
         old = editor.file
         for name in sorted(bbolt.ETCD_BUCKETS - {_KEYS}):
-            before, after = old.rows(name), new.rows(name)
+            before = old.rows(name)
+            after = new.rows(name)
             if name == b"meta":
                 # The tool of etcd 3.4 finishes an interrupted compaction, but only in the extract.
                 after.pop(_COMPACTED, None)

@@ -161,7 +161,8 @@ def _checksums_match(path: pathlib.Path, until: float) -> bool:
     Checking stops at the monotonic time `until`, and the remaining records are assumed to be good.
     A partly written last record is not damage, because etcd truncates it.
     """
-    crc, end = 0, 0
+    crc = 0
+    end = 0
     for record in wal.records(path):
         if time.monotonic() > until:
             return True

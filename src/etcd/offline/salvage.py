@@ -60,7 +60,8 @@ def salvage(
     if not inspection.has_data(data_dir) and not inspection.database_size(data_dir):
         raise errors.DataError(f"There is no etcd data to recover in {data_dir}")
     workdir.mkdir(mode=0o700, parents=True, exist_ok=True)
-    copy, target = workdir / "copy", workdir / "salvage.db"
+    copy = workdir / "copy"
+    target = workdir / "salvage.db"
     files.remove(copy)
     size = sum(p.stat().st_size for p in data_dir.rglob("*") if p.is_file())
     snapshot.check_free_space(workdir, 2 * size)

@@ -297,7 +297,8 @@ def restore_untrusted(
     check_free_space(files.descriptor_path(folder), size)
     with snapshot.open("rb") as file:
         os.fchmod(file.fileno(), 0o644)  # safe: only root can enter its directory
-        source, target = f"/proc/self/fd/{file.fileno()}", f"/proc/self/fd/{folder}/data"
+        source = f"/proc/self/fd/{file.fileno()}"
+        target = f"/proc/self/fd/{folder}/data"
         command = _restore_command(source, target, name, f"{name}={peer_url}", token, peer_url)
         if skip_hash_check:
             command.append("--skip-hash-check")

@@ -233,7 +233,8 @@ def link_commands() -> None:
     `/usr/local/bin` that the charm did not create are left unchanged.
     """
     for name in _PROGRAMS:
-        link, target = COMMANDS / name, service.INSTALLED / name
+        link = COMMANDS / name
+        target = service.INSTALLED / name
         ours = link.is_symlink() and pathlib.Path(os.readlink(link)) == target
         packaged = False
         with contextlib.suppress(OSError):

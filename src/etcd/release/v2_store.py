@@ -47,7 +47,8 @@ def read(data_dir: pathlib.Path) -> Leftovers:
     """
     try:
         name, snapshot = dry_run.raft_snapshot(data_dir)
-        keys, count = _snapshot_keys(snapshot), 0
+        keys = _snapshot_keys(snapshot)
+        count = 0
         for request in _requests(data_dir, after=int(name[17:33] or "0", 16)):
             _apply(request, keys)
             count += 1

@@ -237,7 +237,8 @@ def _fatal_message(line: str) -> str:
     entry = _parse_entry(line)
     if not entry:
         return line if line.startswith(_GO_CRASH) or _OOM_KILL.match(line) else ""
-    message, error = str(entry.get("msg", "")), str(entry.get("error", ""))
+    message = str(entry.get("msg", ""))
+    error = str(entry.get("error", ""))
     if entry.get("level") in ("fatal", "panic"):
         return f"{message}: {error}" if error else message
     return _REMOVED if (message, error) == ("server error", _REMOVED) else ""

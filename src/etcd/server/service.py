@@ -214,7 +214,8 @@ def state() -> Service:
     if not installed() or not UNIT_FILE.exists():
         return Service.ABSENT
     properties = _properties("ActiveState", "NRestarts")
-    active, restarts = properties.get("ActiveState", ""), int(properties.get("NRestarts") or 0)
+    active = properties.get("ActiveState", "")
+    restarts = int(properties.get("NRestarts") or 0)
     if active == "failed":
         return Service.FAILED
     if active in ("activating", "reloading"):

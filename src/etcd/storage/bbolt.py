@@ -308,7 +308,8 @@ def iter_leaf(page: bytes) -> Iterator[tuple[int, bytes, bytes]]:
     end = PAGE.size + count * LEAF_ELEMENT.size
     if kind != LEAF or end > len(page):
         raise FormatError("a page is not a leaf, or is too short for its elements")
-    at, left = PAGE.size, len(page) - end
+    at = PAGE.size
+    left = len(page) - end
     for flags, position, key, value in LEAF_ELEMENT.iter_unpack(page[PAGE.size : end]):
         start = at + position
         middle = start + key
@@ -321,7 +322,9 @@ def iter_leaf(page: bytes) -> Iterator[tuple[int, bytes, bytes]]:
 
 def pack_leaf(rows: Sequence[tuple[int, bytes, bytes]]) -> tuple[bytes, bytes]:
     """Return the table of elements and the data of a leaf page with these rows."""
-    table, data, distance = bytearray(), list[bytes](), len(rows) * LEAF_ELEMENT.size
+    table = bytearray()
+    data = list[bytes]()
+    distance = len(rows) * LEAF_ELEMENT.size
     for flags, key, value in rows:
         table += LEAF_ELEMENT.pack(flags, distance, len(key), len(value))
         data += (key, value)

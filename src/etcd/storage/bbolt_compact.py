@@ -78,7 +78,8 @@ class _Copy:
     def finish(self, root: int) -> None:
         """Write both meta pages, with the transaction IDs that bbolt uses for a file copy."""
         newest = self._meta.transaction
-        size, transactions = self._meta.page_size, (newest, newest - 1)
+        size = self._meta.page_size
+        transactions = (newest, newest - 1)
         bbolt_writer.write_metas(self._out, size, root, self._next, transactions)
 
     def _tree(self, number: int, depth: int) -> int:

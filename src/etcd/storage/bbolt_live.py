@@ -76,7 +76,8 @@ def iter_rows(path: pathlib.Path, first: int, last: int) -> Iterator[Row]:
         for leaf in leaves:
             for _, key, value in bbolt.read_leaf(leaf):
                 if key > after:
-                    after, revision = key, int.from_bytes(key[:8], "big")
+                    after = key
+                    revision = int.from_bytes(key[:8], "big")
                     if revision > last:
                         return
                     yield Row(revision, len(key) > _REVISION_SIZE, value)

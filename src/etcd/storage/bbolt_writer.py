@@ -99,7 +99,8 @@ class Editor:
     def write_page(self, kind: int, table: bytes, data: bytes, count: int) -> int:
         """Append a page to the file; return its page number."""
         size = self.file.meta.page_size
-        number, pages = self._next, -(-(bbolt.PAGE.size + len(table) + len(data)) // size)
+        number = self._next
+        pages = -(-(bbolt.PAGE.size + len(table) + len(data)) // size)
         head = bbolt.PAGE.pack(number, kind, count, pages - 1)
         self._raw.write(b"".join((head, table, data)).ljust(pages * size, b"\0"))
         self._next += pages
@@ -163,7 +164,8 @@ class Tree:
         size = _row_size(key, value)
         if self._size + size > self._full and len(self._rows) > 1:
             self._add_child(0, *self._write_leaf())
-            self._rows, self._size = [], 0
+            self._rows = []
+            self._size = 0
         self._rows.append(Element(flags, key, value))
         self._size += size
 
@@ -193,7 +195,8 @@ class Tree:
 
         Return False if no level needed a repair.
         """
-        levels, file = self._levels, self._editor.file
+        levels = self._levels
+        file = self._editor.file
         if not levels[-1]:  # a root with one child: the child is the root
             levels.pop()
             return True
@@ -228,7 +231,8 @@ class Tree:
 
     def _write_branch(self, children: list[tuple[bytes, int]]) -> tuple[bytes, int]:
         form = bbolt.BRANCH_ELEMENT
-        table, distance = bytearray(), len(children) * form.size
+        table = bytearray()
+        distance = len(children) * form.size
         for key, page in children:
             table += form.pack(distance, len(key), page)
             distance += len(key) - form.size
@@ -247,9 +251,11 @@ def check_branches(path: pathlib.Path) -> None:
     with bbolt.File(path) as file:
         root = file.page(file.meta.root)
         for page in [root, *(file.root(e) for p in file.leaves(root) for e in bbolt.read_leaf(p))]:
-            depth, first = 0, page
+            depth = 0
+            first = page
             while not bbolt.is_leaf(first):
-                depth, first = depth + 1, file.page(bbolt.read_branch(first)[0][1])
+                depth = depth + 1
+                first = file.page(bbolt.read_branch(first)[0][1])
             _check_branch(file, page, depth)
 
 

@@ -41,7 +41,8 @@ class Outline(bbolt.Tree):
             FormatError: the stream is not a complete bbolt file.
             OSError: the temporary file cannot be written.
         """
-        chunks, buffer = iter(stream), bytearray()
+        chunks = iter(stream)
+        buffer = bytearray()
         _fill(buffer, chunks, _HEAD_SIZE)
         self.meta = bbolt.read_meta(bytes(buffer))
         # Page n is stored from offset n to offset n + 1.

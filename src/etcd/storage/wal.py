@@ -60,7 +60,8 @@ class Entry(NamedTuple):
 
 def decode_entry(data: memoryview) -> Entry:
     """Decode the `raftpb.Entry` in a record of the type `ENTRY`."""
-    numbers, request = {1: 0, 2: 0, 3: 0}, b""  # type, term and index
+    numbers = {1: 0, 2: 0, 3: 0}  # type, term and index
+    request = b""
     for field, value in protowire.iter_fields(data):
         if isinstance(value, int):
             numbers[field] = value
@@ -116,7 +117,9 @@ def records(log: pathlib.Path) -> Iterator[Record]:
                 fields = dict(protowire.iter_fields(memoryview(raw)[:size]))
             except ValueError:
                 return
-            kind, crc, data = fields.get(1, 0), fields.get(2, 0), fields.get(3, memoryview(b""))
+            kind = fields.get(1, 0)
+            crc = fields.get(2, 0)
+            data = fields.get(3, memoryview(b""))
             if not (isinstance(kind, int) and isinstance(crc, int)) or isinstance(data, int):
                 return
             yield Record(kind, crc, memoryview(data), at)

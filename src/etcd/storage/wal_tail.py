@@ -107,7 +107,8 @@ class _Reader:
         self._last = entry.raft_index
         position = self._last - self._applied - 1
         if position <= 0:  # Nothing that was written before this entry is needed.
-            self._entries, self._problem = [], None
+            self._entries = []
+            self._problem = None
         elif position > len(self._entries):
             self._problem = self._problem or Problem.GAP
         if position >= 0 and not self._problem:
@@ -121,7 +122,8 @@ class _Reader:
             for index, (_, data) in enumerate(self._entries, self._applied + 1)
             if (fields := wal.data_fields(data))
         )
-        reached, problem = self._applied + len(self._entries), self._problem
+        reached = self._applied + len(self._entries)
+        problem = self._problem
         if self._commit > reached:
             problem = problem or Problem.GAP
         elif max(self._commit, self._last) < self._applied:  # the log is older than the database
@@ -139,7 +141,8 @@ def _checked_records(logs: Sequence[pathlib.Path]) -> Iterator[wal.Record | None
             expected = wal.crc32c(crc, record.data) if record.kind != wal.CRC else crc
             first = record.kind == wal.CRC and not crc
             yield record if first or record.crc == expected else None
-            crc, end = record.crc, record.end
+            crc = record.crc
+            end = record.end
         # etcd fills a new file with zeros, and cuts those off only when it starts the next file.
         zeros = _count_trailing_zeros(log, end)
         if zeros is None or (not zeros and log == logs[-1]):

@@ -86,7 +86,8 @@ def _fill(sizes: Tally, path: pathlib.Path, sample: float) -> Scan:
     milestones: list[int] = []
     try:
         first = bbolt_live.read(path, _read_state)
-        began, seconds = time.monotonic(), 0.0
+        began = time.monotonic()
+        seconds = 0.0
         with progress.phase("Reading the database") as phase:
             rows = bbolt_live.iter_rows(path, 0, first.revision)
             sizes.add(_with_progress(rows, phase, milestones))
@@ -95,7 +96,8 @@ def _fill(sizes: Tally, path: pathlib.Path, sample: float) -> Scan:
         if sample:
             with progress.phase("Measuring the write rate"):
                 time.sleep(max(began + sample - time.monotonic(), 0.0))
-                last, seconds = bbolt_live.read(path, _read_state), time.monotonic() - began
+                last = bbolt_live.read(path, _read_state)
+                seconds = time.monotonic() - began
                 rows = bbolt_live.iter_rows(path, first.revision + 1, last.revision)
                 sizes.add(rows, sampled=True)
     except FileNotFoundError as error:

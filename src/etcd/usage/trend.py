@@ -48,7 +48,8 @@ def estimate(cluster_id: int, now: float, path: pathlib.Path = FILE) -> Trend | 
     sizes = _read(cluster_id, now, path)
     if not sizes or (seconds := sizes[-1][0] - sizes[0][0]) < _MIN_PERIOD:
         return None
-    times, amounts = [at - sizes[0][0] for at, _ in sizes], [size for _, size in sizes]
+    times = [at - sizes[0][0] for at, _ in sizes]
+    amounts = [size for _, size in sizes]
     return Trend(statistics.linear_regression(times, amounts).slope, seconds)
 
 

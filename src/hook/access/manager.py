@@ -101,7 +101,8 @@ class _Reconcile:
         self._error = ""
 
     def run(self) -> AccessStatus:
-        node, view = self._node, self._observe()
+        node = self._node
+        view = self._observe()
         try:
             view, plan = self._plan_with_loadable_pins(view)
             self._apply(view, plan)
@@ -127,7 +128,8 @@ class _Reconcile:
     # Observing
 
     def _observe(self) -> AccessView:
-        node, stored = self._node, self._stored
+        node = self._node
+        stored = self._stored
         clients = operator_users.valid_clients(node)
         view = AccessView(
             application=node.application,

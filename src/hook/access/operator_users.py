@@ -83,7 +83,8 @@ def issue(
         BundleError: the user cannot get this access. Nothing was changed.
         errors.EtcdError: the access needs a user, and etcd does not respond.
     """
-    stored, special = record.read_record(node.peers), access != FULL_ACCESS
+    stored = record.read_record(node.peers)
+    special = access != FULL_ACCESS
     grouped = accounts.active_clients(valid_clients(node), stored, node.application)
     _check_access(node, name, access, stored, grouped.get(name, []))
     if special and not node.runs("manage_users"):

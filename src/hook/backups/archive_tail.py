@@ -39,7 +39,8 @@ def archive_tail(kept: RetainedData, config_file: pathlib.Path = keeper_files.CO
     if keeper_files.Status.read().write_denial:  # the folder belongs to another application
         return
     try:
-        remote, keys = config.root(), config.signing_keys()
+        remote = config.root()
+        keys = config.signing_keys()
         recorded = archive.Archive(remote, config.folder, keys=keys)
         data_dir = kept.path / inspection.ETCD_DIR
         with create.work_directory(pathlib.Path(config.workdir)) as folder:

@@ -62,7 +62,8 @@ def old_members_still_serving(node: Node) -> tuple[str, ...]:
 
     Members that cannot be reached are left out.
     """
-    known, committed = KnownPeers.read(), node.peers.generation()
+    known = KnownPeers.read()
+    committed = node.peers.generation()
     if known is None or committed is None:
         return ()
     new = GenerationId.of(committed.number, committed.token)

@@ -96,7 +96,8 @@ class LastBackup:
 
     def _log_outcome(self, client: Client, problem: str) -> None:
         """Log what the newest backup lacks. Clients may have written since it was taken."""
-        newest, missing = self._newest, self._count_missing(client)
+        newest = self._newest
+        missing = self._count_missing(client)
         if problem and self._is_current:
             log.warning("The last backup could not be verified: %s", problem)
         elif problem:

@@ -170,7 +170,8 @@ class Backups:
 
     def _share_folder_memory(self, settings: Settings) -> None:
         """Let a new unit know that the folder has backups, in case it lacks the share's mount."""
-        peers, memory = self._node.peers, FolderMemory(keeper_files.FOLDERS, settings, self.folder)
+        peers = self._node.peers
+        memory = FolderMemory(keeper_files.FOLDERS, settings, self.folder)
         if peers.state().get(FOLDER_KEY) == memory.name:
             memory.expect()
         elif memory.is_expected and peers.is_leader():
@@ -178,14 +179,17 @@ class Backups:
 
     def _choose_keeper_remote(self) -> tuple[Settings | None, Problem | None]:
         """Return the remote for the keeper and, if that is not the configured one, the reason."""
-        settings, state = self._chosen.settings, self._chosen.state
+        settings = self._chosen.settings
+        state = self._chosen.state
         if state is selection.State.OFF:
             return None, None
         if settings is None:
-            before, sentence = systemd_unit.configured_remote(), self._chosen.message
+            before = systemd_unit.configured_remote()
+            sentence = self._chosen.message
             if before and state is selection.State.INVALID:
                 sentence += ". Backups still go to the previous remote"
-            waiting, unread = selection.State.WAITING, selection.State.UNREADABLE
+            waiting = selection.State.WAITING
+            unread = selection.State.UNREADABLE
             return before, Problem(sentence, waiting=state is waiting, transient=state is unread)
         try:
             if files.read_or_empty(CHECKED) != settings.fingerprint and not self.only_reads():
@@ -263,14 +267,16 @@ class Backups:
         Raises:
             BackupError: no usable remote is configured.
         """
-        first, copy = self.remote(), self.secondary_remote()
+        first = self.remote()
+        copy = self.secondary_remote()
         if copy is not None and not _has_backup(first, detail) and _has_backup(copy, detail):
             return copy, first
         return first, copy
 
     def build_operations(self) -> operations.Operations:
         """Return the operator's commands on these backups."""
-        node, committed = self._node, self._node.peers.generation()
+        node = self._node
+        committed = self._node.peers.generation()
         return operations.Operations(
             remote=None if self.refusal else self.remote(),
             unavailable_reason=self.refusal,
@@ -348,7 +354,8 @@ class Backups:
     def _point_detail(
         self, found: restore_target.RestoreTarget, cluster_name: str
     ) -> tuple[PointInTime | UnitSnapshot, list[str]]:
-        manifest, listing = found.plan.base, found.found.listing
+        manifest = found.plan.base
+        listing = found.found.listing
         self._check_readable(manifest)
         leases = restore_target.check_leases(self.build_operations(), found, cluster_name)
         warnings = [leases.warning] if leases.warning else []
@@ -430,7 +437,8 @@ class Backups:
         # A replay that has failed would fail on every retry, so recover the backup alone.
         if not any(unit.failure and unit.replay_failed for unit in peers.units()):
             found = found.with_segments(self._archive().list_segments())
-        restored, listing = peers.restored(), found.listing
+        restored = peers.restored()
+        listing = found.listing
         sound = [each for each in listing.signed if not listing.doubt(each)]
         base = recovery_source.choose(sound, peers.generation(), restored)
         if base is None:
@@ -443,7 +451,8 @@ class Backups:
 
     def _keep_auth(self, listing: Listing, detail: RemoteBackup) -> RemoteBackup:
         """Return `detail`, marked to turn authentication on if the lost cluster had it on."""
-        peers, recorded = self._node.peers, self._archive()
+        peers = self._node.peers
+        recorded = self._archive()
         if peers.state().get(AUTH_KEY) or total_loss.auth_last_enabled(
             listing, recorded, peers.restored()
         ):
@@ -471,7 +480,8 @@ class Backups:
 
     def _assess(self) -> Assessment:
         """List both remotes, without their archives."""
-        first, copy = Catalog(self.remote(), self.folder, keys=self.keys), self.secondary_remote()
+        first = Catalog(self.remote(), self.folder, keys=self.keys)
+        copy = self.secondary_remote()
         listing = secondary.read(first, copy and Catalog(copy, self.folder, keys=self.keys))
         return assessment.assess(assessment.Stored(self.folder, listing), self._claimant)
 
@@ -502,10 +512,13 @@ class Backups:
         return self._node.root.path / "backup"
 
     def _keeper_config(self) -> keeper_files.Config:
-        node, settings = self._node, self._node.settings
+        node = self._node
+        settings = self._node.settings
         committed = node.peers.generation()
-        tls, claimant = node.admin_tls(), self._claimant
-        facts, dates = dict(node.certificate_facts()), node.certificate_dates()
+        tls = node.admin_tls()
+        claimant = self._claimant
+        facts = dict(node.certificate_facts())
+        dates = node.certificate_dates()
         scraped = operator_clients.scraper_certificates(node)
         return keeper_files.Config(
             unit=node.unit,

@@ -465,7 +465,8 @@ def _first_revision(
     It is higher than any revision that this unit finds in the snapshot, the running cluster, the
     units' disks or the backups.
     """
-    live, backups = 0, detail.first_revision
+    live = 0
+    backups = detail.first_revision
     disks = [unit.facts for unit in node.peers.units()]
     try:
         with node.client() as client:
@@ -581,7 +582,8 @@ def _open_snapshot(
 
     The second item is how much to raise the revision, so that watchers notice the restore.
     """
-    detail, directory = proposal.detail, node.download_dir
+    detail = proposal.detail
+    directory = node.download_dir
     node.root.ensure()  # Also deletes a half-finished restore, to free its space.
     if proposal.source is generation.Source.SURVIVOR:
         shutil.rmtree(directory, ignore_errors=True)
@@ -656,7 +658,8 @@ def _fetch(
     remote = other = None
     if isinstance(detail, RemoteBackup) and backups:
         remote, other = backups.remotes_for(detail)
-    source, tls = _source(node, detail), node.peer_tls_paths()
+    source = _source(node, detail)
+    tls = node.peer_tls_paths()
     keys = node.peers.ensure_backup_keys(keeper_files.read_keys())
     fetched = fetch.fetch(source, directory, remote, tls, other, keys)
     if fetched.warning:  # An automatic recovery has no action result to show it in.

@@ -140,8 +140,10 @@ class CaMigration:
         It includes every unit that has certificates and is not being removed, because clients can
         reach such a unit, or soon will.
         """
-        peers, now = self._peers, time.time()
-        chains, certificates = peers.chains(), peers.certificates()
+        peers = self._peers
+        now = time.time()
+        chains = peers.chains()
+        certificates = peers.certificates()
         units = [
             Unit(
                 name,

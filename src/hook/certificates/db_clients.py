@@ -134,7 +134,8 @@ def _version(me: Unit, published: db.Credentials | None, units: Iterable[Unit]) 
 
 def _sync_certificates(node: Node, relation: db.Db) -> None:
     """On the leader, sign missing or expiring certificates and revoke those no longer needed."""
-    recorded, now = _read_record(node), int(time.time())
+    recorded = _read_record(node)
+    now = int(time.time())
     authorities = node.peers.authorities()
     if authorities is None or not (recorded or relation.related):
         return
@@ -142,7 +143,8 @@ def _sync_certificates(node: Node, relation: db.Db) -> None:
     secret = node.peers.secret(CREDENTIALS)
     if secret is None and recorded:
         return  # Juju cannot find the secret now. The issued certificates stay valid.
-    secret, revoked = secret or {}, operator_clients.revoked_serials(node)
+    secret = secret or {}
+    revoked = operator_clients.revoked_serials(node)
     given: dict[str, _Issued] = {}
     kept: dict[str, str] = {}
     signer = authorities.client.client_signer

@@ -156,7 +156,8 @@ def _of_issued(
         subject = f"the client certificate {each.name} (serial {each.serial[:8]})"
         remedy = f"Replace it with {reissue}. If it is unused, run {revoke}"
         found = Deadline(each.expires_at, subject, remedy)
-        late, lifetime = found.at - found.notice, each.expires_at - each.issued_at
+        late = found.at - found.notice
+        lifetime = each.expires_at - each.issued_at
         if lifetime <= found.notice:
             found = deadline.if_not_renewed(each.issued_at, each.expires_at, subject, remedy)
             late = found.at - lifetime * renewal.FRACTION

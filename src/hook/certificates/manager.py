@@ -74,7 +74,8 @@ def revoke_departed_units(node: ObservedNode) -> bool:
     if members is None:
         return False
     cluster = node.peers
-    now, goals = time.time(), cluster.goals()
+    now = time.time()
+    goals = cluster.goals()
     issued = {unit: revocation.parse_unit_serials(text) for unit, text in cluster.issued().items()}
     for unit, text in cluster.certificates().items():
         issued[unit] = revocation.merged(issued.get(unit, {}), revocation.parse_unit_serials(text))
@@ -226,7 +227,8 @@ class Keyring:
         A member that still runs an older generation stops when it sees this certificate
         (`keeper.fencing`).
         """
-        facts, uris = self._disk.load("peer"), self._generation_uris()
+        facts = self._disk.load("peer")
+        uris = self._generation_uris()
         if facts is None or uris is None or facts.uris == uris or "peer" in self.old_ca.presented:
             return
         if signed := self._sign_generation(uris):
@@ -240,7 +242,8 @@ class Keyring:
         or the cluster's CAs are missing.
         """
         if uris not in self._staged:
-            facts, authorities = self._disk.load("peer"), self._peers.authorities()
+            facts = self._disk.load("peer")
+            authorities = self._peers.authorities()
             if facts is None or authorities is None:
                 return None
             signer = authorities.peer
@@ -255,13 +258,16 @@ class Keyring:
         """
         if not self._disk.path("peer").exists():  # The CAs may have arrived only during this hook.
             return CertificateStatus(True)
-        text, folder = self._peers.revoked(), self._disk.path("server").parent
-        crl, source = folder / "revoked.crl", folder / "heeded"  # `source` holds the CRL's input.
+        text = self._peers.revoked()
+        folder = self._disk.path("server").parent
+        crl = folder / "revoked.crl"
+        source = folder / "heeded"  # `source` holds the CRL's input.
         with contextlib.suppress(OSError):
             if crl.exists() and source.read_text() == text:
                 return CertificateStatus(True)
         if (authorities := self._peers.authorities()) is not None:
-            own, listed = self._own_serials(), revocation.parse_revoked_serials(text)
+            own = self._own_serials()
+            listed = revocation.parse_revoked_serials(text)
             revoked = {serial: expiry for serial, expiry in listed.items() if serial not in own}
             files.write(crl, revocation.render(authorities.peer, revoked), 0o644)
             files.write(source, text, 0o644)
@@ -288,7 +294,8 @@ class Keyring:
         A unit without data gets the committed generation, because that is the only one it can
         start.
         """
-        record, token = self._peers.generation(), self._token()
+        record = self._peers.generation()
+        token = self._token()
         if record is None or token not in (None, record.token):
             return None
         return (GenerationId.of(record.number, record.token).uri,)
@@ -458,14 +465,16 @@ class Keyring:
 
     def _publish_chain(self, ours: CA) -> None:
         """Publish this unit's external CA chain, and stop trusting CAs that no unit uses."""
-        chain, client = self._external_cas(ours) or b"", self._disk.read("client")
+        chain = self._external_cas(ours) or b""
+        client = self._disk.read("client")
         if self._peers.publish_chain(chain.decode()) and client is not None:
             server_cas = self._server_ca_bundle(ours, b"")
             self._disk.publish("client", client[0], client[1], server_cas)
 
     def _chains_digest(self) -> str:
         """Return a digest that changes with the CAs, their relation or the pinned certificates."""
-        chains, overlap = sorted(self._peers.chains().items()), self._peers.overlap(0.0)
+        chains = sorted(self._peers.chains().items())
+        overlap = self._peers.overlap(0.0)
         published = [self._peers.advertised_cas(name) for name, _ in chains]
         decided = [self._peers.external_cas(), overlap.ended, *overlap.unconfirmed]
         relation = self._relation.relation_id
@@ -474,7 +483,8 @@ class Keyring:
 
     def _signing_request(self, sans: tuple[str, ...], spent: bytes = b"") -> csr.Request:
         """Return the signing request. It is replaced when the certificate is due for renewal."""
-        served, facts = self._disk.read("server"), self._disk.load("server")
+        served = self._disk.read("server")
+        facts = self._disk.load("server")
         due = served and facts and renewal.is_due(facts, time.time())
         spent = served[1] if due and served and not spent else spent
         requests = csr.Requests(self._disk.path("server").with_name("request.json"))
@@ -487,7 +497,8 @@ class Keyring:
         The current certificate stays in use. Removing the relation would discard that certificate,
         so the status suggests removal only if there is no valid certificate.
         """
-        facts, message = self._disk.load("server"), response.message
+        facts = self._disk.load("server")
+        message = response.message
         serves = facts is not None and facts.usable_until > time.time()
         if facts is not None and serves and facts.signer != ours.fingerprint:
             until = inventory.date(facts.usable_until)
@@ -524,7 +535,8 @@ class Keyring:
             self._disk.publish(name, tls_chain.complete(pair.cert, ca), pair.key, ca)
             return
         signer = old_signer or signer
-        facts, current = self._disk.load(name), self._disk.read(name)
+        facts = self._disk.load(name)
+        current = self._disk.read(name)
         if name == "peer" and old_signer and facts and facts.signer == signer.fingerprint:
             common_name = facts.common_name  # The old members may allow only a supplied name.
         if uris is None:

@@ -67,7 +67,8 @@ class OldCa(msgspec.Struct, frozen=True):
         """
         if PEER not in self.presented or response.state is not certificates.State.READY:
             return self
-        client_ca, peer_ca = self.client_ca or response.ca, self.peer_ca or response.ca
+        client_ca = self.client_ca or response.ca
+        peer_ca = self.peer_ca or response.ca
         given = self.credentials or OldCredentials(client_ca, peer_ca)
         pair = Pair(response.cert, response.key)
         fitting = {

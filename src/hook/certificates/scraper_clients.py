@@ -45,7 +45,8 @@ def issue(
     Raises:
         BundleError: metrics are off, there is no cluster, or there are too many certificates.
     """
-    port, ca = node.settings.metrics_port, operator_clients.server_ca(node, inherited_ca)
+    port = node.settings.metrics_port
+    ca = operator_clients.server_ca(node, inherited_ca)
     known = operator_clients.scraper_certificates(node)
     if not port:
         raise BundleError(

@@ -147,7 +147,8 @@ def retry_rejected(node: Node) -> None:
     that passed the check but failed at the restart are not retried, because every retry would
     cost another restart.
     """
-    used, wanted = node.settings, node.settings.rejected
+    used = node.settings
+    wanted = node.settings.rejected
     if wanted is None or node.state.me.rejected_options is None:
         return
     if files.read_or_empty(FAILED) == wanted.fingerprint:

@@ -103,7 +103,8 @@ class EtcdConfigurator:
 
         A machine may reboot before its rolling restart registers a new port, above all in a pause.
         """
-        host, wanted = self._node.addresses.peer_bind, self._node.settings
+        host = self._node.addresses.peer_bind
+        wanted = self._node.settings
         port = urllib.parse.urlsplit(self._node.state.me.registered_peer_url).port
         new = etcd_config.url(host, wanted.peer_port)
         if port is None or port in (wanted.peer_port, wanted.port, wanted.metrics_port):
@@ -120,7 +121,8 @@ class EtcdConfigurator:
         compare: bool = True,
         program: pathlib.Path | None = None,
     ) -> etcd_config.Config:
-        node, wanted = self._node, self._node.settings
+        node = self._node
+        wanted = self._node.settings
         # Before `GATEWAY_CERT_SINCE`, etcd's HTTP gateway logs in with the server certificate.
         # That works only if the CA of that certificate is trusted for clients.
         server_is_client = wanted.trust_client_authority or not node.external_ca

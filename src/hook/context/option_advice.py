@@ -68,18 +68,26 @@ def list_advisories(settings: Settings, given: Raw, deployment: Deployment) -> l
 
 def _check_schedule(settings: Settings, field: str, application: str) -> Iterator[Advisory]:
     """Point out a schedule that is far more frequent than it looks."""
-    name, text = OPTIONS[field].name, OPTIONS[field].text(settings.raw)
-    number, (minute, *others) = durations.whole_number(text), text.split() or [""]
+    name = OPTIONS[field].name
+    text = OPTIONS[field].text(settings.raw)
+    number = durations.whole_number(text)
+    (minute, *others) = text.split() or [""]
     if number and number < _PLAUSIBLE_SECONDS:
-        meaning, exact = f"{number} seconds", f"{number}s"
-        guess, meant = "hours", f"{number}h"
+        meaning = f"{number} seconds"
+        exact = f"{number}s"
+        guess = "hours"
+        meant = f"{number}h"
         if number % 15 == 0 and number % 24:
-            guess, meant = "minutes", f"{number}min"
+            guess = "minutes"
+            meant = f"{number}min"
     elif months := re.fullmatch(r"([1-9]|1[0-2]) ?M", text):
-        meaning, exact = "minutes", f"{months[1]}min"
-        guess, meant = "months", f"{months[1]}mo"
+        meaning = "minutes"
+        exact = f"{months[1]}min"
+        guess = "months"
+        meant = f"{months[1]}mo"
     elif minute == "*" and set(others) - {"*"}:
-        meaning, exact = "every minute at those times", " ".join(["0-59", *others])
+        meaning = "every minute at those times"
+        exact = " ".join(["0-59", *others])
         meant = " ".join(["0", "0" if others[0] == "*" else others[0], *others[1:]])
         guess = "once"
     else:
@@ -134,7 +142,8 @@ def _list_set_options(settings: Settings, given: Raw) -> set[str]:
 
 def _list_idle_backups(settings: Settings, deployment: Deployment) -> Iterator[_Idle]:
     """Yield the options on backups that can have no effect now."""
-    config, related = f"juju config {deployment.application}", deployment.related
+    config = f"juju config {deployment.application}"
+    related = deployment.related
     remote = bool(settings.backup_remote) or "s3-credentials" in related
     if not remote:
         yield _NEED_REMOTE, "without a remote. Set backup-remote, or integrate s3-credentials"
@@ -160,10 +169,8 @@ def _list_idle_backups(settings: Settings, deployment: Deployment) -> Iterator[_
 
 def _list_idle_others(settings: Settings, deployment: Deployment) -> Iterator[_Idle]:
     """Yield the other options that can have no effect now."""
-    related, reset = (
-        deployment.related,
-        f"Run `juju config {deployment.application} --reset OPTIONS`",
-    )
+    related = deployment.related
+    reset = f"Run `juju config {deployment.application} --reset OPTIONS`"
     if not settings.auto_defrag:
         yield (*_DEFRAG, "auto-defrag-single-member"), f"while auto-defrag is false. {reset}"
     if deployment.planned == 1 and not settings.defrag_single_member:

@@ -302,7 +302,8 @@ def _require_units(
     problems: list[str] = []
     slips: list[Advisory] = []
     for option in (OPTIONS[field] for field in _NEED_UNIT):
-        key, number = option.name, durations.whole_number(option.text(raw))
+        key = option.name
+        number = durations.whole_number(option.text(raw))
         if not number or number >= durations.DAY:
             continue
         previous = option.text(agreed)
@@ -371,7 +372,8 @@ def _keep_agreed_spelling(settings: Settings, agreed: Raw) -> Settings:
     The text goes into etcd's configuration, so changing `1` to `1h` would restart all members.
     """
     key = "auto-compaction-retention"
-    previous, current = str(agreed.get(key, "")), settings.auto_compaction_retention
+    previous = str(agreed.get(key, ""))
+    current = settings.auto_compaction_retention
     if settings.auto_compaction_mode == "periodic" and previous != current:
         with contextlib.suppress(InvalidValueError):
             if etcd_options.history_seconds(previous) == etcd_options.history_seconds(current):

@@ -138,7 +138,9 @@ class Node(msgspec.Struct, frozen=True, dict=True):
     def mode(self) -> Mode:
         """The application's mode, including the changes that this hook has made."""
         peers = self.peers
-        record, units, policy = peers.generation(), peers.units(), self.settings.policy
+        record = peers.generation()
+        units = peers.units()
+        policy = self.settings.policy
         cas = external_cas.read(peers).values()
         return derive(
             *(peers.role_record(), record, peers.proposal(), peers.upgrade()),
@@ -271,7 +273,8 @@ class Node(msgspec.Struct, frozen=True, dict=True):
         return (*self.unit_endpoints(), *(self.takeover.endpoints if self.takeover else ()))
 
     def _has_committed_data(self) -> bool:
-        committed, stamp = self.peers.generation(), self.root.stamp()
+        committed = self.peers.generation()
+        stamp = self.root.stamp()
         return committed is not None and stamp is not None and stamp.token == committed.token
 
     def cluster_identity(self) -> identity.Identity:

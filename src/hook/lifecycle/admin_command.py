@@ -78,7 +78,8 @@ class Progress(msgspec.Struct, frozen=True):
     @classmethod
     def from_node(cls, node: Node) -> Progress:
         """Return the current state of the peer relation's records."""
-        committed, proposal = node.peers.generation(), node.peers.proposal()
+        committed = node.peers.generation()
+        proposal = node.peers.proposal()
         proposed = proposal.number if proposal else 0
         cancelled = node.peers.state().get("withdrawn", "")
         reason = untrusted.printable(cancelled or (committed.rollback_reason if committed else ""))

@@ -75,7 +75,8 @@ def ensure(
 
 def report_version(unit: ops.Unit) -> None:
     """Update the Version column of `juju status` if an upgrade or rollback changed the release."""
-    release, record = staging.active(), files.MEMORY / _REPORTED_RELEASE
+    release = staging.active()
+    record = files.MEMORY / _REPORTED_RELEASE
     if not release or files.has_content(record, release, 0o644):
         return
     with contextlib.suppress(errors.ToolError, OSError):  # the next hook tries again

@@ -191,7 +191,9 @@ def _existing_etcd_message(me: Owner, found: Owner | None, existing: tuple[str, 
 
 def _move_commands(paths: list[str], aside: pathlib.Path) -> Iterator[str]:
     """Yield the shell commands that move these paths into the folder `aside`."""
-    root, config, plain = service.DATA_ROOT, etcd_config.CONFIG.parent, list(paths)
+    root = service.DATA_ROOT
+    config = etcd_config.CONFIG.parent
+    plain = list(paths)
     if str(config) in plain:  # It has the same name as the data root.
         plain.remove(str(config))
         yield f"mv {config} {aside}/config"

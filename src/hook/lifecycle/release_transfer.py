@@ -37,7 +37,8 @@ def serve_release(node: Node, release: str) -> None:
         errors.ToolError: the server cannot start. The tarball has been deleted.
     """
     stop_serving()
-    tarball, at = staging.transfer_tarball(), node.addresses
+    tarball = staging.transfer_tarball()
+    at = node.addresses
     try:
         release_tarball.pack(staging.folder(release), tarball)
         where = (at.peer, at.peer_bind, peer_transfer.free_port(at.peer_bind))
@@ -76,7 +77,8 @@ def fetch_release(node: Node, offers: Sequence[ReleaseOffer]) -> None:
         else:
             upgrade.switch_release(loan.release)
             return
-    version, ports = upgrade_record.version_of(offers[0].release), peer_transfer.PORTS
+    version = upgrade_record.version_of(offers[0].release)
+    ports = peer_transfer.PORTS
     raise errors.InstallError(
         f"cannot download etcd {version} from the members ({why}). Allow traffic between the "
         f"units on ports {ports[0]} to {ports[-1]}, or attach a release of {version}"

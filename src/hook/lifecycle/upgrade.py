@@ -48,14 +48,16 @@ DRY_RUN_FOLDER = "rehearsal"
 
 def observe_releases(node: Node) -> Releases:
     """Return the etcd releases on this machine."""
-    active, record = staging.active(), node.peers.upgrade()
+    active = staging.active()
+    record = node.peers.upgrade()
     in_progress = record is not None and record.phase.in_progress
     may_rise = record is not None and in_progress and (active == record.to or record.goal)
     data = _cluster_version(node) if may_rise else ""
     size = inspection.database_size(node.root.etcd_dir) if in_progress else 0
     lent = systemd.service_has_cgroup(peer_transfer.RELEASE_UNIT)
     bundled = () if node.settings.etcd_source == relation.PACKAGE else staging.bundled()
-    staged, packaged = staging.staged(), staging.follows_package()
+    staged = staging.staged()
+    packaged = staging.follows_package()
     database = node.root.etcd_dir / "member" / "snap" / "db"
     marks = stored_members.marked_removed(database) if versions.minor_of(active) == (3, 5) else ()
     return Releases(active, staged, staging.previous(), data, size, lent, bundled, packaged, marks)
@@ -178,7 +180,8 @@ def _run_checks(node: Node, record: Upgrade) -> str:
     # Decide this before the copy, which may start from an older raft snapshot than the member.
     needs_raft_snapshot = _needs_raft_snapshot(node, record.to)
     remove_dry_run_files(node)
-    saved, program = node.root.path / SNAPSHOT_NAME, staging.folder(record.to) / "etcd"
+    saved = node.root.path / SNAPSHOT_NAME
+    program = staging.folder(record.to) / "etcd"
     try:
         config = EtcdConfigurator(node).config_for(program)
     except errors.SettingError as error:
@@ -192,7 +195,8 @@ def _run_checks(node: Node, record: Upgrade) -> str:
                 f"data disk, but only {free >> 20} MiB are free"
             )
         members, begins, sha256 = _take_snapshot(node, online)
-        running, to = service.version(), service.version(program)
+        running = service.version()
+        to = service.version(program)
         if to[:2] > running[:2] and dry_run.membership_mismatches(saved, members):
             # A patched etcd corrects a member's entry in the stored member list only when that
             # member starts. Rewrite the entries, to also correct those of members that started
@@ -242,7 +246,8 @@ def _make_room(node: Node, need: int) -> int:
     The previous pre-upgrade snapshot is deleted only if space is short and deleting it frees
     enough.
     """
-    free, saved = node.root.free_bytes(), node.root.path / SNAPSHOT_NAME
+    free = node.root.free_bytes()
+    saved = node.root.path / SNAPSHOT_NAME
     with contextlib.suppress(FileNotFoundError):
         if free < need <= free + saved.stat().st_size:
             saved.unlink()
@@ -342,7 +347,8 @@ def clean_up(node: Node) -> None:
     if record is not None and record.phase.in_progress:
         return
     remove_dry_run_files(node)
-    old, saved = staging.seconds_since_switch() > RETENTION, node.root.path / SNAPSHOT_NAME
+    old = staging.seconds_since_switch() > RETENTION
+    saved = node.root.path / SNAPSHOT_NAME
     staging.remove_unused(forget=old)
     with contextlib.suppress(FileNotFoundError):
         # An upgrade that never switched releases has no switch time, so use the snapshot's age.

@@ -98,7 +98,8 @@ class Reconciler:
         return ended.plan, view
 
     def _drive(self, recover: str | None) -> tuple[loop.Outcome, View]:
-        node, response = self._node, None
+        node = self._node
+        response = None
         leader = node.peers.is_leader()
         run = loop.run(leaves=node.in_removal_hook, leader=leader, read_at=node.peers.read_at)
         views: list[View] = []
@@ -169,7 +170,9 @@ def _load_counters(node: Node) -> None:
     but before it started etcd on that data. So a generation does not count as started while its
     data is still only prepared.
     """
-    me, saved, committed = node.state.me, node.local_state.read_counters(), node.peers.generation()
+    me = node.state.me
+    saved = node.local_state.read_counters()
+    committed = node.peers.generation()
     last_started = max(me.last_started, saved.get("begun", 0))
     if committed is not None and committed.token in node.root.prepared_tokens():
         last_started = min(last_started, committed.number - 1)

@@ -268,7 +268,8 @@ class Executor:
         Raises:
             errors.EtcdError: the storage is too small. etcd is running on the old data again.
         """
-        state, old = self._node.state, self._node.root
+        state = self._node.state
+        old = self._node.root
         service.stop()
         try:
             old.copy_to(DataRoot(storage))

@@ -118,7 +118,8 @@ def status_if_unchanged() -> str:
         flags = (keeper_files.AUTH_CHANGED, keeper_files.SNAPSHOTS_CHANGED)
         if any(flag.exists() for flag in flags) or drain.has_requests():
             return ""
-        idle, report = _CODEC.read_json(FILE.read_text()), maintenance_store.read_report()
+        idle = _CODEC.read_json(FILE.read_text())
+        report = maintenance_store.read_report()
         repaired = any(at >= idle.at for at in report.recoveries)
         if repaired or maintenance_messages.needs_operator(report):
             return ""
@@ -132,7 +133,8 @@ def status_if_unchanged() -> str:
         root = DataRoot(pathlib.Path(place.root))
         if root_access.describe_problem(root.path):
             return ""
-        etcd, disk = observe.observe_etcd(place), root.inspect_disk()
+        etcd = observe.observe_etcd(place)
+        disk = root.inspect_disk()
         return idle.message if _summarize(etcd, disk) == idle.looks else ""
     except (OSError, ValueError, errors.EtcdError):
         return ""

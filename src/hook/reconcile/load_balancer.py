@@ -90,7 +90,8 @@ class LoadBalancer:
         Returns:
             Whether the stable address has changed.
         """
-        node, before = self._node, client_endpoints.stable_urls(self._node)
+        node = self._node
+        before = client_endpoints.stable_urls(self._node)
         hosts = self.sans()
         certificate = node.certificates.load("server") if hosts else None
         covered = hosts.intersection(certificate.sans if certificate else ())
@@ -178,11 +179,13 @@ class LoadBalancer:
             )
 
     def _publish_pool(self, members: tuple[Member, ...] | None) -> None:
-        node, relation = self._node, self._relation
+        node = self._node
+        relation = self._relation
         if not relation.related:
             node.peers.set_state(_DRAINED, "")
             return
-        backends, previous = self._backends(), relation.pool()
+        backends = self._backends()
+        previous = relation.pool()
         published = client_endpoints.stable_urls(node)
         lock = node.peers.restart_lock()
         pool = routing.choose_pool(backends, members, lock, published, previous)

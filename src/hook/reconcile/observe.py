@@ -74,7 +74,8 @@ class Observer:
         newest, blocker = self._backups.find_recovery_source()
         if newest and view.order_problem:
             command = wording.action_command(view, "restore time=latest dry-run=true")
-            newest, blocker = None, f"{view.order_problem}. If there is none, run {command}"
+            newest = None
+            blocker = f"{view.order_problem}. If there is none, run {command}"
         return structs.replace(
             view, now=time.time(), newest_backup=newest, bootstrap_blocker=blocker
         )
@@ -98,7 +99,8 @@ class Observer:
         failure = _diagnose_failure(node, etcd) if etcd.service is Service.FAILED else None
         if failure is not None and not failure.blames_data:
             etcd = structs.replace(etcd, failure=failure.message)
-        disk, releases = _observe_disk(node, etcd, failure), upgrade.observe_releases(node)
+        disk = _observe_disk(node, etcd, failure)
+        releases = upgrade.observe_releases(node)
         report = takeover.build_report(node, etcd, disk, releases, self._credentials_problem)
         served_data.update_report(node)
         publish.publish_unit_state(node, etcd, disk, releases, report)

@@ -55,6 +55,7 @@ def _is_suspect(node: Node, etcd: Etcd, unit: Unit) -> bool:
 
 
 def _has_waited_for_quorum(node: Node) -> bool:
-    record, timers = node.peers.generation(), node.local_state.read_timers()
+    record = node.peers.generation()
+    timers = node.local_state.read_timers()
     began = timers.get(queries.no_quorum_timer_key(record)) if record else None
     return began is not None and time.time() - began > node.settings.policy.quorum_wait

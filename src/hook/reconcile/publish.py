@@ -28,7 +28,8 @@ def publish_unit_state(
     node: PreparedNode, etcd: Etcd, disk: Disk, releases: Releases, takeover: Failure | None = None
 ) -> None:
     """Publish what was just observed to the unit databag."""
-    proposal, committed = node.peers.proposal(), node.peers.generation()
+    proposal = node.peers.proposal()
+    committed = node.peers.generation()
     voters = unit_report.observed_voters(
         etcd, committed, node.peers.units(), node.local_state.known_voters()
     )

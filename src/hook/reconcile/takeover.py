@@ -47,7 +47,8 @@ def examine(
     """Return the old cluster, or None if it cannot be examined, and the preconditions."""
     if credentials_problem:
         return None, [Check("credentials", False, credentials_problem)]
-    units, joining = node.peers.units(), node.takeover
+    units = node.peers.units()
+    joining = node.takeover
     urls = node.settings.take_over
     if joining is not None:  # Old members may have left since the option was set.
         healthy = (m.client_urls[0] for m in etcd.members or () if m.healthy and not m.learner)

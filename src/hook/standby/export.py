@@ -157,7 +157,8 @@ class Export(records.Redacted, frozen=True):
 
 def build(model: ops.Model, node: Node, folder: str) -> Export:
     """On the leader of a primary, return what an export holds now."""
-    peers, record = node.peers, access_record.read_record(node.peers)
+    peers = node.peers
+    record = access_record.read_record(node.peers)
     if (authorities := peers.authorities()) is None:
         raise PeerError("Juju does not find the secret with the cluster's CAs")
     return Export(
@@ -181,7 +182,8 @@ def read(model: ops.Model, node: Node) -> Export:
     Raises:
         ExportError: the secret cannot be read, or holds no export of this standby's primary.
     """
-    uri, followed = str(node.options.get(OPTION) or ""), followed_folder(node.peers)
+    uri = str(node.options.get(OPTION) or "")
+    followed = followed_folder(node.peers)
     if not uri:
         raise ExportError(
             f"{OPTION} was reset, but a standby keeps its role and its data. Set the option "

@@ -42,7 +42,8 @@ def apply(export: Export, update: Update | None) -> Export:
     newer = update.sequence >= export.sequence
     # For an export without records of clients, older records are better than none.
     merged = (_decrypt(export, update) if newer or export.partial else None) or export
-    keys, client_ca = export.ca_keys, export.client_ca
+    keys = export.ca_keys
+    client_ca = export.client_ca
     if newer and keys.keys() >= set(update.ca_keys):
         client_ca = {field: keys.get(text, text) for field, text in merged.client_ca.items()}
     before, since = map(revocation.parse_revoked_serials, (export.revoked, update.revoked))

@@ -32,7 +32,8 @@ def find(backups: Backups, record: RoleRecord) -> tuple[str, str]:
         return "", ""
     if backups.refusal:
         return "", f"{_UNCHECKED}: {backups.refusal}"
-    deadline, keys = time.monotonic() + LOOKUP_TIMEOUT, backups.keys
+    deadline = time.monotonic() + LOOKUP_TIMEOUT
+    keys = backups.keys
     labels: list[str] = []
     tasks: dict[str, background.Task] = {}
     for remote in filter(None, (backups.remote(), backups.secondary_remote())):

@@ -22,7 +22,8 @@ if TYPE_CHECKING:
 
 def record_export(model: ops.Model, node: Node, folder: str) -> Export:
     """On the leader, return the complete, current export. Give it a new number if it changed."""
-    current, state = export.build(model, node, folder), node.peers.state()
+    current = export.build(model, node, folder)
+    state = node.peers.state()
     record = node.peers.role_record()
     if not record.folders and (earlier := node.peers.secret(export.SECRET)):
         # An earlier charm revision made this export, maybe before `cluster-name` changed.

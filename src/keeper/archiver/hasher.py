@@ -61,7 +61,8 @@ class Hasher:
         """Hash the keys if they have changed. Return the seconds until the next hash is due."""
         try:
             with self._cluster.client() as client:
-                status, revision = client.status(self._cluster.local), client.revision()
+                status = client.status(self._cluster.local)
+                revision = client.revision()
             if status.errors:  # A snapshot would delay the recovery from NOSPACE.
                 return RETRY
             if revision != self._revision:

@@ -146,8 +146,10 @@ class LeaseTracker:
         """Return the header with the TTLs collected so far, and start collecting for the next."""
         with self._changed:
             found = iter(self._found.items())
-            taken, self._found = dict(itertools.islice(found, segment.MAX_LEASES)), dict(found)
+            taken = dict(itertools.islice(found, segment.MAX_LEASES))
+            self._found = dict(found)
             unknown = any(not taken.get(lease) for lease in self._queued)
-            more, self._dropped = bool(unknown or self._found or self._dropped), False
+            more = bool(unknown or self._found or self._dropped)
+            self._dropped = False
             self._reused.clear()
         return leases.add_to_header(header, taken, more=more)

@@ -83,7 +83,8 @@ class Poller:
 
         `client` must belong to the calling thread. `head` is a revision that is already written.
         """
-        asked, revision = time.time_ns(), client.auth_revision()
+        asked = time.time_ns()
+        revision = client.auth_revision()
         # etcd 3.4 reports the auth revision only on its metrics page, which is costly to fetch.
         if not revision:
             self._scraped_at = time.monotonic()

@@ -192,7 +192,8 @@ class Archiver:
         self._head = self._client.revision()
         now = time.time()
         chosen = start.choose_start(end, self._base, self._head, self._can_watch, now)
-        self._last, self._until = chosen.last, chosen.until
+        self._last = chosen.last
+        self._until = chosen.until
         self._behind = False
         if chosen.gap_end == chosen.last:  # The next segment is the first after a gap.
             self._previous = ""
@@ -222,7 +223,8 @@ class Archiver:
             errors.UnreachableError: a restore or a recovery has replaced the cluster. The keeper
                 starts another archiver once the new cluster has a backup.
         """
-        config, cluster_id = self._config, self._here.cluster_id
+        config = self._config
+        cluster_id = self._here.cluster_id
         if self._client.status().cluster_id != cluster_id:
             raise errors.UnreachableError("a restore or a recovery has replaced the cluster")
         if self._stamp is source.UNKNOWN:
@@ -242,7 +244,8 @@ class Archiver:
         Segments that this application did not sign are ignored, because continuing after them
         could skip changes.
         """
-        own, folder = self._here.cluster_id, self._spool.folder / "last"
+        own = self._here.cluster_id
+        folder = self._spool.folder / "last"
         shutil.rmtree(folder, ignore_errors=True)  # a killed archiver may have left a download
         waiting = [each for each in self._spool.waiting() if each.cluster_id == own]
         stored = sorted(
@@ -291,7 +294,8 @@ class Archiver:
             self._catch_up = (after, time.time_ns())
         writer = self._open_segment(after)
         stream = watch_stream.WatchStream(endpoint, self._config.tls, after + 1)
-        whole, self._unwritten = False, True
+        whole = False
+        self._unwritten = True
         try:
             for message in stream:
                 if self._add_response(writer, message):
@@ -299,7 +303,8 @@ class Archiver:
                     stream.request_response_at(self._began + self._config.archive_interval)
                 if not whole and writer.last >= self._head:
                     self._check_not_compacted()
-                    whole, self._catch_up = True, (0, 0)
+                    whole = True
+                    self._catch_up = (0, 0)
                     self._report("")
                 stream.catching_up = not whole
                 self._check_progress(writer.last)
@@ -381,7 +386,8 @@ class Archiver:
 
     def _segment_due(self, writer: Writer) -> bool:
         """Return whether to finish the segment. A slow remote gets fewer, larger segments."""
-        age, interval = time.monotonic() - self._began, self._config.archive_interval
+        age = time.monotonic() - self._began
+        interval = self._config.archive_interval
         if self._is_full(writer):
             return True
         if writer.last == self._last and not self._header_due:
@@ -426,7 +432,9 @@ class Archiver:
         if 0 in self._arrivals:
             self._arrivals[header.last] = self._arrivals.pop(0)
         self._spool.add(name, self._spool.folder / "next")
-        self._last, self._until, self._previous = header.last, until, sha256
+        self._last = header.last
+        self._until = until
+        self._previous = sha256
 
     def _check_progress(self, received: int) -> None:
         """Check the watch's lag and the auth state, and publish the status, once a second.
@@ -452,7 +460,8 @@ class Archiver:
 
     def _check_auth(self) -> None:
         """Ask for a backup if the auth state changed: only a backup holds users and roles."""
-        before, self._auth = self._auth, self._poller.auth or self._auth
+        before = self._auth
+        self._auth = self._poller.auth or self._auth
         users_changed = before.revision not in (0, self._auth.revision) and self._auth.revision
         if users_changed or before.enabled != self._auth.enabled:
             self._header_due = True

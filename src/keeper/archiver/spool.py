@@ -95,7 +95,8 @@ class Spool:
 
     def is_full(self) -> bool:
         """Return whether the spool has reached its size limit or the disk is low on space."""
-        disk, size = os.statvfs(self.folder), 0
+        disk = os.statvfs(self.folder)
+        size = 0
         for path in self.folder.glob("*/*"):
             with contextlib.suppress(FileNotFoundError):  # it has just been uploaded
                 size += path.stat().st_size

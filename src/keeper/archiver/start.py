@@ -33,7 +33,8 @@ class Base(NamedTuple):
     @classmethod
     def from_manifest(cls, manifest: Manifest) -> Base:
         """Return the facts about a backup that the archiver needs."""
-        auth, oldest = auth_history.state_of(manifest), manifest.oldest_revision
+        auth = auth_history.state_of(manifest)
+        oldest = manifest.oldest_revision
         return cls(manifest.revision, manifest.taken_at, auth.revision, oldest, auth.enabled)
 
 

@@ -23,7 +23,8 @@ def is_up_to_date(client: Client, local: str, newest: Manifest, taken: float, no
     `local` is the client URL of this unit's member.
     """
     here = client.status(local)
-    before, current = (newest.cluster_id, newest.revision), (here.cluster_id, client.revision())
+    before = (newest.cluster_id, newest.revision)
+    current = (here.cluster_id, client.revision())
     return (
         schedule.can_skip_backup(before, current, taken, now)
         and newest.has_same_minor(here.version)
@@ -55,7 +56,8 @@ class FirstData:
             found = client.get_prefix("", _SAMPLE)
             theirs = (each for each in found if not each.key.startswith(CHARM_PREFIX.encode()))
             self._revision = min((each.create_revision for each in theirs), default=0)
-            self._cluster_id, self._noticed_at = newest.cluster_id, now
+            self._cluster_id = newest.cluster_id
+            self._noticed_at = now
 
     def unsaved_since(self, newest: Manifest) -> float:
         """Return the Unix time at which the first keys were found, or 0 if `newest` lacks none."""

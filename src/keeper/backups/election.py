@@ -108,13 +108,15 @@ class BackupElection:
         if self._client is None or now - self._connected_at > _RECONNECT:
             self.disconnect()
             cluster = worker.cluster_from_config(config)
-            self._client, self._election_client = cluster.client(), cluster.client()
+            self._client = cluster.client()
+            self._election_client = cluster.client()
             if self._election is None:
                 self._election = election.Election(self._election_client, KEY, config.member, TTL)
             # Keep the election's lease on the new connection. Resigning and campaigning again
             # would write the election key twice, which creates two revisions.
             self._election.set_client(self._election_client)
-            self._connected_at, self._member = now, config.member
+            self._connected_at = now
+            self._member = config.member
         return self._client
 
     def run_election(
@@ -175,7 +177,8 @@ class BackupElection:
         """
         if self._election is None or not self._election.usurper:
             return ""
-        found, self._election.usurper = self._election.usurper, ""
+        found = self._election.usurper
+        self._election.usurper = ""
         return found
 
     def elected_member(self) -> str:

@@ -112,7 +112,8 @@ class BackupFolder:
 
     def delete(self, ids: Collection[str]) -> str:
         """Delete backups and leftovers. Return why the store does not permit that, or ""."""
-        listing, catalog = self._listing, self._catalog
+        listing = self._listing
+        catalog = self._catalog
         removed, error = retention.delete_backups(catalog, listing, ids, self.config.interval)
         self._use(listing.without(removed))
         catalog.delete_leftovers(listing.leftovers)
@@ -149,7 +150,8 @@ class BackupFolder:
             return self._listing
 
     def _assess(self, listing: Listing) -> Assessment:
-        config, memory = self.config, self._memory.read(self.remote.location)
+        config = self.config
+        memory = self._memory.read(self.remote.location)
         stored = Stored(config.folder, listing, memory=memory, has_keys=bool(config.keys))
         return assess(stored, config.claimant, self.cluster_id)
 
@@ -175,7 +177,8 @@ class BackupFolder:
         config = self.config
         if not config.archive_interval:
             return None
-        archive, keys = Archive(self.remote, config.folder), config.signing_keys()
+        archive = Archive(self.remote, config.folder)
+        keys = config.signing_keys()
         try:
             with create.work_directory(pathlib.Path(config.workdir)) as folder:
                 return reverted.read_archive_tips(archive, self.cluster_id, keys, folder)

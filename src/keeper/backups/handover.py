@@ -37,7 +37,8 @@ class SuccessorWatch:
     """
 
     def __init__(self, config: Config, stop: Callable[[], object]) -> None:
-        self._config, self._stop = config, stop
+        self._config = config
+        self._stop = stop
         self._closed = threading.Event()
         self.fired = False
         if any(url != config.local for url in config.endpoints):

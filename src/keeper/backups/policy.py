@@ -258,7 +258,8 @@ def next_backup_at(view: View, folder: Assessment) -> float:
 
     A damaged backup counts here. Otherwise a lasting fault would cause one backup after another.
     """
-    config, newest = view.config, next(iter(folder.current), None)
+    config = view.config
+    newest = next(iter(folder.current), None)
     progress = schedule.Progress(
         taken_at=folder.taken_at(newest, config.unit, view.now) if newest else 0.0,
         unchanged_at=view.status.unchanged_at,
@@ -281,7 +282,8 @@ def find_expired(view: View, folder: Assessment) -> frozenset[str]:
 
 
 def _is_listing_due(view: View, folder: Assessment) -> bool:
-    status, interval = view.status, view.config.interval
+    status = view.status
+    interval = view.config.interval
     wait = min(max(interval, _MIN_LISTING_INTERVAL), _MAX_LISTING_INTERVAL)
     # List more often while the folder is expected to change: a denial can end at any time, and
     # another unit is about to store or verify the first backup.
@@ -320,7 +322,8 @@ def _maintain_records(view: View, folder: Assessment) -> Step | None:
         return None
     if view.is_fresh and (renewal := _renew(view, folder)):
         return renewal
-    contents, now = folder.listing, view.now
+    contents = folder.listing
+    now = view.now
     owner_file_gone = contents.manifests and not contents.has_owner_file and not folder.is_claimed
     if owner_file_gone and view.is_fresh and Claim not in view.done:
         return Claim(required=False)
@@ -332,7 +335,8 @@ def _maintain_records(view: View, folder: Assessment) -> Step | None:
 
 
 def _renew(view: View, folder: Assessment) -> Renew | None:
-    contents, now = folder.listing, view.now
+    contents = folder.listing
+    now = view.now
     # If the store reports no times, every object looks old, and only the timer limits the writes.
     if now - view.timers.renewed_at < (_RENEWAL_RETRY if contents.store_time else _RENEWAL_AGE):
         return None
@@ -421,7 +425,8 @@ def _prune(view: View, folder: Assessment) -> Step | None:
 
 
 def _verify(view: View, folder: Assessment) -> Step | None:
-    verifying, config = view.verifying, view.config
+    verifying = view.verifying
+    config = view.config
     if not folder.current or verifying.in_use or view.now < verifying.not_before:
         return None
     backup = folder.current[0]
@@ -436,7 +441,8 @@ def _verify(view: View, folder: Assessment) -> Step | None:
         return None
     # Count all backups since the last verified one, whichever unit or operator took them.
     verified = (n for n, each in enumerate(folder.current) if each.verified_at is not None)
-    since, any_verified = next(verified, len(folder.current)), bool(view.status.verified_id)
+    since = next(verified, len(folder.current))
+    any_verified = bool(view.status.verified_id)
     due = schedule.is_verification_due(config.verify_every, since, any_verified)
     return Verify(backup) if due and Verify not in view.done else None
 

@@ -91,7 +91,8 @@ class Replicator:
             verified = job.primary.listing.protected_backup
             seen = (job.config.remote_fingerprint, verified.id if verified else "", job.elected)
             if seen[0] != self._seen[0]:
-                self._failures, self._next = 0, 0.0
+                self._failures = 0
+                self._next = 0.0
             changed = seen != self._seen and not self._failures
             if changed or not 0 < self._next - now < 2 * _LIST_INTERVAL:
                 self._sync_at = self._sync_at if seen == self._seen else 0.0
@@ -126,14 +127,16 @@ class Replicator:
             self._next = time.time() + (0.0 if self._more else delay)
 
     def _fail(self, job: CopyJob, message: str) -> None:
-        self._failures, self._sync_at = self._failures + 1, 0.0
+        self._failures = self._failures + 1
+        self._sync_at = 0.0
         self._segments.forget()
         self._next = schedule.next_retry_time(time.time(), self._failures, job.config.interval)
         self._status = structs.replace(self._status, copy_error=message)
 
     def _sync(self, job: CopyJob) -> CopyStatus:
         """List the copies. If elected, also copy the next backup or segments, and prune."""
-        config, remote = job.config, job.config.copy_root()
+        config = job.config
+        remote = job.config.copy_root()
         if remote is None:
             return CopyStatus()
         catalog = config.catalog(remote, self._cache)
@@ -158,9 +161,11 @@ class Replicator:
         if missing and job.elected:
             self._copy_backup(job, remote, missing[0])
             # List the copies again, because retention needs them in order.
-            copies, missing = self._assess(job, remote, catalog.read()), missing[1:]
+            copies = self._assess(job, remote, catalog.read())
+            missing = missing[1:]
         self._more = job.elected and bool(missing)
-        listing, reached = copies.listing, 0.0
+        listing = copies.listing
+        reached = 0.0
         if job.elected and not missing:
             archives = read_archives()
             usable = tuple(each for each in archives.primary if each.cluster_id not in forked)
@@ -180,7 +185,9 @@ class Replicator:
         The secondary remote has no heartbeats. If this application has inherited the primary
         folder, it has already waited there for the previous owner.
         """
-        config, primary, memory = job.config, job.primary, Remembered()
+        config = job.config
+        primary = job.primary
+        memory = Remembered()
         if remote.settings.local_folders:
             directory = self._cache.with_name(keeper_files.FOLDERS.name)
             file = FolderMemory(directory, remote.settings, config.folder)
@@ -200,7 +207,8 @@ class Replicator:
 
         This is done even if archiving is off, so that old segments expire as on the primary.
         """
-        config, listing = job.config, copies.listing
+        config = job.config
+        listing = copies.listing
         restoring = retention.restore_in_progress(config)
         keep_old = bool(self._unread.blocking_id(listing.unreadable)) or restoring
         changes, copied = self._segments.sync(config, remote, copies, archives, keep_old)
@@ -218,7 +226,8 @@ class Replicator:
         Only `lacking`, the backups that the secondary remote does not have yet, are considered.
         A damaged backup is not tried again until `_DAMAGED_RETRY` seconds have passed.
         """
-        since, found = time.time() - _DAMAGED_RETRY, self._damaged
+        since = time.time() - _DAMAGED_RETRY
+        found = self._damaged
         return {m.id: found[m.id][1] for m in lacking if m.id in found and found[m.id][0] > since}
 
     def _copy_backup(self, job: CopyJob, remote: rclone.Remote, manifest: Manifest) -> None:
@@ -265,7 +274,8 @@ def _sync_owner_and_pins(job: CopyJob, catalog: Catalog, found: Assessment) -> L
 
     If the secondary remote refuses to delete a pin, that copy of the backup stays pinned.
     """
-    copies, primary = found.stored.listing, job.primary.listing
+    copies = found.stored.listing
+    primary = job.primary.listing
     if not found.is_claimed:
         catalog.remote.check()  # this creates the bucket if it is missing
         catalog.write_owner(found.owner_record)

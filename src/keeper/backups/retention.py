@@ -85,7 +85,8 @@ def delete_backups(
     removed: set[str] = set()
     locked = 0
     deadline = time.monotonic() + (max(every / 4, _MIN_TIME_LIMIT) if every else math.inf)
-    waiting, batching = [m for m in listing.manifests[::-1] if m.id in expired], True
+    waiting = [m for m in listing.manifests[::-1] if m.id in expired]
+    batching = True
     for next_index, manifest in enumerate(waiting, 1):
         if manifest.id in removed:
             continue
@@ -105,7 +106,8 @@ def delete_backups(
             if error.protected:
                 return removed, str(error)
             raise
-        locked, gone = 0, {manifest.id}
+        locked = 0
+        gone = {manifest.id}
         others = waiting[next_index : next_index + _BATCH_SIZE]
         if batching and len(removed) + 1 >= _SINGLE_DELETES and len(others) > 1:
             gone |= catalog.delete_all(others, listing.authentic)

@@ -168,7 +168,8 @@ class BackupScheduler:
 
     def _run(self) -> float:
         self._check_clock()
-        config, now = self._read_config(), time.time()
+        config = self._read_config()
+        now = time.time()
         self._root_watch.check(config.data_root if config else None)
         if config is None or config.off:
             self.close()
@@ -195,7 +196,8 @@ class BackupScheduler:
 
     def _check_clock(self) -> None:
         offset = time.time() - time.monotonic()
-        jump, self._clock_offset = offset - self._clock_offset, offset
+        jump = offset - self._clock_offset
+        self._clock_offset = offset
         if jump > _CLOCK_STEP:
             self._suspect_revert()
         elif jump < -schedule.MAX_CLOCK_SKEW:  # The timers would expire far too late.
@@ -213,7 +215,8 @@ class BackupScheduler:
             config = keeper_files.Config.from_json(self._config_file.read_text())
         except FileNotFoundError:
             return None
-        before, self._config = self._config, config
+        before = self._config
+        self._config = config
         if config != before:
             self._election.disconnect()
             self._set_timers(listed_at=0.0, backup_failed_at=0.0)
@@ -290,7 +293,8 @@ class BackupScheduler:
 
     def _build_view(self, poll: Poll, done: tuple[type[Step], ...], auth_changed: bool) -> View:
         assert self._folder  # noqa: S101
-        config, found = self._folder.config, self._folder.assessment
+        config = self._folder.config
+        found = self._folder.assessment
         last = found.current[0] if found and found.current else None
         return View(
             now=time.time(),
@@ -425,7 +429,8 @@ class BackupScheduler:
 
     def _report_folder(self, view: View) -> View:
         """Update the status, and the view of it, if what is known of the folder has changed."""
-        found, inputs = view.folder, (view.folder, view.archive, view.poll.elected)
+        found = view.folder
+        inputs = (view.folder, view.archive, view.poll.elected)
         if found is None or all(map(operator.is_, inputs, self._reported)):
             return view
         self._reported = inputs
@@ -436,7 +441,8 @@ class BackupScheduler:
 
     def _finish(self, view: View) -> None:
         """Publish the result of a poll that had no error."""
-        found, status = view.folder, self.status
+        found = view.folder
+        status = self.status
         if found and view.poll.elected and not found.denial:
             due = max(policy.next_backup_at(view, found), view.now)
             status = structs.replace(status, next_at=due)
@@ -467,7 +473,8 @@ class BackupScheduler:
 
     def _publish(self, status: keeper_files.Status) -> None:
         """Write the status, and trigger a hook if a problem has appeared or cleared."""
-        now, unit = time.time(), self._config.unit if self._config else status.unit
+        now = time.time()
+        unit = self._config.unit if self._config else status.unit
         local = self._local_status() or LocalStatus(status.local_error, status.local_stuck)
         self.status = structs.replace(
             status, at=now, unit=unit, local_error=local.error, local_stuck=local.stuck

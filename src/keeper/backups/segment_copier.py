@@ -38,7 +38,8 @@ class SegmentCopier:
 
     def __init__(self, journal_file: pathlib.Path) -> None:
         self._uploads = journal.Reader(journal_file)
-        self._recorded, self._copied = journal.CachedListing(), journal.CachedListing()
+        self._recorded = journal.CachedListing()
+        self._copied = journal.CachedListing()
         self._cluster = 0
         self._newest: list[Segment] = []  # of the current cluster, on the secondary remote
 
@@ -89,7 +90,8 @@ class SegmentCopier:
 
     def copy_new(self, config: keeper_files.Config) -> bool:
         """Copy the archiver's uploads since the last round. Return False if `sync` is needed."""
-        new, remote = self._take_uploads(), config.copy_root()
+        new = self._take_uploads()
+        remote = config.copy_root()
         if new is None or remote is None:
             return False
         copied = self._copy(config, remote, ArchiveDiff(frozenset(), new, ()))

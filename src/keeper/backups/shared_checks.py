@@ -56,10 +56,8 @@ def write(status: pathlib.Path, backups: Iterable[tuple[Manifest, float]]) -> No
         differing |= dict.fromkeys(manifest.differing_members, at)
         if manifest.cluster_hash and manifest.confirmed_members:
             agreed = AgreedHash(manifest.cluster_id, manifest.cluster_hash, at + manifest.duration)
-    path, text = (
-        status.with_name(_FILE),
-        _CHECKS.to_json(SharedChecks(confirmed, differing, agreed)),
-    )
+    path = status.with_name(_FILE)
+    text = _CHECKS.to_json(SharedChecks(confirmed, differing, agreed))
     with contextlib.suppress(OSError):  # The readers then do their own checks.
         if files.read_or_empty(path) != text:
             keeper_files.write(path, text)

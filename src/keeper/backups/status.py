@@ -74,7 +74,8 @@ def succeed(status: Status) -> Status:
 
 def describe_poll(view: View, folder: Assessment, copies: CopyStatus) -> Status:
     """Return the status after a successful poll of etcd and of the background work."""
-    status, poll = view.status, view.poll
+    status = view.status
+    poll = view.poll
     status = structs.replace(
         status,
         role="holder" if poll.elected else "candidate",
@@ -101,7 +102,8 @@ def describe_poll(view: View, folder: Assessment, copies: CopyStatus) -> Status:
 
 def describe_folder(view: View, folder: Assessment) -> Status:
     """Return the status after the folder was listed or changed."""
-    status, now = summary.summarise(view.status, folder, view.now), view.now
+    status = summary.summarise(view.status, folder, view.now)
+    now = view.now
     # Verifying the archive needs two backups with different revisions.
     verifiable = len({each.revision for each in folder.current}) > 1
     archive_since = (status.archive_since or now) if verifiable else now

@@ -36,9 +36,11 @@ class StatusWriter:
             status, at=0.0, revision=0, next_at=0.0, paused_at=0.0, listed_at=0.0
         )
         problems = bool(status.problem_message(status.at, archive_problem)), status.local_stuck
-        changed, self._problems = problems != self._problems, problems
+        changed = problems != self._problems
+        self._problems = problems
         if changed or stable != self._written or abs(status.at - self._written_at) > _INTERVAL:
-            self._written_at, self._written = status.at, stable
+            self._written_at = status.at
+            self._written = stable
             try:
                 keeper_files.write(self._path, status.to_json())
             except OSError as error:  # this disk may be full while backups use another

@@ -76,7 +76,9 @@ class Verifier:
         base = next((m for m in before if m.revision < manifest.revision), manifest)
         in_use = frozenset({manifest.id, base.id})
         self.state = structs.replace(self.state, in_use=in_use, attempted_id=manifest.id)
-        self._cancelled, self._child, self._error = False, None, None
+        self._cancelled = False
+        self._child = None
+        self._error = None
         self._disk_tight = True  # assume that disk space is short until it has been checked
         self._task.start(lambda: self._run(config, listing, manifest), self._record_crash)
 
@@ -186,7 +188,8 @@ def verify_backup(
         errors.EtcdError: the backup is bad, or the verification could not run.
         RemoteError: the manifest cannot be updated.
     """
-    began, folder = time.monotonic(), config.own_workdir
+    began = time.monotonic()
+    folder = config.own_workdir
     try:
         with writeback.flush_steadily(config.own_workdir):
             found = worker.verify_backup(
@@ -242,7 +245,8 @@ def verify_archive(
             manifest.id,
         )
         return manifest
-    began, folder = time.monotonic(), config.own_workdir / "proof-fetched"
+    began = time.monotonic()
+    folder = config.own_workdir / "proof-fetched"
     try:
         with writeback.flush_steadily(config.own_workdir):
             worker.verify_archive(

@@ -40,7 +40,8 @@ class ContentsScanner:
     def reset(self) -> None:
         """Make the next call of `latest` scan again."""
         self._task.stop(0)
-        self._in_use, self._contents = 0, Contents()
+        self._in_use = 0
+        self._contents = Contents()
 
     def latest(self, config: keeper_files.Config, options: Options, in_use: int) -> Contents:
         """Return the result of the latest scan of the keys.

@@ -38,7 +38,8 @@ class ExcessHistory:
         self._baseline = baseline
         if not room.is_threatened_by_growth(baseline) or time.monotonic() < self._scan_at:
             return 0
-        self._baseline, began = room.in_use, time.thread_time()
+        self._baseline = room.in_use
+        began = time.thread_time()
         try:
             with users.reading_as_owner(data_dir), scan.scan(data_dir) as found:
                 history = found.tally.total().history_bytes

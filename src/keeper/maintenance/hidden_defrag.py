@@ -150,8 +150,11 @@ class _Copy:
     """
 
     def __init__(self, own: Client, peer_url: str, others: list[str]) -> None:
-        self._own, self._peer_url, self._others = own, peer_url, others
-        self._status, self._pid = own.status(), fault_reports.ready_pid()
+        self._own = own
+        self._peer_url = peer_url
+        self._others = others
+        self._status = own.status()
+        self._pid = fault_reports.ready_pid()
         self._served_at = time.monotonic()
         self._killed = False
 

@@ -181,7 +181,8 @@ class Maintainer:
         here: EndpointStatus,
     ) -> float:
         """Compact the history that a disk has no room for. Return the seconds to the next poll."""
-        options, data_dir = instructions.options, DataRoot(config.data_root).etcd_dir
+        options = instructions.options
+        data_dir = DataRoot(config.data_root).etcd_dir
         if here.errors or not policy.may_free_space(options, instructions.hold):
             self._in_burst = False
             return _INTERVAL
@@ -198,7 +199,8 @@ class Maintainer:
             is_new = revision > 1 and client.has_revision(revision - 1)
             if is_new and self._compact(client, revision, "before a member's disk is full"):
                 self._save(compacted_at=time.time())
-        (then, before), now = self._measured or (0.0, room.in_use), time.monotonic()
+        (then, before) = self._measured or (0.0, room.in_use)
+        now = time.monotonic()
         self._measured = now, room.in_use
         self._in_burst = room.is_needed_for_writes((room.in_use - before) / (now - then))
         changing = abs(room.in_use - before) > _JITTER
@@ -215,7 +217,9 @@ class Maintainer:
             self._sample_revision(here.cluster_id, client.revision())
         full = any("NOSPACE" in error for error in here.errors)
         if not full:
-            self._full_since, self._down_since, self._compactions = time.monotonic(), math.inf, 0
+            self._full_since = time.monotonic()
+            self._down_since = math.inf
+            self._compactions = 0
             self._scanner.reset()
             if not policy.is_fragmented(here.db_size, here.db_in_use, instructions.options):
                 self._last = None
@@ -275,7 +279,8 @@ class Maintainer:
         here: EndpointStatus,
     ) -> Situation:
         """Measure the cluster, and return the facts from which the maintenance policy decides."""
-        found, options = survey.take_survey(client, here), instructions.options
+        found = survey.take_survey(client, here)
+        options = instructions.options
         self._track_progress(found)
         history = History()
         if found.full:
@@ -313,7 +318,9 @@ class Maintainer:
 
     def _has_settled(self, client: Client, found: survey.Survey, now: Situation) -> bool:
         """Return whether the databases' sizes in use are up to date, and have stopped falling."""
-        last, self._last, self._surveyed_at = self._last, found, time.monotonic()
+        last = self._last
+        self._last = found
+        self._surveyed_at = time.monotonic()
         settled = (
             last is not None
             and (last.full, last.compacted) == (found.full, found.compacted)
@@ -327,11 +334,14 @@ class Maintainer:
             return settled
         if stale or time.monotonic() - self._refreshed_at >= _REFRESH:
             survey.refresh_sizes(client)
-            self._sizes_stale, self._refreshed_at = False, time.monotonic()
+            self._sizes_stale = False
+            self._refreshed_at = time.monotonic()
         return not stale
 
     def _recall(self) -> Past:
-        report, now, wall = self.report, time.monotonic(), time.time()
+        report = self.report
+        now = time.monotonic()
+        wall = time.time()
         if report.state not in _WAITING:
             self._queued_since = now
         return Past(
@@ -369,7 +379,8 @@ class Maintainer:
         """
         planned = bool(before.others) and not before.full
         with contextlib.ExitStack() as stack:
-            decision, now = Decision(State.SNAPSHOT), before
+            decision = Decision(State.SNAPSHOT)
+            now = before
             if planned and not stack.enter_context(
                 lease_locks.acquire(client, lease_locks.DEFRAG)
             ):

@@ -82,7 +82,8 @@ class PrimaryLink:
     ) -> None:
         state = config.export_fingerprint, config.token, config.highest_revision
         for folder in reversed(record.folders):
-            moved_to, place = config.folder * (folder != config.folder), remote.location + folder
+            moved_to = config.folder * (folder != config.folder)
+            place = remote.location + folder
             notice = Notice(*state, config.export_sequence, moved_to, record.dismissed)
             written, at = self._written.get(place, (None, 0.0))
             if written != notice or time.monotonic() > at:
@@ -93,7 +94,8 @@ class PrimaryLink:
 
     def _fence(self, config: keeper_files.Config, dismissed: tuple[str, ...]) -> None:
         root = DataRoot(config.data_root, owner=None)
-        stamp, fence = root.stamp(), root.read_fence()
+        stamp = root.stamp()
+        fence = root.read_fence()
         # The other remote may hold another order, so replace a fence only once for each order.
         fenced = fence and fence.order not in ("", *dismissed)
         if stamp is None or self._order in dismissed or (fenced and self._obeyed == self._order):

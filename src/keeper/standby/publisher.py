@@ -42,7 +42,8 @@ class UpdatePublisher:
         try:
             data = self._config.with_name(keeper_files.STANDBY_UPDATE.name).read_bytes()
             config = keeper_files.Config.read(self._config)
-            remotes, keys = (config.root(), config.copy_root()), config.signing_keys()
+            remotes = (config.root(), config.copy_root())
+            keys = config.signing_keys()
         except (FileNotFoundError, ValueError, RemoteError):
             return
         forbidden = None

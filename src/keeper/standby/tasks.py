@@ -72,7 +72,8 @@ class StandbyTasks:
         """Download the newest changes, and return the seconds until the next call."""
         if (follower := self._follower()) is None:
             return _IDLE
-        began, earlier = time.monotonic(), self._survey
+        began = time.monotonic()
+        earlier = self._survey
         # A shortfall usually ends with a new backup, so look for one more often then.
         period = _LIST_INTERVAL if self.status.backup and not self._shortfall else _IDLE
         in_full = began - self._listed_at >= period
@@ -97,19 +98,20 @@ class StandbyTasks:
         return max(min(follower.primary.interval / 2, _LIST_INTERVAL) - taken, rest)
 
     def _report(self, follower: Follower, survey: Survey, earlier: Survey | None) -> None:
-        point, notice, primary = follower.mirror.point(), survey.notice, follower.primary
+        point = follower.mirror.point()
+        notice = survey.notice
+        primary = follower.primary
         shortfall = survey.shortfall(point) if point else ""
         if point is None and not survey.listing.signed:
             shortfall = f"the folder {primary.folder} has no backup signed by the primary"
         if primary.lacks_update(notice):
             shortfall = shortfall or credentials.MISSING_UPDATE
-        config, record = (
-            keeper_files.Config.read(self._config),
-            mode_file.read(self._config).record,
-        )
+        config = keeper_files.Config.read(self._config)
+        record = mode_file.read(self._config).record
         rival = survey.describe_rival(record.promotion, config.application, config.model)
         # Segments can arrive out of order, so one poll is not enough to report a gap.
-        before, self._shortfall = self._shortfall, shortfall
+        before = self._shortfall
+        self._shortfall = shortfall
         wrote = earlier is not None and survey.last_written > earlier.last_written
         self._update(
             interval=primary.interval,
@@ -125,7 +127,8 @@ class StandbyTasks:
 
     def follow_backups(self) -> float:
         """Fetch a newer backup and prove the newest state, if either is due."""
-        follower, survey = self._follower(), self._survey
+        follower = self._follower()
+        survey = self._survey
         if follower is None or survey is None or time.monotonic() < self._retry_at:
             return _IDLE
         fetched = self._fetch_backup(follower, survey)

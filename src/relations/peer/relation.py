@@ -300,7 +300,8 @@ class Peers:
         Args:
             known: this unit's copy of the keys. If the copy is current, the secret is not read.
         """
-        fingerprint, keys = self.state().get(_KEYS_FINGERPRINT, ""), known
+        fingerprint = self.state().get(_KEYS_FINGERPRINT, "")
+        keys = known
         leader = self.is_leader()
         if not fingerprint and not leader:
             return Keys()  # The leader has not created them yet.
@@ -315,7 +316,8 @@ class Peers:
             except ValueError as error:
                 raise PeerError(str(error)) from error
         if leader:
-            previous, keys = keys, keys.rotated(time.time())
+            previous = keys
+            keys = keys.rotated(time.time())
             if keys is not previous:
                 self.set_secret(signing.SECRET, {"keys": keys.to_json()})
             self.set_state(_KEYS_FINGERPRINT, keys.fingerprint)

@@ -85,7 +85,8 @@ def _find_start(client: Client, entry: KeyValue, present: int, absent: int) -> i
     while absent - present > 1:
         middle = (present + absent) // 2
         if found := bulk.get(client.transport, entry.key, middle):
-            present, entry = middle, found
+            present = middle
+            entry = found
         else:
             absent = middle
     _check_readable(entry.value)

@@ -134,7 +134,8 @@ class Planner:
             if rewound is None:
                 self._plan.add_skipped(entry.key, Reason.TERMINATING)
                 return
-            entry, metadata = rewound.entry, kubernetes.read_metadata(rewound.entry.value)
+            entry = rewound.entry
+            metadata = kubernetes.read_metadata(rewound.entry.value)
         number = self._plan.add(
             bulk.NewKey(entry.key, entry.value, entry.lease), Position(0, entry.create_revision)
         )
@@ -157,7 +158,8 @@ class Planner:
         return None
 
     def _describe(self, entry: KeyValue, metadata: kubernetes.Metadata | None) -> StoredObject:
-        root, name = self._selection.root, entry.key.rpartition(b"/")[2]
+        root = self._selection.root
+        name = entry.key.rpartition(b"/")[2]
         return StoredObject(
             entry.create_revision,
             metadata.uid if metadata else "",

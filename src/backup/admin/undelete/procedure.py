@@ -188,7 +188,8 @@ def _space_problem(client: Client, quota: int, needed: int) -> str:
 
 
 def _write(client: Client, plan: Plan) -> None:
-    writer, total = Writer(client, plan), plan.count()
+    writer = Writer(client, plan)
+    total = plan.count()
     try:
         writer.run()
     except errors.EtcdError as error:

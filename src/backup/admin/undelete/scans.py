@@ -97,7 +97,8 @@ class ServerScan:
     def _describe_step(self, lower: int, upper: int, missing: Missing) -> Deletes:
         """Return the deletes of a step, from the earliest delete of a sample on."""
         revisions = [self._find_delete(entry, lower, upper) for entry in missing.samples]
-        first, is_bulk = min(revisions), len(set(revisions)) < len(revisions)
+        first = min(revisions)
+        is_bulk = len(set(revisions)) < len(revisions)
         is_exact = missing.keys == len(revisions) or first == max(revisions)
         if first - 1 != lower:
             missing = self.compare(first - 1, self._client, upper)

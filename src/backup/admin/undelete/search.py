@@ -78,7 +78,8 @@ class Search:
         return Found(latest.first - 1, latest, earlier, warnings=tuple(self._warnings))
 
     def _iter_deletes(self) -> Iterator[Deletes]:
-        scan, earliest = ServerScan(self._client, self._selection), None
+        scan = ServerScan(self._client, self._selection)
+        earliest = None
         while (oldest := scan.find_oldest_revision(self._reached)) < self._reached:
             # After a compaction, continue with the history that is left.
             with contextlib.suppress(errors.CompactedError):
@@ -148,7 +149,8 @@ class Search:
         except errors.Error as error:
             if not any(str(error) in warning for warning in self._warnings):
                 self._warnings.append(f"The backups could not be searched: {error}")
-        cluster_id, limit = self._past.cluster_id, self._reached - 1
+        cluster_id = self._past.cluster_id
+        limit = self._reached - 1
         revisions: set[int] = set()
         for each in sources:
             own = [w for w in each.windows if w.cluster_id == cluster_id and w.first <= limit]

@@ -67,7 +67,9 @@ class Selection(msgspec.Struct, frozen=True, dict=True):
                 f"{quote(namespace)} is not the name of a Kubernetes namespace. Give one name of "
                 "letters, digits and hyphens. Nothing was changed"
             )
-        start, root, included = prefix.encode(), kubernetes.DEFAULT_ROOT, _parse_patterns(include)
+        start = prefix.encode()
+        root = kubernetes.DEFAULT_ROOT
+        included = _parse_patterns(include)
         if not (start or name or included):
             raise BackupError(
                 "No keys are selected. Give a non-empty prefix, a namespace, or an include "

@@ -68,7 +68,8 @@ def find_collected(
         if metadata := kubernetes.read_metadata(entry.value):
             for owner in metadata.owners:
                 dependents.setdefault(owner, []).append((entry.key, metadata.uid))
-    owners, collected = [namespace.uid], set[bytes]()
+    owners = [namespace.uid]
+    collected = set[bytes]()
     while owners:
         for key, uid in dependents.pop(owners.pop(), ()):
             owners.append(uid)

@@ -33,7 +33,8 @@ class Writer:
         self.written = 0
         self._transport = client.transport
         self._plan = plan
-        self._max_keys, self._max_bytes = _MAX_KEYS, _MAX_BYTES
+        self._max_keys = _MAX_KEYS
+        self._max_bytes = _MAX_BYTES
 
     def run(self) -> None:
         """Write all keys in order. Mark those that cannot be written as skipped in the plan.
@@ -42,23 +43,28 @@ class Writer:
             errors.EtcdError: the cluster failed. The keys that were written stay.
         """
         batch: _Batch = {}
-        size, alone = 0, False
-        previous_wave, previous_key = 0, b""
+        size = 0
+        alone = False
+        previous_wave = 0
+        previous_key = b""
         with progress.phase("Restoring keys", self._plan.count(), "keys") as phase:
             for done, (number, wave, entry) in enumerate(self._plan.iter_writes()):
                 full = len(batch) >= self._max_keys or size + _size(entry) > self._max_bytes
                 # End the batch both before and after a key that needs its own revision.
-                was_alone, alone = alone, _needs_own_revision(entry)
+                was_alone = alone
+                alone = _needs_own_revision(entry)
                 pause = ordering.choose_pause(previous_wave, previous_key, wave, entry.key)
                 if batch and (full or alone or was_alone or pause):
                     self._write(batch)
-                    batch, size = {}, 0
+                    batch = {}
+                    size = 0
                     phase.update(done)
                     if pause:
                         time.sleep(pause)
                 batch[number] = entry
                 size += _size(entry)
-                previous_wave, previous_key = wave, entry.key
+                previous_wave = wave
+                previous_key = entry.key
             self._write(batch)
 
     def _write(self, batch: _Batch) -> None:
