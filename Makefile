@@ -59,8 +59,8 @@ coverage: setup ## Run the unit tests and print the branch coverage of src/
 	@$(AS_OWNER) $(PYTHON) scripts/suite.py run coverage $(PYTEST)
 
 histories: setup ## Run 100,000 random histories each of membership and of backups
-	$(if $(BACKUP_CHECK),,@PYTHONPATH=src:tests $(PYTHON) -m model.check $(CHECK))
-	$(if $(CHECK),,@PYTHONPATH=src:tests $(PYTHON) -m model.backups $(BACKUP_CHECK))
+	$(if $(BACKUP_CHECK),,@PYTHONPATH=src:tests $(PYTHON) -m simulation.membership.check $(CHECK))
+	$(if $(CHECK),,@PYTHONPATH=src:tests $(PYTHON) -m simulation.backups $(BACKUP_CHECK))
 
 functional: setup-tests ## Run all tests against real etcd and rclone, without Juju
 	@$(AS_TESTER) $(PYTHON) scripts/suite.py run functional $(PYTEST)
@@ -96,7 +96,7 @@ faults: pack ## Run the long tests that kill hooks, machines and disks
 	@$(AS_ROOT) $(PYTHON) scripts/suite.py run faults $(PYTEST)
 
 proof: pack ## Check what clients see while actions run under faults (PROOF=list names the cases)
-	@$(AS_ROOT) env PYTHONPATH=src:tests:scripts $(PYTHON) -m proof $(PROOF)
+	@$(AS_ROOT) env PYTHONPATH=src:tests:scripts $(PYTHON) -m integration.consistency $(PROOF)
 
 ifneq ($(filter list page,$(BENCH)),)
 bench: setup

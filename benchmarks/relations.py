@@ -74,7 +74,7 @@ def _pack_requirer(folder: pathlib.Path) -> pathlib.Path:
     """
     requires = {f"client{number}": {"interface": "etcd_client"} for number in range(_MANY)}
     return packing.pack(
-        ROOT / "tests/charms/requirer-v0",
+        ROOT / "tests/support/charms/requirer-v0",
         folder,
         files={"dispatch": "#!/bin/sh\n"},
         metadata={"requires": requires},

@@ -197,7 +197,10 @@ def up(demo: Demo) -> None:
         folder = DEMO / "charms"
         folder.mkdir(exist_ok=True)
         easyrsa = demo.shell(
-            sys.executable, "tests/charms/pack.py", "tests/charms/easyrsa", str(folder)
+            sys.executable,
+            "tests/support/charms/pack.py",
+            "tests/support/charms/easyrsa",
+            str(folder),
         ).strip()
     with demo.doing(f"Deploying etcd with {UNITS} units, and EasyRSA as its CA"):
         _shim()

@@ -12,7 +12,7 @@ _WITHOUT_RESULTS = (
     ".",
     ":!docs/contributing/proof.md",
     ":!docs/contributing/proof.svg",
-    ":!tests/results",
+    ":!tests/test-all.txt",
 )
 """Selects all files except the results that tests write."""
 

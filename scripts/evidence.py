@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 from journal import Results
 
-FILE = "tests/results/test-all.txt"
+FILE = "tests/test-all.txt"
 OUTCOMES = ("passed", "failed", "skipped", "pending")
 _TITLE = "Written by `make test-all`, which continues from these results. Do not edit."
 _LAYOUT = "{:<14}{:>8}{:>8}{:>9}{:>9}{:>10}  {:<12}{}"

@@ -77,18 +77,19 @@ def _charm_tests(*names: str) -> list[str]:
 
 def _integration_tests() -> list[str]:
     """Return the files in reverse order, to start the long takeover and standby tests early."""
-    found = ROOT.glob("tests/integration/**/test_*.py")
+    found = ROOT.glob("tests/integration/charm/test_*.py")
     return sorted((str(file.relative_to(ROOT)) for file in found), reverse=True)
 
 
 def _fault_tests() -> list[str]:
+    folder = "tests/integration/faults"
     longest = ("upgrade", "restore_killed", "minor_versions", "scheduled_backups", "ca_changes")
-    first = [f"tests/faults/test_{name}.py" for name in longest]
-    found = {str(file.relative_to(ROOT)) for file in ROOT.glob("tests/faults/test_*.py")}
-    return first + sorted(found - set(first))
+    first = [f"{folder}/test_{name}.py" for name in longest]
+    found = {str(file.relative_to(ROOT)) for file in ROOT.glob(f"{folder}/test_*.py")}
+    return [*first, *sorted(found - set(first)), "tests/fuzzing"]
 
 
-_UNIT = ["tests/years", "tests/unit", "minijuju/tests/unit"]
+_UNIT = ["tests/simulation/long_term", "tests/unit", "minijuju/tests/unit"]
 _NOT_QUICK = (
     "proof",
     "backup/remote/test_rclone_timeouts.py",
@@ -141,8 +142,10 @@ SUITES = {
         env={"ETCD_SOURCE": "package"},
     ),
     # One worker, because these tests change the image of the controller's new machines.
-    "core-26-04": Suite(["tests/next_base"], timeout=3600, workers=1, uses_juju=True),
-    "dist-check": Suite(["tests/publishing"], timeout=2400, workers=1, uses_juju=True),
+    "core-26-04": Suite(
+        ["tests/integration/ubuntu_26_04"], timeout=3600, workers=1, uses_juju=True
+    ),
+    "dist-check": Suite(["tests/integration/publishing"], timeout=2400, workers=1, uses_juju=True),
     "integration": Suite(
         [*_integration_tests(), _CONFORMANCE], timeout=2400, workers=CLUSTERS, uses_juju=True
     ),

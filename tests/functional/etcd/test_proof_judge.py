@@ -15,8 +15,8 @@ from cluster.analysis import revision_bump
 from etcd.offline import snapshot
 from etcd.server import service
 from etcd.server.config import InitialClusterState
-from proof import judge, records
-from proof.traffic import clients, run, wire
+from integration.consistency import judge, records
+from integration.consistency.traffic import clients, run, wire
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "unit" / "proof"))
 

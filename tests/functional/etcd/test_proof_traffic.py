@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from proof import records
-from proof.traffic import clients, run, wire
+from integration.consistency import records
+from integration.consistency.traffic import clients, run, wire
 from support import waiting
 
 pytestmark = pytest.mark.slow

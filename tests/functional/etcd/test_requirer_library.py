@@ -31,7 +31,7 @@ from support.any_record import replace
 from tls import certificate, pem_files
 
 ROOT = pathlib.Path(__file__).parents[3]
-CHARM = ROOT / "tests/charms/requirer-v1"
+CHARM = ROOT / "tests/support/charms/requirer-v1"
 
 pytestmark = [
     pytest.mark.slow,

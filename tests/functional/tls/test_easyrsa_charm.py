@@ -11,11 +11,11 @@ import zipfile
 
 import pytest
 
-from charms import pack
+from support.charms import pack
 from tls import certificate, store
 
 HERE = pathlib.Path(__file__).parent
-CHARM = HERE.parents[1] / "charms" / "easyrsa"
+CHARM = HERE.parents[1] / "support" / "charms" / "easyrsa"
 TOOLS = (
     "config-get",
     "is-leader",

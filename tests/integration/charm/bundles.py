@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     import jubilant
 
 ROOT = pathlib.Path(__file__).parents[3]
-TEST_CHARMS = ROOT / "tests" / "charms"
+TEST_CHARMS = ROOT / "tests" / "support" / "charms"
 
 
 def pack(name: str, folder: pathlib.Path) -> str:

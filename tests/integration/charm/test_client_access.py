@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 ROOT = pathlib.Path(__file__).parents[3]
-CHARMS = ROOT / "tests" / "charms"
+CHARMS = ROOT / "tests" / "support" / "charms"
 MACHINES = {"old": "1", "new": "2", "consumer": "0"}
 """The machine of each application. `old` speaks version 0, and `new` speaks version 1."""
 REQUIRERS = ("old", "new")

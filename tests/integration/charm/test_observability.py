@@ -12,7 +12,7 @@ import pytest
 from cluster_under_test import Cluster, eventually
 
 UNITS = 3
-OBSERVER = pathlib.Path(__file__).parents[2] / "charms" / "observer"
+OBSERVER = pathlib.Path(__file__).parents[2] / "support" / "charms" / "observer"
 NOT_EXPORTED = {
     "etcd_charm_data_check_problem",
     "etcd_charm_deadline_days",

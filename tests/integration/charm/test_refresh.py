@@ -13,7 +13,7 @@ import pytest
 import released_charms
 from cluster_under_test import Cluster, eventually
 
-CHARMS = pathlib.Path(__file__).parents[2] / "charms"
+CHARMS = pathlib.Path(__file__).parents[2] / "support" / "charms"
 FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH = released_charms.RELEASED
 OPTIONS = {
     # Every earlier release accepted these spellings, so they must keep working.

@@ -12,7 +12,7 @@ import pytest
 from cluster_under_test import Cluster, eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1500)]
-CHARMS = pathlib.Path(__file__).parents[2] / "charms"
+CHARMS = pathlib.Path(__file__).parents[2] / "support" / "charms"
 
 
 @pytest.fixture(scope="module")

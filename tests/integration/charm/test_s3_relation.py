@@ -24,7 +24,7 @@ FOLDER = "/srv/s3/data/backups"
 @pytest.fixture(scope="module")
 def s3_charm(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The test charm that serves a bucket."""
-    charms = ROOT / "tests" / "charms"
+    charms = ROOT / "tests" / "support" / "charms"
     target = tmp_path_factory.mktemp("s3") / "s3.charm"
     argv = [sys.executable, str(charms / "pack.py"), str(charms / "s3"), str(target)]
     subprocess.run(argv, check=True, timeout=60)

@@ -20,7 +20,7 @@ from tls.pem_files import TLSFiles
 
 pytestmark = [pytest.mark.slow, pytest.mark.minijuju, pytest.mark.timeout(5400)]
 
-CHARMS = pathlib.Path(__file__).parents[2] / "charms"
+CHARMS = pathlib.Path(__file__).parents[2] / "support" / "charms"
 CLIENTS = ("kubernetes-control-plane", "calico")
 KEYS = {f"/registry/{number}".encode(): str(number).encode() for number in range(50)}
 SETTINGS = "/var/lib/consumer/settings"

@@ -1,0 +1,1 @@
+"""`make proof`: inject faults while clients use a cluster, and check every response."""

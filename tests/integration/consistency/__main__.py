@@ -27,7 +27,7 @@ import sys
 
 import sampling
 
-from proof import cases, matrix, page, progress, runner
+from integration.consistency import cases, matrix, page, progress, runner
 
 SAMPLED_CASES = 6
 SAMPLED_PAIRS = runner.GROUP

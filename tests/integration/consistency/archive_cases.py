@@ -6,10 +6,10 @@ import json
 import time
 from typing import TYPE_CHECKING
 
-from proof import records
+from integration.consistency import records
 
 if TYPE_CHECKING:
-    from proof import lab as labs
+    from integration.consistency import lab as labs
 
 _TLS = "/etc/etcd/tls/client"
 _ETCDCTL = (

@@ -8,12 +8,18 @@ import time
 from typing import TYPE_CHECKING
 
 from cluster.rules import restore
-from proof import archive_cases, member_cases, rotation_cases, standby_cases, takeover_cases
+from integration.consistency import (
+    archive_cases,
+    member_cases,
+    rotation_cases,
+    standby_cases,
+    takeover_cases,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from proof import lab as labs
+    from integration.consistency import lab as labs
 
 SERVED = 30.0
 """Seconds that are enough to notice an unconfirmed generation serving clients."""

@@ -10,9 +10,9 @@ import tempfile
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from proof import lab as labs
+    from integration.consistency import lab as labs
 
-CHARMS = pathlib.Path(__file__).resolve().parents[1] / "charms"
+CHARMS = pathlib.Path(__file__).resolve().parents[2] / "support" / "charms"
 NAME = "consumer"
 COUNTS = "cat /var/lib/consumer/counts.json 2>/dev/null || echo {}"
 

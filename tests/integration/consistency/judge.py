@@ -11,7 +11,7 @@ import dataclasses
 import itertools
 import math
 
-from proof import (
+from integration.consistency import (
     judge_accounts,
     judge_advice,
     judge_clusters,
@@ -20,8 +20,8 @@ from proof import (
     judge_watches,
     records,
 )
-from proof.judge_clusters import Cluster, Facts
-from proof.judge_verdicts import Bounds, Finding, Verdict
+from integration.consistency.judge_clusters import Cluster, Facts
+from integration.consistency.judge_verdicts import Bounds, Finding, Verdict
 
 __all__ = ["Bounds", "Figures", "Finding", "Judgement", "Verdict", "judge"]
 

@@ -11,9 +11,9 @@ import collections
 import enum
 import typing
 
-from proof import records
-from proof.judge_clusters import Cluster, Facts
-from proof.judge_verdicts import Finding, Verdict
+from integration.consistency import records
+from integration.consistency.judge_clusters import Cluster, Facts
+from integration.consistency.judge_verdicts import Finding, Verdict
 
 _Kind = records.Kind
 

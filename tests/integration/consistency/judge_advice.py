@@ -5,8 +5,8 @@ from __future__ import annotations
 import collections
 import re
 
-from proof.judge_clusters import Facts
-from proof.judge_verdicts import Bounds, Finding, Verdict
+from integration.consistency.judge_clusters import Facts
+from integration.consistency.judge_verdicts import Bounds, Finding, Verdict
 
 _DESTRUCTIVE = re.compile(
     r"juju run \S+ (recover|restore)\b|remove-unit\b[^`.;]*--force"

@@ -1,11 +1,14 @@
-"""Judge saved histories again: `PYTHONPATH=tests python -m proof.judge_again FILE...`."""
+"""Judge saved histories again.
+
+PYTHONPATH=tests python -m integration.consistency.judge_again FILE...
+"""
 
 from __future__ import annotations
 
 import pathlib
 import sys
 
-from proof import judge, records
+from integration.consistency import judge, records
 
 
 def main() -> int:

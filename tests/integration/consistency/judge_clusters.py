@@ -12,8 +12,8 @@ import collections.abc
 import dataclasses
 import typing
 
-from proof import records
-from proof.judge_verdicts import Finding, Verdict
+from integration.consistency import records
+from integration.consistency.judge_verdicts import Finding, Verdict
 
 WRITES = (records.Kind.PUT, records.Kind.CAS, records.Kind.DELETE)
 READS = (records.Kind.GET, records.Kind.LIST)

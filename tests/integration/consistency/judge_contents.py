@@ -12,9 +12,9 @@ import bisect
 import collections
 import collections.abc
 
-from proof import records
-from proof.judge_clusters import Cluster, Facts, View, Write
-from proof.judge_verdicts import Finding, Verdict
+from integration.consistency import records
+from integration.consistency.judge_clusters import Cluster, Facts, View, Write
+from integration.consistency.judge_verdicts import Finding, Verdict
 
 
 class Spans:

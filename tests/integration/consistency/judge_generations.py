@@ -12,10 +12,10 @@ import collections
 import collections.abc
 import math
 
-from proof import records
-from proof.judge_clusters import Cluster, Facts, announced
-from proof.judge_contents import Spans, Unseen
-from proof.judge_verdicts import Bounds, Finding, Verdict, Windows, shorten
+from integration.consistency import records
+from integration.consistency.judge_clusters import Cluster, Facts, announced
+from integration.consistency.judge_contents import Spans, Unseen
+from integration.consistency.judge_verdicts import Bounds, Finding, Verdict, Windows, shorten
 
 CHANGES = frozenset(records.Kind) - {
     records.Kind.GET,

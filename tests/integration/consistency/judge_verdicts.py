@@ -6,7 +6,7 @@ import collections.abc
 import dataclasses
 import enum
 
-from proof import records
+from integration.consistency import records
 
 Windows = collections.abc.Sequence[tuple[float, float]]
 """Periods, each as its start and end time in seconds."""

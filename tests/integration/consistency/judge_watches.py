@@ -11,9 +11,9 @@ import bisect
 import collections
 import dataclasses
 
-from proof import records
-from proof.judge_clusters import Cluster, Facts
-from proof.judge_verdicts import Bounds, Finding, Verdict, Windows, shorten
+from integration.consistency import records
+from integration.consistency.judge_clusters import Cluster, Facts
+from integration.consistency.judge_verdicts import Bounds, Finding, Verdict, Windows, shorten
 
 
 @dataclasses.dataclass

@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Any
 
 import jubilant
 
-TESTS = pathlib.Path(__file__).resolve().parents[1]
-sys.path[:0] = [str(TESTS / "integration" / "charm"), str(TESTS / "faults")]
+TESTS = pathlib.Path(__file__).resolve().parents[2]
+sys.path[:0] = [str(TESTS / "integration" / "charm"), str(TESTS / "integration" / "faults")]
 
 import bucket  # noqa: E402 - from the directories above
 import cluster_under_test  # noqa: E402
@@ -28,8 +28,8 @@ import standbys  # noqa: E402
 import steps  # noqa: E402
 import test_clock  # noqa: E402
 
-from proof import records  # noqa: E402
-from proof.traffic import clients, run, wire  # noqa: E402
+from integration.consistency import records  # noqa: E402
+from integration.consistency.traffic import clients, run, wire  # noqa: E402
 from support import short_waits  # noqa: E402
 
 if TYPE_CHECKING:
@@ -529,7 +529,7 @@ class Lab:
 @functools.cache
 def companion() -> pathlib.Path:
     """Pack a small charm that can share a machine with etcd, and return its path."""
-    charms = TESTS / "charms"
+    charms = TESTS / "support" / "charms"
     target = pathlib.Path(tempfile.mkdtemp()) / "easyrsa.charm"
     argv = [sys.executable, str(charms / "pack.py"), str(charms / "easyrsa"), str(target)]
     subprocess.run(argv, check=True, timeout=60, capture_output=True)

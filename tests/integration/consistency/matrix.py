@@ -8,12 +8,12 @@ import random
 import time
 from typing import TYPE_CHECKING
 
-from proof import consumer
+from integration.consistency import consumer
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from proof import lab as labs
+    from integration.consistency import lab as labs
 
 UNITS = 3
 DRAWN = 12

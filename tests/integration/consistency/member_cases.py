@@ -8,9 +8,9 @@ import time
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from proof import lab as labs
+    from integration.consistency import lab as labs
 
-_BOLT_EDIT = pathlib.Path(__file__).resolve().parents[1] / "support" / "bolt_edit.py"
+_BOLT_EDIT = pathlib.Path(__file__).resolve().parents[2] / "support" / "bolt_edit.py"
 _DATABASE = "/var/lib/etcd/current/etcd/member/snap/db"
 _PUT = """
 import base64, http.client, json, ssl, sys

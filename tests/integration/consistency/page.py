@@ -9,7 +9,7 @@ import math
 import re
 from typing import TYPE_CHECKING
 
-from proof.judge import Figures
+from integration.consistency.judge import Figures
 
 if TYPE_CHECKING:
     import pathlib

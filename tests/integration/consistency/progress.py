@@ -7,8 +7,8 @@ from collections.abc import Sequence
 
 from journal import Journal
 
-from proof.judge import Figures
-from proof.page import Label, Row
+from integration.consistency.judge import Figures
+from integration.consistency.page import Label, Row
 
 
 def resume(labels: Sequence[Label]) -> list[Row]:

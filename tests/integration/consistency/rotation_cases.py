@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from proof import lab as labs
+    from integration.consistency import lab as labs
 
 _SIGNER = "openssl x509 -noout -ext authorityKeyIdentifier -in /etc/etcd/tls/peer/cert.pem"
 

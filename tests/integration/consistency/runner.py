@@ -16,15 +16,15 @@ from typing import TYPE_CHECKING
 
 import jubilant
 
-from proof import cases, matrix, page, progress
-from proof.judge import judge
+from integration.consistency import cases, matrix, page, progress
+from integration.consistency.judge import judge
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
-    from proof import lab
+    from integration.consistency import lab
 
-ROOT = pathlib.Path(__file__).resolve().parents[2]
+ROOT = pathlib.Path(__file__).resolve().parents[3]
 HOME = ROOT / "build" / "home"
 """The home of the controller, which the other suites also use. It is removed afterwards."""
 OUT = ROOT / "build" / "proof"
@@ -90,7 +90,8 @@ def environment() -> None:
 
 
 def _make_lab(juju: jubilant.Juju, charm: pathlib.Path, say: Callable[[str], None]) -> lab.Lab:
-    from proof import lab  # This import changes sys.path, which must not happen in unit tests.
+    # This import changes sys.path, which must not happen in unit tests.
+    from integration.consistency import lab
 
     return lab.Lab(juju, charm, say)
 

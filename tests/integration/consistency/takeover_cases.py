@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from plain_etcd import PlainEtcd
 
-    from proof import lab as labs
+    from integration.consistency import lab as labs
 
 _SERVING = "Serving alongside the old members"
 

@@ -17,7 +17,7 @@ from minijuju.machines import image
 from minijuju.testing import packing
 
 pytestmark = pytest.mark.minijuju
-ROOT = pathlib.Path(__file__).parents[2]
+ROOT = pathlib.Path(__file__).parents[3]
 PATIENCE = 400
 
 
@@ -31,7 +31,7 @@ def cluster(juju, etcd_charm, easyrsa_charm, pack_charm, charms, tmp_path_factor
     juju.deploy(etcd_charm, "etcd", num_units=3)
     juju.deploy(easyrsa_charm, "easyrsa")
     juju.deploy(pack_charm(charms / "tls", files=files), "vault", config={"issuer": True})
-    juju.deploy(pack_charm(ROOT / "tests" / "charms" / "consumer"), "consumer")
+    juju.deploy(pack_charm(ROOT / "tests" / "support" / "charms" / "consumer"), "consumer")
     juju.integrate("consumer:db", "etcd:db")
     deployed = Cluster(juju).wait_healthy(3)
     eventually(lambda: counts(deployed).get("written", 0) > 20)

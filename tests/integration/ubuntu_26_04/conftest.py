@@ -1,4 +1,4 @@
-"""Reuse the integration tests' fixtures, and add the image and the charm for Ubuntu 26.04."""
+"""The image and the charm for machines like Ubuntu 26.04."""
 
 from __future__ import annotations
 
@@ -11,12 +11,6 @@ import next_base_image
 import pytest
 
 from minijuju.machines import system
-
-sys.path.insert(0, str(pathlib.Path(__file__).parents[1] / "integration" / "charm"))
-
-from integration.charm.conftest import easyrsa_charm, etcd_charm  # noqa: F401
-from integration.conftest import *  # noqa: F403
-from integration.conftest import _agent_version, _skip_elsewhere  # noqa: F401
 
 
 @pytest.fixture(scope="session")

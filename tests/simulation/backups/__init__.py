@@ -5,5 +5,5 @@ to them, and replaces only I/O. `archiver` stands in for the archiver's process,
 choice of where to start. `history` plays events, `invariants` judges the result of each, and
 `bugs` has deliberate faults that the histories must find.
 
-    python -m model.backups --histories 100000
+    python -m simulation.backups --histories 100000
 """

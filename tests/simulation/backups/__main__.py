@@ -9,8 +9,8 @@ import multiprocessing
 import sys
 import time
 
-from model.backups import history, seams
-from model.backups.world import Violation
+from simulation.backups import history, seams
+from simulation.backups.world import Violation
 
 _BLOCK = 100
 _PRINTED = 20

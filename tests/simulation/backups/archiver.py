@@ -16,7 +16,7 @@ from keeper.archiver import start
 from support.any_record import replace
 
 if TYPE_CHECKING:
-    from model.backups.world import Machine, World
+    from simulation.backups.world import Machine, World
 
 SPOOL, OUTBOX = "spool", "outbox"  # the keys on a machine's disk of two tuples of segments
 

@@ -14,8 +14,8 @@ from backup.catalog import write_access
 from backup.continuity.missing import FolderMemory
 from backup.pitr.recovery_points import RebuildPlan
 from backup.remote.error_map import RemoteError
-from model.backups import invariants, seams
-from model.backups.world import SHARE, Application, Killed, Machine, Violation, World, keys_of
+from simulation.backups import invariants, seams
+from simulation.backups.world import SHARE, Application, Killed, Machine, Violation, World, keys_of
 from support.any_record import replace
 
 if TYPE_CHECKING:

@@ -11,15 +11,15 @@ from backup import keeper_files
 from backup.admin import current_status, latest
 from backup.admin.operations import BackupError
 from backup.remote.error_map import RemoteError
-from model.backups import seams
-from model.backups.world import Violation
+from simulation.backups import seams
+from simulation.backups.world import Violation
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from backup.admin.restore_target import RestoreTarget
     from backup.pitr.recovery_points import RebuildPlan
-    from model.backups.world import Bucket, Snapshot, State, World
+    from simulation.backups.world import Bucket, Snapshot, State, World
 
 
 def rebuild(world: World, plan: RebuildPlan) -> State:

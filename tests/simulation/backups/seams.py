@@ -49,8 +49,17 @@ from keeper.backups import (
     verifier,
 )
 from machine import codec, files, processes, writeback
-from model.backups import archiver
-from model.backups.world import File, Machine, Remote, Snapshot, State, Violation, World, keys_of
+from simulation.backups import archiver
+from simulation.backups.world import (
+    File,
+    Machine,
+    Remote,
+    Snapshot,
+    State,
+    Violation,
+    World,
+    keys_of,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Sequence

@@ -37,13 +37,13 @@ from machine import files
 from relations import certificates, cos, db, etcd_client, haproxy
 from relations.peer import goal_state, network, schema
 from relations.peer.relation import Peers
+from simulation.long_term.member import LockedOutError, Member, verify
 from support import fake_unit
-from years.member import LockedOutError, Member, verify
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-_META = yaml.safe_load((pathlib.Path(__file__).parents[2] / "metadata.yaml").read_text())
+_META = yaml.safe_load((pathlib.Path(__file__).parents[3] / "metadata.yaml").read_text())
 _ENDPOINTS = {key: _META[key] for key in ("name", "peers", "provides", "requires")}
 _VERSION = (3, 6, 18)
 

@@ -7,10 +7,10 @@ import tarfile
 from typing import TYPE_CHECKING
 
 from hook.certificates import operator_clients, scraper_clients
+from simulation.long_term.member import verify
+from simulation.long_term.world import DAY, Participant, World
 from tls import certificate, client_archive
 from tls.ca import CA, Usage
-from years.member import verify
-from years.world import DAY, Participant, World
 
 if TYPE_CHECKING:
     import pathlib

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from years.world import SEED, World
+from simulation.long_term.world import SEED, World
 
 
 @pytest.fixture

@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 import re
 
+from simulation.long_term.clients import TarballClient
+from simulation.long_term.world import Participant, World
 from tls.ca import CA, Usage
-from years.clients import TarballClient
-from years.world import Participant, World
 
 DAYS = 825
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from years.world import START, YEAR, Participant
+from simulation.long_term.world import START, YEAR, Participant
 
 
 class _Period(Participant):

@@ -7,9 +7,9 @@ from backup.pitr import archive
 from backup.pitr.recovery_points import RecoveryPoints
 from hook.context.settings import Settings
 from keeper.backups import retention
+from simulation.long_term.world import DAY, Participant, World
 from support import memory_store
 from support.any_record import replace
-from years.world import DAY, Participant, World
 
 
 class Backups(Participant):

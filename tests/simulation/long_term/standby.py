@@ -8,9 +8,9 @@ from backup.standby.documents import Documents, Notice
 from backup.standby.follower import Follower
 from cluster.model.role_record import Order
 from hook.standby import export, merging, publishing
+from simulation.long_term.application import Application
+from simulation.long_term.world import Participant, World
 from support import memory_store
-from years.application import Application
-from years.world import Participant, World
 
 FOLDER = "here"
 

@@ -8,9 +8,9 @@ import pytest
 
 from commands.security import certificate_actions
 from hook.certificates import operator_clients, scraper_clients
+from simulation.long_term.clients import OLD_COPY, TarballClient
+from simulation.long_term.world import DAY, YEAR, World
 from tls import certificate, client_archive
-from years.clients import OLD_COPY, TarballClient
-from years.world import DAY, YEAR, World
 
 
 def skip(world: World, seconds: float) -> list[str]:

@@ -6,11 +6,11 @@ import pytest
 
 from backup.standby.follower import Follower
 from hook.certificates import operator_clients
-from years.clients import DbClient, TarballClient
-from years.events import Pause
-from years.member import LockedOutError
-from years.standby import NotFollowingError, Standby
-from years.world import START, YEAR, World
+from simulation.long_term.clients import DbClient, TarballClient
+from simulation.long_term.events import Pause
+from simulation.long_term.member import LockedOutError
+from simulation.long_term.standby import NotFollowingError, Standby
+from simulation.long_term.world import START, YEAR, World
 
 
 @pytest.fixture

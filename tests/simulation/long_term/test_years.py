@@ -5,13 +5,19 @@ from __future__ import annotations
 import pytest
 
 from cluster.model import rotation_record
+from simulation.long_term.clients import (
+    OLD_COPY,
+    DbClient,
+    PinnedClient,
+    Prometheus,
+    TarballClient,
+)
+from simulation.long_term.easyrsa import EasyRsa
+from simulation.long_term.events import Elections, Outage, Pause
+from simulation.long_term.growth import Backups, Sizes
+from simulation.long_term.member import LockedOutError
+from simulation.long_term.world import SEED, World
 from tls import ca, deadline, reissue
-from years.clients import OLD_COPY, DbClient, PinnedClient, Prometheus, TarballClient
-from years.easyrsa import EasyRsa
-from years.events import Elections, Outage, Pause
-from years.growth import Backups, Sizes
-from years.member import LockedOutError
-from years.world import SEED, World
 
 
 def test_one_unit_lasts_twelve_years(world):

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 from backup import keeper_files
 from keeper import metrics
+from simulation.long_term.application import Application
 from tls import deadline
-from years.application import Application
 
 if TYPE_CHECKING:
     import pathlib

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 
-from model.simulator import Violation
+from simulation.membership.simulator import Violation
 
 _COMMAND = re.compile(r"`juju run \S+ (recover|restore [a-z-]+=latest)")
 RECOVER, RESTORE = "recover", "restore time=latest"

@@ -20,7 +20,7 @@ from cluster.plan import Plan
 from cluster.rules import bootstrap, join, leave, local_member, restore
 from cluster.takeover import rules as takeover_rules
 from cluster.upgrade import direct_switch, preflight, release_transfer, rollout
-from model import check, simulator, takeover
+from simulation.membership import check, simulator, takeover
 from support.any_record import replace
 
 if TYPE_CHECKING:

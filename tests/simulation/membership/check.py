@@ -1,6 +1,6 @@
 """A model checker that plays random histories of faults and operations, with interleaved hooks.
 
-python -m model.check --histories 100000
+python -m simulation.membership.check --histories 100000
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from cluster.model.upgrade_record import Phase
 from cluster.model.view import Policy, Releases, View
 from cluster.plan import Plan
 from cluster.upgrade import preflight, rollout
-from model import simulator
+from simulation.membership import simulator
 from support.any_record import replace
 
 if TYPE_CHECKING:
@@ -775,7 +775,7 @@ def verbs_of(seed: int) -> tuple[str, ...]:
 
 def _history(seed: int, verbs: tuple[str, ...], trace: bool = False) -> History:
     """Return the history of a seed. Of every twenty, four mix the modes."""
-    from model import defrags, mixed, pauses, takeover  # They import this module.
+    from simulation.membership import defrags, mixed, pauses, takeover  # They import this module.
 
     if verbs == ("mixed",) or (not verbs and seed % 20 in (7, 8, 9, 11)):
         return mixed.History(seed, trace=trace)

@@ -8,8 +8,8 @@ from cluster.model import steps
 from cluster.model.generation import Generation
 from cluster.model.view import Etcd
 from hook.reconcile import stop_guard
-from model import check, simulator
-from model.simulator import Hook, Machine, Refused, Violation
+from simulation.membership import check, simulator
+from simulation.membership.simulator import Hook, Machine, Refused, Violation
 from support.any_record import replace
 
 _EVENTS = (

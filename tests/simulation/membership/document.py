@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from cluster import plan
 from cluster.model.view import Policy, View
 from cluster.plan import Plan
-from model import check, simulator
+from simulation.membership import check, simulator
 
 if TYPE_CHECKING:
     from collections.abc import Callable

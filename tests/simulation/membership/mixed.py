@@ -27,9 +27,9 @@ from cluster.model.role_record import Order
 from cluster.model.view import Policy
 from cluster.modes import promotion, table
 from cluster.plan import State
-from model import advice, check, pauses, rewinds, simulator, sites, takeover
-from model.simulator import Refused, Violation
-from model.sites import FOLDER
+from simulation.membership import advice, check, pauses, rewinds, simulator, sites, takeover
+from simulation.membership.simulator import Refused, Violation
+from simulation.membership.sites import FOLDER
 from support.any_record import replace
 
 _ADVICE = re.compile(r"`juju run \S+ ([a-z-]+)([^`]*)")

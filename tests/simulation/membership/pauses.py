@@ -8,7 +8,7 @@ from cluster.model.generation import Source
 from cluster.model.takeover_record import Phase
 from cluster.model.view import View
 from cluster.plan import Plan
-from model import check, simulator
+from simulation.membership import check, simulator
 from support.any_record import replace
 
 _EVENTS = (check.VERBS, check.UPGRADES, check.MEMBER_FAULTS, check.TOTAL_LOSS, check.ROUTES)

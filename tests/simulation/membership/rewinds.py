@@ -9,7 +9,7 @@ from __future__ import annotations
 import copy
 import dataclasses
 
-from model import simulator
+from simulation.membership import simulator
 
 EVENTS = ("move_volumes", "move_volumes", "interrupt", "records_back", "disks_back")
 _RECORDS = ("generation", "proposal", "restart_lock", "role_record", "restored", "lineage", "bags")

@@ -15,8 +15,8 @@ from cluster.model.generation import Source
 from cluster.model.view import Fenced
 from cluster.modes import promotion, table
 from cluster.rules import bootstrap
-from model import simulator, takeover
-from model.simulator import Refused, Violation
+from simulation.membership import simulator, takeover
+from simulation.membership.simulator import Refused, Violation
 from support.any_record import replace
 
 FOLDER = "primary"

@@ -28,9 +28,9 @@ from cluster.plan import Plan, State
 from cluster.takeover import preconditions, requests, rules
 from cluster.takeover.preconditions import Joiner, OldCluster
 from hook.certificates import old_ca
-from model import check, simulator
-from model.simulator import Data, Hook, Machine, Record, Refused, Violation
-from model.twin import Twin
+from simulation.membership import check, simulator
+from simulation.membership.simulator import Data, Hook, Machine, Record, Refused, Violation
+from simulation.membership.twin import Twin
 from support.any_record import replace
 
 TOKEN = "t0"

@@ -10,7 +10,7 @@ import dataclasses
 
 from cluster.model import upgrade_record
 from cluster.model.view import Etcd, Member
-from model.simulator import Machine
+from simulation.membership.simulator import Machine
 from support.any_record import replace
 
 

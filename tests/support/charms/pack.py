@@ -1,4 +1,4 @@
-"""Zip a charm that needs no build: `python tests/charms/pack.py tests/charms/easyrsa OUT`.
+"""Zip a charm that needs no build: `python tests/support/charms/pack.py CHARM-DIRECTORY OUT`.
 
 OUT is a directory, or the `.charm` file to write. The same sources give the same archive.
 """

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 
-from model.backups import bugs, history, seams
+from simulation.backups import bugs, history, seams
 
 BLOCK = 100
 

@@ -15,7 +15,16 @@ from cluster.analysis import absence
 from cluster.modes.table import OWN, RUNS, Modes
 from cluster.rules import rolling_restart
 from hook.reconcile import stop_guard
-from model import bugs, check, defrags, document, mode_bugs, pauses, simulator, takeover
+from simulation.membership import (
+    bugs,
+    check,
+    defrags,
+    document,
+    mode_bugs,
+    pauses,
+    simulator,
+    takeover,
+)
 from support.any_record import replace
 
 pytestmark = pytest.mark.usefixtures("untraced")

@@ -11,7 +11,7 @@ from cluster import plan
 from cluster.model import generation, rotation_record, steps
 from cluster.model.generation import Generation, InitialMember
 from cluster.model.view import Policy
-from model import simulator
+from simulation.membership import simulator
 from support.any_record import replace
 from support.marks import quick_first
 

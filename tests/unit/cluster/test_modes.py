@@ -14,8 +14,8 @@ from cluster.model.mode import Mode, Stage
 from cluster.model.role_record import Order, Promotion, RoleRecord
 from cluster.modes import promotion, table
 from etcd.datadir.stamp import Fence
-from model import mixed, mode_bugs
 from relations.peer import schema
+from simulation.membership import mixed, mode_bugs
 from support.any_record import replace
 
 SOURCE = pathlib.Path(plan.__file__).parents[1]

@@ -10,8 +10,8 @@ import dataclasses
 import itertools
 from collections.abc import Callable, Iterator
 
-from proof import records
-from proof.judge import Verdict
+from integration.consistency import records
+from integration.consistency.judge import Verdict
 
 Kind = records.Kind
 OK = records.Outcome.OK

@@ -1,4 +1,4 @@
-"""An in-memory replacement for `proof.lab.Lab`, on which cases and pairs run without machines."""
+"""An in-memory replacement for `lab.Lab`, on which cases and pairs run without machines."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import json
 import types
 from typing import Any
 
-from proof import consumer
+from integration.consistency import consumer
 
 
 class Juju:
@@ -115,7 +115,7 @@ class Cluster:
 
 
 class Lab:
-    """Has the methods of `proof.lab.Lab`, and asserts that they get only units that exist."""
+    """Has the methods of `lab.Lab`, and asserts that they get only units that exist."""
 
     def __init__(self) -> None:
         self.juju = Juju()

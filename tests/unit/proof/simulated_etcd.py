@@ -14,7 +14,7 @@ import itertools
 import random
 from collections.abc import Callable
 
-from proof import records
+from integration.consistency import records
 
 PREFIX = "/proof/"
 KEYS = tuple(f"{PREFIX}k{number}" for number in range(4))

@@ -7,8 +7,8 @@ import math
 
 import pytest
 
-from proof import judge, records
-from proof.judge import Verdict
+from integration.consistency import judge, records
+from integration.consistency.judge import Verdict
 
 Kind = records.Kind
 A, B, C = 0xA, 0xB, 0xC

@@ -12,8 +12,8 @@ import pytest
 import simulated_etcd
 from hypothesis import strategies
 
-from proof import judge, records
-from proof.judge import Verdict
+from integration.consistency import judge, records
+from integration.consistency.judge import Verdict
 
 CHANGES = (
     (),

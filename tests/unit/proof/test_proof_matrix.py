@@ -6,7 +6,7 @@ import collections
 
 import pytest
 
-from proof import matrix
+from integration.consistency import matrix
 
 
 @pytest.mark.parametrize("seed", range(20))

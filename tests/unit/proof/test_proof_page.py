@@ -7,8 +7,8 @@ import math
 import pathlib
 import xml.etree.ElementTree as ElementTree
 
-from proof import page
-from proof.judge import Figures
+from integration.consistency import page
+from integration.consistency.judge import Figures
 
 FINE = page.Row(
     page.Label("restore", "one-way cut", "after Adopt"), (), Figures(900, 3, 4.0, 5.5, 61.0), 80.0

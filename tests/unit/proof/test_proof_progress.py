@@ -8,9 +8,9 @@ import sys
 import journal
 import pytest
 
-from proof import __main__ as command
-from proof import cases, matrix, page, runner
-from proof.judge import Figures
+from integration.consistency import __main__ as command
+from integration.consistency import cases, matrix, page, runner
+from integration.consistency.judge import Figures
 
 
 class FakeRuns:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from proof import records
+from integration.consistency import records
 
 
 def _history() -> records.History:

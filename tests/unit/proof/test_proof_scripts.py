@@ -8,7 +8,7 @@ import pathlib
 import fake_lab
 import pytest
 
-from proof import cases, matrix
+from integration.consistency import cases, matrix
 
 PAIRS = [
     matrix.Pair(*parts, seed=seed)

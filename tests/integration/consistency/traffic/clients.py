@@ -8,8 +8,8 @@ import threading
 import time
 from typing import TYPE_CHECKING, Protocol
 
-from proof import records
-from proof.traffic import operations, wire
+from integration.consistency import records
+from integration.consistency.traffic import operations, wire
 
 if TYPE_CHECKING:
     from collections.abc import Callable

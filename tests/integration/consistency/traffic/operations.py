@@ -5,9 +5,9 @@ from __future__ import annotations
 import dataclasses
 from typing import TYPE_CHECKING, Any
 
-from proof import records
-from proof.traffic import wire
-from proof.traffic.wire import rpc
+from integration.consistency import records
+from integration.consistency.traffic import wire
+from integration.consistency.traffic.wire import rpc
 
 if TYPE_CHECKING:
     from collections.abc import Callable

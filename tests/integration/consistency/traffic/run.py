@@ -7,13 +7,13 @@ import threading
 import time
 from typing import TYPE_CHECKING
 
-from proof import records
-from proof.traffic import clients, watchers
+from integration.consistency import records
+from integration.consistency.traffic import clients, watchers
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from proof.traffic import wire
+    from integration.consistency.traffic import wire
 
 EVERYWHERE = 3
 """The number of clients that use all endpoints."""

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 import grpc
 
-from proof import records
-from proof.traffic import clients, operations, wire
+from integration.consistency import records
+from integration.consistency.traffic import clients, operations, wire
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -22,7 +22,7 @@ with warnings.catch_warnings():  # etcd3's generated code is older than the inst
     warnings.simplefilter("ignore")
     from etcd3 import etcdrpc as rpc
 
-from proof import records
+from integration.consistency import records
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

@@ -10,7 +10,7 @@ from cluster.model import steps
 from cluster.model import view as view_model
 from cluster.model.view import Alarm, RestartLock, Unit, View
 from cluster.rules import alarms, stalls
-from model import check
+from simulation.membership import check
 from support.any_record import replace
 from unit.cluster.test_plan import changed, do, etcd, member, silent, view
 

@@ -13,7 +13,7 @@ from cluster.model.view import View
 from cluster.plan import Plan
 from cluster.status import messages, reasons
 from hook import unit_status
-from model import check
+from simulation.membership import check
 from support.marks import quick_first
 
 pytestmark = pytest.mark.usefixtures("untraced")

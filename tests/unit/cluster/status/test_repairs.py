@@ -11,7 +11,7 @@ from cluster.model.repair import Repair
 from cluster.model.upgrade_record import Phase, Upgrade
 from cluster.model.view import Alarm, Disk, Fault, Policy, RestartLock, Service, View
 from cluster.status import repairs
-from model import check
+from simulation.membership import check
 from support.any_record import replace
 from unit.cluster.test_plan import blank, changed, etcd, fresh, member, record, silent, unit, view
 

@@ -8,8 +8,8 @@ from cluster.model import steps
 from cluster.model.upgrade_record import Phase, Upgrade
 from cluster.model.view import Policy, Releases, RestartLock, Unit, View
 from commands.members import upgrade as actions
-from model import simulator
 from relations.peer import schema
+from simulation.membership import simulator
 from support.any_record import replace
 from unit.cluster import test_plan as small
 from unit.cluster.test_liveness import Events
