@@ -15,7 +15,7 @@ from etcd.datadir import inspection
 from etcd.offline import integrity
 from etcd.server import exit_reason
 from etcd.storage import wal
-from unit.cluster.test_plan import silent, unit, view
+from unit.cluster.views import silent, unit, view
 
 
 def test_probe_distinguishes_frozen_member_from_stopped_member(cluster):

@@ -27,11 +27,11 @@ from hook.lifecycle import upgrade
 from machine.waiting import wait_until
 from support import fake_unit, waiting
 from support.any_record import replace
-from unit.cluster.upgrade import test_route
+from unit.cluster.upgrade import route_views
 
 pytestmark = pytest.mark.slow
 
-V34, V35, V36 = test_route.V34, test_route.V35, test_route.V36
+V34, V35, V36 = route_views.V34, route_views.V35, route_views.V36
 PROGRAMS = {
     V34: minors.BUILD / "etcd-3.4",
     V35: minors.BUILD / "etcd-releases" / releases.pinned("3.5"),
@@ -124,7 +124,7 @@ class Site:
 
     def pre_upgrade_check(self) -> dict[str, str]:
         """Run the action on the first member's unit, with the view of a healthy cluster."""
-        unit, view = self.unit(self.running()[0]), test_route.cluster(self.release, V36)
+        unit, view = self.unit(self.running()[0]), route_views.cluster(self.release, V36)
         self.patch.setattr(actions.run, "observe", lambda *_: (unit, view, None))
         host = types.SimpleNamespace(node=unit, charm=None, require_leader=lambda: None)
         return actions._change_release(host)

@@ -18,7 +18,7 @@ from cluster.model.view import Disk, Fenced, Releases, RestartLock
 from cluster.modes import promotion
 from cluster.rules import restore
 from support.any_record import replace
-from unit.cluster.test_plan import unit, view
+from unit.cluster.views import unit, view
 
 HEALTHY = view()
 STARTING = replace(HEALTHY.generation, confirmed=False)

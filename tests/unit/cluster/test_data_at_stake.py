@@ -9,7 +9,7 @@ from cluster.model import generation, steps
 from cluster.model.generation import InitialMember, LocalFile, SourceDetail
 from cluster.model.view import Disk, DiskFacts, Failure, Policy, Service, Unit, View
 from support.any_record import replace
-from unit.cluster.test_plan import (
+from unit.cluster.views import (
     STOPPED,
     changed,
     do,

@@ -9,8 +9,8 @@ from cluster.model import steps
 from cluster.model.view import Alarm, Disk, Fault, Policy, RestartLock, View
 from cluster.upgrade import preflight
 from support.any_record import replace
-from unit.cluster.rules.test_fault_rules import stalled
-from unit.cluster.test_plan import STOPPED, changed, do, etcd, member, record, silent, unit, view
+from unit.cluster.rules.fault_views import stalled
+from unit.cluster.views import STOPPED, changed, do, etcd, member, record, silent, unit, view
 
 DOWN = member(1, healthy=False)
 TWO_UNITS = (unit(0), unit(1))

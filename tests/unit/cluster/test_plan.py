@@ -12,16 +12,14 @@ from cluster.analysis import queries, quorum_loss, unit_report
 from cluster.model import generation as generation_model
 from cluster.model import steps
 from cluster.model import view as view_model
-from cluster.model.generation import Generation, InitialMember, LocalFile, SourceDetail, Survivor
+from cluster.model.generation import Generation, LocalFile, SourceDetail, Survivor
 from cluster.model.view import (
     Alarm,
     Disk,
     DiskFacts,
-    Etcd,
     Failure,
     Fenced,
     KnownVoters,
-    Member,
     Policy,
     RestartLock,
     Service,
@@ -30,103 +28,24 @@ from cluster.model.view import (
 )
 from cluster.rules import bootstrap, leave
 from support.any_record import replace
-
-RUNNING, STOPPED = Service.RUNNING, Service.STOPPED
-
-
-def url(number: int) -> str:
-    return f"https://198.18.0.{number}:2380"
-
-
-def initial_members(*numbers: int) -> tuple[InitialMember, ...]:
-    return tuple(InitialMember(f"etcd/{n}", url(n)) for n in numbers)
-
-
-def record(*numbers: int, **values: Any) -> Generation:
-    base = Generation(
-        1, "one", generation_model.Source.NEW, initial_members(*numbers), confirmed=True
-    )
-    return replace(base, **values)
-
-
-def unit(number: int, **values: Any) -> Unit:
-    base = Unit(
-        f"etcd/{number}",
-        peer_url=url(number),
-        client_url=url(number),
-        token="one",
-        started=True,
-        last_started=1,
-    )
-    return replace(base, **values)
-
-
-def member(number: int, **values: Any) -> Member:
-    base = Member(100 + number, f"etcd-{number}", (url(number),), (url(number),), False, True, 50)
-    return replace(base, **values)
-
-
-def emptied(number: int, **values: Any) -> Unit:
-    """Return a unit that has lost its data and reaches no quorum."""
-    base = unit(number, token=None, started=False, known_token="one", no_quorum=True)
-    return replace(base, **values)
-
-
-def blank(number: int) -> Member:
-    """Return a learner that was added but has never started."""
-    return Member(100 + number, "", (url(number),), (), True)
-
-
-def view(me: int = 0, **values: Any) -> View:
-    """Return a healthy cluster of three, as seen by one of its units."""
-    base = View(
-        me=f"etcd/{me}",
-        leader=me == 0,
-        now=10_000.0,
-        ready=True,
-        dying=False,
-        planned=3,
-        units=tuple(unit(n) for n in range(3)),
-        generation=record(0, 1, 2),
-        proposal=None,
-        disk=Disk(token="one"),
-        etcd=etcd(me, 0, 1, 2),
-        fresh_token="fresh",
-    )
-    return replace(base, **values)
-
-
-def etcd(me: int, *members: int | Member, **values: Any) -> Etcd:
-    """Return etcd's state. A member given as a number is a healthy voter."""
-    listed = tuple(member(m) if isinstance(m, int) else m for m in members)
-    base = Etcd(RUNNING, listed, 7, listed[0].id if listed else None, 100 + me)
-    return replace(base, **values)
-
-
-def silent(service: Service = RUNNING, **values: Any) -> Etcd:
-    """Return etcd's state when no quorum responds."""
-    return Etcd(service, **values)
-
-
-def do(v: View) -> list[str]:
-    """Return the names of the planned steps, except for scheduled reconciles."""
-    return [
-        type(x).__name__
-        for x in planner.plan(v).steps
-        if not isinstance(x, steps.ScheduleReconcile)
-    ]
-
-
-def changed(v: View, number: int, **values: Any) -> View:
-    units = tuple(replace(u, **values) if u.name == f"etcd/{number}" else u for u in v.units)
-    return replace(v, units=units)
-
-
-def fresh(me: int = 0, **values: Any) -> View:
-    """Return a view of three new units with no generation and no data."""
-    units = tuple(unit(n, token=None, started=False, last_started=0) for n in range(3))
-    base = view(me, units=units, generation=None, disk=Disk(), etcd=Etcd(STOPPED))
-    return replace(base, **values)
+from unit.cluster.views import (
+    RUNNING,
+    STOPPED,
+    blank,
+    changed,
+    do,
+    emptied,
+    etcd,
+    fresh,
+    initial_members,
+    joiner,
+    member,
+    record,
+    silent,
+    unit,
+    url,
+    view,
+)
 
 
 def test_healthy_cluster_needs_no_steps() -> None:
@@ -278,87 +197,76 @@ class TestBootstrap:
 
 
 class TestJoining:
-    def joiner(self, *members: int | Member, **values: Any) -> View:
-        units = (*(unit(n) for n in range(3)), unit(3, token=None, started=False, last_started=0))
-        base = view(
-            3,
-            leader=False,
-            units=units,
-            disk=Disk(),
-            etcd=etcd(3, *(members or (0, 1, 2)), service=STOPPED, local_id=None),
-        )
-        return replace(base, **values)
-
     def test_new_unit_joins_as_learner(self) -> None:
-        add, join, catch_up = planner.plan(self.joiner()).steps
+        add, join, catch_up = planner.plan(joiner()).steps
         assert (add, catch_up) == (steps.AddLearner(url(3)), steps.CatchUp(url(3)))
         assert isinstance(join, steps.Join)
         assert join.initial_cluster == ",".join(f"etcd-{n}={url(n)}" for n in range(4))
 
     def test_no_promotion_during_restart(self) -> None:
-        v = self.joiner(restart_lock=RestartLock("etcd/1", 1))
+        v = joiner(restart_lock=RestartLock("etcd/1", 1))
         assert do(v) == ["AddLearner", "Join"]
 
     def test_no_join_during_restore(self) -> None:
         proposal = record(0, 1, 2, number=2, token="two", source=generation_model.Source.BACKUP)
-        assert do(self.joiner(proposal=proposal)) == []
+        assert do(joiner(proposal=proposal)) == []
         learner = replace(member(3), learner=True, raft_index=50)
-        v = self.joiner(disk=Disk(token="one"), etcd=etcd(3, 0, 1, 2, learner))
+        v = joiner(disk=Disk(token="one"), etcd=etcd(3, 0, 1, 2, learner))
         v = changed(v, 3, token="one", started=True)
         assert do(v) == ["Promote"]
         assert do(replace(v, proposal=proposal)) == []
 
     def test_join_waits_for_quorum(self) -> None:
-        assert do(self.joiner(etcd=silent(STOPPED))) == []
+        assert do(joiner(etcd=silent(STOPPED))) == []
 
     def test_join_resumes_after_crash(self) -> None:
-        join, catch_up = planner.plan(self.joiner(0, 1, 2, blank(3))).steps
+        join, catch_up = planner.plan(joiner(0, 1, 2, blank(3))).steps
         assert catch_up == steps.CatchUp(url(3))
         assert isinstance(join, steps.Join)
         assert join.initial_cluster == ",".join(f"etcd-{n}={url(n)}" for n in range(4))
 
     def test_join_waits_for_other_learner(self) -> None:
-        assert do(self.joiner(0, 1, 2, blank(4))) == []
+        assert do(joiner(0, 1, 2, blank(4))) == []
 
     def test_lowest_numbered_unit_joins_first(self) -> None:
-        v = self.joiner()
+        v = joiner()
         v = replace(v, me="etcd/4", units=(*v.units, unit(4, token=None, last_started=0)))
         assert do(v) == []
         patient = replace(v, timers=(("queue:etcd/3", 10_000.0 - 31),))
         assert do(patient)[0] == "AddLearner"
 
     def test_too_many_join_attempts_block_the_unit(self) -> None:
-        v = changed(self.joiner(), 3, joins=3)
+        v = changed(joiner(), 3, joins=3)
         assert do(v) == []
         assert planner.plan(v).state is planner.State.STUCK
         assert "juju remove-unit etcd/3" in planner.plan(v).message
 
     def test_unstarted_initial_member_bootstraps(self) -> None:
-        v = self.joiner(0, 1, 2, member(3, client_urls=()))
+        v = joiner(0, 1, 2, member(3, client_urls=()))
         v = replace(v, generation=record(0, 1, 2, 3))
         assert do(v) == ["Bootstrap"]
 
     def test_join_waits_until_quorum_is_reported(self) -> None:
-        said = self.joiner(published_no_quorum=True)
+        said = joiner(published_no_quorum=True)
         assert do(said) == []
         assert planner.plan(said).steps == (steps.ScheduleReconcile(2.0),)
         assert "AddLearner" in do(replace(said, published_no_quorum=False))
 
     def test_member_is_not_removed_if_its_storage_moved_to_another_unit(self) -> None:
-        v = self.joiner(0, 1, 2, member(3))
+        v = joiner(0, 1, 2, member(3))
         assert do(v) == ["RemoveMember"]
         moved = replace(v, units=(*v.units, unit(4, member="etcd-3", started=False)))
         assert do(moved) == []
 
     def test_late_initial_member_joins_as_learner(self) -> None:
-        v = self.joiner(0, 1, 4, member(3, client_urls=(), healthy=False))
+        v = joiner(0, 1, 4, member(3, client_urls=(), healthy=False))
         v = replace(v, generation=record(0, 1, 2, 3))
         assert do(v) == ["RemoveMember"]
 
     @pytest.mark.parametrize(("index", "steps"), [(50, ["Promote"]), (45, ["Promote"]), (44, [])])
     def test_learner_in_sync_is_promoted(self, index: int, steps: list[str]) -> None:
         mine = member(3, learner=True, raft_index=index)
-        v = self.joiner(disk=Disk(token="one"), etcd=etcd(3, 0, 1, 2, mine))
+        v = joiner(disk=Disk(token="one"), etcd=etcd(3, 0, 1, 2, mine))
         assert do(v) == steps
 
     def test_stuck_learner_is_removed(self) -> None:

@@ -9,7 +9,7 @@ from cluster.analysis import queries
 from cluster.model import generation, steps
 from cluster.model.view import Disk, Service
 from support.any_record import replace
-from unit.cluster.test_plan import STOPPED, changed, do, etcd, member, record, view
+from unit.cluster.views import STOPPED, changed, do, etcd, member, record, view
 
 STEPS = (steps.RemoveMember(100), steps.Stop(), steps.Restart())
 ILL = {"silent": {"healthy": False}, "corrupt": {"corrupt": True}}

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import pytest
-from test_plan import STOPPED, changed, do, emptied, record, silent, unit, view
 
 from cluster import plan as planner
 from cluster.model.generation import Source, SourceDetail
 from cluster.model.view import Disk, Failure, Policy, View
 from cluster.rules import restore
 from support.any_record import replace
+from unit.cluster.views import STOPPED, changed, do, emptied, record, silent, unit, view
 
 NOW = view().now
 RESTORED = record(

@@ -9,7 +9,7 @@ from cluster.model.role_record import Order, Promotion, RoleRecord
 from cluster.model.view import Disk, Fenced, View
 from cluster.modes import promotion
 from support.any_record import replace
-from unit.cluster.test_plan import STOPPED, do, silent, unit, view
+from unit.cluster.views import STOPPED, do, silent, unit, view
 
 
 def standby(v: View) -> View:

@@ -8,8 +8,8 @@ import pytest
 
 from commands.roles import takeover
 from support.any_record import replace
-from unit.cluster.takeover.test_takeover_rules import JOINING, during, old
-from unit.cluster.test_plan import unit
+from unit.cluster.takeover.takeover_views import JOINING, during, old
+from unit.cluster.views import unit
 
 
 @pytest.mark.parametrize("confirm", [False, True])

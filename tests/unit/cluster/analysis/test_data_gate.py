@@ -12,7 +12,7 @@ from cluster.model.generation import Source
 from cluster.model.role_record import RoleRecord
 from cluster.model.view import Ahead, Disk, Fenced, Policy
 from support.any_record import replace
-from unit.cluster.test_plan import STOPPED, changed, record, silent, unit, view
+from unit.cluster.views import STOPPED, changed, record, silent, unit, view
 
 SECOND = record(0, 1, 2, number=2, token="two")
 THIRD = Ahead(3, "three", 3, 2000)

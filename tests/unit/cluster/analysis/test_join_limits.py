@@ -9,8 +9,8 @@ from cluster.analysis import join_limits
 from cluster.model.repair import Repair
 from cluster.model.view import Disk, Link, Service
 from support.any_record import replace
-from unit.cluster.status.test_reasons import is_listed
-from unit.cluster.test_plan import do, etcd, member, view
+from unit.cluster.status.reason_table import is_listed
+from unit.cluster.views import do, etcd, member, view
 
 LEARNER, DEAD = member(3, learner=True), member(2, healthy=False)
 

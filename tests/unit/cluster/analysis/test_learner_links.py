@@ -9,9 +9,9 @@ from cluster.analysis import learner_links
 from cluster.model.view import Link, Service, View
 from cluster.plan import State
 from support.any_record import replace
-from unit.cluster.status.test_reasons import is_listed
-from unit.cluster.takeover.test_takeover_rules import JOINING, during, old
-from unit.cluster.test_plan import changed, do, etcd, member, url, view
+from unit.cluster.status.reason_table import is_listed
+from unit.cluster.takeover.takeover_views import JOINING, during, old
+from unit.cluster.views import changed, do, etcd, member, url, view
 
 LEARNER = member(1, learner=True)
 INBOUND, OUTBOUND = Link(100, 101), Link(101, 100)

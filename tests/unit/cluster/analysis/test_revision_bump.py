@@ -12,13 +12,13 @@ from cluster.model import generation, steps
 from cluster.model.generation import Generation, SourceDetail
 from cluster.model.view import Disk, DiskFacts, Failure, Policy, View
 from support.any_record import replace
-from unit.cluster import test_plan
+from unit.cluster import views
 
 REVISIONS = st.integers(0, revision_bump.LIMIT - 1)
 
 
 def record(**detail: int | str) -> Generation:
-    made = test_plan.record(0, number=4, token="four", source=generation.Source.BACKUP)
+    made = views.record(0, number=4, token="four", source=generation.Source.BACKUP)
     return replace(made, detail=SourceDetail(**detail))
 
 
@@ -68,44 +68,42 @@ def detail_of(view: View) -> SourceDetail:
 
 
 def silent(**changes: object) -> View:
-    return test_plan.changed(
-        test_plan.view(etcd=test_plan.silent(test_plan.STOPPED)), 0, **changes
-    )
+    return views.changed(views.view(etcd=views.silent(views.STOPPED)), 0, **changes)
 
 
 def test_repeated_restore_reuses_no_revision() -> None:
     backup = SourceDetail(first_revision=70, revision=50)
     policy = Policy(recover_total_loss=True)
-    lost = test_plan.view(
-        generation=test_plan.record(0, 1, 2),
+    lost = views.view(
+        generation=views.record(0, 1, 2),
         disk=Disk(),
-        etcd=test_plan.silent(test_plan.STOPPED),
+        etcd=views.silent(views.STOPPED),
         policy=policy,
         newest_backup=backup,
         timers=(("silent:1", 0.0), ("silent:4", 0.0)),
     )
     for unit in range(3):
-        lost = test_plan.changed(lost, unit, token=None, known_token="one", no_quorum=True)
+        lost = views.changed(lost, unit, token=None, known_token="one", no_quorum=True)
     first = detail_of(lost)
     assert first.first_revision == 70 + revision_bump.MARGIN
     again = replace(record(), detail=first)
     for unit in range(3):
-        lost = test_plan.changed(lost, unit, known_token=again.token)
+        lost = views.changed(lost, unit, known_token=again.token)
     second = detail_of(replace(lost, generation=again))
     assert second.first_revision == first.first_revision + revision_bump.MARGIN
     assert second.revision == first.revision == 50
 
 
 def test_first_revision_after_recovery_considers_all_disks() -> None:
-    made = replace(test_plan.record(0, 1, 2), detail=SourceDetail(first_revision=9000))
-    v = test_plan.view(
+    made = replace(views.record(0, 1, 2), detail=SourceDetail(first_revision=9000))
+    v = views.view(
         generation=made,
         recover="etcd/0",
         disk=Disk(token="one", facts=DiskFacts(1, 1, 10)),
-        etcd=test_plan.silent(test_plan.STOPPED),
+        etcd=views.silent(views.STOPPED),
     )
     assert detail_of(v).first_revision == 9000 + revision_bump.MARGIN
-    v = test_plan.changed(v, 2, facts=DiskFacts(1, 1, 12_000))
+    v = views.changed(v, 2, facts=DiskFacts(1, 1, 12_000))
     assert detail_of(v).first_revision == 12_000 + revision_bump.MARGIN
 
 
@@ -113,6 +111,6 @@ def test_rollback_keeps_highest_revision() -> None:
     failed = replace(
         record(first_revision=5000, previous_token="three", previous_number=3), confirmed=False
     )
-    v = test_plan.view(generation=failed, disk=Disk(token="four"))
-    v = test_plan.changed(v, 1, failure=Failure("four", "its disk is full"))
+    v = views.view(generation=failed, disk=Disk(token="four"))
+    v = views.changed(v, 1, failure=Failure("four", "its disk is full"))
     assert detail_of(v).first_revision == 5000

@@ -7,22 +7,12 @@ import pytest
 from cluster import plan
 from cluster.analysis import queries
 from cluster.model import steps
-from cluster.model import view as view_model
-from cluster.model.view import Alarm, RestartLock, Unit, View
+from cluster.model.view import Alarm, RestartLock, Unit
 from cluster.rules import alarms, stalls
 from simulation.membership import check
 from support.any_record import replace
-from unit.cluster.test_plan import changed, do, etcd, member, silent, view
-
-Fault = view_model.Fault
-
-
-def stalled(me: int, fault: Fault = Fault.HUNG, other=2, raft_leader=100, **values) -> View:
-    """Return the view from unit `me` of a cluster in which etcd-1 serves no reads."""
-    own = fault if me == 1 else Fault.NONE
-    members = (0, member(1, healthy=False, stalled=True), other)
-    seen = etcd(me, *members, fault=own, leader=raft_leader)
-    return changed(view(me, etcd=seen, **values), 1, fault=fault)
+from unit.cluster.rules.fault_views import Fault, stalled
+from unit.cluster.views import changed, do, etcd, member, silent, view
 
 
 def test_hung_member_gets_restart_lock_first():

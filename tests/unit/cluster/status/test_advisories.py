@@ -8,7 +8,7 @@ from cluster import plan
 from cluster.analysis import memory
 from cluster.model import advisory
 from cluster.model.advisory import Advisory, Topic
-from unit.cluster.test_plan import etcd, member, unit, view
+from unit.cluster.views import etcd, member, unit, view
 
 MIB, GIB = 1 << 20, 1 << 30
 SLIP, CRASH = Advisory(Topic.SLIP, "slip"), Advisory(Topic.CRASHES, "crash", "Remedy")

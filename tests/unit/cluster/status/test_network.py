@@ -7,8 +7,8 @@ import pytest
 from cluster import plan as planner
 from cluster.model.view import Disk, Service
 from support.any_record import replace
-from unit.cluster.status.test_reasons import is_listed
-from unit.cluster.test_plan import changed, etcd, member, record, silent, view
+from unit.cluster.status.reason_table import is_listed
+from unit.cluster.views import changed, etcd, member, record, silent, view
 
 WAITED = (("silent:1", 0.0),)
 NEW_CLUSTER = view(generation=record(0, 1, 2, confirmed=False), etcd=silent(), timers=WAITED)

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import functools
-import re
-
 import pytest
 
 import errors
@@ -15,22 +12,9 @@ from cluster.status import messages, reasons
 from hook import unit_status
 from simulation.membership import check
 from support.marks import quick_first
+from unit.cluster.status.reason_table import is_listed
 
 pytestmark = pytest.mark.usefixtures("untraced")
-SEPARATOR = "; "
-
-
-@functools.cache
-def pattern(message: str) -> re.Pattern[str]:
-    return re.compile(".*".join(map(re.escape, message.split("…"))), re.DOTALL)
-
-
-def is_listed(state: messages.State, message: str) -> bool:
-    """Return whether the table lists the message, or each of its parts, under this state."""
-    listed = [pattern(each) for each in reasons.REASONS[state.value].messages]
-    return any(each.fullmatch(message) for each in listed) or all(
-        any(each.fullmatch(part) for each in listed) for part in message.split(SEPARATOR)
-    )
 
 
 def test_every_hook_error_has_a_reason_key():

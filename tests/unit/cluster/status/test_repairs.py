@@ -13,7 +13,7 @@ from cluster.model.view import Alarm, Disk, Fault, Policy, RestartLock, Service,
 from cluster.status import repairs
 from simulation.membership import check
 from support.any_record import replace
-from unit.cluster.test_plan import blank, changed, etcd, fresh, member, record, silent, unit, view
+from unit.cluster.views import blank, changed, etcd, fresh, member, record, silent, unit, view
 
 LOCK = RestartLock("etcd/1", 1)
 DOWN = member(1, healthy=False)

@@ -27,8 +27,9 @@ from cluster.model.view import (
 from cluster.status import messages
 from cluster.status.messages import State
 from support.any_record import replace
-from unit.cluster.takeover.test_takeover_rules import JOINING, REMOVING, awaiting_takeover, during
-from unit.cluster.test_plan import (
+from unit.cluster.takeover.takeover_views import JOINING, REMOVING, awaiting_takeover, during
+from unit.cluster.upgrade.rollout_views import cluster, in_phase
+from unit.cluster.views import (
     STOPPED,
     changed,
     emptied,
@@ -40,7 +41,6 @@ from unit.cluster.test_plan import (
     unit,
     view,
 )
-from unit.cluster.upgrade.test_rollout import cluster, in_phase
 
 RUN = "juju run etcd/leader"
 RESTORE = f"{RUN} restore time=latest"

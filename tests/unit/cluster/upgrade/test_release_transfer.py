@@ -6,29 +6,22 @@ import pytest
 
 from cluster import plan
 from cluster.model import steps
-from cluster.model.view import Disk, ReleaseOffer, Releases, Service, Unit, View
+from cluster.model.view import ReleaseOffer, Releases, Unit
 from cluster.upgrade import rollout
 from support.any_record import replace
-from unit.cluster import test_plan as small
-from unit.cluster.upgrade.test_rollout import NEW, NEXT, OLD, Phase, cluster, in_phase
+from unit.cluster import views
+from unit.cluster.upgrade.rollout_views import (
+    JOINS,
+    NEW,
+    NEXT,
+    OLD,
+    Phase,
+    cluster,
+    in_phase,
+    newcomer,
+)
 
-JOINS = ["AddLearner", "Join", "CatchUp"]
 LOAN = ReleaseOffer(OLD, "https://m1:20000/snapshot.db", 1, "0" * 64)
-
-
-def newcomer(view: View, has: str) -> View:
-    """Return the same cluster as seen by a new fourth unit that has this release."""
-    own = small.unit(3, token=None, started=False, last_started=0)
-    etcd = replace(view.etcd, service=Service.STOPPED, local_id=None)
-    return replace(
-        view,
-        me=own.name,
-        leader=False,
-        units=(*view.units, own),
-        disk=Disk(),
-        etcd=etcd,
-        releases=Releases(has, has),
-    )
 
 
 @pytest.mark.parametrize(
@@ -53,24 +46,24 @@ def test_new_unit_requests_lowest_release(
         assert plan.plan(view).steps == (steps.RequestRelease(OLD),)
         assert "3.5.35" in plan.plan(view).message
     else:
-        assert small.do(view) == JOINS
+        assert views.do(view) == JOINS
 
 
 def test_unit_fetches_offer_and_joins() -> None:
-    view = small.changed(newcomer(cluster(to=NEXT), NEXT), 3, requested_release=OLD)
-    assert small.do(view) == []
+    view = views.changed(newcomer(cluster(to=NEXT), NEXT), 3, requested_release=OLD)
+    assert views.do(view) == []
     other = replace(LOAN, release=NEW)
-    view = small.changed(small.changed(view, 1, release_offer=LOAN), 2, release_offer=other)
+    view = views.changed(views.changed(view, 1, release_offer=LOAN), 2, release_offer=other)
     assert plan.plan(view).steps == (steps.FetchRelease((LOAN,)),)
-    assert small.do(replace(view, releases=Releases(OLD, NEXT, NEXT))) == JOINS
+    assert views.do(replace(view, releases=Releases(OLD, NEXT, NEXT))) == JOINS
 
 
 @pytest.mark.parametrize(("has", "step"), [("3.7.3-d", "RequestRelease"), (OLD, "Bootstrap")])
 def test_late_initial_member_gets_the_members_release(has: str, step: str) -> None:
-    view = newcomer(cluster(generation=small.record(0, 1, 2, 3)), has)
-    unstarted = replace(small.blank(3), name="etcd-3", learner=False)
+    view = newcomer(cluster(generation=views.record(0, 1, 2, 3)), has)
+    unstarted = replace(views.blank(3), name="etcd-3", learner=False)
     etcd = replace(view.etcd, members=(*view.etcd.members, unstarted))
-    assert small.do(replace(view, etcd=etcd)) == [step]
+    assert views.do(replace(view, etcd=etcd)) == [step]
 
 
 def test_local_release_needs_no_transfer():
@@ -84,13 +77,13 @@ def test_member_serves_while_requested() -> None:
     asked = replace(view, units=(*view.units, Unit("etcd/3", requested_release=OLD)))
     assert plan.plan(asked).steps == (steps.ServeRelease(OLD),)
     lent = Releases(OLD, NEXT, served=True)
-    assert small.do(small.changed(replace(asked, releases=lent), 1, release_offer=LOAN)) == []
-    assert small.do(replace(view, releases=lent)) == ["StopServingRelease"]
+    assert views.do(views.changed(replace(asked, releases=lent), 1, release_offer=LOAN)) == []
+    assert views.do(replace(view, releases=lent)) == ["StopServingRelease"]
 
 
 def test_upgrade_waits_for_new_member():
     view = in_phase(cluster(to=NEW), Phase.ROLLING, 0, 1, 2)
-    assert small.do(view) == ["RecordUpgrade"]
-    untold = small.changed(view, 2, token=None, release="", released_lock=0)
+    assert views.do(view) == ["RecordUpgrade"]
+    untold = views.changed(view, 2, token=None, release="", released_lock=0)
     well = ((rollout.healthy_timer_key(untold), view.now - 60),)
-    assert small.do(replace(untold, timers=well)) == []
+    assert views.do(replace(untold, timers=well)) == []

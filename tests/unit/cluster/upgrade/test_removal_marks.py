@@ -11,9 +11,9 @@ from commands.members import upgrade as actions
 from relations.peer import schema
 from simulation.membership import simulator
 from support.any_record import replace
-from unit.cluster import test_plan as small
-from unit.cluster.test_liveness import Events
-from unit.cluster.upgrade.test_route import V35, V36, cluster
+from unit.cluster import views
+from unit.cluster.juju_events import Events
+from unit.cluster.upgrade.route_views import V35, V36, cluster
 
 
 class MarkedWorld(simulator.World):
@@ -60,7 +60,7 @@ def test_marked_members_are_replaced_one_at_a_time(units: int, holder: int):
 
 def marked(**changes: object) -> View:
     """Return the view of etcd/1, which is marked on etcd/2 and has the lock in an upgrade."""
-    view = small.changed(cluster(V35, V36), 2, marked_removed=(101,))
+    view = views.changed(cluster(V35, V36), 2, marked_removed=(101,))
     values = {
         "me": "etcd/1",
         "leader": False,
@@ -79,12 +79,12 @@ def marked(**changes: object) -> View:
         {"upgrade": Upgrade(1, V35, V36, generation=1, paused=True)},
         {"policy": Policy(paused=True)},
         {"restart_lock": RestartLock()},
-        {"etcd": small.etcd(1, 0, 1, small.member(2, healthy=False))},
+        {"etcd": views.etcd(1, 0, 1, views.member(2, healthy=False))},
     ],
 )
 def test_marked_member_stays_unless_all_is_ready(changes: dict[str, object]):
-    assert "RemoveMember" in small.do(marked())
-    assert "RemoveMember" not in small.do(marked(**changes))
+    assert "RemoveMember" in views.do(marked())
+    assert "RemoveMember" not in views.do(marked(**changes))
 
 
 def test_check_names_the_member_and_passes():
@@ -94,7 +94,7 @@ def test_check_names_the_member_and_passes():
 
 
 def test_check_fails_if_the_only_member_is_marked():
-    view = small.changed(cluster(V35, V36), 0, marked_removed=(100,))
+    view = views.changed(cluster(V35, V36), 0, marked_removed=(100,))
     alone = replace(view.etcd, members=(view.etcd.members or ())[:1])
     result = actions.pre_upgrade_check(replace(view, units=view.units[:1], etcd=alone))
     assert "juju add-unit etcd" in result.text

@@ -2,53 +2,19 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from cluster import plan as planner
 from cluster.analysis import queries
-from cluster.model import generation, steps, upgrade_record
+from cluster.model import generation, steps
 from cluster.model.generation import Generation
 from cluster.model.rotation_record import Rotation
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import Disk, Failure, Policy, Releases, RestartLock, Service, Unit, View
 from cluster.upgrade import direct_switch, preflight, rollout
 from support.any_record import replace
-from unit.cluster import test_plan as small
-
-OLD, NEW, NEXT = "3.5.35-a", "3.5.36-b", "3.6.16-c"
-Phase = upgrade_record.Phase
-
-
-def cluster(me: int = 0, to: str = NEW, **values: Any) -> View:
-    """Return a view of three healthy units that run `OLD` and have staged `to`."""
-    units = tuple(small.unit(n, release=OLD, staged=to, member_id=100 + n) for n in range(3))
-    members = (small.member(n, version=upgrade_record.version_of(OLD)) for n in range(3))
-    base = small.view(me, units=units, etcd=small.etcd(me, *members), releases=Releases(OLD, to))
-    return replace(base, **values)
-
-
-def in_phase(view: View, phase: Phase, *done: int, settled: bool = True) -> View:
-    """Return the view with an upgrade in this phase, and these units on the new release."""
-    record = Upgrade(1, OLD, view.units[0].staged, phase, generation=1)
-    members = list(view.etcd.members or ())
-    for number in done:
-        values = {
-            "release": record.to,
-            "staged": "",
-            "previous_release": OLD,
-            "checked_upgrade": 1,
-            "released_lock": number,
-        }
-        view = small.changed(view, number, **values)
-        members[number] = replace(members[number], version=upgrade_record.version_of(record.to))
-    for number in {0, 1, 2} - set(done):
-        view = small.changed(view, number, checked_upgrade=1 if phase is Phase.ROLLING else 0)
-    etcd = replace(view.etcd, members=tuple(members))
-    view = replace(view, upgrade=record, etcd=etcd)
-    since = ((rollout.healthy_timer_key(view), view.now - 60 * settled),)
-    return replace(view, timers=since)
+from unit.cluster import views
+from unit.cluster.upgrade.rollout_views import NEW, NEXT, OLD, Phase, cluster, in_phase
 
 
 def test_staged_patch_starts_automatically() -> None:
@@ -68,7 +34,7 @@ def test_staged_patch_starts_automatically() -> None:
 )
 def test_policy_limits_automatic_upgrades(policy: str, to: str, begins: bool) -> None:
     view = cluster(to=to, policy=Policy(upgrades=policy))
-    assert small.do(view) == ["RecordUpgrade"] * begins
+    assert views.do(view) == ["RecordUpgrade"] * begins
 
 
 @pytest.mark.parametrize(
@@ -89,14 +55,14 @@ def test_path_check_names_next_release(runs: str, to: str, expected: str) -> Non
     members = (replace(m, version="") for m in view.etcd.members or ())
     view = replace(view, etcd=replace(view.etcd, members=tuple(members)))
     for number in range(3):
-        view = small.changed(view, number, release=runs)
+        view = views.changed(view, number, release=runs)
     assert expected in preflight._path_problem(view)
     assert bool(preflight._path_problem(view)) is bool(expected)
 
 
 def test_each_check_reports_its_problem() -> None:
     assert not any(gate.problem for gate in preflight.run_checks(cluster()))
-    view = small.changed(cluster(), 2, staged="")
+    view = views.changed(cluster(), 2, staged="")
     sick = replace((view.etcd.members or ())[1], healthy=False)
     members = (*(view.etcd.members or ())[:1], sick, *(view.etcd.members or ())[2:])
     view = replace(view, etcd=replace(view.etcd, members=members))
@@ -112,8 +78,8 @@ def test_each_check_reports_its_problem() -> None:
 
 def test_unit_dry_runs_first() -> None:
     view = in_phase(cluster(1), Phase.CHECKING)
-    assert small.do(view) == ["DryRun"]
-    assert small.do(small.changed(view, 1, checked_upgrade=1)) == []
+    assert views.do(view) == ["DryRun"]
+    assert views.do(views.changed(view, 1, checked_upgrade=1)) == []
 
 
 @pytest.mark.parametrize("staged", ["3.5.37-d", ""])
@@ -121,22 +87,22 @@ def test_other_release_cancels_upgrade(staged: str) -> None:
     """This includes attaching the running release, which is how an operator undoes a mistake."""
     view = in_phase(cluster(), Phase.CHECKING)
     for number in range(3):
-        view = small.changed(view, number, checked_upgrade=1)
-    (step,) = planner.plan(small.changed(view, 2, staged=staged)).steps
+        view = views.changed(view, number, checked_upgrade=1)
+    (step,) = planner.plan(views.changed(view, 2, staged=staged)).steps
     assert isinstance(step, steps.RecordUpgrade)
     assert step.record.phase is Phase.FAILED and "another release" in step.record.reason
 
 
 def test_running_release_counts_as_staged() -> None:
-    joined = small.changed(cluster(to=NEXT), 2, release=NEXT, staged="")
+    joined = views.changed(cluster(to=NEXT), 2, release=NEXT, staged="")
     assert preflight.staged_release(joined) == NEXT
-    assert preflight.staged_release(small.changed(cluster(), 2, staged="")) == ""
+    assert preflight.staged_release(views.changed(cluster(), 2, staged="")) == ""
 
 
 def test_followers_upgrade_first() -> None:
     view = in_phase(cluster(), Phase.CHECKING)
     for number in range(3):
-        view = small.changed(view, number, checked_upgrade=1)
+        view = views.changed(view, number, checked_upgrade=1)
     (step,) = planner.plan(view).steps
     assert isinstance(step, steps.RecordUpgrade) and step.record.phase is Phase.ROLLING
     granted = planner.plan(in_phase(cluster(), Phase.ROLLING)).steps
@@ -146,7 +112,7 @@ def test_followers_upgrade_first() -> None:
 def test_next_unit_waits_to_settle() -> None:
     """The lock is granted first, so that slow hooks on the leader add no delay."""
     view = in_phase(cluster(2), Phase.ROLLING, 1, settled=False)
-    assert small.do(replace(view, me="etcd/0", leader=True)) == ["Grant"]
+    assert views.do(replace(view, me="etcd/0", leader=True)) == ["Grant"]
     view = replace(view, restart_lock=RestartLock("etcd/2", 7))
     view = replace(view, timers=((rollout.healthy_timer_key(view), view.now - 7),))
     assert planner.plan(view).steps == (
@@ -167,13 +133,13 @@ def test_lagging_member_blocks_restart() -> None:
         members[1] = replace(members[1], raft_index=index)
         etcd = replace(view.etcd, members=tuple(members))
         seen = replace(view, etcd=etcd)
-        assert small.do(replace(seen, me="etcd/0", leader=True)) == leaders
-        assert small.do(replace(seen, restart_lock=RestartLock("etcd/2", 7))) == turn
+        assert views.do(replace(seen, me="etcd/0", leader=True)) == leaders
+        assert views.do(replace(seen, restart_lock=RestartLock("etcd/2", 7))) == turn
 
 
 def test_holder_restarts_with_release() -> None:
     view = in_phase(cluster(2), Phase.ROLLING, 1)
-    assert small.do(view) == []
+    assert views.do(view) == []
     view = replace(view, restart_lock=RestartLock("etcd/2", 7))
     assert planner.plan(view).steps == (steps.Restart(NEW),)
 
@@ -185,25 +151,25 @@ def test_unhealthy_member_releases_lock() -> None:
     etcd = replace(view.etcd, members=(sick, *(view.etcd.members or ())[1:]))
     for waited, planned in ((59, []), (61, ["ReleaseLock"])):
         since = ((queries.lock_timer_key(view), view.now - waited),)
-        assert small.do(replace(view, etcd=etcd, timers=since)) == planned
+        assert views.do(replace(view, etcd=etcd, timers=since)) == planned
 
 
 @pytest.mark.parametrize("phase", [Phase.ROLLING, Phase.RETURNING])
 def test_moved_unit_gets_lock_first(phase: Phase) -> None:
     """The other units cannot reach the moved member, and do not restart until it is healthy."""
     view = in_phase(cluster(), phase, *((0, 1, 2) if phase is Phase.RETURNING else ()))
-    moved = small.changed(view, 0, peer_url="https://198.18.9.9:2380")
+    moved = views.changed(view, 0, peer_url="https://198.18.9.9:2380")
     assert planner.plan(moved).steps == (steps.Grant("etcd/0", 1),)
 
 
 @pytest.mark.parametrize("phase", [Phase.ROLLING, Phase.RETURNING])
 def test_failed_release_switches_back(phase: Phase) -> None:
     view = in_phase(cluster(1), phase, 1)
-    etcd = small.silent(Service.FAILED, failure="it panics")
+    etcd = views.silent(Service.FAILED, failure="it panics")
     view = replace(view, etcd=etcd, releases=Releases(NEW, NEW, OLD))
     assert planner.plan(view).steps == (steps.SwitchBack(1, OLD, "it panics"),)
     moved = replace(view.releases, data="3.6.0")
-    assert "SwitchBack" not in small.do(replace(view, releases=moved))
+    assert "SwitchBack" not in views.do(replace(view, releases=moved))
 
 
 def test_large_database_extends_start() -> None:
@@ -221,12 +187,12 @@ def test_large_database_extends_start() -> None:
     ):
         since = ((rollout.start_timer_key(Upgrade(1, OLD, NEW)), view.now - waited),)
         seen = replace(view, releases=releases, timers=since, policy=policy)
-        found = small.do(seen)
+        found = views.do(seen)
         assert ("SwitchBack" in found) is planned
 
 
 def test_failure_rolls_back_other_units() -> None:
-    view = small.changed(
+    view = views.changed(
         in_phase(cluster(), Phase.ROLLING, 1, 2), 0, upgrade_failure=Failure("1", "it panics")
     )
     (step,) = planner.plan(view).steps
@@ -241,7 +207,7 @@ def test_raised_version_prevents_rollback(version: str, restarts: bool) -> None:
     view = in_phase(cluster(2, to=NEXT), Phase.RETURNING, 1, 2)
     releases = Releases(NEXT, NEXT, OLD, data=version)
     view = replace(view, restart_lock=RestartLock("etcd/2", 7), releases=releases)
-    assert small.do(view) == (["Restart"] if restarts else [])
+    assert views.do(view) == (["Restart"] if restarts else [])
 
 
 def test_impossible_rollback_finishes():
@@ -260,7 +226,7 @@ def test_impossible_rollback_finishes():
     assert step == steps.RecordUpgrade(replace(record, phase=Phase.FINISHED))
     earlier = replace(view.releases, data="3.5.0")
     back = replace(view, upgrade=record, releases=earlier)
-    assert small.do(back) == ["Grant"]
+    assert views.do(back) == ["Grant"]
 
 
 @pytest.mark.parametrize(
@@ -269,7 +235,7 @@ def test_impossible_rollback_finishes():
 )
 def test_failed_etcd_takes_later_patch(offered: str, answers: bool, takes: bool) -> None:
     view = cluster(1, to=offered, releases=Releases(OLD, offered))
-    failed = small.silent(Service.FAILED, failure="it panics")
+    failed = views.silent(Service.FAILED, failure="it panics")
     if answers:
         failed = replace(failed, members=view.etcd.members, leader=100)
     found = planner.plan(replace(view, etcd=failed)).steps
@@ -279,15 +245,15 @@ def test_failed_etcd_takes_later_patch(offered: str, answers: bool, takes: bool)
 @pytest.mark.parametrize(("done", "takes"), [((0,), False), ((0, 1), True)])
 def test_wiped_unit_joins_with_usable_release(done: tuple[int, ...], takes: bool) -> None:
     view = in_phase(cluster(2, to=NEXT), Phase.ROLLING, *done)
-    view = small.changed(view, 2, token=None, member_id=None, started=False, release="", staged="")
+    view = views.changed(view, 2, token=None, member_id=None, started=False, release="", staged="")
     lost = replace((view.etcd.members or ())[2], healthy=False, version="")
     members = (*(view.etcd.members or ())[:2], lost)
     etcd = replace(view.etcd, service=Service.STOPPED, members=members, local_id=None)
     view = replace(view, etcd=etcd, disk=Disk(), releases=Releases(OLD, NEXT))
-    assert small.do(view) == (["Switch"] if takes else ["RemoveMember"])
+    assert views.do(view) == (["Switch"] if takes else ["RemoveMember"])
     if takes:
         view = replace(view, releases=Releases(NEXT, NEXT, OLD))
-        assert small.do(view) == ["RemoveMember"]
+        assert views.do(view) == ["RemoveMember"]
 
 
 @pytest.mark.parametrize(
@@ -303,10 +269,10 @@ def test_incompatible_release_does_not_join(
     runs: str, has: str, offered: str, planned: list[str]
 ) -> None:
     """etcd 3.6 does not start on the learner records of early 3.5 releases."""
-    joiner = small.TestJoining().joiner(releases=Releases(has, offered))
+    joiner = views.joiner(releases=Releases(has, offered))
     for number in range(3):
-        joiner = small.changed(joiner, number, release=runs)
-    assert small.do(joiner) == planned
+        joiner = views.changed(joiner, number, release=runs)
+    assert views.do(joiner) == planned
     if not planned:
         assert "Attach a release" in planner.plan(joiner).message
 
@@ -315,7 +281,7 @@ def test_late_failure_keeps_others_upgraded() -> None:
     view = in_phase(cluster(to=NEXT), Phase.ROLLING, 0, 1)
     releases = Releases(NEXT, NEXT, OLD, data="3.6.0")
     view = replace(view, releases=releases)
-    view = small.changed(view, 2, upgrade_failure=Failure("1", "no room"))
+    view = views.changed(view, 2, upgrade_failure=Failure("1", "no room"))
     (step,) = planner.plan(view).steps
     assert isinstance(step, steps.RecordUpgrade) and step.record.phase is Phase.FINISHED
     reported = planner.plan(replace(view, upgrade=step.record)).advisories[0].message
@@ -327,7 +293,7 @@ def test_downgrade_converts_storage_first() -> None:
     view = cluster(to="3.4.45-d")
     record = Upgrade(1, OLD, "3.4.45-d", generation=1)
     for number in range(3):
-        view = small.changed(view, number, checked_upgrade=1)
+        view = views.changed(view, number, checked_upgrade=1)
     view = replace(view, upgrade=record)
     (step,) = planner.plan(view).steps
     assert isinstance(step, steps.RecordUpgrade) and step.record.phase is Phase.DOWNGRADING_STORAGE
@@ -349,18 +315,18 @@ def test_downgrade_converts_storage_first() -> None:
 @pytest.mark.parametrize("phase", [Phase.DOWNGRADING_STORAGE, Phase.FAILED])
 def test_downgrade_starts_stopped_etcd_first(phase: Phase) -> None:
     view = in_phase(cluster(to="3.4.45-d"), phase)
-    stopped = small.silent(Service.STOPPED)
-    assert small.do(replace(view, etcd=stopped)) == ["Start"]
+    stopped = views.silent(Service.STOPPED)
+    assert views.do(replace(view, etcd=stopped)) == ["Start"]
 
 
 def test_downgrade_yields_to_other_changes() -> None:
     """Otherwise the leader would repeat the conversion forever, and never finish the change."""
     view = in_phase(cluster(to="3.4.45-d"), Phase.DOWNGRADING_STORAGE)
-    assert small.do(view) == ["EnableDowngrade"]
-    stale = small.changed(view, 1, stale=True)
+    assert views.do(view) == ["EnableDowngrade"]
+    stale = views.changed(view, 1, stale=True)
     assert planner.plan(stale).steps == (steps.Grant("etcd/1", 1),)
-    leaves = small.changed(replace(view, dying=True), 0, alive=False)
-    assert small.do(leaves) == ["MoveLeader", "RemoveMember"]
+    leaves = views.changed(replace(view, dying=True), 0, alive=False)
+    assert views.do(leaves) == ["MoveLeader", "RemoveMember"]
 
 
 def test_failed_upgrade_is_not_retried() -> None:
@@ -411,7 +377,7 @@ def test_paused_upgrade_still_rolls_back() -> None:
     view = in_phase(cluster(), Phase.ROLLING, 1, 2)
     assert view.upgrade is not None
     view = replace(view, upgrade=replace(view.upgrade, paused=True))
-    (step,) = planner.plan(small.changed(view, 1, upgrade_failure=Failure("1", "it panics"))).steps
+    (step,) = planner.plan(views.changed(view, 1, upgrade_failure=Failure("1", "it panics"))).steps
     assert isinstance(step, steps.RecordUpgrade)
     assert (step.record.phase, step.record.paused) == (Phase.RETURNING, False)
     again = replace(view, upgrade=replace(step.record, paused=True))
@@ -434,7 +400,7 @@ def test_pause_releases_lock() -> None:
     assert view.upgrade is not None
     paused = replace(view.upgrade, paused=True)
     view = replace(view, upgrade=paused, restart_lock=RestartLock("etcd/1", 7))
-    assert small.do(view) == ["ReleaseLock"]
+    assert views.do(view) == ["ReleaseLock"]
 
 
 def test_large_database_extends_dry_run() -> None:
@@ -447,7 +413,7 @@ def test_large_database_extends_dry_run() -> None:
     for size, given_up in ((0, True), (8 * 10**9, False)):
         releases = replace(view.releases, size=size)
         late = replace(view, timers=since, releases=releases)
-        assert ("RecordUpgrade" in small.do(late)) is given_up
+        assert ("RecordUpgrade" in views.do(late)) is given_up
 
 
 def downgrading(phase: Phase, store: str) -> View:
@@ -455,7 +421,7 @@ def downgrading(phase: Phase, store: str) -> View:
     runs, older = "3.6.16-a", "3.5.36-b"
     view = cluster()
     for number in range(3):
-        view = small.changed(view, number, release=runs, staged=older, checked_upgrade=1)
+        view = views.changed(view, number, release=runs, staged=older, checked_upgrade=1)
     members = tuple(
         replace(m, version="3.6.16", storage_version=store) for m in view.etcd.members or ()
     )
@@ -492,7 +458,7 @@ def test_leftover_downgrade_is_cancelled(phase: Phase, generation: int, cancels:
 
 
 def test_join_waits_for_downgrade() -> None:
-    plan = planner.plan(enabled(small.TestJoining().joiner()))
+    plan = planner.plan(enabled(views.joiner()))
     assert [type(step) for step in plan.steps] == [steps.ScheduleReconcile]
     assert "downgrade" in plan.message
 
@@ -500,12 +466,12 @@ def test_join_waits_for_downgrade() -> None:
 def test_waiting_unit_does_not_block_downgrade() -> None:
     view = downgrading(Phase.DOWNGRADING_STORAGE, "3.6.0")
     view = replace(view, units=(*view.units, Unit("etcd/3")))
-    assert small.do(view) == ["EnableDowngrade"]
+    assert views.do(view) == ["EnableDowngrade"]
 
 
 def test_unreported_rollback_blocks_join():
     view = downgrading(Phase.FAILED, "3.6.0")
-    assert not direct_switch.may_join(small.changed(view, 0, release="3.5.36-b"), "3.5.36-b")
+    assert not direct_switch.may_join(views.changed(view, 0, release="3.5.36-b"), "3.5.36-b")
 
 
 def test_upgraded_storage_aborts_downgrade():
@@ -524,14 +490,14 @@ def test_patch_rescues_member_without_rollback() -> None:
     failed = replace(view.etcd, service=Service.FAILED, local_id=None)
     view = replace(view, etcd=failed, releases=Releases(NEXT, patch, OLD, "3.6"))
     assert direct_switch.patch_failed_member(view) == (steps.Switch(patch), steps.Start())
-    patched = small.changed(view, 1, release=patch, previous_release=NEXT)
+    patched = views.changed(view, 1, release=patch, previous_release=NEXT)
     assert not rollout.target_release(patched, patched.units[1]), "the unit must keep the patch"
 
 
 def test_downgrade_checks_highest_release() -> None:
-    view = cluster(to=OLD, etcd=small.etcd(0))
+    view = cluster(to=OLD, etcd=views.etcd(0))
     for number, release in enumerate((NEXT, NEXT, "3.7.3-d")):
-        view = small.changed(view, number, release=release)
+        view = views.changed(view, number, release=release)
     assert "etcd 3.6 first" in preflight._path_problem(view)
 
 
@@ -544,7 +510,7 @@ def restoring(view: View) -> View:
 
 def test_incompatible_initial_member_fails_restore() -> None:
     far = Releases("3.7.3-d", "3.7.3-d")
-    view = restoring(cluster(2, disk=Disk(), releases=far, etcd=small.silent()))
+    view = restoring(cluster(2, disk=Disk(), releases=far, etcd=views.silent()))
     stopped = replace(view.etcd, service=Service.STOPPED)
     (step,) = planner.plan(replace(view, etcd=stopped)).steps
     assert isinstance(step, steps.Fail)
@@ -554,33 +520,33 @@ def test_incompatible_initial_member_fails_restore() -> None:
 @pytest.mark.parametrize("phase", [phase for phase in Phase if phase.in_progress])
 def test_interrupted_upgrade_allows_restore_after_total_loss(phase: Phase) -> None:
     upgrade = Upgrade(1, "3.4.30-p", OLD, phase, generation=1, goal=NEXT)
-    view = small.fresh(
-        2, generation=small.record(0, 1, 2), upgrade=upgrade, releases=Releases(NEXT, NEXT)
+    view = views.fresh(
+        2, generation=views.record(0, 1, 2), upgrade=upgrade, releases=Releases(NEXT, NEXT)
     )
     assert "3.4.30" in direct_switch.describe_incompatible(view)
-    assert small.do(restoring(view)) == ["Prepare"]
+    assert views.do(restoring(view)) == ["Prepare"]
 
 
 @pytest.mark.parametrize(("own", "step"), [(NEXT, "Prepare"), ("3.7.3-d", "Fail")])
 def test_wiped_unit_prepares_again_only_with_a_close_release(own: str, step: str) -> None:
-    restored = small.record(0, 1, 2, source=generation.Source.BACKUP, confirmed=False)
-    view = small.fresh(2, generation=restored, releases=Releases(own, own))
+    restored = views.record(0, 1, 2, source=generation.Source.BACKUP, confirmed=False)
+    view = views.fresh(2, generation=restored, releases=Releases(own, own))
     for number in (0, 1):
-        view = small.changed(view, number, release=OLD, prepared=restored.token)
-    assert small.do(view) == [step]
+        view = views.changed(view, number, release=OLD, prepared=restored.token)
+    assert views.do(view) == [step]
 
 
 @pytest.mark.parametrize(("other", "withdrawn"), [(NEXT, False), ("3.7.3-d", True)])
 def test_distant_versions_withdraw_restore(other: str, withdrawn: bool) -> None:
-    view = small.changed(restoring(cluster()), 1, prepared="next")
-    view = small.changed(view, 2, prepared="next", release=other)
-    assert small.do(view) == (["Propose"] if withdrawn else ["Prepare"])
+    view = views.changed(restoring(cluster()), 1, prepared="next")
+    view = views.changed(view, 2, prepared="next", release=other)
+    assert views.do(view) == (["Propose"] if withdrawn else ["Prepare"])
 
 
 def test_rollback_keeps_old_release() -> None:
-    view = small.changed(cluster(1), 2, release=NEW)
+    view = views.changed(cluster(1), 2, release=NEW)
     assert view.generation
     back = replace(view.generation, number=3, source=generation.Source.PREVIOUS)
-    stopped, disk = small.silent(Service.STOPPED), Disk(retained=(back.token,))
+    stopped, disk = views.silent(Service.STOPPED), Disk(retained=(back.token,))
     view = replace(view, generation=back, etcd=stopped, disk=disk)
-    assert small.do(view) == ["PutBack", "Start"]
+    assert views.do(view) == ["PutBack", "Start"]

@@ -5,28 +5,14 @@ from __future__ import annotations
 import pytest
 
 from cluster import plan as planner
-from cluster.model import steps, upgrade_record
+from cluster.model import steps
 from cluster.model.upgrade_record import Phase, Upgrade
-from cluster.model.view import Policy, Releases, View
+from cluster.model.view import Releases
 from cluster.upgrade import preflight, rollout
 from support.any_record import replace
-from unit.cluster import test_plan as small
-from unit.cluster.upgrade.test_release_transfer import JOINS, newcomer
-
-V34, EARLY, V35, V36, V37 = "3.4.30-p", "3.5.16-p", "3.5.37-b", "3.6.18-b", "3.7.5-r"
-BUNDLED = (V35, V36)
-
-
-def cluster(runs: str, offered: str = "", policy: str = "patch") -> View:
-    """Return three healthy units. Without `offered`, they run the distribution's package."""
-    here = Releases(runs, offered or runs, bundled=BUNDLED, packaged=not offered)
-    units = tuple(
-        small.unit(n, release=runs, staged=here.staged, bundled=BUNDLED, member_id=100 + n)
-        for n in range(3)
-    )
-    members = (small.member(n, version=upgrade_record.version_of(runs)) for n in range(3))
-    etcd = small.etcd(0, *members)
-    return small.view(0, units=units, etcd=etcd, releases=here, policy=Policy(upgrades=policy))
+from unit.cluster import views
+from unit.cluster.upgrade.rollout_views import JOINS, newcomer
+from unit.cluster.upgrade.route_views import BUNDLED, EARLY, V34, V35, V36, V37, cluster
 
 
 @pytest.mark.parametrize(
@@ -52,7 +38,7 @@ def test_too_early_release_has_no_safe_route():
 
 
 def test_move_waits_until_every_unit_is_refreshed():
-    assert preflight.route(small.changed(cluster(V34), 2, bundled=())) == ()
+    assert preflight.route(views.changed(cluster(V34), 2, bundled=())) == ()
 
 
 @pytest.mark.parametrize(
@@ -120,7 +106,7 @@ def test_route_ends_after_failure_or_new_goal(offered: str, reason: str):
 def test_new_unit_joins_with_the_members_release(runs: str, expected: list[str]):
     view = newcomer(cluster(runs, V36, "none"), V36)
     view = replace(view, releases=Releases(V36, V36, bundled=BUNDLED))
-    assert small.do(view) == expected
+    assert views.do(view) == expected
 
 
 @pytest.mark.parametrize(("attached", "hides"), [("3.4.45-r", True), (V36, False), (V37, False)])

@@ -8,7 +8,7 @@ from cluster.model.view import Fault
 from etcd.admin import peer_port
 from hook.reconcile import packet_loss
 from support import fake_unit
-from unit.cluster.test_plan import etcd, member, unit
+from unit.cluster.views import etcd, member, unit
 
 STALLED, BOTH = member(0, healthy=False), ("etcd/1", "etcd/2")
 

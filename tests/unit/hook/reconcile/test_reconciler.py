@@ -22,7 +22,7 @@ from hook.context import local_state, repair_log
 from hook.reconcile import driver
 from hook.reconcile.driver import Reconciler, RemovalBlockedError
 from support import fake_unit
-from unit.cluster.test_plan import record
+from unit.cluster.views import record
 
 TOKEN = "0" * 32
 
