@@ -17,7 +17,7 @@ from tls import ca
 from tls.ca import CA, KeyType, Pair
 from tls.pem_files import TLSFiles
 from unit.relations.conftest import juju  # noqa: F401
-from unit.relations.test_old_ca import Unit
+from unit.relations.takeover_unit import Unit
 
 pytestmark = pytest.mark.slow
 

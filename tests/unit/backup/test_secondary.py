@@ -15,9 +15,9 @@ from backup.remote.settings import Settings
 from backup.secondary import ArchiveDiff
 from support import memory_store
 from support.any_record import replace
-from unit.backup.admin.test_operations import Folder
-from unit.backup.catalog.test_catalog import NOW, manifest
-from unit.backup.pitr.test_recovery_points import base, segment
+from unit.backup.fixed_catalog import Folder
+from unit.backup.pitr.sample_archive import base, segment
+from unit.backup.sample_manifests import NOW, manifest
 
 ALL = schedule.Retention()
 

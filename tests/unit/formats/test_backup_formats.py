@@ -18,7 +18,7 @@ from etcd.faults import check_reports
 from keeper.backups import shared_checks
 from relations.peer import schema
 from support.any_record import replace
-from unit.formats.test_stored_formats import assert_kept, keys_beside, load, recode, samples
+from unit.formats.stored_samples import assert_kept, keys_beside, load, recode, samples
 
 
 def backup_beside(path) -> Manifest:

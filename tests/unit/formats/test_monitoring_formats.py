@@ -13,7 +13,7 @@ from keeper import disk_watch, reporting
 from relations.peer import goal_state
 from relations.peer.relation import Peers
 from tls import scrapers
-from unit.formats.test_stored_formats import SAMPLES, assert_kept, load, recode, run_hook, samples
+from unit.formats.stored_samples import SAMPLES, assert_kept, load, recode, run_hook, samples
 
 
 @samples("repairs.json")

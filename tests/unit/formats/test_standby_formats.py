@@ -24,7 +24,7 @@ from keeper import mode_file
 from relations.peer.relation import Peers
 from support import memory_store
 from support.any_record import replace
-from unit.formats.test_stored_formats import assert_kept, keys_beside, load, run_hook, samples
+from unit.formats.stored_samples import assert_kept, keys_beside, load, run_hook, samples
 
 EXPORT = pathlib.Path(__file__).parents[1] / "hook" / "standby_samples" / "export.txt"
 

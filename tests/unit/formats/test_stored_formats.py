@@ -59,65 +59,26 @@ from hook.standby import export
 from keeper import fencing, mode_file
 from keeper.maintenance import store as maintenance_store
 from machine import files
-from machine.codec import Codec
 from relations import certificates, db
 from relations.etcd_client import EtcdClients
 from relations.etcd_client_schema import Answer
 from relations.haproxy import Haproxy
 from relations.peer import external_cas, goal_state, schema
 from relations.peer.relation import BUNDLED, PACKAGE, Peers
-from support.any_record import replace
 from tls import ca, certificate, csr, deadline, issued, revocation, store
+from unit.formats.stored_samples import (
+    SAMPLES,
+    assert_kept,
+    keys_beside,
+    load,
+    recode,
+    run_hook,
+    samples,
+)
 
-SAMPLES = pathlib.Path(__file__).parent / "samples"
 COMMITS = sorted(path.name for path in SAMPLES.iterdir())
 KEY = b"-----BEGIN PRIVATE KEY-----\nPLACEHOLDER\n-----END PRIVATE KEY-----\n"
 NAMES = ("etcd-0-1a2b3c4d", ["192.0.2.1", "localhost"])
-META = {
-    "name": "etcd",
-    "peers": {"cluster": {"interface": "etcd-cluster"}},
-    "requires": {
-        "certificates": {"interface": "tls-certificates"},
-        "haproxy-route-tcp": {"interface": "haproxy-route-tcp"},
-    },
-    "provides": {"db": {"interface": "etcd"}, "etcd-client": {"interface": "etcd_client"}},
-}
-
-
-def samples(*names: str) -> Any:
-    """Run a test with the `path` of each sample that has one of these names."""
-    paths = [path for name in names for path in sorted(SAMPLES.glob(f"*/{name}"))]
-    assert {path.name for path in paths} == set(names)
-    return pytest.mark.parametrize("path", paths, ids=lambda p: f"{p.parent.name}/{p.name}")
-
-
-def load(path: pathlib.Path) -> Any:
-    return json.loads(path.read_text())
-
-
-def assert_kept(stored: Any, written: Any, where: str = "") -> None:
-    """Assert that `written` has every key and value of `stored`, also inside nested JSON text."""
-    if isinstance(stored, str) and stored.startswith(("{", "[{")):
-        assert_kept(json.loads(stored), json.loads(written), where)
-    elif isinstance(stored, dict):
-        for key, value in stored.items():
-            assert key in written, f"{where}/{key} was lost"
-            assert_kept(value, written[key], f"{where}/{key}")
-    elif isinstance(stored, list):
-        for position, pair in enumerate(zip(stored, written, strict=True)):
-            assert_kept(*pair, f"{where}/{position}")
-    else:
-        assert (written, type(written)) == (stored, type(stored)), where
-
-
-def recode(module: Any, text: str) -> str:
-    """Decode and encode `text` with the module's only codec, for records that are private."""
-    (codec,) = (value for value in vars(module).values() if isinstance(value, Codec))
-    return codec.to_json(codec.read_json(text))
-
-
-def keys_beside(path: pathlib.Path) -> signing.Keys:
-    return signing.Keys.from_json(path.with_name("backup-keys.json").read_text())
 
 
 @pytest.mark.parametrize(
@@ -350,13 +311,6 @@ def test_stored_password_fingerprint_still_matches(path):
 
 
 # Databags and secrets.
-
-
-def run_hook(state: testing.State, act: Any) -> tuple[Any, testing.State]:
-    """Call `act(charm)` on the leader; return its result and the state after the hook."""
-    context = testing.Context(ops.CharmBase, meta=META, app_name="etcd")
-    with context(context.on.update_status(), replace(state, leader=True)) as manager:
-        return act(manager.charm), manager.run()
 
 
 # A sample record of efea249 fills every field of `detail`. A real record has only the fields of

@@ -20,7 +20,7 @@ from keeper import mode_file
 from relations.peer import schema
 from relations.peer.relation import Peers
 from tls.old_credentials import CLIENT, PEER, SERVER
-from unit.formats.test_stored_formats import SAMPLES, load, run_hook, samples
+from unit.formats.stored_samples import SAMPLES, load, run_hook, samples
 
 ENDPOINTS = ("https://192.0.2.21:2379", "https://[2001:db8::22]:2379")
 

@@ -27,16 +27,10 @@ from relations.peer.relation import Peers
 from support.any_record import replace
 from tls import certificate, renewal, store
 from tls.ca import CA, ClusterCAs, Pair
+from unit.relations.sample_identity import ADDRESS, UUID, cluster_cas, network
 
-UUID = "1a2b3c4d-0000-4000-8000-000000000000"
 NAME = "etcd-0-1a2b3c4d"
-ADDRESS = "198.18.0.10"
 MOVED = "198.18.0.11"
-
-
-@functools.cache
-def cluster_cas() -> ClusterCAs:
-    return ClusterCAs.create("etcd")
 
 
 @functools.cache
@@ -51,11 +45,6 @@ def issued(name: str, sans: tuple[str, ...]) -> Pair:
 
 def sans(address: str) -> tuple[str, ...]:
     return certificate.normalize_sans((address, *certificate_manager.LOOPBACK, "etcd-0"))
-
-
-def network(name: str, address: str) -> testing.Network:
-    bound = testing.BindAddress([testing.Address(address)])
-    return testing.Network(name, ingress_addresses=[address], bind_addresses=[bound])
 
 
 def ca_app_databag(csr: str, days: float = 365) -> dict[str, str]:

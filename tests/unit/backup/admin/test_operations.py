@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import pathlib
-import types
-
 import pytest
 
 from backup import verify, worker
@@ -12,52 +9,16 @@ from backup.admin import backup_table, operations, output
 from backup.catalog import listing as backup_listing
 from backup.catalog import owner
 from backup.catalog.listing import Listing
-from backup.catalog.manifest import Manifest
-from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
-from backup.catalog.write_access import Claimant
 from backup.remote import lsjson
 from backup.restore import fetch
 from backup.verify import Verification
 from support import memory_store
 from support.any_record import replace
-from unit.backup.catalog.test_catalog import NOW, manifest, signed_manifests
+from unit.backup.fixed_catalog import CLAIMANT
+from unit.backup.sample_manifests import NOW, manifest, signed_manifests
 
-CLAIMANT = Claimant("etcd", "prod", "01234567-89ab", "t")
 THEIRS = owner.Owner("etcd", "stage", "76543210-89ab", "abc", "theirs")
-
-
-class Folder(Catalog):
-    """A catalog with a fixed listing, which records deletes."""
-
-    def __init__(self, listing: Listing) -> None:
-        self.listing = listing
-        self.deleted: list[str] = []
-
-    def read(self) -> Listing:
-        return self.listing
-
-    def delete(self, manifest: Manifest) -> None:
-        self.deleted.append(manifest.id)
-
-
-@pytest.fixture
-def ours(monkeypatch: pytest.MonkeyPatch):
-    folder = Folder(Listing(()))
-    monkeypatch.setattr(operations.Operations, "_catalog", lambda *_: folder)
-    archived = types.SimpleNamespace(list_segments=tuple)
-    monkeypatch.setattr(operations.Operations, "archive", lambda *_: archived)
-    monkeypatch.setattr(operations.time, "time", lambda: NOW)
-    commands = operations.Operations(
-        remote=memory_store.Store(),  # type: ignore[arg-type]
-        folder="shared",
-        about=None,
-        workdir=pathlib.Path("/nowhere"),
-        cluster=worker.Cluster((), "", None),  # type: ignore[arg-type]
-        retention="last=1",
-        claimant=CLAIMANT,
-    )
-    return commands, folder
 
 
 def test_delete_is_rejected_in_a_foreign_folder(ours):

@@ -18,26 +18,15 @@ from backup.remote import error_map, lsjson
 from backup.remote.error_map import RemoteError
 from support import memory_store
 from support.any_record import replace
-
-NOW = 1_795_000_000.0
-CONTENT = b"0123456789"
-
-
-def manifest(at: float = NOW, revision: int = 7, **changes) -> Manifest:
-    plain = {"cluster_id": 0xCDF818194E3A8C32, "members": ("etcd-0", "etcd-1")}
-    return memory_store.manifest(at, revision, CONTENT, **{**plain, **changes})
-
-
-def entries(*manifests: Manifest) -> list[lsjson.Entry]:
-    found = []
-    for each in manifests:
-        found.append(lsjson.Entry(each.file, each.stored_size, NOW))
-        found.append(lsjson.Entry(f"{each.id}.json", 500, NOW))
-    return found
-
-
-def texts(*manifests: Manifest) -> dict[str, str]:
-    return {f"{each.id}.json": each.to_json() for each in manifests}
+from unit.backup.sample_manifests import (
+    CONTENT,
+    KEYS,
+    NOW,
+    entries,
+    manifest,
+    signed_manifests,
+    texts,
+)
 
 
 def test_manifest_round_trip():
@@ -255,13 +244,6 @@ def test_partial_owner_file_is_leftover_after_a_day(part):
     old = backup_listing.build_listing([*listed, later], texts(one), NOW + 2 * 86400)
     assert old.leftovers == (f"snapshots/{name}",)
     assert not [told for told in old.problems if "ignored" in told and "owner" in told]
-
-
-KEYS = Keys().rotated(NOW)
-
-
-def signed_manifests(*manifests: Manifest, keys: Keys = KEYS) -> dict[str, str]:
-    return {f"{each.id}.json": each.to_json(keys, NOW) for each in manifests}
 
 
 def test_only_signed_manifests_are_authentic():

@@ -14,7 +14,7 @@ from backup.catalog.write_access import Claimant, find_access
 from backup.remote import lsjson
 from support import memory_store
 from support.any_record import replace
-from unit.backup.catalog.test_catalog import NOW, manifest
+from unit.backup.sample_manifests import NOW, manifest
 
 OURS = Claimant("etcd", "prod", "01234567-89ab", "token", "")
 THEIRS = owner.Owner("etcd", "stage", "76543210-89ab", "abc", "theirs")

@@ -12,10 +12,8 @@ from backup.catalog.listing import Listing
 from backup.remote import error_map, lsjson
 from backup.remote.error_map import RemoteError
 from support import memory_store
-from unit.backup.admin.test_operations import ours
-from unit.backup.catalog.test_catalog import NOW, entries, manifest, texts
+from unit.backup.sample_manifests import NOW, entries, manifest, texts
 
-__all__ = ["ours"]
 PIN = pins.Pin("before the upgrade", "etcd/0", NOW)
 
 

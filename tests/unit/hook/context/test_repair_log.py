@@ -16,7 +16,7 @@ from commands.members import cluster_commands
 from hook.context import repair_log
 from keeper.maintenance import store
 from support import fake_host, fake_unit
-from unit.commands.test_action_states import Etcd, Situation
+from unit.commands.fake_etcd import Etcd, Situation
 
 REPLACED = Repair(1_700_000_000, "data", "replaced the data of etcd/1", "it differs")
 STORED = (

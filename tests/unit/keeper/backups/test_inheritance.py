@@ -9,7 +9,7 @@ from backup.catalog.owner import Heartbeat, Owner
 from support import memory_store
 from support.any_record import replace
 from support.scheduled_unit import HOUR, Unit
-from unit.keeper.backups.test_replicator import Copied
+from unit.keeper.backups.replicated_remotes import Copied
 
 IDENTITY = {"application": "second", "model": "test", "model_uuid": "0123"}
 PRODUCTION = Owner("etcd", "prod", "7654", "abc", "theirs")
