@@ -7,7 +7,7 @@ import contextlib
 import backup_parts
 import pytest
 from archive_site import wait_until
-from test_backup_keeper import Unit, write
+from keeper_unit import Unit, write
 
 from backup.pitr.archive import Archive
 from cluster.model.view import Alarm

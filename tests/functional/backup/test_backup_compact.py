@@ -6,7 +6,7 @@ import os
 import time
 
 import pytest
-from test_backup_end_to_end import FOLDER, stored, take
+from single_backup import FOLDER, stored, take
 
 from backup import create, verify
 from backup.admin import output

@@ -7,9 +7,9 @@ import time
 import backup_parts as parts
 import pytest
 import store_proxy
-from test_backup_end_to_end import reach as reach_etcd
-from test_backup_keeper import Unit, write
-from test_backup_stores import reach
+from keeper_unit import Unit, write
+from proxied_store import reach
+from single_backup import reach as reach_etcd
 
 from backup import schedule
 from backup.admin import diff, operations, restore_target

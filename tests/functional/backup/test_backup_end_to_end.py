@@ -16,9 +16,10 @@ from typing import TYPE_CHECKING
 
 import backup_parts as parts
 import pytest
+from single_backup import ABOUT, FOLDER, reach, stored, take
 
 import errors
-from backup import create, verify, worker
+from backup import create, verify
 from backup.admin import operations, output
 from backup.catalog import compression, repository
 from backup.catalog import manifest as backup_manifest
@@ -43,30 +44,6 @@ if TYPE_CHECKING:
 
     from etcd.server.temporary import Member
     from functional import signing
-
-ABOUT = create.Origin("etcd/0", pathlib.Path("/nonexistent"), highest_revision=10**9)
-FOLDER = "model-01234567/etcd"
-
-
-def reach(etcd, *endpoints: str) -> worker.Cluster:
-    return worker.Cluster(endpoints, etcd.endpoint, etcd.config.server_tls)
-
-
-def take(etcd, remote, tmp_path, **options) -> Manifest:
-    with etcd.client() as client:
-        return create.create_backup(
-            client,
-            reach(etcd, etcd.endpoint),
-            Catalog(remote, FOLDER),
-            tmp_path / "work",
-            ABOUT,
-            lock=tmp_path / "lock",
-            **options,
-        )
-
-
-def stored(manifest: Manifest) -> RemoteBackup:
-    return fetch.source_of(FOLDER, manifest)
 
 
 @pytest.fixture(scope="module")

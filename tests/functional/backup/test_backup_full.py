@@ -7,8 +7,8 @@ import time
 from typing import TYPE_CHECKING
 
 import backup_parts as parts
+import keeper_unit
 import pytest
-import test_backup_keeper as keeping
 
 import errors
 from keeper.backups import policy
@@ -53,7 +53,8 @@ def full(
 def test_one_keeper_takes_backups_under_nospace(full, local, tmp_path):
     (tmp_path / "remote.json").write_text(local.settings.to_json())
     units = [
-        keeping.Unit(each, tmp_path, number, verify_every=0) for number, each in enumerate(full)
+        keeper_unit.Unit(each, tmp_path, number, verify_every=0)
+        for number, each in enumerate(full)
     ]
     for unit in units:
         unit.write(replace(unit.config, interval=20.0))
@@ -75,7 +76,7 @@ def test_one_keeper_takes_backups_under_nospace(full, local, tmp_path):
         assert "an alarm blocks writes" in first.summary(time.time())
         with full[0].client() as online:
             online.delete("/fill/0")
-        again = keeping.Unit(full[int(followers[1][-1])], tmp_path, 9, verify_every=0)
+        again = keeper_unit.Unit(full[int(followers[1][-1])], tmp_path, 9, verify_every=0)
         again.write(replace(again.config, member=followers[1], interval=1.0, unit="etcd/9"))
         units.append(again)
         second = again.until(lambda s: s.count == 2)

@@ -5,12 +5,12 @@ from __future__ import annotations
 import signal
 import subprocess
 import time
-from typing import TYPE_CHECKING
 from unittest.mock import ANY
 
 import pytest
+from keeper_unit import Unit, write
 
-from backup import keeper_files, keeper_status, schedule, worker
+from backup import keeper_status, schedule, worker
 from backup.catalog import owner
 from backup.catalog.listing import Listing
 from backup.catalog.repository import Catalog
@@ -19,64 +19,12 @@ from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from backup.verify import InconclusiveError, VerificationError
 from keeper.backups import election, policy
-from keeper.backups.scheduler import BackupScheduler
 from keeper.backups.verifier import Verifier
-from support import keeper_config, waiting
+from support import waiting
 from support.any_record import replace
 from support.ports import closed_port
 
 pytestmark = pytest.mark.slow
-
-if TYPE_CHECKING:
-    import pathlib
-
-    from etcd.server.temporary import Member
-
-
-class Unit:
-    """A keeper with its files, as on one unit."""
-
-    def __init__(self, etcd: Member, folder: pathlib.Path, number: int = 0, **changes) -> None:
-        self.folder = folder / f"unit-{number}"
-        self.folder.mkdir()
-        self.triggered, self.closed = 0, False
-        given = {"interval": 1.0, "workdir": str(self.folder / "work"), **changes}
-        tls = etcd.config.server_tls
-        self.config = keeper_config.build(
-            f"etcd/{number}", etcd.endpoint, tls=tls, folder=folder, **given
-        )
-        self.write(self.config)
-        self.keeper = BackupScheduler(
-            self.trigger_hook,
-            self.folder / "keeper.json",
-            self.folder / "status.json",
-            self.folder / "cache",
-            self.folder / "lock",
-            down=lambda: False,
-            closed=lambda: self.closed,
-        )
-
-    def trigger_hook(self) -> None:
-        self.triggered += 1
-
-    def write(self, config: keeper_files.Config) -> None:
-        (self.folder / "keeper.json").write_text(config.to_json())
-
-    def list_again(self) -> None:
-        """Have the next step list the remote, as a change of the configuration does."""
-        config = keeper_files.Config.read(self.folder / "keeper.json")
-        self.write(replace(config, is_leader=not config.is_leader))
-
-    def step(self) -> keeper_files.Status:
-        self.keeper.step()
-        return keeper_files.Status.read(self.folder / "status.json")
-
-    def until(self, what) -> keeper_files.Status:
-        deadline = time.monotonic() + waiting.TIMEOUT
-        while not what(status := self.step()):
-            assert time.monotonic() < deadline, status
-            time.sleep(0.1)
-        return status
 
 
 @pytest.fixture
@@ -92,11 +40,6 @@ def unit(etcd, remote, tmp_path, monkeypatch):
     made = Unit(etcd, tmp_path)
     yield made
     made.keeper.close()
-
-
-def write(etcd: Member, text: str = "x") -> int:
-    with etcd.client() as client:
-        return client.put("/key", text * 100)
 
 
 def test_backups_are_taken_and_verified(unit, etcd, remote, monkeypatch):

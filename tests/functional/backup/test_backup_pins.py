@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from test_backup_end_to_end import reach
-from test_backup_keeper import Unit, write
+from keeper_unit import Unit, write
+from single_backup import reach
 
 from backup.admin import operations
 from backup.catalog.repository import Catalog

@@ -9,6 +9,7 @@ from unittest import mock
 import backup_parts as parts
 import pytest
 import store_proxy
+from proxied_store import reach
 
 from backup.catalog.repository import Catalog
 from backup.remote import error_map, rclone
@@ -22,10 +23,6 @@ if TYPE_CHECKING:
     import pathlib
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("also_debian_rclone")]
-
-
-def reach(odd: store_proxy.StoreProxy, bucket: str, **changes: str) -> rclone.Remote:
-    return rclone.Remote(parts.s3_settings(bucket, odd.port, odd.ca, **changes))
 
 
 @pytest.mark.parametrize("size", [1000, 40 << 20], ids=["at once", "in parts"])

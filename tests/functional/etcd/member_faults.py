@@ -61,3 +61,23 @@ def blocked_log(cluster: etcd_cluster.Cluster, node: etcd_cluster.Node) -> Gener
         node.stop()
         os.close(pipe)
         node.log.unlink()
+
+
+VALUE = b"a value that no other key has"
+
+
+def corrupt_value(cluster, node) -> None:
+    """Change a value in the member's database, as a failing disk does. etcd keeps running."""
+    client = cluster.client(node)
+    assert client.get("kept").value == VALUE, "the member must have applied all earlier writes"
+    # A snapshot makes etcd commit now. A later commit would overwrite the damaged page.
+    client.snapshot(node.folder / "committed.db", node.client_url)
+    path = node.data_dir / "member" / "snap" / "db"
+    content = path.read_bytes()
+    assert VALUE in content
+    with path.open("r+b") as file:
+        at = content.find(VALUE)
+        while at >= 0:
+            file.seek(at)
+            file.write(b"x")
+            at = content.find(VALUE, at + 1)

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from test_alert_rules import BEFORE, MINUTES, firing, pytestmark  # noqa: F401
+from alert_scenarios import BEFORE, MINUTES, firing
+
+pytestmark = pytest.mark.needs("promtool from apt")
 
 GIB = 1 << 30
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from member_faults import VALUE, corrupt_value
 
 import errors
 from cluster.model import view
@@ -10,25 +11,6 @@ from cluster.model.view import Alarm
 from etcd.admin import hash_check
 from etcd.admin.hash_check import UndecidedError
 from etcd.server import exit_reason
-
-VALUE = b"a value that no other key has"
-
-
-def corrupt_value(cluster, node) -> None:
-    """Change a value in the member's database, as a failing disk does. etcd keeps running."""
-    client = cluster.client(node)
-    assert client.get("kept").value == VALUE, "the member must have applied all earlier writes"
-    # A snapshot makes etcd commit now. A later commit would overwrite the damaged page.
-    client.snapshot(node.folder / "committed.db", node.client_url)
-    path = node.data_dir / "member" / "snap" / "db"
-    content = path.read_bytes()
-    assert VALUE in content
-    with path.open("r+b") as file:
-        at = content.find(VALUE)
-        while at >= 0:
-            file.seek(at)
-            file.write(b"x")
-            at = content.find(VALUE, at + 1)
 
 
 def start_with_alarm(cluster, count: int, *corrupt: int):

@@ -11,7 +11,7 @@ import urllib.request
 
 import pytest
 from msgspec import structs
-from test_etcd_closed import LOOPBACK, Restored, handshake
+from restored_cluster import LOOPBACK, Restored, handshake
 
 from etcd.admin import peer_port
 from etcd.client import https

@@ -7,7 +7,7 @@ import threading
 
 import member_faults
 import pytest
-import test_etcd_corruption as damage
+from keeper_settings import keeper_file
 
 from backup import create, worker
 from cluster.model import view
@@ -16,7 +16,7 @@ from etcd.admin import hash_check
 from etcd.admin import health as admin_health
 from etcd.faults import check_reports, consistency, fault_reports
 from keeper import watchdog
-from support import keeper_config, memory_store
+from support import memory_store
 
 pytestmark = pytest.mark.slow
 
@@ -26,12 +26,6 @@ def _reports(tmp_path, monkeypatch):
     monkeypatch.setattr(fault_reports, "STALL", tmp_path / "stall.json")
     monkeypatch.setattr(fault_reports, "DATA", tmp_path / "divergence.json")
     monkeypatch.setattr(check_reports, "FILE", tmp_path / "data-check.json")
-
-
-def keeper_file(cluster, node):
-    path = cluster.folder / f"keeper-{node.name}.json"
-    path.write_text(keeper_config.build(local=node.client_url, tls=cluster.tls).to_json())
-    return path
 
 
 def check_data(cluster, node) -> Fault:
@@ -83,10 +77,10 @@ def test_member_that_skipped_raft_entries_is_detected_and_not_backed_up(cluster)
 def test_damaged_value_is_found_by_hash(cluster, monkeypatch):
     cluster.bootstrap(3)
     online = cluster.client()
-    revision = online.put("kept", damage.VALUE)
+    revision = online.put("kept", member_faults.VALUE)
     assert admin_health.check_health(online).to_results()["consistency"] == "same-hash"
     odd, good, _ = cluster.nodes
-    damage.corrupt_value(cluster, odd)
+    member_faults.corrupt_value(cluster, odd)
 
     health = admin_health.check_health(online)
     assert [e.endpoint for e in health.endpoints if not e.healthy] == [odd.client_url]

@@ -10,8 +10,7 @@ import time
 
 import member_faults
 import pytest
-import test_etcd_corruption as damage
-from test_member_faults import keeper_file
+from keeper_settings import keeper_file
 
 from backup import create, keeper_files, verify, worker
 from backup.restore import fetch
@@ -124,9 +123,9 @@ def test_backup_counts_as_the_check_of_both_members(cluster):
 
 
 def test_backup_names_the_damaged_member_and_fails_only_if_it_is_the_source(cluster):
-    cluster.bootstrap(3).client(timeout=30).put("kept", damage.VALUE)
+    cluster.bootstrap(3).client(timeout=30).put("kept", member_faults.VALUE)
     node = member_faults.follower(cluster)
-    damage.corrupt_value(cluster, node)
+    member_faults.corrupt_value(cluster, node)
     other, third = (each for each in cluster.nodes if each is not node)
     cluster.client(timeout=30).move_leader(cluster.client(third).status().member_id)
     odd, good = Unit(cluster, node), Unit(cluster, other)

@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 import random
 
+import member_faults
 import pytest
-import test_etcd_corruption as damage
 
 from backup import verify, worker
 from cluster.maintenance import blocking
@@ -44,9 +44,9 @@ def verify_snapshot(cluster, node, path):
 def test_routine_work_finds_damage_without_a_scan(cluster):
     client = cluster.bootstrap(3).client(timeout=30)
     odd, good, _ = cluster.nodes
-    revision = client.put("kept", damage.VALUE)
+    revision = client.put("kept", member_faults.VALUE)
     assert health.check_health(client).consistency == "same-hash"
-    damage.corrupt_value(cluster, odd)
+    member_faults.corrupt_value(cluster, odd)
 
     assert consistency.check_member(client, good.client_url).fault is Fault.NONE
     assert consistency.check_member(client, odd.client_url).fault is Fault.DIVERGED

@@ -1,0 +1,67 @@
+"""A keeper with its files, and writes for it to back up."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+from backup import keeper_files
+from keeper.backups.scheduler import BackupScheduler
+from support import keeper_config, waiting
+from support.any_record import replace
+
+if TYPE_CHECKING:
+    import pathlib
+
+    from etcd.server.temporary import Member
+
+
+class Unit:
+    """A keeper with its files, as on one unit."""
+
+    def __init__(self, etcd: Member, folder: pathlib.Path, number: int = 0, **changes) -> None:
+        self.folder = folder / f"unit-{number}"
+        self.folder.mkdir()
+        self.triggered, self.closed = 0, False
+        given = {"interval": 1.0, "workdir": str(self.folder / "work"), **changes}
+        tls = etcd.config.server_tls
+        self.config = keeper_config.build(
+            f"etcd/{number}", etcd.endpoint, tls=tls, folder=folder, **given
+        )
+        self.write(self.config)
+        self.keeper = BackupScheduler(
+            self.trigger_hook,
+            self.folder / "keeper.json",
+            self.folder / "status.json",
+            self.folder / "cache",
+            self.folder / "lock",
+            down=lambda: False,
+            closed=lambda: self.closed,
+        )
+
+    def trigger_hook(self) -> None:
+        self.triggered += 1
+
+    def write(self, config: keeper_files.Config) -> None:
+        (self.folder / "keeper.json").write_text(config.to_json())
+
+    def list_again(self) -> None:
+        """Have the next step list the remote, as a change of the configuration does."""
+        config = keeper_files.Config.read(self.folder / "keeper.json")
+        self.write(replace(config, is_leader=not config.is_leader))
+
+    def step(self) -> keeper_files.Status:
+        self.keeper.step()
+        return keeper_files.Status.read(self.folder / "status.json")
+
+    def until(self, what) -> keeper_files.Status:
+        deadline = time.monotonic() + waiting.TIMEOUT
+        while not what(status := self.step()):
+            assert time.monotonic() < deadline, status
+            time.sleep(0.1)
+        return status
+
+
+def write(etcd: Member, text: str = "x") -> int:
+    with etcd.client() as client:
+        return client.put("/key", text * 100)
