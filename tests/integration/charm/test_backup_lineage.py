@@ -11,11 +11,10 @@ import bucket
 import pytest
 import snapshots
 from cluster_under_test import ETCDCTL, Cluster, eventually
+from stored_backups import COPIES, STORE, list_files, list_segments, read_revision, restore
 
 pytestmark = [pytest.mark.slow, pytest.mark.minijuju, pytest.mark.timeout(1800)]
 
-STORE = "0"  # the machine that serves the buckets
-COPIES = f"{bucket.ROOT}/copies"
 LOCAL = f"{ETCDCTL} --endpoints=https://127.0.0.1:2379"
 CURRENT = "/var/lib/etcd/current"
 STATE = "var/lib/etcd/current var/lib/etcd-keeper"
@@ -32,12 +31,6 @@ def cluster(juju, etcd_charm) -> Cluster:
     return Cluster(juju).wait_healthy(1)
 
 
-def list_files(cluster: Cluster, folder: str, pattern: str = "*") -> set[str]:
-    """Return the name and the time of the last change of each file in a folder of the store."""
-    find = f"find {folder} -type f -name '{pattern}' -printf '%P %T@\\n' 2>/dev/null || true"
-    return set(cluster.shell(STORE, find).splitlines())
-
-
 def list_revisions(cluster: Cluster, folder: str) -> list[int]:
     """Return the revision of each backup in a folder of the store."""
     return [int(name.split("-r")[-1].split("-")[0]) for name in list_manifests(cluster, folder)]
@@ -45,10 +38,6 @@ def list_revisions(cluster: Cluster, folder: str) -> list[int]:
 
 def list_manifests(cluster: Cluster, folder: str) -> set[str]:
     return list_files(cluster, folder, "*Z-g*-r*.json")
-
-
-def list_segments(cluster: Cluster, folder: str) -> set[str]:
-    return {line.split()[0] for line in list_files(cluster, f"{folder}/archive")}
 
 
 def put_command(prefix: str, count: int) -> str:
@@ -61,10 +50,6 @@ def write(cluster: Cluster, prefix: str, count: int) -> None:
 
 def read_keys(cluster: Cluster, prefix: str) -> set[str]:
     return set(cluster.etcdctl(cluster.leader(), f"get --prefix --keys-only {prefix}").split())
-
-
-def read_revision(cluster: Cluster) -> int:
-    return cluster.status(cluster.leader())["header"]["revision"]
 
 
 def is_blocked(cluster: Cluster) -> bool:
@@ -85,14 +70,6 @@ def archive_into(cluster: Cluster, name: str, copy: str = "") -> str:
     cluster.put("started", name)
     eventually(lambda: list_segments(cluster, folder) and is_archived(cluster), every=3)
     return folder
-
-
-def restore(cluster: Cluster, **source: str) -> dict:
-    before = cluster.status(cluster.leader())["header"]["cluster_id"]
-    results = cluster.run("restore", wait=300, **source).results
-    print(results)
-    eventually(lambda: cluster.status(cluster.leader())["header"]["cluster_id"] != before, 400)
-    return results
 
 
 def test_new_application_leaves_its_namesakes_backups_alone(cluster, juju, etcd_charm):

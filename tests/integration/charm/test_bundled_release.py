@@ -17,6 +17,8 @@ import release
 import released_charms
 import releases as builds
 from cluster_under_test import Cluster, eventually
+from etcd_versions import BUNDLED, add_machines_with_3_4
+from unit_messages import messages
 
 from support import control_plane
 from tls.pem_files import TLSFiles
@@ -26,7 +28,6 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.slow
 
-BUNDLED = builds.pinned(builds.BUNDLED[-1])
 PID = "systemctl show etcd --property=MainPID --value"
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 
@@ -48,10 +49,6 @@ def altered(folder: pathlib.Path, version: str, change: Callable[[bytes], bytes]
         (programs / name).write_bytes(change((release.BUNDLED / name).read_bytes()))
     builds.write_tarball(programs, version, programs)
     return next(programs.glob("*.tar.gz"))
-
-
-def messages(cluster: Cluster) -> set[str]:
-    return {unit.workload_status.message for unit in cluster.units().values()}
 
 
 def test_cluster_follows_refreshes_under_other_names(juju_model, etcd_charm, tmp_path):
@@ -147,19 +144,6 @@ def test_refresh_installs_the_patch_without_a_failed_request(juju_model, etcd_ch
         assert messages(cluster) == {"Healthy with 3 known peers"}
         assert len(cluster.hashes()) == 1
         released_charms.check_refreshed(cluster)
-
-
-def add_machines_with_3_4(juju, count: int) -> list[str]:
-    """Add machines on which etcd 3.4 lies where Ubuntu 24.04's package puts it."""
-    if not (release.BUILT / "3.4").exists():
-        pytest.skip("the distribution has no etcd 3.4")
-    juju.cli("add-machine", "-n", str(count))
-    juju.wait(lambda now: all(m.juju_status.current == "started" for m in now.machines.values()))
-    machines = list(juju.status().machines)
-    for machine, name in itertools.product(machines, ("etcd", "etcdctl")):
-        juju.scp(release.built("3.4") / name, f"{machine}:{name}")
-        juju.ssh(machine, f"sudo install {name} /usr/bin/")
-    return machines
 
 
 @pytest.mark.parametrize("package", ["3.4", "distribution"])

@@ -13,8 +13,8 @@ import subprocess
 
 import pytest
 from cluster_under_test import Cluster, eventually
-from test_migration import binary, listening
-from test_rollback import SPOIL
+from host_etcd import binary, listening
+from restore_faults import SPOIL
 
 from etcd.server import temporary
 from support import snapshot_archives

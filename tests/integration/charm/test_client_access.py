@@ -4,32 +4,35 @@ from __future__ import annotations
 
 import contextlib
 import json
-import pathlib
 from typing import TYPE_CHECKING
 
 import pytest
 from cluster_under_test import Cluster, eventually
+from requirers import (
+    APPLICATION_CA,
+    CHARMS,
+    DB_ETCDCTL,
+    ROOT,
+    await_in_use,
+    await_status,
+    etcdctl,
+    install,
+    listed,
+    new_certificate,
+)
 
 from cluster.access.model import Refusal
 from etcd.client.api import Client
 from minijuju.machines import image
 from minijuju.testing import packing
-from tls import certificate, pem_files
-from tls.ca import CA, Usage
+from tls import pem_files
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-ROOT = pathlib.Path(__file__).parents[3]
-CHARMS = ROOT / "tests" / "support" / "charms"
 MACHINES = {"old": "1", "new": "2", "consumer": "0"}
 """The machine of each application. `old` speaks version 0, and `new` speaks version 1."""
 REQUIRERS = ("old", "new")
-APPLICATION_CA = CA.create("CA of the applications")
-DB_ETCDCTL = """#!/bin/sh
-cd /var/lib/consumer/settings
-exec etcdctl --cacert=ca.pem --cert=cert.pem --key=key.pem --endpoints="$MEMBER" "$@"
-"""
 WRITER = """#!/bin/sh
 # Write twice a second, over a new connection. A write fails if no member accepts it.
 cd "/var/lib/$1" && shift
@@ -48,12 +51,6 @@ done
 rm stop
 """
 REJECTIONS = ("permission denied", "bad certificate", "unknown certificate", "x509")
-
-
-def new_certificate(name: str) -> dict[str, str]:
-    """Return a requirer's options for a new certificate, from a CA that etcd does not know."""
-    pair = APPLICATION_CA.sign(name, (), Usage.CLIENT)
-    return {"certificate": pair.cert.decode(), "key": pair.key.decode()}
 
 
 @pytest.fixture(scope="module")
@@ -79,38 +76,6 @@ def cluster(juju, etcd_charm, pack_charm, on_minijuju, tmp_path_factory) -> Clus
     await_status(cluster, "consumer", "active")
     install(cluster, "consumer", "etcdctl", DB_ETCDCTL)
     return cluster
-
-
-def install(cluster: Cluster, app: str, name: str, script: str) -> None:
-    path = f"/var/lib/{app}/{name}"
-    cluster.shell(f"{app}/0", f"cat > {path} <<'END'\n{script}END\nchmod +x {path}")
-
-
-def await_status(cluster: Cluster, app: str, current: str, start: str = "") -> None:
-    def reached(status) -> bool:
-        workload = status.apps[app].units[f"{app}/0"].workload_status
-        return workload.current == current and workload.message.startswith(start)
-
-    def failed(status) -> bool:
-        return any(unit.is_error for each in status.apps.values() for unit in each.units.values())
-
-    cluster.juju.wait(reached, error=failed, delay=2, successes=1, timeout=100)
-
-
-def await_in_use(cluster: Cluster, app: str, user: str, options: dict[str, str]) -> None:
-    """Wait until a requirer has switched to the certificate in `options`."""
-    fingerprint = certificate.fingerprint(options["certificate"].encode())
-    await_status(cluster, app, "active", f"{user} {fingerprint[:8]}")
-
-
-def etcdctl(cluster: Cluster, app: str, command: str, member: str = "") -> str:
-    """Run etcdctl with an application's credentials, and return its output or its error."""
-    script = f"MEMBER={member} /var/lib/{app}/etcdctl {command} 2>&1"
-    return cluster.shell(f"{app}/0", script, ok=False).strip()
-
-
-def listed(cluster: Cluster, kind: str) -> set[str]:
-    return set(cluster.etcdctl("etcd/0", f"{kind} list").split())
 
 
 @contextlib.contextmanager

@@ -11,9 +11,9 @@ import behind_haproxy
 import bundles
 import client_trust
 import pytest
-import test_client_access as access
+import requirers
 from cluster_under_test import Cluster, eventually
-from test_suspended_clients import await_access
+from requirers import await_access
 
 from minijuju.machines import image
 from minijuju.testing import packing
@@ -36,14 +36,14 @@ def deployed(juju, etcd_charm, easyrsa_charm, pack_charm, on_minijuju, tmp_path_
     juju.deploy(easyrsa_charm, "second-ca", to="0")
     python = (image.ensure() / "usr/bin/python3").readlink().name.removeprefix("python")
     library = packing.locked_libraries(
-        access.ROOT, "charm-data", tmp_path_factory.mktemp("library"), python
+        requirers.ROOT, "charm-data", tmp_path_factory.mktemp("library"), python
     )
-    config = {"prefix": "/new/", **access.new_certificate("new")}
-    requirer = pack_charm(access.CHARMS / "requirer-v1", files=library)
+    config = {"prefix": "/new/", **requirers.new_certificate("new")}
+    requirer = pack_charm(requirers.CHARMS / "requirer-v1", files=library)
     juju.deploy(requirer, "new", to="0", config=config)
     idle = {"src/write.py": "import signal\nsignal.pause()"}
-    juju.deploy(pack_charm(access.CHARMS / "consumer", files=idle), "consumer", to="0")
-    juju.deploy(pack_charm(access.CHARMS / "observer"), "observer")
+    juju.deploy(pack_charm(requirers.CHARMS / "consumer", files=idle), "consumer", to="0")
+    juju.deploy(pack_charm(requirers.CHARMS / "observer"), "observer")
     rclone = shutil.which("rclone", path=str(pathlib.Path(sys.executable).parent))
     juju.deploy(bundles.pack("s3", folder), to="1", resources={"rclone": str(rclone)})
     packages = {"packages": str(behind_haproxy.download_packages())}
@@ -112,7 +112,9 @@ def test_db_client_loses_access(cluster, departed):
     cluster.juju.integrate("consumer:db", "etcd:db")
     # The copy stays usable whatever the application does with its own files.
     cluster.shell(UNIT, "mkdir -p /var/lib/consumer/copy")
-    access.install(cluster, "consumer", "etcdctl", access.DB_ETCDCTL.replace("settings", "copy"))
+    requirers.install(
+        cluster, "consumer", "etcdctl", requirers.DB_ETCDCTL.replace("settings", "copy")
+    )
     script = (
         "set -e; id=$(relation-ids db | tail -1); cd /var/lib/consumer/copy; "
         f"for each in ca cert key; do relation-get -r $id client_$each {UNIT} > $each.pem; done; "
@@ -157,5 +159,5 @@ def test_client_in_another_model_loses_access(cluster):
     cluster.juju.integrate("new:etcd-client", "etcd:etcd-client")
     await_access(cluster, "new", expected=True)
     drop(cluster, "etcd-client")
-    assert "new" not in access.listed(cluster, "user")
+    assert "new" not in requirers.listed(cluster, "user")
     await_access(cluster, "new", expected=False)

@@ -6,17 +6,14 @@ import os
 
 import pytest
 from cluster_under_test import Cluster, eventually
+from large_database import LIVE, MIB, PID
 
-from cluster.maintenance import blocking
 from etcd.admin import lease_locks
 from etcd.client import metrics
 from etcd.client.api import Client
 from tls import pem_files
 
-MIB = 1 << 20
-LIVE = blocking.SMALL_DATABASE // MIB + 4  # MiB
 DATABASE = "/var/lib/etcd/current/etcd/member/snap/db"
-PID = "systemctl show etcd --property=MainPID --value"
 
 
 @pytest.fixture(scope="module")

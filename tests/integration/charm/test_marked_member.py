@@ -6,7 +6,7 @@ import pytest
 import release
 import released_charms
 from cluster_under_test import Cluster, eventually
-from test_bundled_release import BUNDLED
+from etcd_versions import BUNDLED
 
 pytestmark = pytest.mark.slow
 

@@ -5,31 +5,18 @@ from __future__ import annotations
 import os
 import pathlib
 import shutil
-import socket
 import subprocess
 import time
 from typing import TYPE_CHECKING
 
 import pytest
 from cluster_under_test import Cluster, eventually
+from host_etcd import binary, listening
 
 from etcd.server import temporary
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-
-ROOT = pathlib.Path(__file__).parents[3]
-
-
-def binary(name: str) -> str:
-    """Return the path of an etcd 3.4 binary, preferring the copy that the functional tests use."""
-    found = ROOT / "build" / "etcd-3.4" / name
-    return str(found) if found.exists() else str(shutil.which(name))
-
-
-def listening(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 @pytest.fixture(scope="module")

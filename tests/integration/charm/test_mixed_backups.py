@@ -11,8 +11,8 @@ import pytest
 import released_charms
 import snapshots
 from cluster_under_test import Cluster, eventually
-from test_backup_lineage import COPIES, STORE, list_segments, read_revision, restore
-from test_restore_mixed_revisions import refresh_unit, released_with_current_options
+from mixed_revisions import refresh_unit, released_with_current_options
+from stored_backups import COPIES, STORE, list_segments, read_revision, restore
 
 from backup.catalog.manifest import Manifest
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import released_charms
 from cluster_under_test import ETCDCTL, Cluster, eventually
-from test_large_database import LIVE, PID
-from test_restore_mixed_revisions import refresh_unit, released_with_current_options
+from large_database import LIVE, PID
+from mixed_revisions import refresh_unit, released_with_current_options
 
 COMPARE = "venv/bin/python -I src/launch.py keeper.hash_check /etc/etcd/keeper.json"
 

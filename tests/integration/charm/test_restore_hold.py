@@ -8,15 +8,15 @@ import time
 import bucket
 import jubilant
 import pytest
-from cluster_under_test import ETCDCTL, Cluster, eventually
-
-UNITS = 3
-CLOSED = "/var/lib/etcd/current/closed"
-PAUSE = "/etc/etcd-paused"
-PAUSE_STARTS = (
-    f"touch {PAUSE} && mkdir -p /etc/systemd/system/etcd.service.d && "
-    f"""printf '[Service]\\nExecStartPre=/bin/sh -c "while [ -e {PAUSE} ]; do sleep 0.2; done"' """
-    "> /etc/systemd/system/etcd.service.d/pause.conf && systemctl daemon-reload"
+from cluster_under_test import Cluster, eventually
+from restore_faults import (
+    CLOSED,
+    PAUSE,
+    PAUSE_STARTS,
+    UNITS,
+    accepts,
+    await_restored,
+    start_restore,
 )
 
 
@@ -39,27 +39,6 @@ def is_ready_and_closed(cluster: Cluster, unit: str) -> bool:
     """Return whether the unit runs unconfirmed data, and its member has reached a quorum."""
     check = f"test -e {CLOSED} && systemctl is-active --quiet etcd && echo READY"
     return "READY" in cluster.shell(unit, check, ok=False)
-
-
-def accepts(cluster: Cluster, unit: str, certificate: str) -> bool:
-    """Return whether a client that does not verify the server can read with this certificate."""
-    etcdctl = ETCDCTL.replace("/tls/client/", f"/tls/{certificate}/")
-    options = "--insecure-skip-tls-verify --command-timeout=1s --endpoints=https://127.0.0.1:2379"
-    return "READ" in cluster.shell(unit, f"{etcdctl} {options} get key && echo READ", ok=False)
-
-
-def start_restore(cluster: Cluster) -> None:
-    """Restore a snapshot in which `key` is `before`, over a cluster in which it is `after`."""
-    cluster.put("key", "before")
-    taken = cluster.run("snapshot").results["snapshot"]
-    cluster.put("key", "after")
-    cluster.run("restore", path=taken["path"])
-
-
-def await_restored(cluster: Cluster) -> None:
-    leader, read = cluster.leader(), "get --print-value-only key"
-    eventually(lambda: cluster.etcdctl(leader, read, ok=False).strip() == "before", timeout=240)
-    cluster.wait_healthy(UNITS)
 
 
 def test_restore_starts_each_member_once(cluster: Cluster, tmp_path: pathlib.Path):

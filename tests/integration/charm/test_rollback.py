@@ -6,15 +6,9 @@ import pathlib
 
 from cluster_under_test import ETCDCTL, Cluster, eventually
 from load import running
+from restore_faults import SPOIL
 
 UNITS = 3
-SPOIL = (
-    "systemd-run --quiet --unit=spoil --property=RuntimeMaxSec=120 sh -c '"
-    "while ! ls -d /var/lib/etcd/prepared/*/etcd/member/snap 2>/dev/null | grep -v part; "
-    "do sleep 0.05; done; "
-    "for f in /var/lib/etcd/prepared/*/etcd/member/snap/db; do "
-    "dd if=/dev/urandom of=$f bs=4096 count=8 conv=notrunc; done'"
-)
 
 
 def runs_unconfirmed(cluster: Cluster, unit: str) -> bool:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 import released_charms
-import test_client_access as access
+import requirers
 from cluster_under_test import Cluster, eventually
+from requirers import await_access
 
 from minijuju.machines import image
 from minijuju.testing import packing
@@ -21,25 +22,17 @@ def cluster(juju, etcd_charm, pack_charm, on_minijuju, tmp_path_factory) -> Clus
     juju.deploy(released_charms.pack("d2d8de25", etcd_charm), "etcd", config=config)
     python = (image.ensure() / "usr/bin/python3").readlink().name.removeprefix("python")
     target = tmp_path_factory.mktemp("library")
-    library = packing.locked_libraries(access.ROOT, "charm-data", target, python)
-    config = {"prefix": "/new/", **access.new_certificate("new")}
-    requirer = pack_charm(access.CHARMS / "requirer-v1", files=library)
+    library = packing.locked_libraries(requirers.ROOT, "charm-data", target, python)
+    config = {"prefix": "/new/", **requirers.new_certificate("new")}
+    requirer = pack_charm(requirers.CHARMS / "requirer-v1", files=library)
     juju.deploy(requirer, "new", to="0", config=config)
     idle = {"src/write.py": "import signal\nsignal.pause()"}
-    juju.deploy(pack_charm(access.CHARMS / "consumer", files=idle), "consumer", to="0")
+    juju.deploy(pack_charm(requirers.CHARMS / "consumer", files=idle), "consumer", to="0")
     juju.integrate("new:etcd-client", "etcd:etcd-client")
     cluster = Cluster(juju)
     cluster.says("etcd/0", "Healthy", 600)
     await_access(cluster, "new", expected=True)
     return cluster
-
-
-def await_access(cluster: Cluster, app: str, *, expected: bool) -> None:
-    (member,) = cluster.endpoints()
-    put = f"put /{app}/key value"
-    eventually(
-        lambda: (access.etcdctl(cluster, app, put, member) == "OK") is expected, 300, every=5
-    )
 
 
 def suspend_and_resume(cluster: Cluster, app: str, endpoint: str) -> str:
@@ -83,16 +76,16 @@ def test_refresh_keeps_extra_setting_that_is_now_refused(cluster):
 def test_library_regains_access(cluster):
     suspend_and_resume(cluster, "new", "etcd-client")
     await_access(cluster, "new", expected=True)
-    renewed = access.new_certificate("new")
+    renewed = requirers.new_certificate("new")
     cluster.juju.config("new", renewed)
-    access.await_in_use(cluster, "new", "new", renewed)
+    requirers.await_in_use(cluster, "new", "new", renewed)
     await_access(cluster, "new", expected=True)
 
 
 def test_db_client_regains_access(cluster):
     cluster.juju.integrate("consumer:db", "etcd:db")
     cluster.shell("consumer/0", "mkdir -p /var/lib/consumer")
-    access.install(cluster, "consumer", "etcdctl", access.DB_ETCDCTL)
+    requirers.install(cluster, "consumer", "etcdctl", requirers.DB_ETCDCTL)
     await_access(cluster, "consumer", expected=True)
     suspend_and_resume(cluster, "consumer", "db")
     await_access(cluster, "consumer", expected=True)

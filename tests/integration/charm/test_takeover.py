@@ -14,6 +14,7 @@ import pytest
 import release
 from cluster_under_test import Cluster, eventually
 from plain_etcd import KUBEADM_FIELDS, PlainEtcd
+from unit_messages import SERVING, all_say
 
 import errors
 from etcd.client.api import Client
@@ -27,12 +28,6 @@ if TYPE_CHECKING:
 pytestmark = [pytest.mark.slow, pytest.mark.minijuju]
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
-SERVING = "Serving alongside the old members"
-
-
-def all_say(cluster: Cluster, words: str) -> None:
-    for unit in eventually(cluster.units):
-        cluster.says(unit, words)
 
 
 def start(cluster: Cluster) -> dict:

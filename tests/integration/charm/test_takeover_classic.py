@@ -11,9 +11,9 @@ import pytest
 import reader
 import release
 from cluster_under_test import Cluster, eventually
+from etcd_versions import BUNDLED, add_machines_with_3_4
 from load import Load
-from test_bundled_release import BUNDLED, add_machines_with_3_4, messages
-from test_takeover import SERVING, all_say
+from unit_messages import SERVING, all_say, messages
 
 from etcd.client.api import Client
 from tls.pem_files import TLSFiles

@@ -24,9 +24,9 @@ sys.path[:0] = [str(TESTS / "integration" / "charm"), str(TESTS / "integration" 
 import bucket  # noqa: E402 - from the directories above
 import cluster_under_test  # noqa: E402
 import plain_etcd  # noqa: E402
+import shifted_clock  # noqa: E402
 import standbys  # noqa: E402
 import steps  # noqa: E402
-import test_clock  # noqa: E402
 
 from integration.consistency import records  # noqa: E402
 from integration.consistency.traffic import clients, run, wire  # noqa: E402
@@ -514,12 +514,12 @@ class Lab:
     def shift_clock(self, unit: str) -> None:
         """Set the clock of a unit's hooks and keeper an hour ahead, if there is a C compiler."""
         with tempfile.TemporaryDirectory() as folder:
-            if not test_clock.prepare(self.cluster, unit, pathlib.Path(folder)):
+            if not shifted_clock.prepare(self.cluster, unit, pathlib.Path(folder)):
                 self.say("cannot shift the clock without a C compiler")
                 return
         with self.acting("clock off by an hour", unit):
-            test_clock.shift(self.cluster, unit, 1 / 24)
-        self.after(lambda: test_clock.reset_clock(self.cluster, unit))
+            shifted_clock.shift(self.cluster, unit, 1 / 24)
+        self.after(lambda: shifted_clock.reset_clock(self.cluster, unit))
 
     def learn(self) -> None:
         """Record the units' locations before the traffic starts."""

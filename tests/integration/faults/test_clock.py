@@ -9,22 +9,18 @@ from __future__ import annotations
 
 import pathlib
 import shutil
-import subprocess
 import zipfile
 from typing import TYPE_CHECKING
 
 import pytest
 from cluster_under_test import Cluster, eventually
+from shifted_clock import DAY, build_library, prepare, reset_clock, shift
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
 pytestmark = pytest.mark.minijuju
 
-LIBRARY = "/usr/local/lib/clock.so"
-DAY = 86400
-KEEPER = "/run/systemd/system/etcd-keeper.service.d"
-CHARM = "/var/lib/juju/agents/unit-{}/charm"
 WAKE = "JUJU_DISPATCH_PATH=hooks/update-status ./dispatch"
 
 
@@ -36,21 +32,6 @@ def skewed(cluster: Cluster, tmp_path: pathlib.Path) -> Iterator[str]:
         pytest.skip("needs a C compiler")
     yield unit
     reset_clock(cluster, unit)
-
-
-def prepare(cluster: Cluster, unit: str, folder: pathlib.Path) -> bool:
-    """Build the library and install it on the unit. Return False if there is no C compiler."""
-    if shutil.which("cc") is None:
-        return False
-    cluster.juju.scp(str(build_library(folder)), f"{unit}:/tmp/clock.so")
-    cluster.shell(unit, f"install -m 755 /tmp/clock.so {LIBRARY}")
-    return True
-
-
-def build_library(folder: pathlib.Path) -> pathlib.Path:
-    source, library = pathlib.Path(__file__).with_name("clock.c"), folder / "clock.so"
-    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source], check=True, timeout=60)
-    return library
 
 
 def pack_ahead(charm: pathlib.Path, folder: pathlib.Path, days: int) -> pathlib.Path:
@@ -70,29 +51,6 @@ def pack_ahead(charm: pathlib.Path, folder: pathlib.Path, days: int) -> pathlib.
                 content = content.replace(b"\n", b"\n" + line.encode(), 1)
             copy.writestr(entry, content, zipfile.ZIP_STORED)
     return target
-
-
-def shift(cluster: Cluster, unit: str, days: int) -> None:
-    """Move the clock of the unit's hooks and keeper."""
-    fake = f"LD_PRELOAD={LIBRARY} CLOCK_OFFSET={days * DAY}"
-    lines = "".join(f"Environment={setting}\\n" for setting in fake.split())
-    dispatch = CHARM.format(unit.replace("/", "-")) + "/dispatch"
-    cluster.shell(
-        unit,
-        f"sed -i '2i export {fake}' {dispatch}; mkdir -p {KEEPER}; "
-        f"printf '[Service]\\n{lines}' > {KEEPER}/clock.conf; "
-        "systemctl daemon-reload; systemctl restart etcd-keeper",
-    )
-
-
-def reset_clock(cluster: Cluster, unit: str) -> None:
-    """Reset the unit's clock."""
-    dispatch = CHARM.format(unit.replace("/", "-")) + "/dispatch"
-    cluster.shell(
-        unit,
-        f"sed -i '/^export LD_PRELOAD/d' {dispatch}; rm -rf {KEEPER}; "
-        "systemctl daemon-reload; systemctl restart etcd-keeper",
-    )
 
 
 def run_update_status(cluster: Cluster, *units: str) -> None:
