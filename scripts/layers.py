@@ -1,6 +1,7 @@
 """Check that imports in src/ and minijuju follow their layers and form no cycle.
 
 Imports that are needed only for type annotations count too, because a reader has to follow them.
+Also check that nothing imports a test file.
 """
 
 from __future__ import annotations
@@ -48,6 +49,8 @@ MINIJUJU_LAYERS = {
     "model": "rules > store, bundle > records, charm, behaviour, formats, paths, times > errors",
 }
 MINIJUJU_FORBIDDEN = {"model": ("socket", "signal", "jubilant", "pytest")}
+RERUNS = {"test_core_on_next_base": "test_core"}
+"""The only test file that imports another. It runs the same tests again on other machines."""
 
 
 def _imports(tree: ast.Module) -> Iterator[str]:
@@ -140,11 +143,27 @@ def _find_cycle(graph: Mapping[str, set[str]]) -> list[str]:
     return next(filter(None, (visit(name, []) for name in sorted(graph))), [])
 
 
+def imports_of_test_files(*folders: pathlib.Path) -> list[str]:
+    """Return a message for each import of a test file by a module in these folders."""
+    paths = sorted(path for folder in folders for path in folder.rglob("*.py"))
+    tests = {path.stem for path in paths if path.stem.startswith("test_")}
+    found = []
+    for path in paths:
+        parts = {part for x in _imports(ast.parse(path.read_text())) for part in x.split(".")}
+        found += [
+            f"{path.name} imports {name}: move the shared code to a helper module"
+            for name in sorted(parts & tests)
+            if RERUNS.get(path.stem) != name
+        ]
+    return found
+
+
 def main() -> int:
     """Print the violations, and return 1 if there are any."""
     found = violations(read_imports(ROOT / "src"))
     minijuju = read_imports(ROOT / "minijuju" / "src" / "minijuju", "minijuju.")
     found += violations(minijuju, MINIJUJU_LAYERS, MINIJUJU_FORBIDDEN)
+    found += imports_of_test_files(ROOT / "tests", ROOT / "minijuju/tests", ROOT / "benchmarks")
     print("\n".join(found))
     return 1 if found else 0
 

@@ -90,3 +90,12 @@ def test_benchmarks_have_no_import_cycle():
     layers = script("layers")
     graph = layers.read_imports(ROOT / "benchmarks", "benchmarks.")
     assert layers.violations(graph, {}, {}) == []
+
+
+@pytest.mark.parametrize(
+    "statement", ["import test_a", "from test_a import view", "from unit import test_a as a"]
+)
+def test_import_of_test_file_is_reported(tmp_path: pathlib.Path, statement: str):
+    folder = built(tmp_path, test_a="import views", test_b=statement, views="")
+    (message,) = script("layers").imports_of_test_files(folder)
+    assert message.startswith("test_b.py imports test_a")
