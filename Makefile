@@ -22,14 +22,19 @@ VERSION :=
 .DEFAULT_GOAL := help
 .PHONY: help demo demo-down quick test test-all lint static format unit coverage histories functional clouds releases core core-package core-26-04 dist-check integration juju-four faults proof bench docs pack dist lock etcd-version clean setup setup-tests check-machines machines
 
+##@ Get started
+
 help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^##@ / {printf "%s%s\n", headings++ ? "\n" : "", substr($$0, 5)} \
+		/^[a-z0-9-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 demo: check-machines ## Deploy three units of etcd on this machine and show how to use them
 	@$(AS_ROOT) demo/demo up
 
 demo-down: ## Remove the demo
 	@$(if $(wildcard build/demo),$(AS_ROOT)) demo/demo down
+
+##@ Check a change
 
 quick: setup ## Run ruff and the fast unit tests (about a minute)
 	@$(AS_OWNER) $(PYTHON) -m ruff check --quiet .
@@ -38,9 +43,6 @@ quick: setup ## Run ruff and the fast unit tests (about a minute)
 
 test: setup-tests ## Run the checks that every change must pass (8 to 16 minutes)
 	@$(AS_TESTER) scripts/test
-
-test-all: machines ## Run every test suite, or continue a run that was stopped (hours)
-	@$(AS_ROOT) $(PYTHON) scripts/all_suites.py
 
 lint: setup ## Run the linters and the type checker, and build the manual
 	@$(AS_OWNER) scripts/lint
@@ -51,6 +53,11 @@ static: setup ## Run only the type checker
 format: setup ## Format the code
 	@$(AS_OWNER) $(PYTHON) -m ruff check --quiet --fix --exit-zero .
 	@$(AS_OWNER) $(PYTHON) -m ruff format .
+
+docs: setup ## Build the manual in build/docs; warnings and broken links are errors
+	@$(AS_OWNER) $(PYTHON) -m mkdocs build --strict --site-dir build/docs
+
+##@ Test suites without Juju
 
 unit: setup ## Run all unit tests (PYTEST="-k word" passes arguments to pytest)
 	@$(AS_OWNER) $(PYTHON) scripts/suite.py run unit $(PYTEST)
@@ -73,6 +80,8 @@ releases: machines ## Run the etcd and archive tests on each minor release from 
 	@$(AS_ROOT) $(PYTHON) scripts/releases.py
 	@$(AS_ROOT) $(PYTHON) scripts/suite.py run releases $(PYTEST)
 
+##@ Test suites on real machines
+
 core: pack ## Run the tests on real machines that are part of make test
 	@$(AS_ROOT) $(PYTHON) scripts/suite.py run core $(PYTEST)
 
@@ -81,9 +90,6 @@ core-package: pack ## Run the everyday operations on real machines with etcd-sou
 
 core-26-04: pack ## Run the core tests on machines like Ubuntu 26.04, and the move from 24.04
 	@$(AS_ROOT) $(PYTHON) scripts/suite.py run core-26-04 $(PYTEST)
-
-dist-check: machines ## Run make dist in a fresh clone, and follow the tutorial with its charm
-	@$(AS_ROOT) $(PYTHON) scripts/suite.py run dist-check $(PYTEST)
 
 integration: pack ## Run all tests of the packed charm and of minijuju on real machines
 	@$(AS_ROOT) $(PYTHON) scripts/suite.py run integration $(PYTEST)
@@ -98,6 +104,12 @@ faults: pack ## Run the long tests that kill hooks, machines and disks
 proof: pack ## Check what clients see while actions run under faults (PROOF=list names the cases)
 	@$(AS_ROOT) env PYTHONPATH=src:tests:scripts $(PYTHON) -m integration.consistency $(PROOF)
 
+dist-check: machines ## Run make dist in a fresh clone, and follow the tutorial with its charm
+	@$(AS_ROOT) $(PYTHON) scripts/suite.py run dist-check $(PYTEST)
+
+test-all: machines ## Run every test suite, or continue a run that was stopped (hours)
+	@$(AS_ROOT) $(PYTHON) scripts/all_suites.py
+
 ifneq ($(filter list page,$(BENCH)),)
 bench: setup
 	@$(PYTHON) -m benchmarks $(BENCH)
@@ -107,8 +119,13 @@ bench: pack ## Compare the charm with the same work by hand (BENCH=list, BENCH="
 	@$(AS_ROOT) env "PATH=$(CURDIR)/build/bin:$$PATH:$(CURDIR)/.venv/bin:$(CURDIR)/build/etcd-bundled" $(PYTHON) -m benchmarks $(BENCH)
 endif
 
-docs: setup ## Build the manual in build/docs; warnings and broken links are errors
-	@$(AS_OWNER) $(PYTHON) -m mkdocs build --strict --site-dir build/docs
+##@ Build and release
+
+pack: machines ## Build the charm for minijuju's machines
+	@$(AS_ROOT) $(PYTHON) scripts/pack.py
+
+dist: machines ## Write the files for Charmhub to dist/ (NAME=the charm's name there)
+	@$(AS_ROOT) $(PYTHON) scripts/dist.py "$(NAME)" $(if $(filter yes,$(ALLOW_OUTDATED)),--allow-outdated)
 
 lock: setup ## Pin the Python packages in uv.lock (LOCK=--upgrade takes the newest versions)
 	@$(AS_OWNER) uv lock $(LOCK)
@@ -117,15 +134,11 @@ etcd-version: setup ## Pin another etcd release for the charm and the tests (VER
 	@$(AS_OWNER) $(PYTHON) scripts/releases.py pin "$(VERSION)"
 	@$(AS_OWNER) $(PYTHON) scripts/generate_proto.py
 
-dist: machines ## Write the files for Charmhub to dist/ (NAME=the charm's name there)
-	@$(AS_ROOT) $(PYTHON) scripts/dist.py "$(NAME)" $(if $(filter yes,$(ALLOW_OUTDATED)),--allow-outdated)
-
-pack: machines ## Build the charm for minijuju's machines
-	@$(AS_ROOT) $(PYTHON) scripts/pack.py
-
 clean: demo-down ## Remove the demo and everything that was built in this folder
 	@[ ! -d build/home ] || $(AS_ROOT) env "MINIJUJU_HOME=$(CURDIR)/build/home" .venv/bin/minijuju down
 	@$(AS_OWNER) rm -rf build dist .venv .tox .pytest_cache .ruff_cache .hypothesis *.charm
+
+# The other targets need these, and `make help` does not list them.
 
 setup:
 	@$(AS_OWNER) scripts/setup python
