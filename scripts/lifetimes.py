@@ -8,7 +8,7 @@ from backup.catalog import listing, signing
 from backup.pitr import recovery_points
 from cluster.model import repair
 from hook.certificates import db_clients
-from hook.lifecycle import upgrade
+from hook.lifecycle import installed_releases
 from hook.standby import export
 from tls import ca, issued, renewal, revocation, scrapers
 
@@ -138,7 +138,7 @@ ROWS = (
     (
         "The previous etcd release and its snapshot",
         "One for each upgrade",
-        f"Bounded: deleted after {duration(upgrade.RETENTION)}.",
+        f"Bounded: deleted after {duration(installed_releases.RETENTION)}.",
     ),
     (
         "Logs",

@@ -24,7 +24,7 @@ from etcd.admin import old_cluster
 from etcd.changelog import events, leases
 from etcd.release import dry_run
 from etcd.server import config, config_check
-from hook.lifecycle import upgrade
+from hook.lifecycle import installed_releases
 from hook.standby import orders
 from keeper.archiver import poller, spool
 from keeper.archiver import process as archiver
@@ -242,7 +242,7 @@ def timeouts() -> Rows:
         ("For a new etcd release to start", scaled(rollout.START_TIMEOUT, disk)),
         (
             "After an upgrade, before the previous release and its snapshot are deleted",
-            duration(upgrade.RETENTION),
+            duration(installed_releases.RETENTION),
         ),
         (
             "For a member that is down, before space in a full database is freed without it",

@@ -125,3 +125,7 @@ class SettingError(OptionsError):
 
 class InstallError(EtcdError):
     """etcd cannot be installed from the given package or resource. Nothing was changed."""
+
+
+class BackupError(Error):
+    """An operation on the backups was rejected, and nothing was changed."""

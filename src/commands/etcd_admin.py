@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any
 
 import errors
 import progress
-from backup.admin.operations import BackupError
 from backup.restore import snapshot_file
 from cluster.analysis import queries
 from cluster.model import generation
@@ -24,6 +23,7 @@ from commands.framework.admin_host import AdminHost
 from commands.framework.result import CommandResult
 from commands.members import cluster_commands, endpoints
 from commands.recovery import restore_params, restore_wait
+from errors import BackupError
 from etcd.admin import formatting
 from etcd.datadir.root import DataRoot
 from etcd.server import service

@@ -52,7 +52,7 @@ from hook.certificates.manager import CertificateStatus, Keyring
 from hook.context import config_rollout
 from hook.context import unit as unit_context
 from hook.context.configurator import EtcdConfigurator
-from hook.lifecycle import admin_command, upgrade
+from hook.lifecycle import admin_command, installed_releases
 from hook.lifecycle.admin_command import AdminConfig
 from hook.reconcile import fast_path, join_progress
 from hook.reconcile.driver import Reconciler
@@ -326,7 +326,7 @@ def report_status(
     busy = certs.message or plan.steps or plan.timers or failure or clients.busy
     busy = busy or node.peers.rotations()  # No event announces a rotation's deadlines.
     if status.status == "active" and not busy and node.runs("record_idle"):
-        upgrade.clean_up(node)
+        installed_releases.clean_up(node)
         fast_path.record_idle_state(node, status.message, clients.relations)
     status = maintenance.amend_status(node, status)
     return structs.replace(status, advisories=advisory.rank(found))

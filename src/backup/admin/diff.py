@@ -205,7 +205,7 @@ def create_private(path: str) -> Generator[TextIO]:
             with os.fdopen(os.open(target.name, flags, 0o600, dir_fd=parent), "w") as file:
                 yield file
     except OSError as error:
-        raise operations.BackupError(f"Cannot write {path}: {error.strerror}") from error
+        raise errors.BackupError(f"Cannot write {path}: {error.strerror}") from error
 
 
 def _encode_value(found: responses.KeyValue | None) -> str | None:

@@ -11,7 +11,6 @@ import msgspec
 
 from backup import create
 from backup.admin import operations, restore_target
-from backup.admin.operations import BackupError
 from backup.admin.restore_target import RestoreTarget
 from backup.catalog import manifest
 from backup.continuity import newest
@@ -19,6 +18,7 @@ from backup.pitr import auth_history, recovery_points
 from backup.pitr.auth_history import AuthTarget
 from backup.pitr.recovery_points import RebuildPlan
 from backup.remote.error_map import RemoteError
+from errors import BackupError
 
 if TYPE_CHECKING:
     import pathlib

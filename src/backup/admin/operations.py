@@ -31,6 +31,7 @@ from backup.remote import rclone
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch
 from backup.verify import Verification
+from errors import BackupError
 from values import juju_run
 
 if TYPE_CHECKING:
@@ -42,10 +43,6 @@ if TYPE_CHECKING:
 
 _MAX_SUGGESTED = 5  # local snapshots in an error message
 _PRUNING_TIME = 600.0  # seconds that pruning may take after a backup
-
-
-class BackupError(errors.Error):
-    """An operation was rejected, and nothing was changed."""
 
 
 class Operations(msgspec.Struct, frozen=True):

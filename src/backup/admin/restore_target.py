@@ -97,7 +97,7 @@ def choose_at(
     """
     try:
         return _choose_remote(backups, revision, at, cluster_name)
-    except (operations.BackupError, RemoteError) as error:
+    except (errors.BackupError, RemoteError) as error:
         if cluster_name:
             raise
         return _choose_local(backups, revision, at, error)
@@ -114,7 +114,7 @@ def _choose_local(
             with _as_backup_error():
                 base = None if at is None else found.backup_at(at)
                 plan = RebuildPlan(base.revision, base) if base else found.plan_rebuild(revision)
-        except operations.BackupError as error:
+        except errors.BackupError as error:
             if backups.is_local_only and listing.manifests:
                 problem = error
             continue
@@ -185,7 +185,7 @@ def point_at(backups: operations.Operations, at: float) -> RecoveryPoint:
     """
     try:
         return _find_remote_point(backups, at)
-    except (operations.BackupError, RemoteError) as error:
+    except (errors.BackupError, RemoteError) as error:
         plan = _choose_local(backups, 0, at, error).plan
         return RecoveryPoint(plan.revision, plan.base.cluster_id)
 
@@ -242,16 +242,16 @@ def _needing_archive(backups: operations.Operations) -> Generator[None]:
     """Explain in an error why the local snapshots, if there are any, cannot be used instead."""
     try:
         yield
-    except (operations.BackupError, RemoteError) as error:
+    except (errors.BackupError, RemoteError) as error:
         if backups.is_local_only:
-            raise operations.BackupError(
+            raise errors.BackupError(
                 "This command needs the change archive, and so a remote for backups and the "
                 "option archive=true. Without them, undelete still finds deleted keys, and "
                 "diff-backup compares the cluster with a revision from list-backups"
             ) from error
         if not backups.local.read().manifests:
             raise
-        raise operations.BackupError(
+        raise errors.BackupError(
             f"{error}. This command needs the change archive, because a local snapshot does not "
             "record when keys changed. To compare a snapshot with the cluster, give its revision "
             "to diff-backup"
@@ -263,7 +263,7 @@ def _as_backup_error() -> Generator[None]:
     try:
         yield
     except RecoveryPointError as problem:
-        raise operations.BackupError(f"{problem}{_UNCHANGED}") from problem
+        raise errors.BackupError(f"{problem}{_UNCHANGED}") from problem
 
 
 def parse_point(revision: int, time_text: str) -> float | None:
@@ -287,7 +287,7 @@ def open_history(
     found = backups.recovery_points(cluster_name)
     place = backups.archive(cluster_name)
     if cluster_name and not (found.listing.manifests or found.segments):
-        raise operations.BackupError("; ".join(found.listing.problems))
+        raise errors.BackupError("; ".join(found.listing.problems))
     with create.work_directory(backups.workdir) as folder:
         yield HistoryReader(found, place, folder)
 

@@ -12,7 +12,6 @@ from msgspec import structs
 import progress
 from backup.admin import backup_table, diff, output, restore_target
 from backup.admin.diff import DiffSummary
-from backup.admin.operations import BackupError
 from backup.catalog import manifest
 from backup.catalog.listing import Listing
 from backup.pitr.history import Change
@@ -20,6 +19,7 @@ from backup.pitr.recovery_points import RecoveryPoints, Window
 from commands.framework import registry
 from commands.framework.host import Host
 from commands.framework.result import CommandResult
+from errors import BackupError
 from etcd.admin import formatting
 from etcd.client.api import Client
 from etcd.client.responses import KeyValue

@@ -12,10 +12,11 @@ import msgspec
 from msgspec import structs
 
 from backup import create, keeper_files, worker
-from backup.admin.operations import BackupError, Operations
+from backup.admin.operations import Operations
 from backup.local.catalog import LocalCatalog
 from cluster.model.mode import Mode, Stage
 from commands.framework import progress_bar
+from errors import BackupError
 from etcd.datadir.root import DataRoot
 from etcd.server import service
 from hook.lifecycle import admin_command

@@ -23,6 +23,7 @@ from etcd.offline import snapshot
 from etcd.storage import bbolt
 from hook.access import record as access_record
 from hook.backups import restore
+from hook.backups.sources import RestoreSources
 from hook.lifecycle import admin_command
 from hook.reconcile import fast_path
 from hook.standby import orders
@@ -104,7 +105,7 @@ def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:
         proposal = restore.build_proposal(
             node,
             source.detail,
-            known=lambda: charm.build_backups(node).highest_revision(),
+            known=lambda: RestoreSources(charm.build_backups(node)).highest_revision(),
             keep=params["target"],
             skip_backup=params["skip-backup"],
         )

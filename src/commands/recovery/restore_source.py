@@ -16,6 +16,7 @@ from cluster.model.generation import PointInTime, UnitSnapshot
 from commands.framework.action_base import CharmInterface, RefusedError
 from commands.recovery import snapshot_checks
 from hook.backups import restore
+from hook.backups.sources import RestoreSources
 from hook.lifecycle import install
 
 if TYPE_CHECKING:
@@ -24,7 +25,6 @@ if TYPE_CHECKING:
 
     from backup.restore.snapshot_file import VerifiedFile
     from cluster.model.generation import Snapshot
-    from hook.backups.manager import Backups
     from hook.context.unit import Node
 
 
@@ -92,18 +92,18 @@ def open_source(charm: CharmInterface, node: Node, params: Mapping[str, Any]) ->
 
 def _stored_source(charm: CharmInterface, node: Node, params: Mapping[str, Any]) -> Source:
     """Return the backup or the point in time that the parameters name."""
-    backups = charm.build_backups(node)
+    sources = RestoreSources(charm.build_backups(node))
     cluster_name = params.get("cluster-name", "")
     if params.get("backup-id"):
-        source = _backup_source(backups, params["backup-id"], cluster_name)
+        source = _backup_source(sources, params["backup-id"], cluster_name)
     elif latest.is_named(params.get("time")):
-        detail, note, warnings = backups.select_latest(cluster_name)
-        source = Source(detail, (note, backups.ownership_note(detail)), warnings=tuple(warnings))
+        detail, note, warnings = sources.select_latest(cluster_name)
+        source = Source(detail, (note, sources.ownership_note(detail)), warnings=tuple(warnings))
     else:
-        detail, note, warnings = backups.select_point_in_time(
+        detail, note, warnings = sources.select_point_in_time(
             params.get("revision", 0), params.get("time", ""), cluster_name
         )
-        source = Source(detail, (note, backups.ownership_note(detail)), warnings=tuple(warnings))
+        source = Source(detail, (note, sources.ownership_note(detail)), warnings=tuple(warnings))
     restore.check_quota(node, source.detail.size)
     if isinstance(source.detail, UnitSnapshot):
         chosen = listing.is_alias(str(params.get("backup-id") or params.get("time")))
@@ -123,14 +123,14 @@ def _check_local(node: Node, source: Source, detail: UnitSnapshot, *, explicit: 
     )
 
 
-def _backup_source(backups: Backups, wanted: str, cluster_name: str) -> Source:
+def _backup_source(sources: RestoreSources, wanted: str, cluster_name: str) -> Source:
     """Return a plain backup, with a note on the later revisions that it leaves out."""
-    detail, left_out = backups.select_backup(wanted, cluster_name)
+    detail, left_out = sources.select_backup(wanted, cluster_name)
     later = left_out.revisions
     notes = (
         f"backup {detail.id}, taken at {backup_time(detail.id)}",
         "" if later is None else f"{later} later revisions are left out",
-        backups.ownership_note(detail),
+        sources.ownership_note(detail),
     )
     return Source(detail, notes, warnings=left_out.warnings, left_out=later)
 

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+import json
 import shlex
 import urllib.parse
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from etcd.admin import formatting
 from values import addresses, sans
 from values.invalid import InvalidValueError, quote
 
@@ -72,7 +72,7 @@ def render(endpoints: Endpoints, form: str, domain: str = "") -> str:
     joined = ",".join(endpoints.urls)
     match form:
         case "json":
-            return formatting.to_json(endpoints.to_record())
+            return json.dumps(endpoints.to_record(), indent=2, sort_keys=True)
         case "shell":
             return f"export ETCDCTL_ENDPOINTS={shlex.quote(joined)}"
         case "srv":

@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING
 from msgspec import structs
 
 import errors
-from backup.admin.operations import BackupError, Operations
+from backup.admin.operations import Operations
 from backup.remote import rclone
+from errors import BackupError
 from etcd.admin import lease_locks
 from keeper import systemd_unit
 from keeper.backups import changes

@@ -29,7 +29,6 @@ from msgspec import structs
 import errors
 import progress
 from backup import create, keeper_files
-from backup.admin import operations
 from backup.local.store import LocalStore
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch, peer_transfer, snapshot_file, unpacker
@@ -51,7 +50,7 @@ from etcd.changelog import auth
 from etcd.datadir import root as data_root
 from etcd.datadir.stamp import Stamp
 from etcd.offline import in_place, salvage, snapshot
-from hook.lifecycle import upgrade
+from hook.lifecycle import installed_releases
 from machine import files, processes, procfs, waiting
 
 if TYPE_CHECKING:
@@ -190,7 +189,9 @@ def _check_outside_data(root: DataRoot, directory: pathlib.Path) -> None:
     Raises:
         errors.TargetError: it is inside etcd's data or one of the charm's working folders.
     """
-    cleared = (root.path / name for name in (*data_root.WORK_DIRS, upgrade.DRY_RUN_FOLDER))
+    cleared = (
+        root.path / name for name in (*data_root.WORK_DIRS, installed_releases.DRY_RUN_FOLDER)
+    )
     for own in (root.current, root.prepared_dir, root.kept_dir, *cleared):
         if directory.resolve().is_relative_to(own.resolve()):
             raise errors.TargetError(
@@ -239,8 +240,8 @@ def verified_file(
             file = snapshot_file.verify(
                 copy,
                 allow_missing_hash=allow_missing_hash,
-                empty=upgrade.no_unit_has_data(node),
-                awaited=upgrade.describe_awaited(node),
+                empty=installed_releases.no_unit_has_data(node),
+                awaited=installed_releases.describe_awaited(node),
             )
         check_quota(node, snapshot.database_size(copy.path))
         yield file
@@ -409,7 +410,7 @@ def build_proposal(
 
     Args:
         node: this unit, the Juju leader.
-        detail: the source, from `file_detail` or `Backups.select_backup`.
+        detail: the source, from `file_detail` or `RestoreSources.select_backup`.
         known: returns the highest revision in the backups. It is called only if the cluster is
             unreachable and `detail` lacks that revision.
         keep: the directory for the replaced data, or "" to keep it in the data root.
@@ -605,7 +606,9 @@ def _open_snapshot(
         _check_free_space(node, detail.size * 2 + MARGIN, detail.revision)
         path = _fetch(node, detail, directory, backups)
         snapshot.check_version(
-            path, empty=upgrade.no_unit_has_data(node), awaited=upgrade.describe_awaited(node)
+            path,
+            empty=installed_releases.no_unit_has_data(node),
+            awaited=installed_releases.describe_awaited(node),
         )
         _enable_auth_if_required(detail, path)
         # The size of a point in time is known only now. The quota is checked only if existing data
@@ -615,7 +618,7 @@ def _open_snapshot(
         yield path, bump
     except fetch.ReplayError as error:
         raise ReplayFailedError(str(error)) from error
-    except (RemoteError, operations.BackupError) as error:
+    except (RemoteError, errors.BackupError) as error:
         raise errors.EtcdError(str(error)) from error
     finally:
         shutil.rmtree(directory, ignore_errors=True)

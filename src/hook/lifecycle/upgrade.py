@@ -1,4 +1,4 @@
-"""This unit's part in an etcd upgrade: the dry run, the switch, the rollback and the clean-up."""
+"""This unit's part in an etcd upgrade: the dry run, the switch and the rollback."""
 
 from __future__ import annotations
 
@@ -11,10 +11,9 @@ from msgspec import structs
 
 import errors
 from backup import create
-from backup.restore import peer_transfer
 from cluster.analysis import queries
 from cluster.model import steps, upgrade_record, versions
-from cluster.model.view import Failure, Member, Releases
+from cluster.model.view import Failure, Member
 from cluster.upgrade import removal_marks
 from cluster.upgrade.preflight import Check
 from etcd.client.api import Client
@@ -25,8 +24,8 @@ from etcd.server import config as etcd_config
 from etcd.server import known_settings, service
 from hook.context import config_validation, configurator
 from hook.context.configurator import EtcdConfigurator
-from machine import files, systemd, writeback
-from relations.peer import relation
+from hook.lifecycle import installed_releases
+from machine import files, writeback
 from values import juju_run
 
 if TYPE_CHECKING:
@@ -37,30 +36,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-RETENTION = 86400.0  # seconds to keep the previous release and its snapshot
 LOG_SNAPSHOT_WAIT = 30.0
 """Seconds that etcd gets to write a raft snapshot, after it has loaded its database."""
-SNAPSHOT_NAME = "before-upgrade.db"
-"""A verified snapshot from before the last upgrade, in the data root of each unit."""
-DRY_RUN_FOLDER = "rehearsal"
-"""The folder in the data root that holds the dry run's copy of the data."""
-
-
-def observe_releases(node: Node) -> Releases:
-    """Return the etcd releases on this machine."""
-    active = staging.active()
-    record = node.peers.upgrade()
-    in_progress = record is not None and record.phase.in_progress
-    may_rise = record is not None and in_progress and (active == record.to or record.goal)
-    data = _cluster_version(node) if may_rise else ""
-    size = inspection.database_size(node.root.etcd_dir) if in_progress else 0
-    lent = systemd.service_has_cgroup(peer_transfer.RELEASE_UNIT)
-    bundled = () if node.settings.etcd_source == relation.PACKAGE else staging.bundled()
-    staged = staging.staged()
-    packaged = staging.follows_package()
-    database = node.root.etcd_dir / "member" / "snap" / "db"
-    marks = stored_members.marked_removed(database) if versions.minor_of(active) == (3, 5) else ()
-    return Releases(active, staged, staging.previous(), data, size, lent, bundled, packaged, marks)
 
 
 def begin(node: Node, record: Upgrade) -> None:
@@ -133,31 +110,6 @@ def _needs_raft_snapshot(node: Node, release: str) -> bool:
     return dry_run.needs_raft_snapshot(service.version(), versions.minor_of(release))
 
 
-def no_unit_has_data(node: Node) -> bool:
-    """Return whether no unit has data, in which case any etcd release can be started directly."""
-    return not any(unit.token for unit in node.peers.units())
-
-
-def describe_awaited(node: Node) -> str:
-    """Return how to finish the upgrade or the downgrade in progress, or "" if there is none."""
-    record = node.peers.upgrade()
-    if record is None or not record.is_running_on(node.peers.generation()):
-        return ""
-    return record.describe_wait(node.application)
-
-
-def _cluster_version(node: Node) -> str:
-    """Return etcd's cluster version, or "" if it is unknown.
-
-    An etcd older than this version can neither start nor join. The running cluster is asked as
-    well as the local database, which may be out of date if its member stopped early.
-    """
-    found_versions = [inspection.cluster_version(node.root.etcd_dir)]
-    with contextlib.suppress(errors.EtcdError), node.client() as online:
-        found_versions.append(online.cluster_version())
-    return max(found_versions, key=versions.minor_of)
-
-
 def dry_run_release(node: Node, record: Upgrade) -> None:
     """Run the new release on a copy of this unit's data, and report the result to the peers."""
     with writeback.flush_steadily(node.root.path):
@@ -179,8 +131,8 @@ def _run_checks(node: Node, record: Upgrade) -> str:
         return _describe_v2_keys(node, keys)
     # Decide this before the copy, which may start from an older raft snapshot than the member.
     needs_raft_snapshot = _needs_raft_snapshot(node, record.to)
-    remove_dry_run_files(node)
-    saved = node.root.path / SNAPSHOT_NAME
+    installed_releases.remove_dry_run_files(node)
+    saved = node.root.path / installed_releases.SNAPSHOT_NAME
     program = staging.folder(record.to) / "etcd"
     try:
         config = EtcdConfigurator(node).config_for(program)
@@ -220,7 +172,7 @@ def _run_checks(node: Node, record: Upgrade) -> str:
         return "the database marks a member as removed. Run the upgrade again to repair that"
     down = to[:2] < running[:2]
     present = EtcdConfigurator(node).config_for() if down or needs_raft_snapshot else None
-    folder = node.root.path / DRY_RUN_FOLDER
+    folder = node.root.path / installed_releases.DRY_RUN_FOLDER
     found = dry_run.find_problem(program, config, saved, folder, present, begins)
     if not found:
         config_validation.record_valid(config)
@@ -234,7 +186,7 @@ def _take_snapshot(
     members = online.members().members
     begins = dry_run.raft_snapshot(node.root.etcd_dir)
     with create.snapshot_lock():
-        taken = online.snapshot(node.root.path / SNAPSHOT_NAME, node.local_url)
+        taken = online.snapshot(node.root.path / installed_releases.SNAPSHOT_NAME, node.local_url)
     if online.members().members != members:  # The snapshot's member list is out of date.
         raise errors.DataError("the member list changed while the database was being copied")
     return members, begins, taken.sha256
@@ -247,18 +199,12 @@ def _make_room(node: Node, need: int) -> int:
     enough.
     """
     free = node.root.free_bytes()
-    saved = node.root.path / SNAPSHOT_NAME
+    saved = node.root.path / installed_releases.SNAPSHOT_NAME
     with contextlib.suppress(FileNotFoundError):
         if free < need <= free + saved.stat().st_size:
             saved.unlink()
             return node.root.free_bytes()
     return free
-
-
-def remove_dry_run_files(node: Node) -> None:
-    """Delete the files of an interrupted dry run, which take up space that etcd may need."""
-    for name in (DRY_RUN_FOLDER, f"{SNAPSHOT_NAME}.part"):
-        files.remove(node.root.path / name)
 
 
 def prepare_data(node: Node, release: str) -> None:
@@ -320,7 +266,7 @@ def roll_back_release(node: Node, step: steps.SwitchBack) -> None:
         errors.EtcdError: the previous release is missing, or can no longer read the data.
     """
     service.stop()
-    agreed = _cluster_version(node)
+    agreed = installed_releases.read_cluster_version(node)
     if versions.minor_of(agreed) > versions.minor_of(step.release):
         service.start()
         raise errors.DataError(
@@ -331,26 +277,3 @@ def roll_back_release(node: Node, step: steps.SwitchBack) -> None:
     log.warning("Rolling back to etcd %s: %s", step.release, step.reason)
     unfit = Failure(str(step.number), step.reason)
     node.state.update_me(upgrade_failure=unfit, checked_upgrade=0)
-
-
-def clean_up(node: Node) -> None:
-    """Delete the leftovers of killed hooks, and releases that are no longer needed.
-
-    The previous release and the pre-upgrade snapshot are kept for a day.
-    """
-    node.root.remove_leftovers()
-    if (
-        node.state.me.release_offer is None
-    ):  # The transfer service has exited, or the machine rebooted.
-        staging.transfer_tarball().unlink(missing_ok=True)
-    record = node.peers.upgrade()
-    if record is not None and record.phase.in_progress:
-        return
-    remove_dry_run_files(node)
-    old = staging.seconds_since_switch() > RETENTION
-    saved = node.root.path / SNAPSHOT_NAME
-    staging.remove_unused(forget=old)
-    with contextlib.suppress(FileNotFoundError):
-        # An upgrade that never switched releases has no switch time, so use the snapshot's age.
-        if old or (not staging.previous() and time.time() - saved.stat().st_mtime > RETENTION):
-            saved.unlink()

@@ -22,15 +22,16 @@ from etcd.server import exit_reason, hold, service
 from hook.backups import fencing, initial_members
 from hook.certificates import clock_skew, trust_state
 from hook.context import repair_log
-from hook.lifecycle import upgrade
-from hook.reconcile import load_balancer, packet_loss, publish, served_data, takeover, transfers
-from hook.standby import orders
+from hook.lifecycle.installed_releases import observe_releases
+from hook.reconcile import load_balancer, packet_loss, publish, served_data, transfers
 
 if TYPE_CHECKING:
     import contextlib
     from collections.abc import Sequence
 
     from cluster.model.role_record import RoleRecord
+    from cluster.model.view import Failure as UnitFailure
+    from cluster.model.view import Releases
     from etcd.client import responses
     from etcd.client.api import Client
     from etcd.server.exit_reason import Failure
@@ -71,7 +72,7 @@ class Observer:
             view = structs.replace(view, now=time.time(), order_problem=problem)
         if not bootstrap.depends_on_backups(view):
             return view
-        newest, blocker = self._backups.find_recovery_source()
+        newest, blocker = self._find_recovery_source()
         if newest and view.order_problem:
             command = wording.action_command(view, "restore time=latest dry-run=true")
             newest = None
@@ -79,13 +80,6 @@ class Observer:
         return structs.replace(
             view, now=time.time(), newest_backup=newest, bootstrap_blocker=blocker
         )
-
-    def _find_order(self, record: RoleRecord) -> tuple[str, str]:
-        """Return `orders.find`. A remote that has failed is not tried again in this hook."""
-        if self._order_problem:
-            return "", self._order_problem
-        label, self._order_problem = orders.find(self._backups, record)
-        return label, self._order_problem
 
     def _observe(self, leader: bool, recover: str | None) -> View:
         """Return the view without the facts that only the remote has."""
@@ -100,8 +94,8 @@ class Observer:
         if failure is not None and not failure.blames_data:
             etcd = structs.replace(etcd, failure=failure.message)
         disk = _observe_disk(node, etcd, failure)
-        releases = upgrade.observe_releases(node)
-        report = takeover.build_report(node, etcd, disk, releases, self._credentials_problem)
+        releases = observe_releases(node)
+        report = self._report_takeover(etcd, disk, releases)
         served_data.update_report(node)
         publish.publish_unit_state(node, etcd, disk, releases, report)
 
@@ -137,6 +131,31 @@ class Observer:
             repairs=repair_log.update(node),
             role_record=node.peers.role_record(),
         )
+
+    # Everyday hooks need none of the following subjects, so each imports its own code.
+
+    def _find_order(self, record: RoleRecord) -> tuple[str, str]:
+        """Return `orders.find`. A remote that has failed is not tried again in this hook."""
+        from hook.standby import orders
+
+        if self._order_problem:
+            return "", self._order_problem
+        label, self._order_problem = orders.find(self._backups, record)
+        return label, self._order_problem
+
+    def _find_recovery_source(self) -> tuple[generation.RemoteBackup | None, str]:
+        from hook.backups.sources import RestoreSources
+
+        return RestoreSources(self._backups).find_recovery_source()
+
+    def _report_takeover(self, etcd: Etcd, disk: Disk, releases: Releases) -> UnitFailure | None:
+        node = self._node
+        record = node.peers.generation()
+        if not node.settings.take_over and not (record and record.takeover):
+            return None
+        from hook.reconcile import takeover
+
+        return takeover.build_report(node, etcd, disk, releases, self._credentials_problem)
 
 
 def _initial_members_started(node: Node, disk: Disk) -> bool:

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING
 import background
 import errors
 from backup import keeper_files
-from backup.admin.operations import BackupError
 from backup.remote.error_map import RemoteError
 from backup.standby import documents, follower
 from cluster.modes import promotion
+from errors import BackupError
 from values import juju_run
 
 if TYPE_CHECKING:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 import backup_parts as parts
 import pytest
 
+import errors
 from backup import archiver_status, create, verify, worker
 from backup.admin import operations, restore_target
 from backup.admin.undelete.procedure import Site
@@ -361,7 +362,7 @@ def test_undelete_restores_only_deleted_keys(scene, tmp_path):
     now = {key: found[0] for key, found in state(online).items() if key.startswith(b"/app/")}
     then = {f"/app/{number:03}".encode(): f"then {number}".encode() for number in range(250)}
     assert now == then | {b"/app/001": b"now", b"/app/new": b"now"}
-    with pytest.raises(operations.BackupError, match="differences: File exists"):
+    with pytest.raises(errors.BackupError, match="differences: File exists"):
         backup_commands.backup_diff(host, "/app/", 3, "", str(file), before)
 
 
@@ -382,7 +383,7 @@ def test_undelete_by_time_without_archive_suggests_revision_of_backup(
     online.put("/app/key", "then")
     scene.back_up()
     online.delete("/app/key")
-    with pytest.raises(operations.BackupError) as refused:
+    with pytest.raises(errors.BackupError) as refused:
         scene.undelete(time_text="0s", confirm=True)
     (named,) = re.findall(r"pass revision ([0-9]+)", str(refused.value))
     scene.undelete(revision=int(named), confirm=True)

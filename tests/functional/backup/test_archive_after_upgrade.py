@@ -9,6 +9,7 @@ import pytest
 
 from backup import verify
 from functional import minors
+from hook.backups.sources import RestoreSources
 from keeper.backups import verifier
 
 pytestmark = pytest.mark.slow
@@ -30,7 +31,9 @@ def test_point_in_time_is_restored(minor: str, tmp_path, authority, s3, monkeypa
 
         minors.install(monkeypatch, minors.BUILD / "etcd-bundled")
         assert verifier.verify_backup(site.config, site.catalog, base).verified_at
-        rebuilt = site.snapshot_of(site.backups.select_point_in_time(revision, "")[0])
+        rebuilt = site.snapshot_of(
+            RestoreSources(site.backups).select_point_in_time(revision, "")[0]
+        )
         with verify.serve_snapshot(rebuilt, tmp_path / "served") as client:
             found = client.get("key")
             assert found and found.value == b"in the archive"

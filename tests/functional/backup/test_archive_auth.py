@@ -9,13 +9,13 @@ import archive_site
 import pytest
 
 import errors
-from backup.admin import operations
 from etcd.changelog import auth
 from etcd.client.api import Client
 from etcd.offline import snapshot
 from etcd.server import service, temporary
 from etcd.storage import bbolt
 from functional import minors
+from hook.backups.sources import RestoreSources
 
 if TYPE_CHECKING:
     import pathlib
@@ -66,9 +66,9 @@ def test_restore_to_revision_keeps_auth_enabled(site):
     revision = site.online.put("/secret", "x")
     site.wait_archived(revision)
 
-    explicit, *_ = site.backups.select_point_in_time(revision, "")
-    automatic, _ = site.backups.find_recovery_source()
-    latest, _, _ = site.backups.select_latest()
+    explicit, *_ = RestoreSources(site.backups).select_point_in_time(revision, "")
+    automatic, _ = RestoreSources(site.backups).find_recovery_source()
+    latest, _, _ = RestoreSources(site.backups).select_latest()
 
     for detail in (explicit, automatic, latest):
         assert detail.revision == revision
@@ -83,7 +83,7 @@ def test_recovery_from_backup_without_users_admits_only_root(site, authority, tm
     add_root(site)
     site.etcdctl("auth", "enable")
     site.wait_archived(site.online.put("/secret", "x"))
-    path = site.snapshot_of(site.backups.find_recovery_source()[0])
+    path = site.snapshot_of(RestoreSources(site.backups).find_recovery_source()[0])
 
     (place := tmp_path / "restored").mkdir()
     config = temporary.make_config(
@@ -108,11 +108,14 @@ def test_recovery_from_backup_without_users_admits_only_root(site, authority, tm
 def test_recovery_without_archive_takes_auth_state_from_newer_unverified_backup(site):
     add_root(site)
     verified = site.back_up(verified=True)
-    assert stored_auth(site.snapshot_of(site.backups.find_recovery_source()[0]))[0] is False
+    assert (
+        stored_auth(site.snapshot_of(RestoreSources(site.backups).find_recovery_source()[0]))[0]
+        is False
+    )
 
     site.etcdctl("auth", "enable")
     site.back_up()
-    detail, _ = site.backups.find_recovery_source()
+    detail, _ = RestoreSources(site.backups).find_recovery_source()
 
     assert detail.id == verified.id
     assert stored_auth(site.snapshot_of(detail)) == (True, [b"root"])
@@ -129,7 +132,7 @@ def test_restore_includes_user_deleted_after_the_recovery_point(site):
     site.wait_archived(later)
     site.back_up()
 
-    detail, *_ = site.backups.select_point_in_time(revision, "")
+    detail, *_ = RestoreSources(site.backups).select_point_in_time(revision, "")
 
     assert stored_auth(site.snapshot_of(detail)) == (False, [b"alice"])
 
@@ -142,5 +145,5 @@ def test_error_for_time_after_archive_end_names_last_revision(site):
     site.archiving.close()
     time.sleep(1.0)
 
-    with pytest.raises(operations.BackupError, match=f"pass revision {last} "):
-        site.backups.select_point_in_time(0, "0s")
+    with pytest.raises(errors.BackupError, match=f"pass revision {last} "):
+        RestoreSources(site.backups).select_point_in_time(0, "0s")

@@ -19,6 +19,7 @@ from commands.roles import standby as promote
 from etcd import proto, protowire
 from etcd.datadir.stamp import Stamp
 from etcd.storage import bbolt
+from hook.backups.sources import RestoreSources
 from relations.peer import schema
 from support import fake_unit
 from support.any_record import replace
@@ -64,7 +65,9 @@ def restore(site, revision: int = 0) -> tuple[dict[int, int], str]:
     """Return how many leases a restore gives each TTL, and its warnings."""
     backups = site.backups
     detail, _, warnings = (
-        backups.select_point_in_time(revision, "") if revision else backups.select_latest()
+        RestoreSources(backups).select_point_in_time(revision, "")
+        if revision
+        else RestoreSources(backups).select_latest()
     )
     return count_ttls(site.snapshot_of(detail)), "".join(warnings)
 
@@ -174,7 +177,10 @@ def test_failed_count_is_a_warning(site):
     site.online.put("/b", "x")
     (stored,) = (site.folder / "disk").rglob(site.back_up().file)
     stored.write_bytes(bytes(stored.stat().st_size))
-    assert "cannot be checked" in site.backups.select_point_in_time(revision, "")[2][0]
+    assert (
+        "cannot be checked"
+        in RestoreSources(site.backups).select_point_in_time(revision, "")[2][0]
+    )
 
 
 @pytest.mark.parametrize("method", ["replay", "truncation", "total loss"])
@@ -189,8 +195,8 @@ def test_later_upload_does_not_change_a_planned_restore(site, method):
 
     def plan():
         if method == "total loss":
-            return site.backups.find_recovery_source()[0]
-        return site.backups.select_point_in_time(revision, "")[0]
+            return RestoreSources(site.backups).find_recovery_source()[0]
+        return RestoreSources(site.backups).select_point_in_time(revision, "")[0]
 
     first_unit = site.snapshot_of(planned := plan())
     for name, data in late.items():
@@ -210,7 +216,7 @@ def test_restore_planned_by_release_1_2_is_carried_out(site, method):
         site.online.revoke(lease)  # Only the archive then has its TTL.
         site.back_up()
         site.catalog.delete(base)
-    detail, _, _ = site.backups.select_point_in_time(revision, "")
+    detail, _, _ = RestoreSources(site.backups).select_point_in_time(revision, "")
     assert bool(detail.segments) == (method == "replay")
     record = json.loads(
         schema.encode_generation(Generation(2, "t", Source.BACKUP, (), detail=detail))

@@ -18,6 +18,7 @@ from cluster.maintenance.model import Hold, Options, State
 from cluster.model.view import Alarm
 from etcd.admin import compact_defrag, lease_locks, membership
 from etcd.server import hiding, temporary
+from hook.backups.sources import RestoreSources
 from keeper.maintenance import store
 from keeper.maintenance.maintainer import Maintainer, Paths
 from machine import processes
@@ -349,7 +350,9 @@ def test_compaction_waits_for_the_archive(tmp_path, authority, local, monkeypatc
         poll_until([keeper], lambda: not site.online.alarms())
         assert not site.online.has_revision(base.revision)
         assert site.wait_for(lambda status: status.stored >= last).gap == ""
-        _, description, _ = site.backups.select_point_in_time(base.revision + 3, "")
+        _, description, _ = RestoreSources(site.backups).select_point_in_time(
+            base.revision + 3, ""
+        )
         assert str(base.revision + 3) in description
 
 

@@ -11,6 +11,7 @@ from keeper_unit import Unit, write
 from proxied_store import reach
 from single_backup import reach as reach_etcd
 
+import errors
 from backup import schedule
 from backup.admin import diff, operations, restore_target
 from backup.catalog.repository import Catalog
@@ -122,9 +123,9 @@ def test_backups_only_on_secondary_remote_are_found_by_id(
     listing = alone.recovery_points().listing
     assert [m.id for m in listing.manifests] == [made]
     assert "only copies on the secondary remote" in listing.problems[0]
-    with pytest.raises(operations.BackupError, match="list-backups"):
+    with pytest.raises(errors.BackupError, match="list-backups"):
         alone.verify("latest")
-    with pytest.raises(operations.BackupError, match="was not deleted"):
+    with pytest.raises(errors.BackupError, match="was not deleted"):
         alone.delete(made)
 
 

@@ -547,14 +547,14 @@ def test_operator_creates_verifies_and_deletes_a_backup(etcd, local, tmp_path):
         second.id,
         first.id,
     ]
-    with pytest.raises(operations.BackupError, match="newest verified backup"):
+    with pytest.raises(errors.BackupError, match="newest verified backup"):
         asked.delete(first.id)
     assert asked.delete("latest")[0] == second
     for wrong in ("nonsense", second.id):
-        with pytest.raises(operations.BackupError, match="there is no backup"):
+        with pytest.raises(errors.BackupError, match="there is no backup"):
             asked.verify(wrong)
     assert asked.recovery_points("another").listing.manifests == ()
-    with pytest.raises(operations.BackupError, match="cluster-name"):
+    with pytest.raises(errors.BackupError, match="cluster-name"):
         asked.recovery_points("../else where")
     assert list((tmp_path / "work").iterdir()) == []
 

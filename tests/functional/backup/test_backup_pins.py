@@ -6,6 +6,7 @@ import pytest
 from keeper_unit import Unit, write
 from single_backup import reach
 
+import errors
 from backup.admin import operations
 from backup.catalog.repository import Catalog
 from backup.remote.error_map import RemoteError
@@ -41,7 +42,7 @@ def test_pinned_backup_stays_until_unpinned(unit, etcd, s3, tmp_path):
     assert [m.id for m in listing.manifests] == [third, first] and second != first
     assert listing.pins == {first: pin}
     assert listing.problems == ()
-    with pytest.raises(operations.BackupError, match=f"unpin-backup backup-id={first}"):
+    with pytest.raises(errors.BackupError, match=f"unpin-backup backup-id={first}"):
         own.delete(first)
     unlisted = backups.manifest(first)
     with pytest.raises(RemoteError, match="is pinned"):
@@ -65,6 +66,6 @@ def test_pin_of_deleted_backup_is_removed(unit, etcd, s3, tmp_path, monkeypatch)
         pin(self, *given)
 
     monkeypatch.setattr(Catalog, "pin", late)
-    with pytest.raises(operations.BackupError, match="before it could be pinned"):
+    with pytest.raises(errors.BackupError, match="before it could be pinned"):
         own.pin(first, "why", "etcd/0")
     assert folder.list() == ()

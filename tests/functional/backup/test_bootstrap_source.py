@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from backup.admin import operations
+import errors
 from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
@@ -19,6 +19,7 @@ from backup.remote.selection import Choice
 from cluster.model.generation import PointInTime
 from hook.backups import manager as backup_manager
 from hook.backups.manager import Backups
+from hook.backups.sources import RestoreSources
 from hook.context.settings import Settings
 from support import fake_unit, memory_store
 from support.any_record import replace
@@ -41,7 +42,9 @@ def origin(
 ):
     wanted = Settings(recover_total_loss=recover, cluster_name=named)
     node = fake_unit.create(pathlib.Path("/nowhere"), PEERS, settings=wanted)
-    return Backups(node, chosen, named or "model-1234/etcd", copy).find_recovery_source()
+    return RestoreSources(
+        Backups(node, chosen, named or "model-1234/etcd", copy)
+    ).find_recovery_source()
 
 
 @pytest.fixture
@@ -100,7 +103,7 @@ def test_recovery_ignores_unsigned_backups(ready, tmp_path, monkeypatch, keys):
     assert "none verified" in held and "restore time=latest" in held
     monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 5, 16))
     node = fake_unit.create(tmp_path, PEERS)
-    by_hand, _ = Backups(node, ready, "old").select_backup("proven")
+    by_hand, _ = RestoreSources(Backups(node, ready, "old")).select_backup("proven")
     assert (by_hand.id, by_hand.authentic) == (made.id, "no")
 
 
@@ -113,12 +116,12 @@ def test_highest_revision_covers_all_backups(ready, tmp_path, monkeypatch):
     monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 5, 16))
     node = fake_unit.create(tmp_path, PEERS)
     own = Backups(node, ready, "own")
-    detail, _ = own.select_backup(old.id, "old")
+    detail, _ = RestoreSources(own).select_backup(old.id, "old")
     assert detail.first_revision == 9500, (
         "the first revision must be above all revisions that this application's clients have seen"
     )
-    assert own.highest_revision() == 9500
-    assert Backups(node, selection.OFF, "own").highest_revision() == 0
+    assert RestoreSources(own).highest_revision() == 9500
+    assert RestoreSources(Backups(node, selection.OFF, "own")).highest_revision() == 0
 
 
 def test_restore_action_is_suggested_when_automatic_recovery_is_off(ready, tmp_path):
@@ -220,9 +223,7 @@ def test_backup_of_a_newer_etcd_is_rejected(ready, tmp_path, monkeypatch):
     wanted = Settings(cluster_name="old")
     node = fake_unit.create(tmp_path, PEERS, settings=wanted)
     asked = Backups(node, ready, "old")
-    with pytest.raises(
-        operations.BackupError, match=r"from etcd 3\.5\.16, but 3\.4\.23 is installed"
-    ):
-        asked.select_backup("latest")
+    with pytest.raises(errors.BackupError, match=r"from etcd 3\.5\.16, but 3\.4\.23 is installed"):
+        RestoreSources(asked).select_backup("latest")
     monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 5, 0))
-    assert asked.select_backup("latest")[0].id == made.id
+    assert RestoreSources(asked).select_backup("latest")[0].id == made.id

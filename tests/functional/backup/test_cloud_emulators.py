@@ -21,6 +21,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from backup.admin import diff
 from backup.remote import rclone, settings
+from hook.backups.sources import RestoreSources
 from support.any_record import replace
 
 pytestmark = [
@@ -108,7 +109,7 @@ def test_example_backs_up_verifies_archives_and_restores(
         site.start_archiver(backup)
         revision = site.online.put("/archived", "later")
         site.wait_archived(revision)
-        path = site.snapshot_of(site.backups.select_point_in_time(revision, "")[0])
+        path = site.snapshot_of(RestoreSources(site.backups).select_point_in_time(revision, "")[0])
     with diff.read_file(path, tmp_path / "restored", "/") as (_, restored):
         assert {each.key: each.value for each in restored} == values | {b"/archived": b"later"}
     remote.delete_all([each.name for each in remote.list()])

@@ -9,8 +9,8 @@ import time
 import archive_site
 import pytest
 
+import errors
 from backup import keeper_files, verify
-from backup.admin import operations
 from backup.catalog import owner
 from backup.catalog.signing import Keys
 from backup.continuity.assessment import Stored, assess
@@ -18,6 +18,7 @@ from backup.remote import selection
 from backup.restore import fetch
 from cluster.model.generation import Generation, Source
 from hook.backups import manager
+from hook.backups.sources import RestoreSources
 from hook.context.settings import Settings
 from keeper import systemd_unit
 from keeper.backups.scheduler import BackupScheduler
@@ -69,10 +70,10 @@ def test_restore_rehearsal_writes_nothing_to_the_remote(production, configured, 
     before = modification_times(production.remote.settings.local_folders[0])
     backups, peers = deploy(production, interval=0.0)
     assert backups.configure_keeper() is None
-    assert backups.find_recovery_source()[0] is None
+    assert RestoreSources(backups).find_recovery_source()[0] is None
     backups.build_operations().verify("latest")
 
-    detail, _ = backups.select_backup("latest")
+    detail, _ = RestoreSources(backups).select_backup("latest")
     snapshot = fetch.fetch(detail, tmp_path / "fetched", backups.remote())
     with verify.serve_snapshot(snapshot.path, tmp_path / "restored") as client:
         assert client.get("/key").value == b"production"
@@ -88,10 +89,10 @@ def test_restore_rehearsal_writes_nothing_to_the_remote(production, configured, 
 
 def test_restored_application_does_not_take_folder_from_running_owner(production, configured):
     backups, peers = deploy(production, interval=3600.0)
-    detail, _ = backups.select_backup("latest")
-    assert "take-over=true" in backups.ownership_note(detail)
+    detail, _ = RestoreSources(backups).select_backup("latest")
+    assert "take-over=true" in RestoreSources(backups).ownership_note(detail)
     peers.record = Generation(1, "second", Source.BACKUP, (), detail)
-    with pytest.raises(operations.BackupError, match="may still be running"):
+    with pytest.raises(errors.BackupError, match="may still be running"):
         backups.build_operations().delete("latest")
 
     production.catalog.write_heartbeat(owner.Heartbeat(time.time() + 1, 120.0))

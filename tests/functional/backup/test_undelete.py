@@ -13,10 +13,10 @@ import backup_parts as parts
 import pytest
 
 import errors
-from backup.admin.operations import BackupError
 from backup.admin.undelete import writer
 from backup.admin.undelete.procedure import Site
 from commands.backups import undelete
+from errors import BackupError
 from etcd import proto
 from etcd.client import bulk
 from etcd.client.bulk import NewKey

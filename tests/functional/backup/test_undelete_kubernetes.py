@@ -7,9 +7,9 @@ import time
 import archive_site
 import pytest
 
-from backup.admin.operations import BackupError
 from backup.admin.undelete.procedure import Site
 from commands.backups import undelete
+from errors import BackupError
 from support import control_plane
 from support.sample_namespace import SampleNamespace
 

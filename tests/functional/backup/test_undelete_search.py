@@ -8,12 +8,12 @@ import archive_site
 import pytest
 
 from backup import create
-from backup.admin.operations import BackupError
 from backup.admin.undelete import scans
 from backup.admin.undelete.procedure import Site
 from backup.local.catalog import LocalCatalog
 from backup.local.store import LocalStore
 from commands.backups import undelete
+from errors import BackupError
 from etcd import proto
 from etcd.client import bulk
 from support.any_record import replace

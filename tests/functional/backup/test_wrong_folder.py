@@ -6,6 +6,7 @@ import time
 
 import pytest
 
+import errors
 from backup.admin import latest, operations, restore_target
 from backup.catalog.repository import Catalog
 from support import memory_store
@@ -30,7 +31,7 @@ def test_every_command_lists_the_folders(backups):
         lambda: backups.find("latest", "prod/etcd"),
         lambda: restore_target.choose(backups, 7, "", "prod/etcd"),
     ):
-        with pytest.raises(operations.BackupError, match=choices):
+        with pytest.raises(errors.BackupError, match=choices):
             command()
     (problem,) = backups.recovery_points("stagng").listing.problems
     assert problem.endswith("one of staging, prod-1234abcd/etcd")

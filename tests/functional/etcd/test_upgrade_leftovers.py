@@ -23,7 +23,7 @@ from etcd.storage import bbolt_live
 from functional import minors
 from hook.context import config_rollout, config_validation, configurator
 from hook.context.configurator import EtcdConfigurator
-from hook.lifecycle import upgrade
+from hook.lifecycle import installed_releases
 from machine.waiting import wait_until
 from support import fake_unit, waiting
 from support.any_record import replace
@@ -168,13 +168,13 @@ def test_marked_member_is_found_and_a_rejoin_cures_it(site: Site):
     online = cluster.client(first, timeout=30)
     marked = online.members().by_url(last.peer_url).id
     assert "marks a member as removed" in site.dry_run(first, V36)
-    assert upgrade.observe_releases(site.unit(first)).marked_removed == (marked,)
+    assert installed_releases.observe_releases(site.unit(first)).marked_removed == (marked,)
 
     online.move_leader(online.members().by_url(first.peer_url).id)
     online.remove(marked)
     last.stop()
     cluster.await_healthy([cluster.join()])
-    assert upgrade.observe_releases(site.unit(first)).marked_removed == ()
+    assert installed_releases.observe_releases(site.unit(first)).marked_removed == ()
     site.upgrade(V36)
     assert all(cluster.client(member).get("key") for member in site.running())
 

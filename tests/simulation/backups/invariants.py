@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 
 from backup import keeper_files
 from backup.admin import current_status, latest
-from backup.admin.operations import BackupError
 from backup.remote.error_map import RemoteError
+from errors import BackupError
 from simulation.backups import seams
 from simulation.backups.world import Violation
 

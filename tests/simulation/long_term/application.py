@@ -31,7 +31,7 @@ from hook.certificates import trust_state
 from hook.context import config_rollout, local_state
 from hook.context.hook_state import HookState
 from hook.context.unit import Node, with_observation, with_readiness
-from hook.lifecycle import upgrade
+from hook.lifecycle import installed_releases
 from hook.reconcile import fast_path
 from machine import files
 from relations import certificates, cos, db, etcd_client, haproxy
@@ -236,7 +236,7 @@ class Application:
             (auth, "apply_changes", lambda _, changes, __: self._change_users(changes)),
             (drain, "collect_requests", tuple),
             (drain, "record_answer", lambda _: None),
-            (upgrade, "clean_up", lambda _: None),
+            (installed_releases, "clean_up", lambda _: None),
             (fast_path, "record_idle_state", lambda *_: None),
         )
         with pytest.MonkeyPatch.context() as patch:

@@ -14,7 +14,6 @@ import pytest
 
 import errors
 from backup import keeper_files
-from backup.admin import operations
 from backup.remote import selection
 from backup.remote.selection import Choice
 from backup.remote.settings import Settings
@@ -136,13 +135,13 @@ def test_missing_remote_gives_the_same_error_as_the_action(
 ):
     """The keeper may still use the previous remote, which must not be touched."""
     mine = Backups(fake_unit.create(tmp_path), chosen, "here")
-    with pytest.raises(operations.BackupError) as refused:
+    with pytest.raises(errors.BackupError) as refused:
         mine.build_operations().recovery_points()
     (tmp_path / "remote.json").write_text(Settings("", str(tmp_path)).to_json())
     config = replace(mine._keeper_config(), remote=str(tmp_path / "remote.json"))
     config = keeper_files.Config.from_json(config.to_json())
     monkeypatch.setattr(admin_host, "keeper_config", lambda: config)
-    with pytest.raises(operations.BackupError) as from_admin:
+    with pytest.raises(errors.BackupError) as from_admin:
         admin_host.AdminHost(AdminConfig(())).backups().recovery_points()
     assert str(from_admin.value) == str(refused.value)
 
@@ -184,7 +183,7 @@ def test_undelete_suggests_exact_revision(monkeypatch: pytest.MonkeyPatch, prefi
 
 @pytest.mark.parametrize("printed", ["", "{", "no JSON\n"])
 def test_missing_reply_is_an_error(printed):
-    with pytest.raises(operations.BackupError, match="juju debug-log"):
+    with pytest.raises(errors.BackupError, match="juju debug-log"):
         etcd_admin._parse_reply(printed)
 
 
@@ -192,7 +191,7 @@ def test_reply_holds_results_or_rejection():
     assert etcd_admin._parse_reply('a warning\n{"results": {"generation": "2"}}\n') == {
         "generation": "2"
     }
-    with pytest.raises(operations.BackupError, match="the leader does this"):
+    with pytest.raises(errors.BackupError, match="the leader does this"):
         etcd_admin._parse_reply('{"refused": "the leader does this"}\n')
 
 

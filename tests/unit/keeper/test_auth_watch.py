@@ -15,6 +15,7 @@ from cluster.model.generation import (
     RemoteBackup,
 )
 from hook.backups.manager import Backups, record_auth
+from hook.backups.sources import RestoreSources
 from keeper import auth_watch
 from support import fake_unit, keeper_config, memory_store
 
@@ -91,6 +92,6 @@ def test_recovery_keeps_auth_enabled_if_recorded_but_missing_from_backups(leader
     leader.etcd.enabled = enabled
     record_auth(leader.node)
     backup = RemoteBackup(extra_state="alarms")
-    detail = leader.backups._keep_auth(Listing(()), backup)
+    detail = RestoreSources(leader.backups)._keep_auth(Listing(()), backup)
     expected = ("moment", "authentication,alarms") if enabled else ("remote", "alarms")
     assert (detail.source, detail.extra_state) == expected

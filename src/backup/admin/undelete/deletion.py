@@ -11,8 +11,8 @@ import contextlib
 from typing import TYPE_CHECKING, NamedTuple
 
 import errors
-from backup.admin.operations import BackupError
 from backup.admin.undelete import kubernetes
+from errors import BackupError
 from etcd.client import bulk
 
 if TYPE_CHECKING:

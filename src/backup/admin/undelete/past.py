@@ -10,9 +10,10 @@ from typing import TYPE_CHECKING, NamedTuple
 import errors
 import progress
 from backup.admin import diff, restore_target
-from backup.admin.operations import BackupError, Operations
+from backup.admin.operations import Operations
 from backup.admin.undelete import deletion
 from backup.admin.undelete.selection import Selection
+from errors import BackupError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable

@@ -7,8 +7,8 @@ import enum
 import sqlite3
 from typing import TYPE_CHECKING
 
-from backup.admin.operations import BackupError
 from backup.admin.undelete.ordering import Position
+from errors import BackupError
 from etcd.client.bulk import NewKey
 
 if TYPE_CHECKING:

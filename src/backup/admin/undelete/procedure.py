@@ -14,7 +14,7 @@ from msgspec import structs
 import errors
 from backup import create
 from backup.admin import diff
-from backup.admin.operations import BackupError, Operations
+from backup.admin.operations import Operations
 from backup.admin.undelete import kubernetes
 from backup.admin.undelete.past import Past, Point
 from backup.admin.undelete.plan import Plan, Reason, create_plan
@@ -22,6 +22,7 @@ from backup.admin.undelete.planner import Findings, Planner
 from backup.admin.undelete.search import Found, Search
 from backup.admin.undelete.selection import Selection
 from backup.admin.undelete.writer import Writer
+from errors import BackupError
 from etcd.admin import formatting
 from etcd.client import bulk
 

@@ -14,12 +14,12 @@ import msgspec
 
 import errors
 import progress
-from backup.admin.operations import BackupError
 from backup.admin.undelete import grouping, scans
 from backup.admin.undelete.grouping import Deletes
 from backup.admin.undelete.past import Past, Point
 from backup.admin.undelete.scans import ServerScan
 from backup.pitr.recovery_points import RecoveryPoints
+from errors import BackupError
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

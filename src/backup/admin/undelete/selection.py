@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from backup.admin.operations import BackupError
 from backup.admin.undelete import kubernetes
+from errors import BackupError
 from values.invalid import quote
 
 if TYPE_CHECKING:

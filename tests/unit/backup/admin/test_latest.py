@@ -10,10 +10,11 @@ import pytest
 
 import errors
 from backup.admin import latest
-from backup.admin.operations import BackupError, Operations
+from backup.admin.operations import Operations
 from backup.catalog.signing import Keys
 from backup.pitr import auth_history, rebuild
 from backup.pitr.archive import Segment, chain_digest
+from errors import BackupError
 from support import memory_store
 
 KEYS = Keys().rotated(1.0)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+import errors
 from backup import verify, worker
 from backup.admin import backup_table, operations, output
 from backup.catalog import listing as backup_listing
@@ -24,7 +25,7 @@ THEIRS = owner.Owner("etcd", "stage", "76543210-89ab", "abc", "theirs")
 def test_delete_is_rejected_in_a_foreign_folder(ours):
     commands, folder = ours
     folder.listing = Listing((manifest(), manifest(NOW - 60)), owner=THEIRS, has_owner_file=True)
-    with pytest.raises(operations.BackupError, match="belongs to application etcd of model stage"):
+    with pytest.raises(errors.BackupError, match="belongs to application etcd of model stage"):
         commands.delete("latest")
     assert folder.deleted == []
     folder.listing = replace(folder.listing, owner=CLAIMANT.to_owner(1))

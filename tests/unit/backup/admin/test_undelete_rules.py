@@ -8,11 +8,11 @@ import hypothesis
 import pytest
 from hypothesis import strategies as st
 
-from backup.admin.operations import BackupError
 from backup.admin.undelete import deletion, kubernetes, ordering
 from backup.admin.undelete.ordering import StoredObject
 from backup.admin.undelete.selection import Selection
 from backup.pitr.history import KeyHistory
+from errors import BackupError
 from etcd.protowire import bytes_field, int_field
 
 DELETED_AT = 1797620400  # 2026-12-18T19:00:00Z

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+import errors
 from backup import schedule, worker
 from backup.admin import backup_table, operations, output
 from backup.catalog import listing as backup_listing
@@ -28,7 +29,7 @@ def test_pin_round_trip():
 
 @pytest.mark.parametrize("label", ["", "  ", "a\nb", "\x1b[31m", "x" * 201])
 def test_invalid_label_is_rejected(ours, label):
-    with pytest.raises(operations.BackupError, match="label"):
+    with pytest.raises(errors.BackupError, match="label"):
         ours[0].pin("latest", label, "etcd/0")
 
 
@@ -73,10 +74,10 @@ def test_delete_of_pinned_backup_suggests_unpin(ours):
     new, old = manifest(NOW, revision=9), manifest(NOW - 60)
     folder.listing = Listing((new, old), pins={old.id: PIN})
     command = f"`juju run etcd/leader unpin-backup backup-id={old.id}`"
-    with pytest.raises(operations.BackupError, match=command) as refused:
+    with pytest.raises(errors.BackupError, match=command) as refused:
         commands.delete(old.id)
     assert "before the upgrade (etcd/0)" in str(refused.value)
-    with pytest.raises(operations.BackupError, match="is not pinned"):
+    with pytest.raises(errors.BackupError, match="is not pinned"):
         commands.unpin(new.id)
     assert folder.deleted == []
 
@@ -120,6 +121,6 @@ def test_pin_is_rejected_while_primary_is_down(
     nowhere = worker.Cluster((), "", None)  # type: ignore[arg-type]
     given = (UnreachableStore(), "here", None, tmp_path, nowhere)
     commands = operations.Operations(*given, copy=copy)  # type: ignore[arg-type]
-    with pytest.raises(operations.BackupError, match=r"was not pinned: no route to the store"):
+    with pytest.raises(errors.BackupError, match=r"was not pinned: no route to the store"):
         commands.pin(old.id, "before the upgrade", "etcd/0")
     assert memory_store.folder(copy).read().pins == {}

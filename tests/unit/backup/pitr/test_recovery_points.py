@@ -10,7 +10,7 @@ import pytest
 
 import errors
 from backup import schedule
-from backup.admin import operations, restore_target
+from backup.admin import restore_target
 from backup.admin.restore_target import RestoreTarget
 from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
@@ -240,7 +240,7 @@ def test_restore_target_with_unsigned_segment_is_not_authentic():
 @pytest.mark.parametrize(("revision", "named"), [(70, "10m"), (0, "")])
 def test_restore_target_needs_either_time_or_revision(revision, named):
     own = types.SimpleNamespace(workdir=pathlib.Path("/nowhere"))
-    with pytest.raises(operations.BackupError, match="either a time or a revision"):
+    with pytest.raises(errors.BackupError, match="either a time or a revision"):
         restore_target.choose(own, revision, named)  # type: ignore[arg-type]
 
 

@@ -7,8 +7,8 @@ import types
 
 import pytest
 
+import errors
 from backup import keeper_files
-from backup.admin import operations
 from backup.catalog.signing import Keys
 from backup.pitr import archive, rebuild
 from backup.remote import error_map, rclone, selection
@@ -21,8 +21,9 @@ from cluster.model.generation import (
 )
 from cluster.model.view import Failure, Unit
 from hook.backups import manager as backup_manager
-from hook.backups import restore
+from hook.backups import restore, sources
 from hook.backups.manager import Backups
+from hook.backups.sources import RestoreSources
 from hook.context.settings import Settings
 from keeper import systemd_unit
 from relations.peer import schema
@@ -36,8 +37,8 @@ def taken(version: str, storage: str = "") -> types.SimpleNamespace:
 
 def test_backup_from_mixed_cluster_is_accepted():
     """etcd 3.6 in a cluster with 3.5 members writes the 3.5 format, without a storage version."""
-    backup_manager._check_version(taken("3.6.16"), (3, 5, 35))
-    backup_manager._check_version(taken("3.5.35"), (3, 5, 16))
+    sources._check_version(taken("3.6.16"), (3, 5, 35))
+    sources._check_version(taken("3.5.35"), (3, 5, 16))
 
 
 @pytest.mark.parametrize(
@@ -50,8 +51,8 @@ def test_backup_from_mixed_cluster_is_accepted():
     ],
 )
 def test_backup_from_newer_etcd_is_rejected(manifest, installed):
-    with pytest.raises(operations.BackupError, match="attach etcd"):
-        backup_manager._check_version(manifest, installed)
+    with pytest.raises(errors.BackupError, match="attach etcd"):
+        sources._check_version(manifest, installed)
 
 
 @pytest.mark.parametrize("token", [None, "t"])
@@ -62,8 +63,8 @@ def test_empty_cluster_can_skip_versions(tmp_path, monkeypatch, token):
     monkeypatch.setattr(Backups, "refusal", "")
     monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 5, 34))
     node = fake_unit.create(tmp_path, fake_unit.Peers(published=Unit("etcd/0", token=token)))
-    with pytest.raises(operations.BackupError, match="attach etcd 3") as refused:
-        Backups(node, selection.OFF, "here").select_backup("latest")
+    with pytest.raises(errors.BackupError, match="attach etcd 3") as refused:
+        RestoreSources(Backups(node, selection.OFF, "here")).select_backup("latest")
     assert ("3.6" in str(refused.value)) is (token is not None)
 
 
@@ -76,7 +77,7 @@ def test_failed_archive_replay_falls_back_to_the_backup(tmp_path, monkeypatch):
     monkeypatch.setattr(Backups, "remote", lambda _: store)
     peers = fake_unit.Peers(published=Unit("etcd/0"), keys=keys)
     mine = Backups(fake_unit.create(tmp_path, peers), selection.OFF, "here")
-    found = mine._latest_source(mine._assess())
+    found = RestoreSources(mine)._latest_source(RestoreSources(mine)._assess())
     assert (found.source, found.revision) == ("moment", 20)
 
     def damaged(*_: object, **__: object) -> None:
@@ -88,9 +89,11 @@ def test_failed_archive_replay_falls_back_to_the_backup(tmp_path, monkeypatch):
     with pytest.raises(restore.ReplayFailedError) as caught:
         restore.prepare(mine._node, proposal, initial_member, mine)
     peers.published = Unit("etcd/0", failure=Failure("x", str(caught.value)))
-    assert mine._latest_source(mine._assess()).revision == 20, "the wording is ignored"
+    assert RestoreSources(mine)._latest_source(RestoreSources(mine)._assess()).revision == 20, (
+        "the wording is ignored"
+    )
     peers.published = replace(peers.published, replay_failed=True)
-    found = mine._latest_source(mine._assess())
+    found = RestoreSources(mine)._latest_source(RestoreSources(mine)._assess())
     assert (found.source, found.revision) == ("remote", 10)
 
 
@@ -120,7 +123,9 @@ def test_recovery_ignores_unsigned_segments(tmp_path, monkeypatch):
     monkeypatch.setattr(Backups, "remote", lambda _: store)
     peers = fake_unit.Peers(published=Unit("etcd/0"), keys=keys)
     mine = Backups(fake_unit.create(tmp_path, peers), selection.OFF, "here")
-    assert mine._latest_source(mine._assess()).segments == archive.chain_digest([ours])
+    assert RestoreSources(mine)._latest_source(
+        RestoreSources(mine)._assess()
+    ).segments == archive.chain_digest([ours])
 
 
 def test_unreadable_manifest_blocks_bootstrap(tmp_path, monkeypatch):
@@ -129,10 +134,13 @@ def test_unreadable_manifest_blocks_bootstrap(tmp_path, monkeypatch):
     monkeypatch.setattr(Backups, "remote", lambda _: store)
     wanted = Settings(recover_total_loss=True, cluster_name="here")
     node = fake_unit.create(tmp_path, settings=wanted)
-    assert Backups(node, selection.OFF, "here").find_recovery_source() == (None, "")
+    assert RestoreSources(Backups(node, selection.OFF, "here")).find_recovery_source() == (
+        None,
+        "",
+    )
     made = memory_store.add(store, 1, 10)
     monkeypatch.setattr(memory_store.Store, "mirror", lambda *_: None)
-    detail, held = Backups(node, selection.OFF, "here").find_recovery_source()
+    detail, held = RestoreSources(Backups(node, selection.OFF, "here")).find_recovery_source()
     assert detail is None and f"the manifest of backup {made.id} cannot be read" in held
 
 
@@ -145,7 +153,7 @@ def test_unreadable_newer_manifest_blocks_recovery(tmp_path, monkeypatch):
         made = memory_store.add(store, days, revision, keys)
         if unread:
             store.child("here/snapshots").put_bytes(f"{made.id}.json", b"{")
-        detail, held = Backups(node, selection.OFF, "here").find_recovery_source()
+        detail, held = RestoreSources(Backups(node, selection.OFF, "here")).find_recovery_source()
         assert (detail is None) is unread and (made.id in held) is unread
 
 
@@ -161,12 +169,12 @@ def test_recovery_repeats_last_restore_if_no_newer_backup_exists(tmp_path, monke
     record = Generation(2, "new", restored, (), source, confirmed=True)
     node = fake_unit.create(tmp_path, fake_unit.Peers(keys=keys, record=record), settings=wanted)
     mine = Backups(node, selection.OFF, "here")
-    assert mine.find_recovery_source() == (source, "")
+    assert RestoreSources(mine).find_recovery_source() == (source, "")
     since = memory_store.add(store, 0.5, 1001, keys, cluster_id=8, token="new")
-    assert mine.find_recovery_source()[0].id == since.id
+    assert RestoreSources(mine).find_recovery_source()[0].id == since.id
     memory_store.folder(store).delete(since)
     memory_store.folder(store).delete(good)
-    detail, held = mine.find_recovery_source()
+    detail, held = RestoreSources(mine).find_recovery_source()
     assert detail is None and f"{good.id}) is no longer available" in held
 
 
@@ -187,7 +195,7 @@ def test_recovery_uses_first_backup_of_new_cluster(tmp_path, monkeypatch, source
     )
     wanted = Settings(recover_total_loss=True, cluster_name="here")
     node = fake_unit.create(tmp_path, peers, settings=wanted)
-    found, _ = Backups(node, selection.OFF, "here").find_recovery_source()
+    found, _ = RestoreSources(Backups(node, selection.OFF, "here")).find_recovery_source()
     assert (found.id, found.revision) == (first.id, 1189)
 
 
@@ -201,7 +209,10 @@ def test_recovery_ignores_late_backup_of_old_cluster(tmp_path, monkeypatch):
     record = Generation(2, "new", generation.Source.BACKUP, (), detail, confirmed=True)
     wanted = Settings(recover_total_loss=True, cluster_name="here")
     node = fake_unit.create(tmp_path, fake_unit.Peers(keys=keys, record=record), settings=wanted)
-    assert Backups(node, selection.OFF, "here").find_recovery_source()[0].id == ours.id
+    assert (
+        RestoreSources(Backups(node, selection.OFF, "here")).find_recovery_source()[0].id
+        == ours.id
+    )
 
 
 def test_backups_of_one_cluster_sort_by_revision():
@@ -225,9 +236,9 @@ def test_recovery_remembers_earlier_restore(tmp_path, monkeypatch):
     wanted = Settings(recover_total_loss=True, cluster_name="here")
     node = fake_unit.create(tmp_path, peers, settings=wanted)
     mine = Backups(node, selection.OFF, "here")
-    assert mine.find_recovery_source() == (source, "")
+    assert RestoreSources(mine).find_recovery_source() == (source, "")
     since = memory_store.add(store, 0.5, 2001, keys, cluster_id=9, generation=3, token="newer")
-    assert mine.find_recovery_source()[0].id == since.id
+    assert RestoreSources(mine).find_recovery_source()[0].id == since.id
 
 
 @pytest.mark.parametrize("founded", [True, False])
@@ -239,7 +250,7 @@ def test_empty_cluster_is_suggested_only_before_first_bootstrap(tmp_path, monkey
     peers = fake_unit.Peers(record=lost if founded else None)
     wanted = Settings(recover_total_loss=True, cluster_name="here")
     node = fake_unit.create(tmp_path, peers, settings=wanted)
-    _, held = Backups(node, selection.OFF, "here").find_recovery_source()
+    _, held = RestoreSources(Backups(node, selection.OFF, "here")).find_recovery_source()
     assert "`juju run etcd/leader restore time=latest dry-run=true --wait=1h`" in held
     assert ("cluster-name" in held) is not founded
 

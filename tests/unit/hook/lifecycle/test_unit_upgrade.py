@@ -22,7 +22,7 @@ from etcd.server import config as etcd_config
 from etcd.server import service
 from hook.context import configurator
 from hook.context.configurator import EtcdConfigurator
-from hook.lifecycle import upgrade
+from hook.lifecycle import installed_releases, upgrade
 from support import fake_unit, programs
 
 OLD, NEW = "3.5.35-a", "3.6.16-b"
@@ -68,7 +68,7 @@ def test_releases_report_cluster_version(
     database = node.root.etcd_dir / "member" / "snap" / "db"
     database.parent.mkdir(parents=True)
     database.write_bytes(b"no database")
-    found = upgrade.observe_releases(node)
+    found = installed_releases.observe_releases(node)
     assert (found.active, found.previous, found.data) == (NEW, OLD, expected)
     assert found.size == (11 if phase is upgrade_record.Phase.ROLLING else 0)
     assert not stopped
@@ -125,17 +125,17 @@ def test_rollback_needs_readable_data(
 def test_previous_release_is_kept_for_a_day(tmp_path: pathlib.Path, stopped: list[str]) -> None:
     node = fake_unit.create(tmp_path, upgraded(upgrade_record.Phase.ROLLING))
     node.root.path.mkdir()
-    taken = node.root.path / upgrade.SNAPSHOT_NAME
+    taken = node.root.path / installed_releases.SNAPSHOT_NAME
     taken.write_bytes(b"a snapshot")
     link = service.INSTALLED.with_name("etcd.before")
-    long_ago = time.time() - 2 * upgrade.RETENTION
+    long_ago = time.time() - 2 * installed_releases.RETENTION
     for phase, age, kept in (
         (upgrade_record.Phase.ROLLING, long_ago, True),
         (upgrade_record.Phase.FINISHED, time.time(), True),
         (upgrade_record.Phase.FINISHED, long_ago, False),
     ):
         os.utime(link, (age, age), follow_symlinks=False)
-        upgrade.clean_up(fake_unit.create(tmp_path, upgraded(phase)))
+        installed_releases.clean_up(fake_unit.create(tmp_path, upgraded(phase)))
         assert (staging.folder(OLD).exists(), taken.exists()) == (kept, kept)
     assert staging.active() == NEW and not stopped
 
@@ -185,7 +185,7 @@ def test_killed_dry_run_is_cleaned_up(
         node.state.me.upgrade_failure and "0 MiB are free" in node.state.me.upgrade_failure.reason
     )
     killed()
-    upgrade.clean_up(fake_unit.create(tmp_path, upgraded(upgrade_record.Phase.FAILED)))
+    installed_releases.clean_up(fake_unit.create(tmp_path, upgraded(upgrade_record.Phase.FAILED)))
     assert not any(path.exists() for path in left)
 
 
@@ -200,7 +200,7 @@ def test_old_snapshot_is_deleted_for_space(
     """Otherwise the snapshot of an interrupted dry run would make the next one fail."""
     node = fake_unit.create(tmp_path, upgraded(upgrade_record.Phase.CHECKING))
     node.root.path.mkdir()
-    taken = node.root.path / upgrade.SNAPSHOT_NAME
+    taken = node.root.path / installed_releases.SNAPSHOT_NAME
     taken.touch()
     os.truncate(taken, 1 << 30)
 
@@ -265,13 +265,13 @@ def test_killed_restore_is_cleaned_up(
     """No planner step deletes incomplete data, so it would stay until the next restore."""
     monkeypatch.setattr(service, "INSTALLED", tmp_path / "lib" / "etcd")
     node = fake_unit.create(tmp_path)
-    upgrade.clean_up(node)
+    installed_releases.clean_up(node)
     assert not node.root.path.exists(), "there is nothing to be made"
     left = [node.download_dir, node.root.path / "trial", node.root.prepared_dir / "two.part"]
     for folder in (*left, node.root.current, node.root.prepared_dir / "three"):
         folder.mkdir(parents=True)
         (folder / "snapshot.db").touch()
-    upgrade.clean_up(node)
+    installed_releases.clean_up(node)
     assert not any(folder.exists() for folder in left)
     assert (node.root.current / "snapshot.db").exists()
     assert (node.root.prepared_dir / "three" / "snapshot.db").exists()
@@ -284,13 +284,13 @@ def test_snapshot_of_failed_upgrade_expires(
     monkeypatch.setattr(service, "INSTALLED", tmp_path / "lib" / "etcd")
     node = fake_unit.create(tmp_path, upgraded(upgrade_record.Phase.FAILED))
     node.root.path.mkdir()
-    taken = node.root.path / upgrade.SNAPSHOT_NAME
+    taken = node.root.path / installed_releases.SNAPSHOT_NAME
     taken.write_bytes(b"a snapshot")
-    upgrade.clean_up(node)
+    installed_releases.clean_up(node)
     assert taken.exists()
-    long_ago = time.time() - 2 * upgrade.RETENTION
+    long_ago = time.time() - 2 * installed_releases.RETENTION
     os.utime(taken, (long_ago, long_ago))
-    upgrade.clean_up(node)
+    installed_releases.clean_up(node)
     assert not taken.exists()
 
 
@@ -300,7 +300,7 @@ def test_releases_report_database_size(tmp_path: pathlib.Path, stopped: list[str
     database = node.root.etcd_dir / "member" / "snap" / "db"
     database.parent.mkdir(parents=True)
     database.write_bytes(b"a database")
-    assert upgrade.observe_releases(node).size == 10
+    assert installed_releases.observe_releases(node).size == 10
     assert not stopped
 
 

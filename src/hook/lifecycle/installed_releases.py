@@ -1,0 +1,98 @@
+"""Observes the etcd releases on this machine, and deletes those that are no longer needed.
+
+Every hook uses this module. Only an upgrade loads `hook.lifecycle.upgrade`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from typing import TYPE_CHECKING
+
+import errors
+from backup.restore import peer_transfer
+from cluster.model import versions
+from cluster.model.view import Releases
+from etcd.datadir import inspection
+from etcd.release import staging, stored_members
+from machine import files, systemd
+from relations.peer import relation
+
+if TYPE_CHECKING:
+    from hook.context.unit import Node
+
+RETENTION = 86400.0  # seconds to keep the previous release and its snapshot
+SNAPSHOT_NAME = "before-upgrade.db"
+"""A verified snapshot from before the last upgrade, in the data root of each unit."""
+DRY_RUN_FOLDER = "rehearsal"
+"""The folder in the data root that holds the dry run's copy of the data."""
+
+
+def observe_releases(node: Node) -> Releases:
+    """Return the etcd releases on this machine."""
+    active = staging.active()
+    record = node.peers.upgrade()
+    in_progress = record is not None and record.phase.in_progress
+    may_rise = record is not None and in_progress and (active == record.to or record.goal)
+    data = read_cluster_version(node) if may_rise else ""
+    size = inspection.database_size(node.root.etcd_dir) if in_progress else 0
+    lent = systemd.service_has_cgroup(peer_transfer.RELEASE_UNIT)
+    bundled = () if node.settings.etcd_source == relation.PACKAGE else staging.bundled()
+    staged = staging.staged()
+    packaged = staging.follows_package()
+    database = node.root.etcd_dir / "member" / "snap" / "db"
+    marks = stored_members.marked_removed(database) if versions.minor_of(active) == (3, 5) else ()
+    return Releases(active, staged, staging.previous(), data, size, lent, bundled, packaged, marks)
+
+
+def no_unit_has_data(node: Node) -> bool:
+    """Return whether no unit has data, in which case any etcd release can be started directly."""
+    return not any(unit.token for unit in node.peers.units())
+
+
+def describe_awaited(node: Node) -> str:
+    """Return how to finish the upgrade or the downgrade in progress, or "" if there is none."""
+    record = node.peers.upgrade()
+    if record is None or not record.is_running_on(node.peers.generation()):
+        return ""
+    return record.describe_wait(node.application)
+
+
+def read_cluster_version(node: Node) -> str:
+    """Return etcd's cluster version, or "" if it is unknown.
+
+    An etcd older than this version can neither start nor join. The running cluster is asked as
+    well as the local database, which may be out of date if its member stopped early.
+    """
+    found_versions = [inspection.cluster_version(node.root.etcd_dir)]
+    with contextlib.suppress(errors.EtcdError), node.client() as online:
+        found_versions.append(online.cluster_version())
+    return max(found_versions, key=versions.minor_of)
+
+
+def remove_dry_run_files(node: Node) -> None:
+    """Delete the files of an interrupted dry run, which take up space that etcd may need."""
+    for name in (DRY_RUN_FOLDER, f"{SNAPSHOT_NAME}.part"):
+        files.remove(node.root.path / name)
+
+
+def clean_up(node: Node) -> None:
+    """Delete the leftovers of killed hooks, and releases that are no longer needed.
+
+    The previous release and the pre-upgrade snapshot are kept for a day.
+    """
+    node.root.remove_leftovers()
+    if node.state.me.release_offer is None:
+        # The transfer service has exited, or the machine rebooted.
+        staging.transfer_tarball().unlink(missing_ok=True)
+    record = node.peers.upgrade()
+    if record is not None and record.phase.in_progress:
+        return
+    remove_dry_run_files(node)
+    old = staging.seconds_since_switch() > RETENTION
+    saved = node.root.path / SNAPSHOT_NAME
+    staging.remove_unused(forget=old)
+    with contextlib.suppress(FileNotFoundError):
+        # An upgrade that never switched releases has no switch time, so use the snapshot's age.
+        if old or (not staging.previous() and time.time() - saved.stat().st_mtime > RETENTION):
+            saved.unlink()
