@@ -112,5 +112,6 @@ nav:
       - contributing/proof.md
       - contributing/decisions.md
       - contributing/backups.md
+      - contributing/internals.md
       - contributing/formats.md
       - contributing/publishing.md

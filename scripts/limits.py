@@ -23,7 +23,7 @@ from cluster.upgrade import rollout
 from etcd.admin import old_cluster
 from etcd.changelog import events, leases
 from etcd.release import dry_run
-from etcd.server import config, config_check
+from etcd.server import config_check
 from hook.lifecycle import installed_releases
 from hook.standby import orders
 from keeper.archiver import poller, spool
@@ -32,7 +32,7 @@ from keeper.backups import verifier
 from machine import files
 from relations import etcd_client, etcd_client_schema
 from tls import client_archive
-from values import addresses, etcd_options, sans
+from values import etcd_options
 from values.durations import DAY, HOUR
 
 Rows = list[tuple[str, str]]
@@ -59,21 +59,16 @@ def duration(seconds: float) -> str:
 def scaled(base: float, rate: float) -> str:
     """Return a timeout of `base` seconds that grows by one second for each `rate` bytes."""
     total = duration(base + EXAMPLE_SIZE / rate)
-    return (
-        f"{duration(base)}, plus 1 second per {rate / 1e6:g} MB of database "
-        f"({total} at {size(EXAMPLE_SIZE)})"
-    )
+    return f"{duration(base)}, plus 1 s per {rate / 1e6:g} MB ({total} at {size(EXAMPLE_SIZE)})"
 
 
 def platform() -> Rows:
     """Return the limits of etcd itself."""
     minors = [versions.dotted(minor) for minor in sorted(versions.MINORS)]
-    tls = " or ".join(versions.dotted(first) for first in config.TLS_1_3_FROM.values())
     quota = etcd_options.OPTIONS["quota_bytes"].limits
     assert quota
     return [
         ("Versions", f"{minors[0]} to {minors[-1]}"),
-        ("`tls-min-version=TLS1.3`", f"Needs at least {tls}"),
         (
             "Database size (`quota-backend-bytes`)",
             f"{size(quota[0])} to {size(quota[1])}. etcd recommends at most 8 GiB.",
@@ -100,12 +95,12 @@ def disk_space() -> Rows:
         (
             "A backup and a verification at the same time",
             f"{verifier._COPIES} times the database, plus {margin}. With less, the verification "
-            "is stopped so that the backup can run, and is retried later.",
+            "gives way.",
         ),
         (
             "`undelete`",
             "The size of the deleted keys, plus twice the database if etcd has compacted the "
-            "revision that you undelete from",
+            "revision",
         ),
         (
             "A restore",
@@ -145,14 +140,11 @@ def backups() -> Rows:
     rates = schedule.rate_limits(0, 0)
     segments = recovery_points.MAX_SEGMENTS
     return [
-        ("Shortest `backup-interval`", duration(schedule.MIN_INTERVAL)),
         (
             "Speed of a scheduled backup",
-            f"The snapshot is read at {size(rates.read)}/s and uploaded at "
-            f"{size(rates.transfer)}/s. The charm raises these limits if the backup would "
-            f"otherwise take more than {schedule._SHARE:.0%} of `backup-interval`. If "
-            "`backup-bandwidth` is set, it replaces the upload limit. Only `backup-bandwidth` "
-            "slows down the `create-backup` action.",
+            f"Read at {size(rates.read)}/s and uploaded at {size(rates.transfer)}/s, or faster "
+            f"to finish in {schedule._SHARE:.0%} of `backup-interval`. `backup-bandwidth` "
+            "replaces the upload limit, and is the only limit of `create-backup`.",
         ),
         (
             "Stalled transfer",
@@ -160,8 +152,7 @@ def backups() -> Rows:
         ),
         (
             "Memory of a verification",
-            f"{size(verify.Limits().memory)} for the temporary etcd. It is the first process that "
-            "the kernel kills when memory is short.",
+            f"{size(verify.Limits().memory)} for the temporary etcd, which the kernel kills first",
         ),
         (
             "Segments kept in the archive",
@@ -171,8 +162,7 @@ def backups() -> Rows:
         (
             "Largest archived revision",
             f"{size(events.MAX_REVISION_SIZE)} of changes, or roughly a million keys in one "
-            "delete. A larger revision is missing from the archive, so the charm takes a backup "
-            "instead. You can still undelete the keys of such a large delete.",
+            "delete. Beyond that, the charm takes a backup instead, and `undelete` still works.",
         ),
         (
             "Lease without a recorded TTL",
@@ -199,7 +189,7 @@ def timeouts() -> Rows:
     verification = verify.Limits.of(0).seconds
     return [
         (
-            "For the units of a new deployment, before the cluster bootstraps without the rest",
+            "For all units, before a bootstrap without the rest",
             duration(POLICY.bootstrap_wait),
         ),
         (
@@ -207,15 +197,15 @@ def timeouts() -> Rows:
             f"{duration(POLICY.quorum_wait)}, or three times `election-timeout` if that is longer",
         ),
         (
-            "For a learner that makes no progress, before it is removed and added again",
+            "For a stuck learner, before it is added again",
             scaled(POLICY.learner_deadline, queries.TRANSFER_RATE),
         ),
         (
-            "For the last backup, before a unit is removed without it",
+            "For the last backup before a removal",
             duration(leave.LAST_BACKUP_WAIT),
         ),
         (
-            "For the remote of a cluster with a standby, before a hook starts etcd anyway",
+            "With a standby: for the remote, before etcd starts anyway",
             f"{duration(orders.LOOKUP_TIMEOUT)}. A new unit with a reattached volume keeps trying "
             f"for at least {duration(data_gate.ORDER_WAIT)}, unless the cluster has quorum.",
         ),
@@ -245,20 +235,20 @@ def timeouts() -> Rows:
             duration(installed_releases.RETENTION),
         ),
         (
-            "For a member that is down, before space in a full database is freed without it",
+            "For a member that is down, before a full database is freed",
             f"{duration(maintenance.DOWN_WAIT)}, or {duration(maintenance.RESTART_WAIT)} during "
             "a rolling restart",
         ),
         (
-            "Between taking a member out of the load balancer and restarting it",
+            "For the load balancer, before a member restarts",
             duration(routing.DRAIN_DELAY),
         ),
         (
-            "For requests to a member, to check whether it still has clients during a takeover",
+            "In a takeover: for requests that show a member's clients",
             duration(old_cluster.SAMPLE_SECONDS),
         ),
         (
-            "For more `etcd-client` requests, so that they share a rolling restart",
+            "For more `etcd-client` requests to share a restart",
             f"{duration(trust.SETTLE)} after the last request, and {duration(trust.MAX_DELAY)} "
             "at most",
         ),
@@ -289,8 +279,6 @@ def certificates() -> Rows:
             "Suspended or removed cross-model `etcd-client` relations that keep their secrets",
             str(etcd_client.MAX_RESUMABLE),
         ),
-        ("Entries in `certificate-extra-sans`", str(sans.MAX_ENTRIES)),
-        ("Entries in `client-address`", str(addresses.MAX_ENTRIES)),
     ]
 
 
