@@ -6,20 +6,17 @@ health:
   description: Report whether the cluster and its backups are healthy.
   x-help: |
     Report the members, raft state, latency, alarms, database size, memory, certificate expiry,
-    backup age, etcd versions and recent automatic repairs. The result key summary is for people,
-    and the others are for scripts. The key advisories lists everything on this unit that needs
-    attention, with the remedies. The key reason names the cause of the unit's status. The keys
-    role, operations and paused give the mode. For details, use member-list and endpoint-status.
+    backup age, etcd versions and recent repairs. The result summary is for people. For scripts,
+    reason names the cause of the unit's status, advisories lists what needs attention, and role,
+    operations and paused give the mode.
   additionalProperties: false
 
 check-machine:
   description: Measure whether this unit's disk, memory and network suit etcd.
   x-help: |
-    Measure fsync on this unit's data volume and the round trip to each other unit, and compare them
-    with etcd's guidance, heartbeat-interval and election-timeout. Also compare the memory with the
-    database, and report recent crashes. The action writes less than 5 MiB, is safe on a running
-    member, and needs no cluster. Returns ok, summary (what to change), disk, memory, fsync and
-    round-trip-ms.
+    Compare this unit's fsync times, round trips and memory with what etcd needs, and report recent
+    crashes. It writes less than 5 MiB, is safe on a running member, and needs no cluster. Returns
+    ok, summary (what to change), disk, memory, fsync and round-trip-ms.
   params:
     duration:
       type: [string, integer]
@@ -50,41 +47,37 @@ snapshot:
 restore:
   description: Replace all data with a backup, a point in time or a file.
   x-help: |
-    Replace all data with a backup, a point in time or a snapshot file. Run it on the leader. Before
-    it stops etcd, the charm verifies the new data and checks that it fits in quota-backend-bytes. A
-    failed restore puts the previous data back. The action returns once the restore has started, so
-    follow juju status. Returns revision, units, generation (which rises with each restore or
-    recovery), authentication (its state afterwards), a warning if that turns off, and backup-id and
-    backup-time unless you restore a file. After a loss of data, give time=latest. To get only
-    deleted keys back, use undelete. If quorum is lost but a unit has its data, use recover, which
-    keeps the writes since the last backup.
+    Replace all data with a backup, a point in time or a snapshot file. Leader only. It acts at
+    once, unless you give dry-run=true. The new data is verified and must fit in
+    quota-backend-bytes. A failed restore puts the previous data back. The action returns when the
+    restore has started, with revision, units, generation, authentication (its state afterwards),
+    any warning, and for a backup, backup-id and backup-time. For deleted keys, prefer undelete. If
+    a unit still has its data, prefer recover.
   params:
     path:
       type: string
       x-allow-empty: [backup-id, time, revision]
       description: |
-        Path on this unit of a snapshot, or of a copied data directory, whose write-ahead log is
-        then applied. A relative path starts at /home/ubuntu, where juju scp puts files. The data
-        may be packed with gzip, zstd, xz, bzip2, tar or zip. Without path, backup-id, time or
-        revision, the charm restores the Juju resource named snapshot.
+        A snapshot or a copied data directory on this unit, which may be packed. A relative path
+        starts at /home/ubuntu. Without path, backup-id, time or revision, the charm restores the
+        Juju resource snapshot.
     backup-id:
       type: string
       x-allow-empty: [path, time, revision]
       description: |
         An ID from list-backups, "latest" for the newest sound backup, or "proven" for the newest
-        verified backup. A backup that is damaged, or in doubt, is restored only by its ID. The
-        result left-out counts the later revisions. To include them, use time=latest.
-        The ID may be that of a local snapshot on any running unit. Without a remote, "latest" is
-        the leader's newest local snapshot, and is refused if it would empty the cluster.
+        verified one. This leaves out archived changes, which the result left-out counts;
+        time=latest includes them. Only its ID restores a backup that is damaged or in doubt.
+        Without a remote, "latest" is the leader's newest local snapshot, and is refused if it would
+        empty the cluster.
     time:
       type: [string, number]
       minimum: 1
       x-allow-empty: [path, backup-id, revision]
       description: |
-        "latest" restores everything that can be recovered: the best backup, plus any archived
-        changes. For an earlier point in time, give a date and time with a time zone
-        (2026-12-18T19:00:00Z), a Unix time, or an age such as 10m or "2 hours ago". Without the
-        option archive=true, it must be the time of a backup or a local snapshot in list-backups.
+        "latest" restores all that can be recovered: the best backup, plus any archived changes. Or
+        give a date and time with a zone (2026-12-18T19:00:00Z), a Unix time, or an age such as 10m.
+        Without archive=true, it must be the time of a backup or a local snapshot.
     revision:
       type: integer
       minimum: 1
@@ -101,8 +94,7 @@ restore:
       default: ""
       x-allow-empty: true
       description: |
-        Absolute path of the directory in which each unit keeps the replaced data. The default is
-        kept/, next to the data directory.
+        Absolute path of the directory in which each unit keeps the replaced data, instead of kept/.
     skip-backup:
       type: boolean
       default: false
@@ -118,25 +110,23 @@ restore:
       type: boolean
       default: false
       description: |
-        Check the backup or file and return the results, including any warning, but do not restore.
-        For a file, fail if a firewall would keep the other units from fetching it.
+        Only check the data, and return the results and any warning. For a file, fail if a firewall
+        would keep the other units from fetching it.
   additionalProperties: false
 
 generate-client-certificates:
   description: Issue a client certificate, packed with its key and the CA.
   x-help: |
-    Issue a client certificate from the cluster's client CA, and pack it into
-    /home/ubuntu/etcd_client_credentials.tar.gz with its key, the server CA and a README. Returns
-    common-name, serial, expires, access (what the user may do) and copy.cmd (a download command).
-    With prefix, read-only or json-gateway, the action also creates the etcd user.
+    Issue a client certificate, and pack it with its key and the server CA into
+    /home/ubuntu/etcd_client_credentials.tar.gz. With prefix, read-only or json-gateway, also create
+    the etcd user. Returns common-name, serial, expires, access and copy.cmd (a download command).
   params:
     common-name:
       type: [string, number, boolean]
       description: |
-        The certificate's common name and etcd user: 1 to 64 characters, without a slash. CN=alice
-        and /CN=alice both mean alice. Quote a number: 'common-name="123"'. The default is
-        "operator", or "client" in a cluster first deployed with an early charm revision.
-        Applications on the db relation also use "client".
+        The common name and etcd user: 1 to 64 characters, without a slash. CN=alice and /CN=alice
+        mean alice. The default is "operator", or "client" in a cluster deployed with 0.1.0.
+        Applications on db also use "client".
     validity-days:
       type: integer
       minimum: 1
@@ -177,10 +167,9 @@ generate-client-certificates:
 package-client-credentials:
   description: Issue a client certificate in the classic charm's layout.
   x-help: |
-    Issue a new certificate with the common name "client" and an RSA key, in the classic etcd
-    charm's layout. /home/ubuntu/etcd_credentials.tar.gz holds the folder etcd_credentials with
-    client.crt, client.key, ca.crt and README.txt. Prefer generate-client-certificates, which
-    returns the same keys.
+    Issue a certificate for "client" with an RSA key, in the classic charm's layout:
+    /home/ubuntu/etcd_credentials.tar.gz, with client.crt, client.key, ca.crt and README.txt in the
+    folder etcd_credentials. Prefer generate-client-certificates, which returns the same keys.
   params:
     validity-days:
       type: integer
@@ -193,9 +182,8 @@ package-client-credentials:
 certificates:
   description: List this unit's certificates and CAs.
   x-help: |
-    List this unit's certificates and the CAs that it knows, with subject, issuer, key usages and
-    expiry date. The JSON also has the SANs, the renewal date and the purpose. For the certificates
-    that were issued to clients, use list-client-certificates.
+    List this unit's certificates and CAs, with subject, issuer, key usages and expiry. The JSON
+    adds the SANs, renewal date and purpose. For clients, use list-client-certificates.
   params:
     format:
       type: string
@@ -222,8 +210,8 @@ list-client-certificates:
 revoke-client-certificate:
   description: Revoke a client certificate. This cannot be undone.
   x-help: |
-    Make all members reject new connections with a certificate from list-client-certificates. This
-    cannot be undone. Run it on the leader.
+    Make all members reject new connections with a certificate from list-client-certificates. Leader
+    only. This cannot be undone.
   params:
     serial:
       type: string
@@ -241,10 +229,9 @@ revoke-client-certificate:
 check-authentication:
   description: Show what each client may do with authentication on.
   x-help: |
-    Show the permissions that each issued certificate and related application has with
-    authentication on. Run it before you turn authentication on. Returns authentication (the current
-    state), clients, and affected (the users whose certificates would stop working with etcd's JSON
-    gateway).
+    Show what each issued certificate and related application may do with authentication on. Returns
+    authentication (the current state), clients, and affected (users whose certificates would stop
+    working with etcd's JSON gateway).
   params:
     format:
       type: string
@@ -256,10 +243,9 @@ check-authentication:
 rotate-ca:
   description: Replace one of the cluster's own CAs.
   x-help: |
-    Replace one of the cluster's own CAs while the cluster keeps serving. Without confirm=true, the
-    action only shows which certificates are replaced, how many restarts are needed, and which
-    clients need new certificates. Run it on the leader. An expiring CA needs no rotation: the charm
-    renews it with the same key.
+    Replace one of the cluster's own CAs while it keeps serving. Leader only. The preview shows the
+    replaced certificates, the restarts, and the clients that need new certificates. An expiring CA
+    needs no rotation.
   params:
     domain:
       type: string
@@ -277,19 +263,17 @@ rotate-ca:
 finish-rotation:
   description: Stop waiting for clients to move to a new CA or certificate.
   x-help: |
-    End the wait that authority-overlap sets, once every client trusts the new CA and has a new
-    certificate. Members then switch to the new CA and drop the old one, restarting one at a time.
-    The action also ends the wait for an etcd-client application in another model, and revokes the
-    certificates that etcd-client applications have replaced. If the status asks you to restart
-    clients, it confirms that you have. Run it on the leader.
+    End the wait of authority-overlap, once every client trusts the new CA and has a new
+    certificate. Leader only. The members then drop the old CA, restarting one at a time. It also
+    ends the wait for an etcd-client application in another model, revokes the certificates that
+    such applications have replaced, and confirms a restart of clients that the status asked for.
   additionalProperties: false
 
 member-list:
   description: List etcd's members.
   x-help: |
-    List etcd's members, with ID, name, URLs, availability zone, and whether each is a learner. Also
-    returns a warning if the members are in several zones, but losing one zone would cost the
-    cluster its quorum. For the addresses to give to clients, use endpoints.
+    List etcd's members, with ID, name, URLs, zone, and whether each is a learner. It warns if
+    losing one of several zones would cost quorum. For clients' addresses, use endpoints.
   params:
     format:
       type: string
@@ -309,9 +293,8 @@ endpoints:
       default: text
       x-allow-empty: true
       description: |
-        Output format: text (URLs separated by commas), json, shell (a variable for etcdctl), srv
-        (DNS records for a zone file), or kube-apiserver (command-line flags for the Kubernetes API
-        server).
+        text (URLs separated by commas), json, shell (a variable for etcdctl), srv (DNS records), or
+        kube-apiserver (its command-line flags).
     domain:
       type: string
       default: ""
@@ -322,17 +305,14 @@ endpoints:
       type: boolean
       default: false
       description: |
-        Print the members' own addresses, even if the cluster has a load balancer or a
-        client-address.
+        Print the members' own addresses, even with a load balancer or a client-address.
   additionalProperties: false
 
 endpoint-status:
   description: Show each member's version, size and raft state.
   x-help: |
-    Show the status of each endpoint: member ID, version, storage version (etcd 3.6 and later),
-    database size and bytes in use, raft role, applied index, and errors. With format=json, also
-    the raft term and index. Also returns cluster-version. To check whether the cluster is healthy,
-    use health.
+    Show each member's ID, version, storage version, database size, bytes in use, raft role, applied
+    index and errors, and the cluster-version. The JSON adds the raft term and index.
   params:
     format:
       type: string
@@ -447,22 +427,17 @@ move-leader:
       default: ""
       x-allow-empty: true
       description: |
-        The new raft leader, as a unit name (etcd/1), member name (etcd-1) or member ID. The default
-        is the most up-to-date voting member.
+        A unit (etcd/1), member (etcd-1) or member ID. The default is the most up-to-date voter.
   additionalProperties: false
 
 recover:
   description: Rebuild a cluster that has lost quorum, from one unit's data.
   x-help: |
-    Rebuild the cluster from one unit's data after a majority of the members is permanently lost.
-    Run it on the leader. Without confirm=true, the action only shows what would be lost and which
-    members can be reached. Read that before you remove any unit, because you may still need its
-    disk. Then remove the lost units with juju remove-unit --force, or the recovery waits for them.
-    Make sure that the lost machines are powered off: a running majority accepts writes
-    until it contacts the new cluster, and those writes are lost. Writes after any damage in the
-    unit's write-ahead log may be lost too. If no unit has the data, or to go back in time, use
-    restore. If Juju's records are older than etcd's data, as after a restore of the controller,
-    this action only updates the records.
+    Rebuild the cluster from one unit's data after a majority is permanently lost. Leader only. Read
+    the preview before you remove any unit, because you may need its disk. Writes that reached only
+    the lost members, or that follow damage in the write-ahead log, are lost. If no unit has the
+    data, use restore. After a restore of the Juju controller, this action only updates Juju's
+    records.
   params:
     unit:
       type: string
@@ -475,17 +450,16 @@ recover:
       type: boolean
       default: false
       description: |
-        Start the recovery. First power off the lost machines, and remove their units.
+        Start the recovery. First power off the lost machines, because a running majority would
+        accept writes that are then lost. The recovery waits until you remove their units.
   additionalProperties: false
 
 take-over:
   description: Join the running cluster that the option take-over names.
   x-help: |
-    Join the running cluster that the option take-over names. Run it on the leader. Without
-    confirm=true, the action changes nothing, and returns the old members, their size, each
-    precondition under checks, and ready (true or false). With confirm=true, it saves a verified
-    snapshot, and the units then join one at a time. To copy a cluster that can be stopped, use
-    restore instead.
+    Join the running cluster that the option take-over names. Leader only. The preview returns the
+    old members, their size, checks and ready. The action saves a verified snapshot, and the units
+    then join one at a time. To copy a cluster that can be stopped, use restore.
   params:
     confirm:
       type: boolean
@@ -500,10 +474,8 @@ take-over:
 finish-take-over:
   description: Remove the old members of a takeover.
   x-help: |
-    Remove the old members of a takeover, and move to the cluster's own peer CA. Run it on the
-    leader. Without confirm=true, the action only shows the requests that each old member receives,
-    and names under in-use those that have watches or writes. The cluster keeps trusting the old
-    client CA until you run the action again with drop-old-ca=true.
+    Remove the old members of a takeover, and move to the cluster's own peer CA. Leader only. The
+    preview shows each old member's requests, and under in-use those with watches or writes.
   params:
     confirm:
       type: boolean
@@ -517,16 +489,15 @@ finish-take-over:
       type: boolean
       default: false
       description: |
-        After a finished takeover, stop trusting the old client CA and stop presenting its
-        certificates. First give every client the files from generate-client-certificates.
+        After a finished takeover, stop trusting the old client CA and presenting its certificates.
+        First give every client the files from generate-client-certificates.
   additionalProperties: false
 
 cancel-take-over:
   description: Leave the cluster that is being taken over.
   x-help: |
-    Remove the units' members from a cluster that is being taken over, and leave that cluster as it
-    was. Run it on the leader, before finish-take-over. Without confirm=true, the action only shows
-    the requests that each unit's member receives, and names under in-use those that have writes.
+    Remove the units' members, and leave the old cluster as it was. Leader only, before
+    finish-take-over. The preview shows each unit's requests, and under in-use those with writes.
   params:
     confirm:
       type: boolean
@@ -546,17 +517,15 @@ alarm-list:
 alarm-disarm:
   description: Disarm all alarms.
   x-help: |
-    Disarm all alarms. etcd rejects writes while a NOSPACE alarm is active. The charm clears that
-    alarm by itself, unless the option recover-nospace is false. This action fails while a database
-    is still full, so free space with the compact and defrag actions first.
+    Disarm all alarms. It fails while a database is still full, so run compact and defrag first.
+    With recover-nospace, the charm does all this by itself.
   additionalProperties: false
 
 compact:
   description: Discard the history of all keys. This cannot be undone.
   x-help: |
-    Discard the history of all keys before a revision, in the whole cluster. This cannot be undone,
-    and watchers that are behind that revision get an error. etcd reuses the freed space, but the
-    file shrinks only when it is defragmented.
+    Discard the history of all keys before a revision. It acts at once, and cannot be undone.
+    Watchers behind that revision get an error. The file shrinks only with defrag.
   params:
     revision:
       type: [string, integer]
@@ -574,23 +543,18 @@ compact:
 defrag:
   description: Shrink the members' database files, one at a time.
   x-help: |
-    Defragment the members' databases one at a time, with the raft leader last. Returns the size of
-    each database before and after, in bytes. A member serves no requests while it is defragmented.
-    If it has over 32 MiB in use, it is restarted and hidden from clients, so that they use the
-    others. Where that is not possible, its clients wait, and the result has a warning. The
-    action fails if a member is unhealthy, is a learner or keeps sending snapshots. It also fails
-    if this unit's disk has no room for a second copy of the data in use. While the NOSPACE alarm is
-    active, members that are down are skipped instead. It is refused during a restore. Unless that
-    alarm is active, it is also refused during an upgrade, a CA rotation, a rolling restart, and
-    while a unit joins or leaves.
+    Defragment the members one at a time, the raft leader last. Returns each size before and after,
+    in bytes. A member with over 32 MiB in use is restarted and hidden from clients. Where that is
+    not possible, its clients wait, and the result has a warning. The action fails if a member is
+    unhealthy, is a learner or keeps sending snapshots, or if this unit's disk has no room for a
+    second copy. Under NOSPACE, members that are down are skipped.
   params:
     member:
       type: [string, integer]
       default: ""
       x-allow-empty: true
       description: |
-        Defragment only this member, given as a unit name (etcd/1), member name (etcd-1) or member
-        ID.
+        Defragment only this unit (etcd/1), member (etcd-1) or member ID.
     format:
       type: string
       x-choices: [table, json]
@@ -601,13 +565,10 @@ defrag:
 upgrade:
   description: Upgrade all units to the staged etcd release.
   x-help: |
-    Upgrade all units to the staged etcd release, through the bundled releases in between. A staged
-    release is installed but not yet running. If none is staged, a cluster that still runs the
-    distribution's package by default moves to the bundled release. Run the action on the leader.
-    Without confirm=true, it only prints the route and runs the pre-upgrade checks. For each
-    release, every unit first takes a snapshot and tests the release on a copy of its data. The
-    members then restart one at a time, with the raft leader last. If a release fails, all units
-    return to the previous release automatically.
+    Upgrade all units to the staged etcd release, through the bundled releases in between. Leader
+    only. If none is staged, a cluster that runs the distribution's package by default moves to the
+    bundled release. The preview prints the route and runs the checks. Each release is tested on a
+    copy of the data, and rolled back if it fails.
   params:
     confirm:
       type: boolean
@@ -618,10 +579,8 @@ upgrade:
 downgrade:
   description: Downgrade all units to etcd's previous minor version.
   x-help: |
-    Downgrade all units to the previous minor version of etcd: from 3.7 to 3.6, or from 3.6 to 3.5.
-    First attach the older release as the etcd resource. Run the action on the leader. etcd converts
-    its data to the older storage version before any member restarts. Apart from that, a downgrade
-    has the same steps as the upgrade action.
+    Downgrade all units from etcd 3.7 to 3.6, or from 3.6 to 3.5, with the steps of upgrade. Leader
+    only. First attach the older release as the etcd resource.
   params:
     confirm:
       type: boolean
@@ -632,20 +591,19 @@ downgrade:
 pre-upgrade-check:
   description: Run only the checks of an upgrade or a downgrade.
   x-help: |
-    Run only the checks of an upgrade or a downgrade, as those actions do without confirm=true. Run
-    it on the leader.
+    Run only the checks of an upgrade or a downgrade, as their previews do. Leader only.
   additionalProperties: false
 
 pause-upgrade:
   description: Pause an upgrade or a downgrade.
   x-help: |
-    Pause an upgrade or a downgrade. No further unit switches to the new etcd release until you run
-    resume-upgrade. Run it on the leader.
+    Let no further unit switch to the new etcd release until you run resume-upgrade. Leader only.
   additionalProperties: false
 
 resume-upgrade:
   description: Resume a paused upgrade or downgrade.
-  x-help: Resume a paused upgrade or downgrade. Run it on the leader.
+  x-help: |
+    Resume a paused upgrade or downgrade. Leader only.
   additionalProperties: false
 
 create-backup:
@@ -671,19 +629,17 @@ create-backup:
 list-backups:
   description: List the backups, snapshots and times that can be restored.
   x-help: |
-    List the backups and all units' local snapshots, newest first, with where each one is and
-    whether it is verified. With the option archive=true, the action also shows which times can be
-    restored. With format=json, the result backups has every detail of the remote's backups, or
-    without a remote, of this unit's local snapshots. The result local-snapshots names all other
-    local snapshots.
+    List the backups and all units' local snapshots, newest first, and with archive=true, the times
+    that can be restored. With format=json, the result backups has every detail of the remote's
+    backups, or else of this unit's local snapshots, and local-snapshots names the other local
+    snapshots.
   params:
     cluster-name:
       type: string
       default: ""
       x-allow-empty: true
       description: |
-        To read another cluster's backups, give the name of that cluster's folder in the same backup
-        storage. If empty, this cluster's folder is used.
+        Another cluster's folder in the same backup storage, to read instead of this cluster's.
     format:
       type: string
       x-choices: [table, json]
@@ -694,22 +650,22 @@ list-backups:
 preview:
   description: Show the changes just before and after a point in time.
   x-help: |
-    Show the changes just before and after a point in time, with revision, time and key. It needs
-    archive=true. Use it to find the last revision before a mistake, for restore or undelete. If you
-    know the keys but not the time, use history.
+    Show the changes just before and after a point in time, to find the last revision before a
+    mistake. It needs archive=true. If you know the keys but not the time, use history.
   params:
     time:
       type: [string, number]
       minimum: 1
       x-allow-empty: [revision]
       description: |
-        The point in time. Give a date and time with a time zone (2026-12-18T19:00:00Z), a Unix
-        time, or an age such as 10m or "2 hours ago". It needs the option archive=true, and
+        The point in time: a date and time with a zone (2026-12-18T19:00:00Z), a Unix time, or an
+        age such as 10m. Without archive=true, it must be the time of a backup or a local snapshot.
         list-backups shows the available times.
     revision:
       type: integer
       minimum: 1
-      description: The point in time as an etcd revision. Give either time or revision.
+      description: |
+        The point in time as an etcd revision, instead of time.
     count:
       type: integer
       minimum: 1
@@ -721,8 +677,7 @@ preview:
       default: ""
       x-allow-empty: true
       description: |
-        To read another cluster's backups, give the name of that cluster's folder in the same backup
-        storage. If empty, this cluster's folder is used.
+        Another cluster's folder in the same backup storage, to read instead of this cluster's.
     format:
       type: string
       x-choices: [table, json]
@@ -733,9 +688,8 @@ preview:
 history:
   description: Show the most recent changes to keys.
   x-help: |
-    Show the most recent changes to keys, with revision, time and key. It needs archive=true. The
-    result key truncated says whether count left out earlier changes. For the changes around a known
-    time, use preview. For the net difference, use diff-backup.
+    Show the most recent changes to keys. It needs archive=true. The result truncated says whether
+    count left out earlier ones. For the net difference, use diff-backup.
   params:
     prefix:
       type: string
@@ -748,8 +702,7 @@ history:
       minimum: 1
       default: 1d
       description: |
-        Show changes from this time on. Give a time with a time zone, Unix time, or an age such as
-        10m.
+        Show changes from this time on, such as 10m or 2026-12-18T19:00:00Z.
     count:
       type: integer
       minimum: 1
@@ -761,8 +714,7 @@ history:
       default: ""
       x-allow-empty: true
       description: |
-        To read another cluster's backups, give the name of that cluster's folder in the same backup
-        storage. If empty, this cluster's folder is used.
+        Another cluster's folder in the same backup storage, to read instead of this cluster's.
     format:
       type: string
       x-choices: [table, json]
@@ -781,13 +733,14 @@ diff-backup:
       minimum: 1
       x-allow-empty: [revision, path]
       description: |
-        The point in time. Give a date and time with a time zone (2026-12-18T19:00:00Z), a Unix
-        time, or an age such as 10m or "2 hours ago". Without the option archive=true, it must be
-        the time of a backup or a local snapshot in list-backups.
+        The point in time: a date and time with a zone (2026-12-18T19:00:00Z), a Unix time, or an
+        age such as 10m. Without archive=true, it must be the time of a backup or a local snapshot.
+        list-backups shows the available times.
     revision:
       type: integer
       minimum: 1
-      description: The point in time as an etcd revision. Give either time or revision.
+      description: |
+        The point in time as an etcd revision, instead of time.
     prefix:
       type: string
       default: ""
@@ -824,25 +777,24 @@ diff-backup:
 undelete:
   description: Bring back deleted keys, without overwriting any.
   x-help: |
-    Restore deleted keys. Select them with the parameter prefix, namespace or include. The action
-    finds their most recent deletion, and uses the values from just before it. With time or
-    revision, it restores all that were deleted since that point. Keys that exist now are never
-    overwritten, and a key whose lease has expired is not restored. Without confirm=true, the action
-    only shows which keys would be restored and which would be skipped. To undo overwritten values
-    too, use restore, which replaces all data.
+    Restore deleted keys, selected by prefix, namespace or include, as they were just before their
+    most recent deletion. With time or revision, restore all that were deleted since. Existing keys
+    are never overwritten, and keys whose lease has expired are skipped. To undo overwritten values,
+    use restore.
   params:
     time:
       type: [string, number]
       minimum: 1
       x-allow-empty: [revision]
       description: |
-        The point in time. Give a date and time with a time zone (2026-12-18T19:00:00Z), a Unix
-        time, or an age such as 10m or "2 hours ago". Without the option archive=true, it must be
-        the time of a backup or a local snapshot in list-backups.
+        The point in time: a date and time with a zone (2026-12-18T19:00:00Z), a Unix time, or an
+        age such as 10m. Without archive=true, it must be the time of a backup or a local snapshot.
+        list-backups shows the available times.
     revision:
       type: integer
       minimum: 1
-      description: The point in time as an etcd revision. Give at most one of time and revision.
+      description: |
+        The point in time as an etcd revision, instead of time.
     prefix:
       type: string
       description: Restore only keys with this prefix.
@@ -877,9 +829,8 @@ undelete:
 verify-backup:
   description: Verify a backup by restoring it into a temporary etcd.
   x-help: |
-    Verify a backup by restoring it into a temporary etcd on this unit. The cluster is not changed.
-    To check that a backup or a file can be restored into this cluster, use restore with
-    dry-run=true.
+    Verify a backup by restoring it into a temporary etcd on this unit. To check that it can be
+    restored into this cluster, use restore with dry-run=true.
   params:
     backup-id:
       type: string
@@ -893,9 +844,9 @@ verify-backup:
 delete-backup:
   description: Delete a backup or a local snapshot.
   x-help: |
-    Delete a backup from the remote and from backup-copy-remote, or delete a local snapshot of this
-    unit. On a remote, the action refuses to delete the newest verified backup, a pinned backup, or
-    a backup that point-in-time restore depends on.
+    Delete a backup from both remotes, or a local snapshot of this unit. It acts at once. On a
+    remote, it refuses the newest verified backup, a pinned one, and one that point-in-time restore
+    depends on.
   params:
     backup-id:
       type: string
@@ -933,21 +884,18 @@ unpin-backup:
 export-credentials:
   description: Put the keys that a standby needs into a Juju secret.
   x-help: |
-    Put what a standby at another site needs into a Juju secret: the client CA with its private key,
-    the records of client certificates, and the keys that sign backups. A reader of that secret
-    has full access to this cluster. From now on, this cluster stops if its standby is promoted. It
-    needs archive=true. Returns secret-id, folder and copy.cmd (a command that saves the secret to a
-    file). Run this action on the leader, and again after `rotate-ca domain=client`.
+    Put what a standby needs into a Juju secret, which gives full access to this cluster. Leader
+    only. From now on, this cluster stops if its standby is promoted. It needs archive=true. Returns
+    secret-id, folder and copy.cmd (which saves the secret to a file). Run it again after `rotate-ca
+    domain=client`.
   additionalProperties: false
 
 reinstate:
   description: Start this primary again after a mistaken promotion.
   x-help: |
-    Start this replaced primary again on its old data, after its standby was promoted by mistake.
-    First remove the promoted application: nothing stops it, and its writes are not copied back.
-    The action refuses while the remote shows that the promoted application may be running. Without
-    confirm=true, it only returns overrules (the promotion), obstacles, warning and run. Run this
-    action on the leader.
+    Start this replaced primary again on its old data, after a mistaken promotion. Leader only.
+    First remove the promoted application: nothing stops it, and its writes are not copied back. The
+    preview returns overrules (the promotion), obstacles, warning and run.
   params:
     confirm:
       type: boolean
@@ -964,11 +912,10 @@ reinstate:
 promote:
   description: Make this standby the cluster, and stop its primary.
   x-help: |
-    Make this standby the cluster, with the newest data that its primary has archived. Clients keep
-    their certificates, users and passwords. If the credentials of the remote allow it, the primary
-    is ordered to stop. Without confirm=true, the action only returns revision, restorable-to, lost,
-    obstacles and run (the command that promotes). Run this action on the leader. To replace the
-    data of a running cluster, use restore instead.
+    Make this standby the cluster, with the newest archived data, and order the primary to stop if
+    the remote's credentials allow it. Leader only. Clients keep their certificates, users and
+    passwords. The preview returns revision, restorable-to, lost, obstacles and run (the command
+    that promotes).
   params:
     confirm:
       type: boolean

@@ -52,9 +52,8 @@ options:
     default: true
     description: |
       Whether to defragment a member whose unused space exceeds both auto-defrag-free-percent and
-      auto-defrag-free-bytes. A member with over 32 MiB in use is restarted and hidden from clients
-      meanwhile. Members go one at a time, followers first, while the cluster is healthy and no
-      other operation runs.
+      auto-defrag-free-bytes. Members go one at a time, as in the defrag action, while the cluster
+      is healthy and no other operation runs.
   auto-defrag-free-percent:
     type: int
     default: 50
@@ -75,9 +74,8 @@ options:
     type: boolean
     default: false
     description: |
-      Whether auto-defrag applies to a cluster of one member, where it interrupts all requests.
-      Two members with over 32 MiB in use need this too, because neither can restart to hide from
-      clients. So does such a member on a machine where nftables does not work.
+      Whether auto-defrag may interrupt requests where a member cannot hide from clients: in a
+      cluster of one or, with over 32 MiB in use, in a cluster of two or without nftables.
   max-request-bytes:
     type: int
     default: 1572864
@@ -197,10 +195,9 @@ options:
     type: string
     default: 6h
     description: |
-      When each unit saves a snapshot on its own data disk while there is no remote for backups: a
-      duration, a cron expression or off, as for backup-interval. A unit keeps five, or fewer if
-      its disk is filling up. If you shorten the interval, the earlier ones also stay until they are
-      a week old. They do not survive the loss of the machines.
+      When each unit saves a snapshot on its own data disk while there is no remote: a duration, a
+      cron expression or off, as for backup-interval. A unit keeps five, or fewer if its disk is
+      filling up.
   s3-encryption:
     type: string
     default: ""
@@ -219,7 +216,7 @@ options:
     description: |
       Folder for backups on the remote, by default named after the model and application. To
       continue from another deployment's backups, name its folder and run restore. Only one
-      application can write to a folder, so this one only reads it until its owner stops writing.
+      application at a time writes to a folder.
   take-over:
     type: string
     default: ""
@@ -293,17 +290,15 @@ options:
     type: boolean
     description: |
       Whether etcd accepts client certificates from the CA on the certificates relation. That CA and
-      all its applications can then act as any user, including root. Unset means false, except after
-      a refresh from a revision without this option. The CA that was related then stays trusted
-      until you set false or remove the relation.
+      all its applications can then act as any user, including root. Unset means false, unless the
+      cluster was deployed with 0.1.0.
   etcd-source:
     type: string
     default: auto
     description: |
       Where etcd comes from if no resource is attached: "bundled" (the charm) or "package" (the
-      distribution). "auto" means bundled, but a cluster deployed before the charm bundled etcd
-      keeps the package until you run upgrade. A change only stages the other release; see
-      upgrade-policy.
+      distribution). "auto" means bundled, but a cluster deployed before 0.4.0 keeps the package
+      until you run upgrade. A change only stages the other release; see upgrade-policy.
   upgrade-policy:
     type: string
     default: patch
@@ -323,12 +318,11 @@ options:
     type: boolean
     default: true
     description: |
-      Whether to compact, defragment and disarm NOSPACE when the database is full, regardless of the
-      auto-defrag options. The charm keeps the history that auto-compaction-retention covers or, if
-      that is off, as much as fits. With archive=true, it discards only archived history. If false,
-      writes stay blocked until you run compact, defrag and alarm-disarm. If the disk has less room
-      than the quota, this option also lets the charm compact and shorten the write-ahead log before
-      the disk is full.
+      Whether to compact, defragment and disarm NOSPACE when the database is full, and to free space
+      before a disk that is smaller than the quota is full. The charm keeps the history that
+      auto-compaction-retention covers or, if that is off, as much as fits. With archive=true, it
+      discards only archived history. If false, writes stay blocked until you run compact, defrag
+      and alarm-disarm.
   recover-quorum-loss:
     type: boolean
     default: false
@@ -352,23 +346,19 @@ options:
     type: int
     default: 2380
     description: |
-      The classic etcd charm's name for peer-port. Whichever of the two differs from its default
-      applies.
+      The classic charm's name for peer-port. The one that is not at its default applies.
   heartbeat_interval:
     type: int
     default: 100
     description: |
-      The classic etcd charm's name for heartbeat-interval. Whichever of the two differs from its
-      default applies.
+      The classic charm's name for heartbeat-interval. The one that is not at its default applies.
   election_timeout:
     type: int
     default: 1000
     description: |
-      The classic etcd charm's name for election-timeout. Whichever of the two differs from its
-      default applies.
+      The classic charm's name for election-timeout. The one that is not at its default applies.
   snapshot_count:
     type: string
     default: auto
     description: |
-      The classic etcd charm's name for snapshot-count. Whichever of the two differs from its
-      default applies.
+      The classic charm's name for snapshot-count. The one that is not at its default applies.

@@ -5,10 +5,8 @@ from __future__ import annotations
 from limits import duration
 
 from backup.catalog import listing, signing
-from backup.pitr import recovery_points
 from cluster.model import repair
 from hook.certificates import db_clients
-from hook.lifecycle import installed_releases
 from hook.standby import export
 from tls import ca, issued, renewal, revocation, scrapers
 
@@ -103,14 +101,7 @@ ROWS = (
         "Does not expire",
         "Renewed through the remote. After `rotate-ca domain=client`, the standby "
         "[asks for a new one](../how-to/standby.md#keep-the-export-current). "
-        f"Bounded to {export.MAX_LENGTH:,} characters. If only one side has been "
-        "refreshed from 0.4.0, the standby announces a new signing key "
-        f"{signing.ACTIVATION_DELAY / 86400:.0f} days ahead.",
-    ),
-    (
-        "A standby's copy of the data",
-        "Grows with each write",
-        "Bounded to one backup and the changes since.",
+        f"Bounded to {export.MAX_LENGTH:,} characters.",
     ),
     (
         "Backups",
@@ -119,26 +110,10 @@ ROWS = (
         f"deleted after {duration(listing.LEFTOVER_AGE)}.",
     ),
     (
-        "The archive",
-        "Grows with each write",
-        f"Bounded by `archive-retention`, and to {recovery_points.MAX_SEGMENTS:,} segments.",
-    ),
-    (
-        "The database",
-        "Grows with each write",
-        "Bounded by `quota-backend-bytes`. `EtcdDatabaseNearQuota` fires before it is "
-        "[full](../how-to/full-database.md).",
-    ),
-    (
         "Retained data",
         "A copy for each restore or rejoin",
         "Announced by size: in the status once several copies take more space than is free, "
         "and by `EtcdDiskNearlyFull`. Only you delete it, as with files that actions save.",
-    ),
-    (
-        "The previous etcd release and its snapshot",
-        "One for each upgrade",
-        f"Bounded: deleted after {duration(installed_releases.RETENTION)}.",
     ),
     (
         "Logs",

@@ -150,9 +150,6 @@ def modes() -> Iterator[str]:
     yield "## Actions during an operation"
     yield "An action that a row does not name runs alongside that operation, if its role allows."
     yield conflict_table()
-    yield "## Exceptions"
-    yield "The tables above include these exceptions to the usual rules."
-    yield exception_table()
     yield "## Keeper tasks"
     rows = (
         (f"`{name}`", task.job, name_stages([each.value for each in task.stages]))
@@ -214,25 +211,12 @@ def conflict_table() -> str:
     return table(("During", "In `operations`", *columns.values()), rows)
 
 
-def exception_table() -> str:
-    """Return a table of the exceptions in the actions' declarations."""
-    from cluster.model.actions import ACTIONS
-
-    rows = (
-        (f"`{name}`", ", ".join(each.value for each in exception.during), exception.reason)
-        for name, action in sorted(ACTIONS.items())
-        for exception in action.exceptions
-    )
-    return table(("Action", "Circumstance", "Why it may run"), rows)
-
-
 def options() -> Iterator[str]:
     """Yield the configuration options by task."""
     import reference_groups
 
     def describe(option: dict[str, Any]) -> Iterator[str]:
-        yield f"Default: {default(option)} ({option['type']})."
-        yield paragraph(option["description"])
+        yield paragraph(f"Default: {default(option)} ({option['type']}). {option['description']}")
 
     yield from grouped(
         reference_groups.OPTIONS,
