@@ -110,6 +110,7 @@ nav:
   - Contributing:
       - contributing/testing.md
       - contributing/proof.md
+      - contributing/benchmarks.md
       - contributing/decisions.md
       - contributing/backups.md
       - contributing/internals.md

@@ -143,13 +143,17 @@ def actions() -> Iterator[str]:
 
 def modes() -> Iterator[str]:
     """Yield the tables of what runs in each mode."""
-    from cluster.modes.table import TASKS
-
     yield "## Actions by role"
     yield role_table()
     yield "## Actions during an operation"
     yield "An action that a row does not name runs alongside that operation, if its role allows."
     yield conflict_table()
+
+
+def keeper_tasks() -> Iterator[str]:
+    """Yield a table of the keeper's tasks, and the roles in which each runs."""
+    from cluster.modes.table import TASKS
+
     yield "## Keeper tasks"
     rows = (
         (f"`{name}`", task.job, name_stages([each.value for each in task.stages]))
@@ -379,6 +383,7 @@ PAGES = {
     "metrics": lambda: ("## Metrics", *metrics(), "## Alerts", *alerts()),
     "limits": limit_tables,
     "lifetimes": lifetime_table,
+    "../contributing/internals": keeper_tasks,
 }
 
 if __name__ == "__main__":

@@ -63,17 +63,30 @@ def test_goal_is_met_only_within_its_ratio_to_baseline(bench, value, met):
 
 def test_page_has_only_plots_with_data(bench, tmp_path):
     path, plot = tmp_path / "results.json", tmp_path / "images" / "restore-time.svg"
-    for folder in ("images", "reference"):
+    for folder in ("images", "reference", "contributing"):
         (tmp_path / folder).mkdir()
     bench.results.record(path, "restore", "the command", restores(bench, (64, 10), (1024, 40)))
     bench.page.write(bench.results.load(path), tmp_path)
+    method = (tmp_path / bench.page.METHOD_PAGE).read_text()
+    assert "`the command`" in method and "| 40 s | 20 s (by hand) | 2.00 |" in method
     text = (tmp_path / bench.page.PAGE).read_text()
-    assert "`the command`" in text and "| 40 s | 20 s (by hand) | 2.00 |" in text
     assert plot.name in text and "restore-downtime.svg" not in text
     assert len(ET.parse(plot).findall("{*}circle")) == 4
 
     bench.page.write([], tmp_path)
     assert not plot.exists() and ".svg" not in (tmp_path / bench.page.PAGE).read_text()
+
+
+def test_table_has_only_the_newest_host(bench):
+    def backup(hardware: str, date: str, keys: int, seconds: float):
+        figure = bench.figures.Figure(bench.figures.BACKUP, seconds, keys=keys)
+        return bench.results.Result("many-keys", "the command", hardware, date, figure)
+
+    old = backup("old host", "2027-01-01", 50_000, 11)
+    new = backup("new host", "2027-01-02", 500_000, 77)
+    text = bench.page.render([old, new])[bench.page.PAGE]
+    assert "new host" in text and "| not measured | 77 s (measured) | not measured |" in text
+    assert "old host" not in text
 
 
 def test_performance_page_is_current(bench):
