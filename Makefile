@@ -1,4 +1,4 @@
-# Every target installs what it needs. CONTRIBUTING.md says which suite to run for which change.
+# Every target installs what it needs. docs/contributing/testing.md says which suite to run.
 SHELL := /bin/bash
 export PATH := $(PATH):$(CURDIR)/build/tools/bin
 # Tests start thousands of Python processes, so let them share compiled bytecode.
