@@ -72,14 +72,15 @@ data you keep.
 
 **The memory** must hold the whole database file, because a compaction reads every key while it
 blocks writes. Add 1.5 GiB for the keeper and a verification. etcd also keeps its last 5,000 writes
-in memory, and before 3.6 up to `snapshot-count` more. Allow twice their size: writes of 100 kB need
-about 1 GB.
+in memory, and before 3.6 up to `snapshot-count` more. Allow twice their size: writes of 100 kB
+need about 1 GB.
 """
 _METHOD = """\
 `make bench` compares the charm with the same work done by hand, in the same run, and writes this
 page and [Performance](../reference/performance.md). It records a figure only if the host was idle
 when the run began. `make bench BENCH=list` prints all benchmarks, including those that only print
-their figures. Everything shares one host, so ratios carry over to other hardware better than times.
+their figures. Everything shares one host, so ratios carry over to other hardware better than
+times.
 
 **Clients.** The sizes are those of etcd's hardware guide. The client is etcd's Go client with
 default settings, at a fixed rate. Its reads are linearizable, and its writes have 1 KiB: 80% go to
