@@ -36,8 +36,8 @@ REASONS: Mapping[str, Reason] = {
     "installing": Reason(
         "maintenance",
         ("Installing etcd",),
-        "etcd, its certificates or its configuration are not on the machine yet.",
-        "It installs the packages and requests certificates.",
+        "etcd, its certificates or its configuration are not in place yet.",
+        "",
     ),
     "founding": Reason(
         "waiting",
@@ -46,19 +46,17 @@ REASONS: Mapping[str, Reason] = {
             "Bootstrapping the cluster…",
             "The new cluster lost too many units before its first start. …",
         ),
-        "The planned units are not all ready, or are starting the cluster for the first time.",
-        "It bootstraps the cluster when all planned units are ready, or after 90 seconds with the "
-        "units that are ready by then.",
-        "Wait. If a unit never comes up, run `juju remove-unit --force UNIT`.",
+        "The cluster is new.",
+        "It bootstraps when all planned units are ready, or after 90 seconds with those that are.",
+        "If a unit never comes up, run `juju remove-unit --force UNIT`.",
     ),
     "held": Reason(
         "blocked",
         ("Not bootstrapped: …",),
-        "The backup remote has backups that the charm will not restore automatically, or the "
-        "remote cannot be read.",
-        "It does not start an empty cluster, because the backups may hold data that you need.",
-        "Follow the message: restore a backup, or fix access to the remote. To start a new, empty "
-        "cluster instead, set `cluster-name` to an unused name.",
+        "The remote has backups that you may need, or cannot be read.",
+        "It starts no empty cluster.",
+        "Restore a backup, or fix access to the remote. For an empty cluster, set `cluster-name` "
+        "to an unused name.",
     ),
     "joining": Reason(
         "waiting",
@@ -74,8 +72,7 @@ REASONS: Mapping[str, Reason] = {
             "Waiting for quorum…",
         ),
         "The unit is new, or its data was replaced.",
-        "It adds one learner at a time, with the etcd release that the members run, and promotes "
-        "it to a voter when it has caught up.",
+        "It adds one learner at a time, and promotes it when it has caught up.",
     ),
     "healthy": Reason(
         "active",
@@ -110,15 +107,12 @@ REASONS: Mapping[str, Reason] = {
             "Large packets are lost between this unit and …",
             "NOSPACE on … blocks writes. …",
         ),
-        "The cluster is serving, or soon will be, but a member or unit has a problem. Several "
-        "problems are separated by semicolons.",
-        "It removes members that have no unit, and repairs the members that it can. NOSPACE means "
-        "that the database is full. Unless `recover-nospace` is false, the charm then compacts, "
-        "defragments and disarms the alarm.",
-        "Start the machine of a member that is not responding. If its machine is up, see the "
-        "status of that member's unit. For a member that belongs to no unit, run "
-        "`juju run etcd/leader member-remove member=ID`. If NOSPACE stays, run "
-        "`juju ssh UNIT sudo journalctl -u etcd-keeper`.",
+        "The cluster serves, or soon will, but a member or unit has a problem.",
+        "It removes members that have no unit, repairs what it can, and with `recover-nospace` "
+        "frees a full database (NOSPACE).",
+        "If a member is not responding, start its machine, or read its unit's status. For a "
+        "member without a unit, run `juju run etcd/leader member-remove member=ID`. If NOSPACE "
+        "stays, run `juju ssh UNIT sudo journalctl -u etcd-keeper`.",
     ),
     "database-full": Reason(
         "blocked",
@@ -128,12 +122,9 @@ REASONS: Mapping[str, Reason] = {
             "Database is full again after repeated clean-ups. …",
             "Database is full. …",
         ),
-        "The database has reached its quota, and the charm cannot make room. etcd serves reads "
-        "and deletions, but rejects other writes.",
-        "It keeps checking. When keys are deleted, history expires or the quota is raised, it "
-        "frees the space and disarms the alarm.",
-        "Follow the message. `juju run etcd/leader usage --wait=1h` shows what fills the "
-        "database.",
+        "The database has reached its quota, so etcd serves only reads and deletions.",
+        "It disarms the alarm once keys are deleted, history expires or the quota is raised.",
+        "`juju run etcd/leader usage --wait=1h` shows what fills the database.",
     ),
     "upgrading": Reason(
         "maintenance",
@@ -144,10 +135,9 @@ REASONS: Mapping[str, Reason] = {
             "Downgrading etcd to …",
             "Rolling back to etcd …",
         ),
-        "etcd is being upgraded or downgraded, or a failed release is being rolled back.",
-        "It restarts one unit at a time, the raft leader last, and only while all members are "
-        "healthy.",
-        "Wait. If there is no progress, a member is unhealthy, and `juju status` names it.",
+        "etcd is being upgraded, downgraded or rolled back.",
+        "It restarts one unit at a time, while all members are healthy.",
+        "If there is no progress, `juju status` names the unhealthy member.",
     ),
     "restoring": Reason(
         "maintenance",
@@ -156,20 +146,18 @@ REASONS: Mapping[str, Reason] = {
             "Starting the restored cluster…",
             "Opening the restored cluster to clients",
         ),
-        "An operator or `recover-total-loss` has started a restore.",
-        "It prepares the data on every unit, stops the old cluster and starts the new one. It "
-        "lets clients in when the new cluster is healthy. If a unit has not started the new "
-        "cluster by the deadline, which the message shows after a minute, the restore continues "
-        "without that unit if the others have quorum, and is rolled back otherwise.",
-        "Start the machine and the Juju agent of the unit that the message names. If the machine "
-        "is lost, run `juju remove-unit --force UNIT`.",
+        "A restore is in progress.",
+        "If a unit misses the deadline in the message, the restore continues if the others have "
+        "quorum, and is rolled back otherwise.",
+        "Start the machine and the Juju agent of the named unit. If it is lost, run `juju "
+        "remove-unit --force UNIT`.",
     ),
     "rolled-back": Reason(
         "maintenance",
         ("Restore or recovery failed, returning to the old data: …",),
-        "The new cluster failed on a unit, or did not become healthy in time.",
-        "It starts the previous data again. No client has reached the new cluster.",
-        "Fix the cause that the message names, and try again.",
+        "The new cluster failed, or did not become healthy in time. No client has reached it.",
+        "",
+        "Fix the cause, and try again.",
     ),
     "quorum-lost": Reason(
         "blocked",
@@ -183,12 +171,11 @@ REASONS: Mapping[str, Reason] = {
             "A majority of members was removed, so quorum is lost. …",
             "No unit has found the cluster's data so far. …",
         ),
-        "A majority of the voters is gone or unreachable, so the cluster accepts no writes.",
-        "It waits for the missing voters. It recovers automatically only if `recover-quorum-loss` "
-        "is on and the missing units were removed from Juju.",
-        "Start the machines, or fix the network. Only if machines are permanently lost, run `juju "
-        "run etcd/leader recover`, which only shows a preview. Read it before you remove any "
-        "unit. A recovery can lose the newest writes.",
+        "Most voters are gone or unreachable, so the cluster accepts no writes.",
+        "It waits, unless `recover-quorum-loss` is on and their units were removed.",
+        "Start the machines, or fix the network. Only if they are lost for good, read the "
+        "preview of `juju run etcd/leader recover` before you remove any unit. A recovery can "
+        "lose the newest writes.",
     ),
     "recovering": Reason(
         "maintenance",
@@ -201,37 +188,32 @@ REASONS: Mapping[str, Reason] = {
             "A majority of members was removed. Recovering",
             "A majority of members was removed. Recovering. Waiting for …",
         ),
-        "An operator, `recover-quorum-loss` or `recover-total-loss` has started a recovery, or "
-        "the units were deployed with disks that hold data.",
-        "It starts a new cluster from the disk with the newest data, and keeps the other units' "
-        "data.",
+        "A recovery is in progress, or the units were deployed with disks that hold data.",
+        "It starts a new cluster from the newest data, and keeps the other data.",
         "If it waits for a machine that is lost, run `juju remove-unit --force UNIT`.",
     ),
     "not-recovered": Reason(
         "blocked",
         ("Recovery from the newest data (…) failed: …",),
-        "The cluster could not be started from the newest data, for example because the disk is "
-        "full or the data is damaged.",
-        "It retries every minute. It never uses older data automatically.",
-        "Fix the cause that the message names. To use another unit's older data, run "
-        "`juju run etcd/leader recover unit=UNIT`.",
+        "The newest data did not start, for example on a full disk.",
+        "It retries every minute, and never uses older data by itself.",
+        "Fix the cause. To use another unit's older data, run `juju run etcd/leader recover "
+        "unit=UNIT`.",
     ),
     "leaving": Reason(
         "maintenance",
         ("Leaving the load balancer", "Leaving the cluster", "Cannot leave yet: …"),
         "The unit is being removed.",
-        "It removes the unit's member when the others have quorum without it.",
-        "If the unit cannot leave, start the machine that the message names, or run "
-        "`juju add-unit etcd`.",
+        "It waits until the others have quorum without it.",
+        "If it cannot leave, start the named machine, or run `juju add-unit etcd`.",
     ),
     "corrupt": Reason(
         "blocked",
         ("Data is unusable (…)…",),
         "etcd cannot use this unit's data.",
-        "It keeps the data in place until the other members have quorum without this member. It "
-        "then moves the data aside and rejoins.",
-        "Start the other machines. If they cannot be brought back, run the action that the "
-        "message names: `recover` if a usable database file is left, otherwise `restore`.",
+        "It moves the data aside and rejoins once the others have quorum.",
+        "Start the other machines. If they are lost, run `recover` if a usable database is left, "
+        "and otherwise `restore`.",
     ),
     "different": Reason(
         "blocked",
@@ -240,26 +222,23 @@ REASONS: Mapping[str, Reason] = {
             "… hold different data, and no majority agrees. …",
             "The data of … differs, but may be right: … only copied another member. …",
         ),
-        "Members hold different data, and it is not known yet which of them is wrong. If etcd "
-        "noticed it, a CORRUPT alarm blocks writes.",
-        "If a majority agrees, the charm replaces the member that differs, keeps that member's "
-        "old data and disarms the alarm. Otherwise it changes nothing. A member that only copied "
-        "another does not count towards the majority.",
+        "It is not known which member is wrong. If etcd noticed the difference, a CORRUPT alarm "
+        "blocks writes.",
+        "Once a majority agrees, the charm replaces the other member, and keeps its old data. A "
+        "member that only copied another does not count.",
         "Start any member that is down. If there is still no majority, compare the members with "
-        "`juju run etcd/leader health`. Then run `juju remove-unit UNIT` for the unit with the "
-        "wrong data, or `juju run etcd/leader restore time=latest dry-run=true --wait=1h`.",
+        "`juju run etcd/leader health`. Then run `juju remove-unit UNIT` for the wrong one, or "
+        "`juju run etcd/leader restore time=latest dry-run=true --wait=1h`.",
     ),
     "hung": Reason(
         "blocked",
         ("… is hung and serves no reads. …",),
-        "This unit's etcd runs but serves no reads. It was restarted three times within an hour, "
-        "or a restart would interrupt quorum. A blocked journald is one cause: etcd waits when it "
-        "cannot write its log.",
-        "It restarts etcd again once an hour has passed since the first of those restarts, and "
-        "the other members have quorum without this member.",
-        "Start any member that is down. Check journald, the disk and the network of the machine: "
-        "`juju ssh UNIT sudo journalctl -u etcd`. To restart etcd now, run "
-        "`juju exec --unit UNIT -- systemctl kill -s KILL etcd`.",
+        "etcd was restarted three times within an hour, or a restart would cost quorum. A "
+        "blocked journald is one cause.",
+        "It tries again an hour after the first restart.",
+        "Start any member that is down. Check journald, the disk and the network: `juju ssh UNIT "
+        "sudo journalctl -u etcd`. To restart etcd now, run `juju exec --unit UNIT -- systemctl "
+        "kill -s KILL etcd`.",
     ),
     "clock": Reason(
         "blocked",
@@ -267,62 +246,59 @@ REASONS: Mapping[str, Reason] = {
             "Peer certificates are not valid at this machine's time, …",
             "The CAs are not valid at this machine's time, …",
         ),
-        "This machine's clock is wrong, or the clocks of all the other machines are wrong. Or the "
-        "leader's clock was far ahead when it created the CAs.",
-        "It leaves the data as it is, and replaces a unit's certificates once its clock is right.",
+        "This machine's clock is wrong, or all the others are, or the leader's was far ahead "
+        "when it created the CAs.",
+        "It replaces a unit's certificates once its clock is right.",
         "Set the clock: `juju ssh UNIT sudo timedatectl set-ntp true`. If the CAs are still not "
         "valid, see [Certificate errors](../troubleshooting/index.md#certificate-errors).",
     ),
     "down": Reason(
         "blocked",
         ("etcd cannot run: …", "etcd is stopped. …"),
-        "etcd exits at start-up because of its machine, for example because the disk is full or "
-        "read-only, or a port is in use. Or etcd was stopped while the charm is paused.",
-        "It keeps trying to start etcd, unless it is paused.",
-        "Fix the cause that the message names. For details, run "
-        "`juju ssh UNIT sudo journalctl -u etcd`.",
+        "etcd exits at start-up, for example on a full disk or a port in use, or was stopped "
+        "during a pause.",
+        "It keeps trying, unless it is paused.",
+        "Fix the cause. For details, run `juju ssh UNIT sudo journalctl -u etcd`.",
     ),
     "fenced": Reason(
         "waiting",
         ("Stopped etcd: a restored or recovered cluster runs …",),
-        "A restore or recovery has replaced the cluster, and Juju has not notified this unit of "
-        "the new cluster yet.",
-        "It keeps etcd stopped. It rejoins once Juju reports the new cluster.",
+        "A restore or recovery has replaced the cluster.",
+        "It rejoins once Juju reports the new cluster.",
     ),
     "replaced": Reason(
         "blocked",
         ("Stopped etcd: the standby … was promoted. …",),
-        "This application's standby was promoted, and has ordered it to stop through the remote.",
-        "It keeps etcd stopped.",
-        "Point all clients to the promoted application, and then remove this one. "
-        "If the promotion was a mistake, run `juju run etcd/leader reinstate`.",
+        "The standby has ordered this application to stop.",
+        "",
+        "Point all clients to the promoted application, and remove this one. If the promotion "
+        "was a mistake, run `juju run etcd/leader reinstate`.",
     ),
     "standby": Reason(
         "active",
         ("Standby: …",),
-        "The application is a standby. It serves no clients, and has proved that it can restore "
-        "its primary.",
-        "It keeps reading the primary's backups and archive.",
+        "The standby serves no clients, and has verified that it can restore its primary.",
+        "",
     ),
     "standby-waiting": Reason(
         "waiting",
         ("Standby: …",),
-        "The standby has not yet proved that it can restore its primary.",
-        "It downloads and verifies the newest backup.",
+        "The standby is still downloading or verifying its primary's newest backup.",
+        "",
     ),
     "standby-blocked": Reason(
         "blocked",
         ("Standby: …",),
         "The standby lacks some of its primary's data, or cannot check whether it does.",
-        "It keeps what it has, and keeps trying.",
-        "Fix the cause that the message names. If the primary is lost, run "
-        "`juju run etcd/leader promote --wait=1h` to see what a promotion would restore.",
+        "It keeps trying.",
+        "Fix the cause. If the primary is lost, `juju run etcd/leader promote --wait=1h` shows "
+        "what a promotion would restore.",
     ),
     "promotion-blocked": Reason(
         "blocked",
         ("Not promoted yet: …",),
-        "The standby's cluster does not start, its order to the primary cannot be written, or "
-        "another standby was promoted first. The leader's status says which.",
+        "The standby's cluster does not start, its order cannot be written, or another standby "
+        "was promoted first.",
         "It keeps trying for about 70 minutes after `promote`, and may still stop the primary.",
         "Fix the cause, or run `promote` again. To keep the primary, remove this application.",
     ),
@@ -333,47 +309,43 @@ REASONS: Mapping[str, Reason] = {
             "Failed to join … times within an hour. …",
             "This unit's data was replaced … times within an hour. …",
         ),
-        "The unit and a voter cannot connect to each other in both directions. Or, within an "
-        "hour, the unit has failed to join three times in a row, or has had its data replaced "
-        "three times.",
-        "It promotes the learner once the connections work. After three attempts, it tries again "
-        "one hour after the first.",
-        "Open the peer port between all members. If that is not the cause, replace the unit: run "
-        "`juju remove-unit UNIT` and `juju add-unit etcd`.",
+        "The unit and a voter cannot connect in both directions, or three repairs have failed "
+        "within an hour.",
+        "It tries again an hour after the first.",
+        "Open the peer port between all members. Otherwise replace the unit: run `juju "
+        "remove-unit UNIT` and `juju add-unit etcd`.",
     ),
     "conflict": Reason(
         "blocked",
         ("Not started: the disks hold data of different clusters. …",),
-        "The attached disks hold data of several clusters, and the charm cannot know which one "
-        "you want.",
-        "It does not start etcd on any of the disks.",
+        "The charm cannot know which of the attached disks you want.",
+        "",
         "Run `juju run etcd/leader recover unit=UNIT` with the unit whose data you want.",
     ),
     "record-outdated": Reason(
         "blocked",
         ("Juju's records are older than etcd's data. …",),
-        "A unit has data from a restore or a recovery that Juju has no record of. This happens "
-        "when the Juju controller is restored from a backup.",
+        "The Juju controller was probably restored from a backup.",
         "It leaves etcd running, and makes no repairs, restarts or changes for clients.",
         "Run `juju run etcd/leader recover`, and then the command that it prints.",
     ),
     "awaiting-remote": Reason(
         "waiting",
         ("Waiting until … to start etcd, because …",),
-        "This new unit has the volume of a cluster with a standby. It cannot read the backup "
-        "remote, so it does not know whether the standby was promoted.",
-        "It starts etcd when it can read the remote, or else at the time shown.",
+        "This new unit has the volume of a cluster with a standby, and cannot read the remote to "
+        "see whether that was promoted.",
+        "",
         "If the standby was promoted, fix the remote or remove this unit.",
     ),
     "data-lost": Reason(
         "blocked",
         ("No unit has the cluster's data…",),
-        "Every unit has reported that it has none of the cluster's data.",
-        "It starts nothing until the operator chooses what to restore.",
+        "Every unit has reported that it has no data.",
+        "It starts nothing.",
         "If `juju storage` lists a disk with the data, run `juju attach-storage UNIT DISK`. "
         "Otherwise run `juju run etcd/leader restore time=latest dry-run=true --wait=1h`, and "
-        "then the command that it prints. If there is no backup, run "
-        "`juju remove-application etcd` and deploy again for an empty cluster.",
+        "then the command that it prints. Without a backup, run `juju remove-application etcd` "
+        "and deploy again.",
     ),
     "takeover-blocked": Reason(
         "blocked",
@@ -386,59 +358,54 @@ REASONS: Mapping[str, Reason] = {
             "This member's data is unusable (…), and nothing is replaced during a takeover. …",
             "Cannot remove the old members until most units run a healthy member. …",
         ),
-        "The option `take-over` is set, and the takeover waits for you.",
-        "It starts no cluster of its own, and repairs nothing in the old cluster. It checks a "
-        "failed precondition again about once a minute.",
-        "Follow the message. Before a takeover, `juju run etcd/leader take-over` lists all "
-        "preconditions.",
+        "The takeover waits for you.",
+        "It repairs nothing, and checks a failed precondition about once a minute.",
+        "`juju run etcd/leader take-over` lists all preconditions.",
     ),
     "takeover-serving": Reason(
         "active",
         ("Serving alongside the old members …. Move the clients, then …",),
-        "All units have joined the old cluster. Both sets of members serve the same data.",
-        "It takes backups. It does not repair, defragment or upgrade any member.",
+        "All units have joined the old cluster.",
+        "It takes backups, but does not repair, defragment or upgrade.",
         "Move the clients to the units, then run `juju run etcd/leader finish-take-over`.",
     ),
     "takeover": Reason(
         "maintenance",
         ("Finishing the takeover: …", "Cancelling the takeover: …"),
-        "You have asked to finish or to cancel a takeover.",
-        "To finish, it removes the old members and moves to its own peer CA. To cancel, it "
-        "removes the units' members. Both wait for every unit to run a hook.",
+        "Every unit must run a hook to finish or cancel the takeover.",
+        "",
         "If it waits for a unit whose machine is lost, run `juju remove-unit --force UNIT`.",
     ),
     "certificates": Reason(
         "waiting",
         ("…certificate…", "…CA…"),
-        "The CA on the `certificates` relation has not responded. If its response cannot be used, "
-        "the status is blocked.",
-        "etcd keeps serving with its current certificate. If it has none, it waits.",
+        "The CA on `certificates` has not responded. If its response is unusable, the status is "
+        "blocked.",
+        "etcd keeps any certificate that it has.",
         "Check the CA's application. To use the cluster's own CA instead, run "
         "`juju remove-relation etcd APPLICATION`.",
     ),
     "configuration": Reason(
         "blocked",
         ("… set it to …", "etcd cannot start with …"),
-        "An option, or a combination of options, is not valid.",
-        "etcd keeps running with the previous values.",
-        "Set the option as the message says. `juju config etcd` lists all options.",
+        "An option is not valid.",
+        "etcd keeps the previous values.",
+        "Set the option as the message says.",
     ),
     "relation": Reason(
         "blocked",
         ("… cannot be read …", "Juju cannot find the secret …", "Juju cannot access the secret …"),
-        "Another unit's relation data, or one of the application's secrets, cannot be read.",
-        "It changes nothing, and etcd keeps running.",
+        "Another unit's relation data, or a secret, cannot be read.",
+        "etcd keeps running.",
         "Inspect the unit with `juju show-unit UNIT`, or the secret with `juju secrets`.",
     ),
     "client-access": Reason(
         "blocked",
         ("Rejected a request of …", "Authentication is off, so applications on etcd-client …"),
-        "An application on `etcd-client` sent an unusable certificate, or asked for a user or a "
-        "prefix that is already taken. Or `authentication` is false while applications are "
-        "related.",
-        "It reports the reason on the relation. The application keeps any access that it had, and "
-        "all other clients are served.",
-        "Correct the certificate or the prefix in that application, or remove the relation.",
+        "An application on `etcd-client` sent an unusable certificate, asked for a user or "
+        "prefix that is taken, or needs `authentication`.",
+        "That application keeps any access that it had.",
+        "Correct the request in that application, or remove the relation.",
     ),
     "backups": Reason(
         "blocked",
@@ -456,19 +423,17 @@ REASONS: Mapping[str, Reason] = {
             "The S3 settings from … are invalid: …",
             "Cannot update the configuration of etcd-keeper and etcd-admin: …",
         ),
-        "Backups are failing, out of date or misconfigured. The status is waiting while another "
-        "application has yet to provide credentials.",
-        "etcd keeps serving. The keeper retries, and the status clears when it succeeds.",
-        "Fix the cause that the message names. To retry at once, run "
-        "`juju run etcd/leader create-backup --wait=1h`. If the earlier backups are missing, or "
-        "the cluster went back in time, the message gives the command to run instead.",
+        "Backups are failing, out of date or misconfigured. The status is waiting until a "
+        "relation provides credentials.",
+        "etcd keeps serving, and the keeper retries.",
+        "Fix the cause. Then run the command in the message, or else `juju run etcd/leader "
+        "create-backup --wait=1h`.",
     ),
     "keeper": Reason(
         "blocked",
         ("etcd-keeper keeps failing at …",),
-        "A background task of the service etcd-keeper has kept failing for a minute or more, or "
-        "has been stuck for an hour. The message names the task and its error.",
-        "etcd keeps serving. The keeper retries, and the status clears when the task succeeds.",
+        "A task of the keeper has failed for a minute, or been stuck for an hour.",
+        "etcd keeps serving.",
         "Read `journalctl -u etcd-keeper` on the unit, and fix the cause. If the task is stuck, "
         "run `sudo systemctl restart etcd-keeper` there.",
     ),
@@ -482,9 +447,8 @@ REASONS: Mapping[str, Reason] = {
             "Cannot install etcd in …",
         ),
         "etcd, or a package that backups need, could not be installed.",
-        "It retries on every `update-status` hook. An installed etcd keeps serving.",
-        "Fix the cause that the message names. For details, run "
-        "`juju ssh UNIT sudo apt-get install PACKAGE`. If the machine cannot reach a package "
+        "It retries in each `update-status`. An installed etcd keeps serving.",
+        "For details, run `juju ssh UNIT sudo apt-get install PACKAGE`. Without a package "
         "archive, see [Deploy](../how-to/deploy.md#deploy-without-a-package-archive).",
     ),
     "machine": Reason(
@@ -494,11 +458,10 @@ REASONS: Mapping[str, Reason] = {
             "This machine already has an etcd …",
             "… does not own its machine's etcd…",
         ),
-        "The machine has an etcd process, data or configuration that is not this unit's.",
+        "The machine has an etcd, or its data or configuration, that is not this unit's.",
         "It leaves that etcd alone.",
-        "Move the unit to another machine: run `juju add-unit etcd`, then "
-        "`juju remove-unit UNIT`. Or follow the message to move that etcd aside and import its "
-        "data.",
+        "Run `juju add-unit etcd`, then `juju remove-unit UNIT`. Or follow the message to import "
+        "that etcd's data.",
     ),
     "machine-tool": Reason(
         "blocked",
