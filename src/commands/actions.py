@@ -13,14 +13,13 @@ import ops
 
 from commands import classic
 from commands.backups import backup_commands, undelete_action
-from commands.diagnostics import actions as diagnostic_actions
-from commands.diagnostics import machine, usage
+from commands.diagnostics import check_machine, juju_sections, usage
 from commands.framework import action_base, parameters, registry
 from commands.framework.action_base import ActionHost, CharmInterface
 from commands.framework.result import CommandResult
 from commands.members import cluster_commands, endpoints, upgrade
 from commands.recovery import recover, restore
-from commands.roles import reinstate, standby, takeover
+from commands.roles import promote, reinstate, take_over
 from commands.security import certificate_actions
 from hook.context import progress_status
 from hook.lifecycle import admin_command
@@ -30,8 +29,18 @@ from machine import disks, untrusted
 log = logging.getLogger(__name__)
 
 MODULES = (
-    *(backup_commands, certificate_actions, diagnostic_actions, endpoints, cluster_commands),
-    *(machine, recover, reinstate, restore, standby, takeover, undelete_action, upgrade, usage),
+    *(backup_commands, certificate_actions, juju_sections, endpoints, cluster_commands),
+    *(
+        check_machine,
+        recover,
+        reinstate,
+        restore,
+        promote,
+        take_over,
+        undelete_action,
+        upgrade,
+        usage,
+    ),
 )
 """The modules that register actions when they are imported."""
 

@@ -160,8 +160,8 @@ PREVIEWS = {
     "commands/members/upgrade.py",
     "commands/recovery/recover.py",
     "commands/roles/reinstate.py",
-    "commands/roles/standby.py",
-    "commands/roles/takeover.py",
+    "commands/roles/promote.py",
+    "commands/roles/take_over.py",
     "commands/security/certificate_actions.py",
 }
 """The modules whose preview prints the command that carries it out."""

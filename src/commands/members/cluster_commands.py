@@ -19,7 +19,7 @@ from cluster.model.view import Member
 from commands.framework import registry
 from commands.framework.host import Host
 from commands.framework.result import CommandResult
-from commands.members import health_report
+from commands.members import health as health_command
 from etcd.admin import compact_defrag, drain, formatting, membership
 from etcd.datadir.root import DataRoot
 from etcd.server import config as etcd_config
@@ -41,8 +41,8 @@ def health(host: Host) -> CommandResult:
     if mode.stage is Stage.PROMOTION or (mode.orders and not host.config.endpoints):
         text = "No member serves clients. See juju status"
         keys = {"healthy": "false", "reason": keeper_files.read_reason(), **extra}
-        return health_report.build_without_cluster(host, text, keys, ok=False)
-    return health_report.build(host, extra, now)
+        return health_command.build_without_cluster(host, text, keys, ok=False)
+    return health_command.build(host, extra, now)
 
 
 def _standby_health(host: Host, now: float, extra: dict[str, str]) -> CommandResult:
@@ -56,7 +56,7 @@ def _standby_health(host: Host, now: float, extra: dict[str, str]) -> CommandRes
         keys["lag-seconds"] = f"{found.lag(now):.1f}"
     if found.proven_at:
         keys["proven-at"] = manifest.format_time(found.proven_at)
-    return health_report.build_without_cluster(host, text, keys, ok=ok)
+    return health_command.build_without_cluster(host, text, keys, ok=ok)
 
 
 @registry.shared("member-list", "member list")

@@ -18,7 +18,7 @@ from commands.framework import registry
 from commands.framework.action_base import ActionHost, RefusedError
 from commands.framework.result import CommandResult
 from commands.members import cluster_commands
-from commands.security import authentication_preview, rotate_ca_preview
+from commands.security import check_authentication, rotate_ca
 from etcd.admin import formatting
 from hook.access import operator_users
 from hook.backups.manager import EXPORT_KEY
@@ -120,7 +120,7 @@ def _package_client_credentials(host: ActionHost, validity_days: int) -> dict[st
 
 @registry.action("check-authentication")
 def _check_authentication(host: ActionHost) -> CommandResult:
-    return authentication_preview.describe_clients(host.node, db_related=host.charm.db.related)
+    return check_authentication.describe_clients(host.node, db_related=host.charm.db.related)
 
 
 @registry.action("certificates")
@@ -181,11 +181,11 @@ def _revoke_client_certificate(host: ActionHost, serial: str, common_name: str) 
 def _rotate_ca(host: ActionHost, domain: str, confirm: bool) -> dict[str, Any]:
     host.require_leader()
     node = host.node
-    if problem := rotate_ca_preview.blocking_reason(node.peers, domain):
+    if problem := rotate_ca.blocking_reason(node.peers, domain):
         raise RefusedError(f"{problem}. Nothing was changed")
-    planned = rotate_ca_preview.describe_rotation(node, domain)
+    planned = rotate_ca.describe_rotation(node, domain)
     if domain == rotation_record.CLIENT and (remote := host.charm.db.cross_model_relation_ids):
-        planned["warning"] = rotate_ca_preview.cross_model_warning(remote)
+        planned["warning"] = rotate_ca.cross_model_warning(remote)
     if domain == rotation_record.CLIENT and node.peers.state().get(EXPORT_KEY):
         planned["standby"] = (
             "A standby cannot learn the new CA's key by itself. Once the rotation has started, "

@@ -22,7 +22,7 @@ from cluster.analysis import revision_bump
 from cluster.model.generation import RemoteBackup, Source
 from cluster.model.mode import Role
 from cluster.modes import table
-from hook.backups import snapshot_sharing
+from hook.backups import snapshot_lists
 from hook.certificates import operator_clients
 from keeper import reporting, systemd_unit
 from machine import files, processes
@@ -132,7 +132,7 @@ class Backups:
         unreadable.
         """
         self.node.root.reclaim_ownership()  # See `keeper.backups.root_access`.
-        snapshot_sharing.publish_snapshots(self.node)
+        snapshot_lists.publish_snapshots(self.node)
         scrapers = b"".join(operator_clients.scraper_certificates(self.node).values())
         if scrapers or keeper_files.SCRAPERS.exists():
             files.write(keeper_files.SCRAPERS, scrapers.decode(), 0o644)
@@ -263,7 +263,7 @@ class Backups:
         return operations.Operations(
             remote=None if self.refusal else self.remote(),
             unavailable_reason=self.refusal,
-            local=snapshot_sharing.build_catalog(node),
+            local=snapshot_lists.build_catalog(node),
             folder=self.folder,
             about=create.Origin(node.unit, node.root.path, revision_bump.highest_known(committed))
             if committed

@@ -15,7 +15,7 @@ import pytest
 from backup.pitr import tail
 from backup.standby import follower as followers
 from cluster.model.generation import Generation, Source
-from commands.roles import standby as promote
+from commands.roles import promote
 from etcd import proto, protowire
 from etcd.datadir.stamp import Stamp
 from etcd.storage import bbolt

@@ -22,7 +22,7 @@ from cluster.model.mode import Mode
 from cluster.model.role_record import Order, Promotion, RoleRecord
 from cluster.modes.promotion import label
 from commands.framework.action_base import RefusedError
-from commands.roles import standby as actions
+from commands.roles import promote
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import STAMP_FILE, Stamp
 from etcd.offline import snapshot
@@ -59,7 +59,7 @@ class Standby:
 
     def preview(self):
         """Return what `promote` would do, apart from noticing that the primary is running."""
-        return actions._preview(self.follower, fake_unit.Peers(), rehearsal=True)
+        return promote._preview(self.follower, fake_unit.Peers(), rehearsal=True)
 
 
 @pytest.fixture
@@ -105,7 +105,7 @@ def test_standby_rebuilds_every_archived_write_without_writing(site, standby):
     status = standby.tasks.status
     assert status.revision == last and status.proven_at and status.lag(time.time()) < 120
     assert standby.preview().obstacles == []
-    (obstacle,) = actions._preview(standby.follower, fake_unit.Peers(), rehearsal=False).obstacles
+    (obstacle,) = promote._preview(standby.follower, fake_unit.Peers(), rehearsal=False).obstacles
     assert "the primary may be running" in obstacle
     standby.follower.mirror.build(site.folder / "built.db")
     assert snapshot.verify(site.folder / "built.db").revision == last

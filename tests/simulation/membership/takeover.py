@@ -235,7 +235,7 @@ class World(simulator.World):
         return old, next((each.message for each in checks if not each.ok), "")
 
     def request(self, action: str) -> None:
-        """Run an action of `commands.roles.takeover` on the Juju leader, with `confirm=true`."""
+        """Run an action of `commands.roles.take_over` on the Juju leader, with `confirm=true`."""
         machine = self.machines.get(self.leader)
         if machine is None or not machine.up or machine.mute or machine.paused:
             return

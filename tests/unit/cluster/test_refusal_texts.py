@@ -321,7 +321,7 @@ def test_only_the_preview_of_an_action_offers_its_confirmation():
         "commands/recovery/follow_disks.py",
         "commands/recovery/recover.py",
         "commands/roles/reinstate.py",
-        "commands/roles/standby.py",
-        "commands/roles/takeover.py",
+        "commands/roles/promote.py",
+        "commands/roles/take_over.py",
         "commands/security/certificate_actions.py",
     }

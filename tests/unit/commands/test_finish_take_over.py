@@ -6,7 +6,7 @@ import types
 
 import pytest
 
-from commands.roles import takeover
+from commands.roles import take_over
 from support.any_record import replace
 from unit.cluster.takeover.takeover_views import JOINING, during, old
 from unit.cluster.views import unit
@@ -21,10 +21,10 @@ def test_loss_of_fault_tolerance_is_stated(monkeypatch, confirm, members, units,
     view = during(JOINING, *map(old, range(members)), *range(units))
     view = replace(view, units=tuple(map(unit, range(units))))
     node, committed = types.SimpleNamespace(application="etcd", external_ca=False), []
-    monkeypatch.setattr(takeover, "_observe", lambda _: (node, view, None))
-    monkeypatch.setattr(takeover, "_check_clients", lambda *_, **__: {})
-    monkeypatch.setattr(takeover, "_commit", lambda _, record: committed.append(record))
-    results = takeover._finish(None, confirm=confirm, force=False, drop_old_ca=False)
+    monkeypatch.setattr(take_over, "_observe", lambda _: (node, view, None))
+    monkeypatch.setattr(take_over, "_check_clients", lambda *_, **__: {})
+    monkeypatch.setattr(take_over, "_commit", lambda _, record: committed.append(record))
+    results = take_over._finish(None, confirm=confirm, force=False, drop_old_ca=False)
     assert bool(committed) == confirm
     if missing:
         assert f"`juju add-unit etcd -n {missing}`" in results["warning"]

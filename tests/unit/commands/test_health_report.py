@@ -11,7 +11,8 @@ from cluster.analysis.memory import Memory
 from cluster.model.advisory import Advisory, Topic
 from cluster.model.mode import Mode, Stage
 from cluster.model.view import Alarm, Member
-from commands.members import cluster_commands, health_report
+from commands.members import cluster_commands
+from commands.members import health as health_command
 from etcd.admin import health as admin_health
 from etcd.admin.health import EndpointHealth, Health
 from etcd.client.responses import EndpointStatus
@@ -38,7 +39,7 @@ def test_advice_for_etcd_3_4(monkeypatch, packaged, staged, advice):
     monkeypatch.setattr(staging, "staged", lambda: staged)
     monkeypatch.setattr(staging, "bundled", lambda: ("3.5.99-b", "3.6.99-c"))
     monkeypatch.setattr(Health, "version", "3.4.30")
-    remedy = health_report.describe_upgrade("3.4.30", "my-db")
+    remedy = health_command.describe_upgrade("3.4.30", "my-db")
     health = Health((), None, None, (), (), (), upgrade_remedy=remedy)
     assert advice in health.to_results()["version-advice"]
 
@@ -68,7 +69,7 @@ def check(monkeypatch, tmp_path):
     monkeypatch.setattr(keeper_files.Config, "read", lambda *_: config)
     monkeypatch.setattr(keeper_files, "CRASHES", tmp_path / "crashes")
     monkeypatch.setattr(host, "measure_memory", lambda: Memory(1 << 30, 20480))
-    monkeypatch.setattr(health_report.data_check, "describe_overdue", lambda *_: "")
+    monkeypatch.setattr(health_command.data_check, "describe_overdue", lambda *_: "")
     unit = fake_host.create(config=AdminConfig((), member="db-0"), mode=Mode(Stage.OWN_CLUSTER))
 
     def run(found):

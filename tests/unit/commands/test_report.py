@@ -14,7 +14,7 @@ from backup.catalog.signing import Keys
 from backup.remote.settings import Settings
 from cluster.maintenance.model import Contents, Prefix, Report
 from cluster.model import generation, upgrade_record, view
-from commands.diagnostics import actions, redaction, report, report_sections
+from commands.diagnostics import juju_sections, redaction, report, report_sections
 from keeper.maintenance import store
 
 PREFIX = "2026-01-02T03:04:05+00:00 etcd[9]: "
@@ -169,7 +169,7 @@ def test_peer_section_keeps_released_keys():
         restart_lock=view.RestartLock,
         units=lambda: [view.Unit("etcd/0")],
     )
-    section = json.loads(actions._peers(types.SimpleNamespace(peers=peers)))
+    section = json.loads(juju_sections._peers(types.SimpleNamespace(peers=peers)))
     for name, keys in RELEASED_PEER_KEYS.items():
         assert set(keys.split()) <= section[name].keys()
     assert {"carries", "high"} <= section["generation"]["detail"].keys()

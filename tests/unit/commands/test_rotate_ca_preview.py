@@ -13,7 +13,7 @@ from cluster.model import generation, rotation_record
 from cluster.model.generation import Generation
 from cluster.model.rotation_record import Rotation
 from cluster.model.view import Unit
-from commands.security import rotate_ca_preview
+from commands.security import rotate_ca
 from support import fake_unit
 from tls import issued
 from tls.ca import ClusterCAs
@@ -57,7 +57,7 @@ def unit(folder: pathlib.Path, **known: Any) -> fake_unit.Unit:
 
 
 def test_peer_rotation_affects_no_clients(tmp_path):
-    effects = rotate_ca_preview.describe_rotation(unit(tmp_path), "peer")
+    effects = rotate_ca.describe_rotation(unit(tmp_path), "peer")
     assert "client-restarts" not in effects and ": peer, founder." in effects["certificates"]
     assert effects["restarts"].startswith("6:")
     assert effects["clients"].startswith("none:")
@@ -71,7 +71,7 @@ def test_client_rotation_lists_issued_certificates(tmp_path):
         IssuedCertificate("cd", "gone", now - 60, now + 86400, "etcd/1", other),
     ]
     node = unit(tmp_path, ours=ours, handed=issued.to_text(handed))
-    found = rotate_ca_preview.describe_rotation(node, "client")
+    found = rotate_ca.describe_rotation(node, "client")
     assert ": server, client, gateway." in found["certificates"]
     _, deadline, _, *people = found["clients"].splitlines()
     assert "gives you 1d " in deadline
@@ -80,9 +80,7 @@ def test_client_rotation_lists_issued_certificates(tmp_path):
 
 
 def test_client_rotation_reports_when_no_certificate_needs_reissue(tmp_path):
-    assert rotate_ca_preview.describe_rotation(unit(tmp_path), "client")["clients"].startswith(
-        "none:"
-    )
+    assert rotate_ca.describe_rotation(unit(tmp_path), "client")["clients"].startswith("none:")
 
 
 @pytest.mark.parametrize(
@@ -94,6 +92,6 @@ def test_client_rotation_reports_when_no_certificate_needs_reissue(tmp_path):
     ],
 )
 def test_rotation_waits_only_for_the_same_ca(tmp_path, known, why):
-    found = rotate_ca_preview.blocking_reason(unit(tmp_path, **known).peers, "client")
+    found = rotate_ca.blocking_reason(unit(tmp_path, **known).peers, "client")
     assert why in found
     assert bool(why) is bool(found)

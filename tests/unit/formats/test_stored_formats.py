@@ -43,7 +43,7 @@ from etcd.usage import trend
 from hook.access import passwords
 from hook.access import record as access_record
 from hook.backups import manager as backups_manager
-from hook.backups import snapshot_sharing
+from hook.backups import snapshot_lists
 from hook.certificates import db_clients, old_ca
 from hook.context import (
     client_endpoints,
@@ -367,7 +367,7 @@ PLAIN_KEYS = {
     deployment: "default-common-name inherited-client-trust",
     load_balancer: "load-balancer drained covers drains client-ip",
     repair_log: "repairs",
-    snapshot_sharing: "local-snapshots",
+    snapshot_lists: "local-snapshots",
 }
 
 
