@@ -21,7 +21,7 @@ LAYERS = {
     "commands": "actions, etcd_admin > classic, diagnostics, roles, security"
     " > backups, members, recovery > framework",
     "hook": "run, failures, process > advisories, maintenance > reconcile, unit_status"
-    " > standby > access > backups > certificates, lifecycle > context",
+    " > standby > access > restore > backups > certificates, lifecycle > context",
     "keeper": "service > exporter > metrics > *",
     "backup": "admin, standby > continuity, create > comparison, source > worker > verify"
     " > restore, secondary > local, pitr, keeper_files, keeper_status, archiver_status"

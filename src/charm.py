@@ -116,14 +116,14 @@ class EtcdCharm(ops.CharmBase):
     # Actions. They import their code late, because it loads many modules that hooks do not need.
 
     def _on_health(self, event: ops.ActionEvent) -> None:
-        from commands.members.cluster_commands import health
+        from commands.members.health import health
 
         self._run_action(event, health)
 
     def _on_snapshot(self, event: ops.ActionEvent) -> None:
-        from commands.members.cluster_commands import snapshot
+        from commands.backups.snapshot import take_snapshot
 
-        self._run_action(event, snapshot)
+        self._run_action(event, take_snapshot)
 
     def _on_restore(self, event: ops.ActionEvent) -> None:
         from commands.recovery.restore import restore_cluster
@@ -131,7 +131,7 @@ class EtcdCharm(ops.CharmBase):
         self._run_action(event, restore_cluster)
 
     def _on_generate_client_certificates(self, event: ops.ActionEvent) -> None:
-        from commands.security.certificate_actions import generate_client_certificates
+        from commands.security.generate_client_certificates import generate_client_certificates
 
         self._run_action(event, generate_client_certificates)
 

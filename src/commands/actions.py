@@ -12,15 +12,48 @@ from typing import Any
 import ops
 
 from commands import classic
-from commands.backups import backup_commands, undelete_action
-from commands.diagnostics import check_machine, juju_sections, usage
+from commands.backups import (
+    create_backup,
+    delete_backup,
+    diff_backup,
+    history,
+    list_backups,
+    pin_backup,
+    preview,
+    snapshot,
+    undelete,
+    unpin_backup,
+    verify_backup,
+)
+from commands.diagnostics import check_machine, report, usage
 from commands.framework import action_base, parameters, registry
 from commands.framework.action_base import ActionHost, CharmInterface
 from commands.framework.result import CommandResult
-from commands.members import cluster_commands, endpoints, upgrade
+from commands.members import (
+    alarm_disarm,
+    alarm_list,
+    compact,
+    defrag,
+    endpoint_status,
+    endpoints,
+    health,
+    member_list,
+    member_remove,
+    move_leader,
+    upgrade,
+)
 from commands.recovery import recover, restore
-from commands.roles import promote, reinstate, take_over
-from commands.security import certificate_actions
+from commands.roles import export_credentials, promote, reinstate, take_over
+from commands.security import (
+    certificates,
+    check_authentication,
+    finish_rotation,
+    generate_client_certificates,
+    list_client_certificates,
+    package_client_credentials,
+    revoke_client_certificate,
+    rotate_ca,
+)
 from hook.context import progress_status
 from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import AdminConfig
@@ -29,18 +62,22 @@ from machine import disks, untrusted
 log = logging.getLogger(__name__)
 
 MODULES = (
-    *(backup_commands, certificate_actions, juju_sections, endpoints, cluster_commands),
+    *(create_backup, delete_backup, diff_backup, history, list_backups, pin_backup),
+    *(preview, snapshot, undelete, unpin_backup, verify_backup),
+    *(check_machine, report, usage),
+    *(alarm_disarm, alarm_list, compact, defrag, endpoint_status, endpoints),
+    *(health, member_list, member_remove, move_leader, upgrade),
+    *(recover, restore),
+    *(export_credentials, promote, reinstate, take_over),
     *(
-        check_machine,
-        recover,
-        reinstate,
-        restore,
-        promote,
-        take_over,
-        undelete_action,
-        upgrade,
-        usage,
+        certificates,
+        check_authentication,
+        finish_rotation,
+        generate_client_certificates,
+        list_client_certificates,
+        package_client_credentials,
     ),
+    *(revoke_client_certificate, rotate_ca),
 )
 """The modules that register actions when they are imported."""
 

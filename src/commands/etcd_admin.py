@@ -16,13 +16,37 @@ import progress
 from backup.restore import snapshot_file
 from cluster.analysis import queries
 from cluster.model import generation
-from commands.backups import backup_commands, undelete
+from commands.backups import (
+    create_backup,
+    delete_backup,
+    diff_backup,
+    history,
+    list_backups,
+    pin_backup,
+    preview,
+    snapshot,
+    undelete,
+    unpin_backup,
+    verify_backup,
+)
 from commands.diagnostics import report, usage
 from commands.framework import admin_host, parameters, progress_bar, registry
 from commands.framework.admin_host import AdminHost
 from commands.framework.result import CommandResult
-from commands.members import cluster_commands, endpoints
+from commands.members import (
+    alarm_disarm,
+    alarm_list,
+    compact,
+    defrag,
+    endpoint_status,
+    endpoints,
+    health,
+    member_list,
+    member_remove,
+    move_leader,
+)
 from commands.recovery import restore_params, restore_wait
+from commands.security import certificates
 from errors import BackupError
 from etcd.admin import formatting
 from etcd.datadir.root import DataRoot
@@ -46,7 +70,13 @@ _CHARM_TIMEOUT = 600.0
 # The number of times that the charm reads or writes a whole snapshot file to copy and verify it.
 _PASSES = 6
 _INTERRUPTED = 130  # the shell's exit code for Ctrl-C
-MODULES = (backup_commands, endpoints, cluster_commands, usage)
+MODULES = (
+    *(delete_backup, diff_backup, history, list_backups, pin_backup, preview),
+    *(snapshot, unpin_backup, verify_backup),
+    usage,
+    *(alarm_disarm, alarm_list, defrag, endpoint_status, endpoints, health),
+    *(member_list, member_remove, move_leader),
+)
 """The other modules that register commands when they are imported."""
 _ALIASES = {
     "alarm": ("alarms",),
@@ -79,14 +109,14 @@ class DeclinedError(errors.Error):
     """The person at the terminal did not confirm."""
 
 
-registry.command("health", "endpoint health")(cluster_commands.health)
-registry.command("snapshot", "snapshot save FILE", file=_FILE)(cluster_commands.snapshot)
+registry.command("health", "endpoint health")(health.health)
+registry.command("snapshot", "snapshot save FILE", file=_FILE)(snapshot.take_snapshot)
 
 
 @registry.command("certificates", "certificates")
 def _certificates(_: AdminHost) -> CommandResult:
     """List this unit's certificates and CAs."""
-    return cluster_commands.certificates(store.Store())
+    return certificates.list_certificates(store.Store())
 
 
 @registry.command("compact", "compact REVISION", revision=_REVISION, yes=_YES)
@@ -100,7 +130,7 @@ def _compact(host: AdminHost, revision: int, physical: bool, yes: bool) -> Comma
             "cluster. It cannot be undone, and clients that watch from an older revision must "
             "reread their keys."
         )
-    return cluster_commands.compact(host, revision, physical)
+    return compact.compact(host, revision, physical)
 
 
 @registry.command("report", "report")
@@ -113,7 +143,7 @@ def _report(host: AdminHost, target: str, since: str) -> CommandResult:
 def _backup_create(host: AdminHost, force: bool, **params: Any) -> CommandResult:
     """Take a backup now."""
     del force  # Any unit may take a backup.
-    return backup_commands.backup_create(host, **params)
+    return create_backup.create_backup(host, **params)
 
 
 @registry.command("undelete", "undelete PREFIX")

@@ -22,16 +22,16 @@ from cluster.model.view import Alarm, Disk, DiskFacts, Member, Service, Unit
 from commands import etcd_admin
 from commands.backups import undelete
 from commands.framework import action_base
-from commands.members import cluster_commands
+from commands.members import member_list
 from commands.recovery import recover_preview, restore_source
 from etcd.admin import compact_defrag
 from etcd.admin.compact_defrag import DefragResult
 from etcd.datadir.root import DataRoot
 from etcd.server import service
-from hook.backups import restore as backups_restore
 from hook.context.unit import Node
 from hook.lifecycle.admin_command import AdminConfig
 from hook.reconcile import fast_path
+from hook.restore import propose, sharing
 from minijuju.model import formats
 from relations.peer import schema
 
@@ -111,7 +111,7 @@ def test_undelete_command_keeps_the_prefix(
     context: testing.Context, monkeypatch: pytest.MonkeyPatch, prefix: str
 ):
     """`juju run` parses values as YAML, which could shorten the prefix and restore more keys."""
-    answer = cluster_commands.CommandResult("", {}, {"revision": "5"})
+    answer = member_list.CommandResult("", {}, {"revision": "5"})
     monkeypatch.setattr(undelete, "run", lambda *_, **__: answer)
     given = {"prefix": prefix, "revision": 5, "confirm": False}
     context.run(context.on.action("undelete", params=given), state())
@@ -145,8 +145,8 @@ def test_restore_sets_maintenance_status_at_once(
     monkeypatch.setattr(
         restore_source, "_stored_source", lambda *_: restore_source.Source(detail, ())
     )
-    monkeypatch.setattr(backups_restore, "build_proposal", lambda *_, **__: proposal)
-    monkeypatch.setattr(backups_restore, "start_share", lambda *_: None)
+    monkeypatch.setattr(propose, "build_proposal", lambda *_, **__: proposal)
+    monkeypatch.setattr(sharing, "start_share", lambda *_: None)
     before = state(leader=True, unit_status=testing.ActiveStatus("Healthy with 1 known peers"))
     params = {"backup-id": "b", "target": "", "skip-backup": False}
     after = context.run(context.on.action("restore", params=params), before)

@@ -156,13 +156,13 @@ def test_documented_command_is_valid(command: str):
 
 
 PREVIEWS = {
-    "commands/backups/undelete_action.py",
+    "commands/backups/undelete.py",
     "commands/members/upgrade.py",
     "commands/recovery/recover.py",
     "commands/roles/reinstate.py",
     "commands/roles/promote.py",
     "commands/roles/take_over.py",
-    "commands/security/certificate_actions.py",
+    "commands/security/rotate_ca.py",
 }
 """The modules whose preview prints the command that carries it out."""
 FINAL = {

@@ -1,4 +1,4 @@
-"""The `undelete` command, shared by the action and `etcd-admin`: its parameters and output."""
+"""The `undelete` action: its parameters and output, which `etcd-admin` shares."""
 
 from __future__ import annotations
 
@@ -13,13 +13,18 @@ from backup.admin.undelete.planner import Findings, Terminating
 from backup.admin.undelete.procedure import Outcome, Site
 from backup.admin.undelete.selection import Selection
 from backup.catalog import manifest
+from commands.framework import registry
 from commands.framework.host import Host
 from commands.framework.result import CommandResult
 from etcd.admin import formatting
 from machine import untrusted
+from values import juju_run
+from values.action_params import format_params
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
+
+    from commands.framework.action_base import ActionHost
 
 _LIST_BYTES = 12_000  # limit for each list of skipped keys; a Juju result holds about 128 KiB
 _MAX_KEY_LENGTH = 500  # characters of a key in a table
@@ -33,6 +38,17 @@ _EXPLANATIONS = {
     Reason.TERMINATING: "that Kubernetes would delete again",
     Reason.TOO_LARGE: "too large to write. Raise the option max-request-bytes, and try again",
 }
+
+
+@registry.action("undelete")
+def _undelete(host: ActionHost, time: str = "", **params: Any) -> dict[str, Any]:
+    request = Request(time_text=time, **params)
+    results = run(site_of(host), request).as_results()
+    if not request.confirm:
+        selection = " ".join(format_params(request.selection_params()))
+        action = f"undelete revision={results['revision']} {selection} confirm=true"
+        results["run"] = juju_run.command(host.node.unit, action)
+    return results
 
 
 class Request(msgspec.Struct, frozen=True):

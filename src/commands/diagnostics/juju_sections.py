@@ -1,20 +1,21 @@
-"""The `report` action, which adds to a support report what only Juju knows."""
+"""The files of a support report that only Juju can provide."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, cast
 
 import msgspec
 from msgspec import structs
 
-from commands.diagnostics import redaction, report
-from commands.framework import registry
-from commands.framework.action_base import ActionHost, CharmInterface
-from commands.framework.result import CommandResult
+from commands.diagnostics import redaction
 from etcd.admin import formatting
 from machine import processes
+
+if TYPE_CHECKING:
+    from commands.diagnostics.report_sections import Sections
+    from commands.framework.action_base import CharmInterface
 
 _STATUS_TIMEOUT = 60.0  # seconds
 # Maps a field to its key in `juju/peers.json`. These keys are released, so they must not change.
@@ -39,17 +40,14 @@ _REPORT_KEYS = {
 }
 
 
-@registry.action("report")
-@registry.action("debug")
-def _report(host: ActionHost, target: str, since: str) -> CommandResult:
-    # Do not use `host.node`: it fails if the options are invalid or the disk is missing.
-    sections = {
-        # Collect the status first, before this action adds its own progress to it.
-        "juju/status.json": lambda: _statuses(host.charm),
-        "juju/options.json": lambda: _options(host.charm),
-        "juju/peers.json": lambda: _peers(host.charm),
+def for_charm(charm: CharmInterface) -> Sections:
+    """Return the sections. None needs a `Node`, which invalid options or a lost disk prevent."""
+    return {
+        # Collect the status first, before the action adds its own progress to it.
+        "juju/status.json": lambda: _statuses(charm),
+        "juju/options.json": lambda: _options(charm),
+        "juju/peers.json": lambda: _peers(charm),
     }
-    return report.run(host.charm.unit.name, target, since, sections)
 
 
 def _statuses(charm: CharmInterface) -> str:

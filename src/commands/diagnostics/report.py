@@ -17,17 +17,17 @@ from typing import TYPE_CHECKING
 
 import errors
 import progress
-from commands.diagnostics import redaction, report_sections
+from commands.diagnostics import juju_sections, redaction, report_sections
+from commands.framework import registry, saved_files
 from commands.framework.result import CommandResult
-from commands.members import cluster_commands
 from etcd.admin import formatting
-from hook.backups import restore
 from machine import files
 from values import durations
 from values.invalid import InvalidValueError
 
 if TYPE_CHECKING:
     from commands.diagnostics.report_sections import Sections
+    from commands.framework.action_base import ActionHost
 
 _README = """\
 Support report of {unit}, created at {now:%Y-%m-%dT%H:%M:%SZ}. The logs cover the last {since}.
@@ -39,6 +39,12 @@ of these is replaced by {redacted}. It does hold addresses, host names and the n
 
 class ReportError(errors.Error):
     """No report was written."""
+
+
+@registry.action("report")
+@registry.action("debug")
+def _report(host: ActionHost, target: str, since: str) -> CommandResult:
+    return run(host.charm.unit.name, target, since, juju_sections.for_charm(host.charm))
 
 
 def run(unit: str, target: str, since: str, more: Sections | None = None) -> CommandResult:
@@ -75,7 +81,7 @@ def run(unit: str, target: str, since: str, more: Sections | None = None) -> Com
             f"Cannot write to {directory}: {error.strerror}. No report was written. Choose "
             "another target, such as /run if the disk is full"
         ) from error
-    command = cluster_commands.fetch_command(unit, path)
+    command = saved_files.fetch_command(unit, path)
     message = f"Saved {path}, {formatting.format_size(len(tarball))}"
     results = {"path": str(path), "size": str(len(tarball)), "command": command}
     if missing:
@@ -134,7 +140,7 @@ def _save(tarball: bytes, stem: str, parent_fd: int) -> str:
     try:
         with os.fdopen(descriptor, "wb") as file:
             file.write(tarball)
-            if owner := restore.home_owner(parent_fd):
+            if owner := saved_files.home_owner(parent_fd):
                 os.fchown(descriptor, *files.owner_ids(owner))
     except OSError:
         os.unlink(name, dir_fd=parent_fd)

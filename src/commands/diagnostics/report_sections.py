@@ -21,7 +21,8 @@ from backup import keeper_files
 from cluster.status import repairs
 from commands.diagnostics import redaction
 from commands.framework.admin_host import AdminHost
-from commands.members import cluster_commands
+from commands.members import alarm_list, health, member_list
+from commands.security import certificates
 from etcd.admin import formatting
 from etcd.server import config as etcd_config
 from etcd.server import service
@@ -56,10 +57,10 @@ def for_unit(unit: str, since: float) -> Sections:
     """Return the sections for this unit and its cluster, with `since` seconds of logs."""
     start = time.time() - since
     return {
-        "cluster/health.txt": lambda: redaction.clean_message(_ask(cluster_commands.health)),
+        "cluster/health.txt": lambda: redaction.clean_message(_ask(health.health)),
         "cluster/members.txt": _members,
         "cluster/endpoints.txt": _endpoints,
-        "cluster/alarms.txt": lambda: _ask(cluster_commands.alarm_list),
+        "cluster/alarms.txt": lambda: _ask(alarm_list.alarm_list),
         "status/reason.txt": keeper_files.read_reason,
         "status/repairs.txt": lambda: redaction.clean_message(repairs.to_text(repair_log.read())),
         "status/keeper.json": functools.partial(_record, keeper_files.STATUS),
@@ -96,14 +97,14 @@ def _ask(command: Callable[[Host], CommandResult]) -> str:
 
 def _certificates() -> str:
     """Return the table of certificates, and the records that also have their SANs."""
-    found = cluster_commands.certificates(store.Store())
+    found = certificates.list_certificates(store.Store())
     return f"{found.text}\n{json.dumps(found.data, indent=2)}"
 
 
 def _members() -> str:
     """Return the member list. Without quorum, return one member's own view of it."""
     with contextlib.suppress(errors.EtcdError):
-        return _ask(cluster_commands.member_list)
+        return _ask(member_list.member_list)
     with AdminConfig.read().client() as client:
         return formatting.member_table(client.members(linearizable=False).members)
 

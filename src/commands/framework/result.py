@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from cluster.model.view import Member
 from etcd.admin import formatting
 
 if TYPE_CHECKING:
@@ -41,3 +42,9 @@ class CommandResult(msgspec.Struct, frozen=True):
             text = json.dumps(self.data, separators=(",", ":"), sort_keys=True)
         output = {self.output_key: text} if self.output_key else {}
         return {**output, **self.results, **(self.json_results if form == "json" else {})}
+
+
+def member_result(member: Member, key: str, text: str) -> CommandResult:
+    """Return the result of a change to one member. The action has the member under `key`."""
+    results = {key: {"name": member.name, "id": f"{member.id:x}"}}
+    return CommandResult(text, formatting.member_records([member]), results)

@@ -1,4 +1,4 @@
-"""The report of `health`: the verdict, what to do, the advisories, and then the facts."""
+"""The `health` action: the verdict, what to do, the advisories, and then the facts."""
 
 from __future__ import annotations
 
@@ -8,20 +8,26 @@ from typing import TYPE_CHECKING
 
 from msgspec import structs
 
+import errors
 from backup import archiver_status, keeper_files
 from backup.admin import current_status
 from backup.admin.current_status import CurrentStatus
+from backup.catalog import listing, manifest
+from backup.local.store import LocalStore
+from backup.standby.status import Status as StandbyStatus
 from cluster.model import advisory, generation, upgrade_record, versions
 from cluster.model.advisory import Advisory, Topic
+from cluster.model.mode import Stage
 from cluster.status import repairs
-from commands.backups import local_snapshots
+from commands.framework import registry
 from commands.framework.result import CommandResult
-from commands.members import data_check
 from etcd.admin import health as admin_health
+from etcd.faults import check_reports
 from etcd.release import staging
 from etcd.server import host as etcd_host
 from hook import advisories, unit_status
 from hook.context import repair_log
+from hook.standby import unit as standby_unit
 from tls import certificate
 from values import juju_run
 
@@ -30,6 +36,7 @@ if TYPE_CHECKING:
 
     from commands.framework.host import Host
     from etcd.admin.health import Health
+    from etcd.client.api import Client
     from hook.unit_status import UnitStatus
 
 _ORDINARY = {"role": "own-cluster", "operations": "none", "repairs": "none"}
@@ -37,7 +44,37 @@ _ORDINARY = {"role": "own-cluster", "operations": "none", "repairs": "none"}
 _NO_REMOTE = "No remote is configured"
 
 
-def build(host: Host, mode_keys: Mapping[str, str], now: float) -> CommandResult:
+@registry.shared("health", "health")
+def health(host: Host) -> CommandResult:
+    """Report the cluster's health; exit with code 1 if it is unhealthy."""
+    now = time.time()
+    mode = host.mode
+    extra = {"role": mode.role.value, "operations": mode.summary}
+    extra |= {"paused": "true"} if mode.paused else {}
+    if mode.stage is Stage.STANDBY:
+        return _standby_health(host, now, extra)
+    if mode.stage is Stage.PROMOTION or (mode.orders and not host.config.endpoints):
+        text = "No member serves clients. See juju status"
+        keys = {"healthy": "false", "reason": keeper_files.read_reason(), **extra}
+        return _report_without_cluster(host, text, keys, ok=False)
+    return _check_cluster(host, extra, now)
+
+
+def _standby_health(host: Host, now: float, extra: dict[str, str]) -> CommandResult:
+    found = StandbyStatus.read()
+    reason, text = standby_unit.describe(found, now)
+    ok = reason == standby_unit.READY
+    keys = {"healthy": str(ok).lower(), "reason": reason, **extra}
+    if found.backup:
+        keys |= {"backup-id": found.backup, "revision": str(found.revision)}
+        keys["restorable-to"] = manifest.format_time(found.restorable_at)
+        keys["lag-seconds"] = f"{found.lag(now):.1f}"
+    if found.proven_at:
+        keys["proven-at"] = manifest.format_time(found.proven_at)
+    return _report_without_cluster(host, text, keys, ok=ok)
+
+
+def _check_cluster(host: Host, mode_keys: Mapping[str, str], now: float) -> CommandResult:
     """Check the cluster and this unit. `mode_keys` are the results that describe the mode."""
     unit = generation.unit_name(host.config.member)
     days = {name: int((end - now) // certificate.DAY) for name, end in host.expiries().items()}
@@ -48,7 +85,7 @@ def build(host: Host, mode_keys: Mapping[str, str], now: float) -> CommandResult
         found = admin_health.check_health(
             client, host.config.quota, days, config.free_bytes if config else None
         )
-        overdue = data_check.describe_overdue(client, found, host.config.member, now)
+        overdue = describe_overdue_checks(client, found, host.config.member, now)
     extra = {**mode_keys, **_describe_backups(config, found.cluster_id or 0)}
     extra["repairs"] = repairs.to_text(repair_log.read())
     if overdue:
@@ -65,7 +102,7 @@ def build(host: Host, mode_keys: Mapping[str, str], now: float) -> CommandResult
     return _to_result(head, advice, [*facts, *_describe_extra(extra)], keys, ok=found.healthy)
 
 
-def build_without_cluster(
+def _report_without_cluster(
     host: Host, verdict: str, keys: Mapping[str, str], *, ok: bool
 ) -> CommandResult:
     """Return the report of a unit that has no cluster to check, such as a standby."""
@@ -91,7 +128,7 @@ def _describe_backups(config: keeper_files.Config | None, cluster_id: int) -> di
     status = current.status
     now = time.time()
     text = keeper_files.unresponsive_message(now) or status.summary(now, current.archived_until)
-    local = local_snapshots.describe_health(config, status, now) if config else ""
+    local = describe_local_snapshots(config, status, now) if config else ""
     if config and local and config.off:
         text = "Scheduled backups to the remote are off" if config.remote else _NO_REMOTE
     archived = archiver_status.Status.read().summary(now, status)
@@ -143,3 +180,39 @@ def describe_upgrade(version: str, application: str) -> str:
     if packaged:
         advice += ". If etcd-source is set to package, first set it to bundled"
     return advice
+
+
+def describe_overdue_checks(client: Client, health: Health, own: str, now: float) -> str:
+    """Return a line for each member whose check is overdue. `own` names this unit's member."""
+    lines: list[str] = []
+    report = check_reports.read()
+    if seconds := report.overdue(now):
+        late = listing.format_duration(seconds)
+        lines.append(f"the check of {own}'s data is overdue by {late}: {report.cause}")
+    with contextlib.suppress(errors.EtcdError):  # `health` reports an outage itself.
+        lines += (
+            f"the check of {m.name}'s data is overdue. Run `health` on its unit to see why"
+            for m in health.members
+            if health.quorum and m.name != own and check_reports.is_announced(client, m.id)
+        )
+    return "\n".join(lines)
+
+
+def describe_local_snapshots(
+    config: keeper_files.Config, status: keeper_files.Status, now: float
+) -> str:
+    """Return the summary of local snapshots for `health`, or "" if there is nothing to say."""
+    snapshots = LocalStore(config.data_root).read()
+    enabled = config.takes_local_snapshots(status)
+    if not snapshots and not enabled:
+        return ""
+    text = "None on this unit yet"
+    if snapshots:
+        age = listing.format_duration(max(now - snapshots[0].manifest.taken_at, 0.0))
+        text = f"{len(snapshots)} on this unit, the newest {age} old"
+    if not enabled:
+        text += ". No more are taken"
+    elif status.local_error:
+        text += f". The last attempt failed: {status.local_error}"
+    advice = "" if config.remote else ", so set up a remote"
+    return f"{text}. They do not survive the loss of the machines{advice}"

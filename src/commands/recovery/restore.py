@@ -22,10 +22,10 @@ from commands.recovery.restore_source import Source
 from etcd.offline import snapshot
 from etcd.storage import bbolt
 from hook.access import record as access_record
-from hook.backups import restore
 from hook.backups.sources import RestoreSources
 from hook.lifecycle import admin_command
 from hook.reconcile import fast_path
+from hook.restore import local_file, propose, sharing
 from hook.standby import orders
 from values import juju_run
 from values.action_params import format_params
@@ -102,7 +102,7 @@ def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:
                 "the data to restore has changed since you confirmed it. Nothing was changed. Try "
                 "again"
             )
-        proposal = restore.build_proposal(
+        proposal = propose.build_proposal(
             node,
             source.detail,
             known=lambda: RestoreSources(charm.build_backups(node)).highest_revision(),
@@ -121,8 +121,8 @@ def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:
             return {**results, "fingerprint": source.fingerprint}
         _check_not_replaced(charm, node)
         if source.file:
-            restore.start_share(node, proposal, source.unpacked)
-            restore.keep_verified_copy(node, source.file)
+            sharing.start_share(node, proposal, source.unpacked)
+            local_file.keep_verified_copy(node, source.file)
     # Make the next update-status hook do a full reconcile. Otherwise it could set the status back
     # to active.
     fast_path.invalidate()

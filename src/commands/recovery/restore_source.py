@@ -15,9 +15,9 @@ from backup.local.store import ID_PREFIX
 from cluster.model.generation import PointInTime, UnitSnapshot
 from commands.framework.action_base import CharmInterface, RefusedError
 from commands.recovery import snapshot_checks
-from hook.backups import restore
 from hook.backups.sources import RestoreSources
 from hook.lifecycle import install
+from hook.restore import local_file, propose, sharing, space_checks
 
 if TYPE_CHECKING:
     import pathlib
@@ -81,9 +81,9 @@ def open_source(charm: CharmInterface, node: Node, params: Mapping[str, Any]) ->
             "Otherwise give path=, backup-id=, time= or revision=, or attach the snapshot resource"
         )
     allowed = params["allow-missing-hash"]
-    with restore.verified_file(node, str(path), allow_missing_hash=allowed) as file:
+    with local_file.verified_file(node, str(path), allow_missing_hash=allowed) as file:
         yield Source(
-            restore.file_detail(node, str(path), file.info),
+            propose.file_detail(node, str(path), file.info),
             _file_notes(file, params),
             file.copy.path if file.copy.unpacked else None,
             file,
@@ -104,7 +104,7 @@ def _stored_source(charm: CharmInterface, node: Node, params: Mapping[str, Any])
             params.get("revision", 0), params.get("time", ""), cluster_name
         )
         source = Source(detail, (note, sources.ownership_note(detail)), warnings=tuple(warnings))
-    restore.check_quota(node, source.detail.size)
+    space_checks.check_quota(node, source.detail.size)
     if isinstance(source.detail, UnitSnapshot):
         chosen = listing.is_alias(str(params.get("backup-id") or params.get("time")))
         return _check_local(node, source, source.detail, explicit=not chosen)
@@ -117,7 +117,7 @@ def _check_local(node: Node, source: Source, detail: UnitSnapshot, *, explicit: 
     unchecked = f"the file is on {detail.unit}, and is checked only when the restore prepares it"
     return structs.replace(
         source,
-        detail=structs.replace(detail, url=restore.choose_share_url(node, detail.unit)),
+        detail=structs.replace(detail, url=sharing.choose_share_url(node, detail.unit)),
         notes=(*source.notes, "" if detail.unit == node.unit else unchecked),
         warnings=(*warnings, *source.warnings),
     )

@@ -1,4 +1,4 @@
-"""The actions for a standby at a second site: `export-credentials` and `promote`."""
+"""The `promote` action: start a standby's cluster, and order the primary to stop."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ from commands.framework import registry
 from commands.framework.action_base import ActionHost, RefusedError
 from etcd.offline import snapshot
 from etcd.storage import bbolt
-from hook.backups import restore
 from hook.certificates import operator_clients
 from hook.reconcile import fast_path
+from hook.restore import propose, sharing, space_checks
 from hook.standby import export as exports
-from hook.standby import merging, publishing
+from hook.standby import merging
 from tls import inventory
 from values import juju_run
 
@@ -57,38 +57,6 @@ _OUTDATED = (
     "the export is out of date. Recent changes to client certificates may be lost. If the primary "
     "has replaced its client CA, the previous CA is trusted again, and the new CA is not"
 )
-_PARTIAL = (
-    "the records of clients are too large for the export, so the standby reads them from the "
-    "remote. If it runs an earlier charm revision than this application, refresh it"
-)
-
-
-@registry.action("export-credentials")
-def _export_credentials(host: ActionHost) -> dict[str, Any]:
-    host.require_leader()
-    node = host.node
-    backups = host.charm.build_backups(host.node)
-    settings = node.settings
-    if backups.refusal:
-        raise RefusedError(f"Nothing was exported, because {backups.refusal}")
-    if not (settings.archive and settings.archive_interval and settings.backup_interval):
-        raise RefusedError(
-            "A standby needs scheduled backups and the archive. Nothing was exported. Check "
-            f"backup-interval, and run `juju config {node.application} archive=true`"
-        )
-    complete = publishing.record_export(host.charm.model, node, backups.folder)
-    export = complete.bounded()
-    warnings = complete.warnings + [_PARTIAL] * export.partial
-    node.peers.set_secret(exports.SECRET, {"export": export.to_text()})
-    fast_path.reconcile_soon(node)
-    secret = host.charm.model.get_secret(label=exports.SECRET).get_info().id
-    short = secret.rpartition("/")[2].removeprefix("secret:")
-    return {
-        "secret-id": short,
-        "folder": export.folder,
-        "copy": {"cmd": f"(umask 077; juju show-secret {short} --reveal > etcd-export.txt)"},
-        **({"warning": "\n".join(warnings)} if warnings else {}),
-    }
 
 
 class _Preview(msgspec.Struct, frozen=True):
@@ -132,7 +100,7 @@ def _promote(host: ActionHost, confirm: bool, force: bool, rehearsal: bool) -> d
         path = follower.mirror.path / "promoted.snapshot"
         preview = structs.replace(preview, point=follower.mirror.build(path))
         proposal = _build_proposal(node, follower, preview, path)
-        restore.start_share(node, proposal)
+        sharing.start_share(node, proposal)
         exports.adopt(node, export, _charm_users(path))
         fenced = "no, because this is a rehearsal" if rehearsal else _test_fencing(follower)
     application, model, _ = node.peers.identity
@@ -219,15 +187,15 @@ def _build_proposal(
 ) -> Generation:
     """Check the rebuilt snapshot, and return the generation that restores it."""
     info = snapshot.verify(path, empty=True)
-    restore.check_quota(node, snapshot.database_size(path))
-    detail = restore.file_detail(node, str(path), info)
+    space_checks.check_quota(node, snapshot.database_size(path))
+    detail = propose.file_detail(node, str(path), info)
     if follower.mirror.auth_state(preview.point)[0]:
         extra_state = auth_history.with_authentication(detail.extra_state)
         detail = structs.replace(detail, extra_state=extra_state)
     highest = promotion.highest_revision(
         max(preview.highest_revision, info.revision), preview.order
     )
-    return restore.build_proposal(node, structs.replace(detail, first_revision=highest))
+    return propose.build_proposal(node, structs.replace(detail, first_revision=highest))
 
 
 def _charm_users(path: pathlib.Path) -> list[str]:

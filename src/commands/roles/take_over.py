@@ -11,13 +11,12 @@ from cluster.model import versions
 from cluster.model.takeover_record import Phase, Takeover
 from cluster.takeover import requests, rules
 from cluster.takeover.preconditions import Check
-from commands.framework import registry
+from commands.backups import snapshot
+from commands.framework import registry, saved_files
 from commands.framework.action_base import ActionHost, RefusedError
-from commands.members import cluster_commands
 from etcd.admin import formatting, old_cluster
 from etcd.client.api import Client
 from hook import run
-from hook.backups import restore
 from hook.certificates.old_ca import forget as forget_old_cas
 from hook.context import config_rollout
 from hook.reconcile import fast_path, takeover
@@ -70,7 +69,7 @@ def _take_over(host: ActionHost, confirm: bool, target: str) -> dict[str, Any]:
     # A snapshot makes its member keep old pages, so spare the raft leader.
     order = [m.client_urls[0] for m in sorted(old.members, key=lambda m: m.id == old.leader)]
     with node.peers.tracking_leadership():
-        saved = restore.save_snapshot(lambda: Client(order, node.admin_tls()), node.root, target)
+        saved = snapshot.save_snapshot(lambda: Client(order, node.admin_tls()), node.root, target)
     node.peers.set_old_cas(old_ca.client_ca, old_ca.peer_ca)
     # With these to fall back on, an invalid option cannot keep a member from leaving.
     config_rollout.record_agreed(node)
@@ -78,7 +77,7 @@ def _take_over(host: ActionHost, confirm: bool, target: str) -> dict[str, Any]:
     _commit(node, requests.started(view, rules.with_old_members(record, old.members)))
     return results | {
         "snapshot": {"path": str(saved.path), "revision": str(saved.revision)},
-        "copy": {"cmd": cluster_commands.fetch_command(node.unit, saved.path)},
+        "copy": {"cmd": saved_files.fetch_command(node.unit, saved.path)},
         "message": "The takeover has started. Follow it in juju status",
     }
 

@@ -1,4 +1,4 @@
-"""What `check-authentication` reports: how authentication affects each client."""
+"""The `check-authentication` action: how authentication affects each client."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ from typing import TYPE_CHECKING
 
 from cluster.access import accounts
 from cluster.access.model import DB_USER, ROOT
+from commands.framework import registry
+from commands.framework.action_base import ActionHost
 from commands.framework.result import CommandResult
 from etcd.admin import formatting
 from etcd.client import auth
@@ -25,6 +27,11 @@ _KEYS = ("user", "source", "access", "grpc", "json-gateway")
 _BY_NAME = ("works", "rejected")
 _BY_PASSWORD = ("password", "password")
 _FOREIGN = "as set in etcd"
+
+
+@registry.action("check-authentication")
+def _check_authentication(host: ActionHost) -> CommandResult:
+    return describe_clients(host.node, db_related=host.charm.db.related)
 
 
 def describe_clients(node: Node, *, db_related: bool) -> CommandResult:

@@ -1,4 +1,4 @@
-"""What `rotate-ca` tells the operator first: the certificates, restarts and clients affected."""
+"""The `rotate-ca` action: show the certificates, restarts and clients affected, and start."""
 
 from __future__ import annotations
 
@@ -7,15 +7,45 @@ from typing import TYPE_CHECKING, Any
 
 from cluster.ca import rotation
 from cluster.model import rotation_record
+from commands.framework import registry
+from commands.framework.action_base import ActionHost, RefusedError
+from hook.backups.manager import EXPORT_KEY
 from hook.certificates import operator_clients, trust_state
 from hook.context.unit import Node
+from hook.reconcile import fast_path
 from tls import certificate
-from values import durations
+from values import durations, juju_run
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from relations.peer.relation import Peers
+
+
+@registry.action("rotate-ca")
+def _rotate_ca(host: ActionHost, domain: str, confirm: bool) -> dict[str, Any]:
+    host.require_leader()
+    node = host.node
+    if problem := blocking_reason(node.peers, domain):
+        raise RefusedError(f"{problem}. Nothing was changed")
+    planned = describe_rotation(node, domain)
+    if domain == rotation_record.CLIENT and (remote := host.charm.db.cross_model_relation_ids):
+        planned["warning"] = cross_model_warning(remote)
+    if domain == rotation_record.CLIENT and node.peers.state().get(EXPORT_KEY):
+        planned["standby"] = (
+            "A standby cannot learn the new CA's key by itself. Once the rotation has started, "
+            f"run {juju_run.quoted(node.unit, 'export-credentials')}, and update the "
+            "standby's secret"
+        )
+    if not confirm:
+        command = juju_run.command(node.unit, f"rotate-ca domain={domain} confirm=true")
+        return {**planned, "message": "nothing was changed", "run": command}
+    node.peers.rotate(domain)
+    fast_path.reconcile_soon(node)
+    return {
+        **planned,
+        "message": "The rotation has started. Follow the progress with juju status",
+    }
 
 
 def blocking_reason(peers: Peers, domain: str) -> str:

@@ -37,6 +37,8 @@ WORK_DIRS = ("fetched", "backup", "trial")
 """Directories for temporary files in the data root. Their contents can always be recreated."""
 LOCAL_SNAPSHOTS = "local-snapshots"
 """The directory in the data root for `backup.local.store`."""
+DRY_RUN_FOLDER = "rehearsal"
+"""The folder in the data root that holds the dry run's copy of the data."""
 
 
 def locate_data(
@@ -499,3 +501,18 @@ class DataRoot:
 def _folders(path: pathlib.Path) -> list[pathlib.Path]:
     target = files.is_folder(path) and not path.is_symlink()
     return [p for p in path.iterdir() if p.is_dir() and not p.is_symlink()] if target else []
+
+
+def check_outside_data(root: DataRoot, directory: pathlib.Path) -> None:
+    """Reject a directory whose contents etcd or the charm may move or delete.
+
+    Raises:
+        errors.TargetError: it is inside etcd's data or one of the charm's working folders.
+    """
+    cleared = (root.path / name for name in (*WORK_DIRS, DRY_RUN_FOLDER))
+    for own in (root.current, root.prepared_dir, root.kept_dir, *cleared):
+        if directory.resolve().is_relative_to(own.resolve()):
+            raise errors.TargetError(
+                f"target {directory} is inside etcd's own data, {own}. Nothing was changed. "
+                "Choose a directory outside it"
+            )

@@ -404,3 +404,13 @@ def check_free_space(folder: pathlib.Path, needed: int) -> None:
         raise errors.TargetError(
             f"{folder} has {free // 2**20} MiB free, but {needed // 2**20 + 1} MiB are needed"
         )
+
+
+@contextlib.contextmanager
+def display_name(shown: pathlib.Path | str, path: pathlib.Path) -> Generator[None]:
+    """Replace the internal `path` in error messages with the name that the operator knows."""
+    try:
+        yield
+    except errors.EtcdError as error:
+        error.args = tuple(str(each).replace(str(path), str(shown)) for each in error.args)
+        raise

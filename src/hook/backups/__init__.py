@@ -1,1 +1,1 @@
-"""Backup configuration and restores, as seen from a hook."""
+"""Backups, as seen from a hook."""

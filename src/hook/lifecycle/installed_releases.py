@@ -13,7 +13,7 @@ import errors
 from backup.restore import peer_transfer
 from cluster.model import versions
 from cluster.model.view import Releases
-from etcd.datadir import inspection
+from etcd.datadir import inspection, root
 from etcd.release import staging, stored_members
 from machine import files, systemd
 from relations.peer import relation
@@ -24,8 +24,6 @@ if TYPE_CHECKING:
 RETENTION = 86400.0  # seconds to keep the previous release and its snapshot
 SNAPSHOT_NAME = "before-upgrade.db"
 """A verified snapshot from before the last upgrade, in the data root of each unit."""
-DRY_RUN_FOLDER = "rehearsal"
-"""The folder in the data root that holds the dry run's copy of the data."""
 
 
 def observe_releases(node: Node) -> Releases:
@@ -72,7 +70,7 @@ def read_cluster_version(node: Node) -> str:
 
 def remove_dry_run_files(node: Node) -> None:
     """Delete the files of an interrupted dry run, which take up space that etcd may need."""
-    for name in (DRY_RUN_FOLDER, f"{SNAPSHOT_NAME}.part"):
+    for name in (root.DRY_RUN_FOLDER, f"{SNAPSHOT_NAME}.part"):
         files.remove(node.root.path / name)
 
 

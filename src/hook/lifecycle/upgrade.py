@@ -17,7 +17,7 @@ from cluster.model.view import Failure, Member
 from cluster.upgrade import removal_marks
 from cluster.upgrade.preflight import Check
 from etcd.client.api import Client
-from etcd.datadir import inspection
+from etcd.datadir import inspection, root
 from etcd.offline import snapshot
 from etcd.release import dry_run, staging, stored_members, v2_store
 from etcd.server import config as etcd_config
@@ -172,7 +172,7 @@ def _run_checks(node: Node, record: Upgrade) -> str:
         return "the database marks a member as removed. Run the upgrade again to repair that"
     down = to[:2] < running[:2]
     present = EtcdConfigurator(node).config_for() if down or needs_raft_snapshot else None
-    folder = node.root.path / installed_releases.DRY_RUN_FOLDER
+    folder = node.root.path / root.DRY_RUN_FOLDER
     found = dry_run.find_problem(program, config, saved, folder, present, begins)
     if not found:
         config_validation.record_valid(config)

@@ -18,9 +18,9 @@ from cluster.plan import SLOW, Plan, State
 from cluster.status import messages, narration, repairs
 from etcd.release import install
 from etcd.server.first_start import StartError
-from hook.backups import restore
 from hook.context import config_rollout, progress_status, repair_log
 from hook.reconcile import stop_guard
+from hook.restore import prepare, sharing
 from machine import disks, systemd
 
 if TYPE_CHECKING:
@@ -87,7 +87,7 @@ class Reconciler:
         # A record that this hook wrote counts only once Juju has stored it.
         stored = not any(step.ends_hook for step in ended.plan.steps)
         if stored and systemd.service_has_cgroup(peer_transfer.SHARE_UNIT):
-            restore.stop_share_if_unused(node)
+            sharing.stop_share_if_unused(node)
         if self._start_failure:
             node.schedule_reconcile(SLOW)
             message = (
@@ -154,7 +154,7 @@ class Reconciler:
             if isinstance(step, _STARTS) and isinstance(error, (StartError, OSError)):
                 self._start_failure = reason
             elif token := loop.bootstrap_token(step):
-                replay = isinstance(error, restore.ReplayFailedError)
+                replay = isinstance(error, prepare.ReplayFailedError)
                 node.state.update_me(failure=Failure(token, reason), replay_failed=replay)
             return reason or type(error).__name__
         if repair := repairs.from_step(view, step):

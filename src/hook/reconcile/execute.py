@@ -22,10 +22,11 @@ from etcd.release import downgrade
 from etcd.server import config as etcd_config
 from etcd.server import first_start, hold, service
 from etcd.server.config import InitialClusterState
-from hook.backups import archive_tail, initial_members, last_backup, restore
+from hook.backups import archive_tail, initial_members, last_backup
 from hook.context import config_rollout
 from hook.lifecycle import release_transfer, upgrade
 from hook.reconcile import hung_restarts, join_progress, observe
+from hook.restore import prepare, space_checks
 from hook.standby import orders
 from keeper.standby import primary
 from machine import files
@@ -115,8 +116,8 @@ class Executor:
             )
         try:
             if proposal.keep:
-                restore.check_retention_dir(self._node, proposal.keep)
-            restore.prepare(self._node, proposal, initial_member, self._backups)
+                space_checks.check_retention_dir(self._node, proposal.keep)
+            prepare.prepare(self._node, proposal, initial_member, self._backups)
         except (errors.EtcdError, OSError):
             # Delete the partly restored data, because the failure may be due to a full disk.
             self._node.root.discard_prepared(proposal.token)

@@ -27,7 +27,7 @@ from backup.remote.error_map import RemoteError
 from backup.remote.rclone import Remote
 from backup.restore import fetch
 from backup.verify import VerificationError
-from commands.backups import backup_commands, undelete
+from commands.backups import diff_backup, history, undelete
 from etcd import proto
 from etcd.changelog import segment
 from etcd.offline import snapshot
@@ -344,11 +344,11 @@ def test_undelete_restores_only_deleted_keys(scene, tmp_path):
     newest = online.put("/app/new", "now")
     unit.until(lambda s: s.stored >= newest)
     host = fake_host.create(backups=scene.own)
-    result = backup_commands.history(host, "/app/000", "1h", 10, "")
+    result = history.history(host, "/app/000", "1h", 10, "")
     assert [each["what"] for each in result.data] == ["put", "delete"]
     assert result.data[0]["revision"] == str(last - 249)
     file = tmp_path / "differences"
-    differs = backup_commands.backup_diff(host, "/app/", 3, "", str(file), before)
+    differs = diff_backup.diff_backup(host, "/app/", 3, "", str(file), before)
     counts = {what: differs.results[what] for what in ("added", "changed", "deleted")}
     assert counts == {"added": "1", "changed": "1", "deleted": "126"}
     lines = [json.loads(line) for line in file.read_text().splitlines()]
@@ -363,7 +363,7 @@ def test_undelete_restores_only_deleted_keys(scene, tmp_path):
     then = {f"/app/{number:03}".encode(): f"then {number}".encode() for number in range(250)}
     assert now == then | {b"/app/001": b"now", b"/app/new": b"now"}
     with pytest.raises(errors.BackupError, match="differences: File exists"):
-        backup_commands.backup_diff(host, "/app/", 3, "", str(file), before)
+        diff_backup.diff_backup(host, "/app/", 3, "", str(file), before)
 
 
 def test_diff_includes_key_of_expiring_lease(scene, leased):
@@ -372,7 +372,7 @@ def test_diff_includes_key_of_expiring_lease(scene, leased):
     while scene.online.get(leased):
         time.sleep(0.1)
     host = fake_host.create(backups=scene.own)
-    differs = backup_commands.backup_diff(host, leased, 3, "", "", then.revision)
+    differs = diff_backup.diff_backup(host, leased, 3, "", "", then.revision)
     assert differs.results["deleted"] == "1"
 
 

@@ -27,9 +27,10 @@ from commands import actions
 from commands.framework import registry
 from commands.framework.action_base import ActionHost
 from etcd.storage import bbolt
-from hook.backups import restore, snapshot_lists
+from hook.backups import snapshot_lists
 from hook.backups.manager import Backups
 from hook.reconcile import fast_path
+from hook.restore import prepare, sharing, space_checks
 from support import fake_unit
 from support.any_record import replace
 from support.ports import closed_port
@@ -270,7 +271,7 @@ def test_restore_cuts_a_snapshot_back_to_a_revision(leader):
     proposal = leader.peers.proposal()
     stored = generation.detail_to_json(proposal.detail)
     assert generation.detail_from_json(proposal.source, stored) == proposal.detail
-    restore.prepare(leader.node, proposal, proposal.initial_members[0])
+    prepare.prepare(leader.node, proposal, proposal.initial_members[0])
     (database,) = leader.node.root.prepared_dir.glob("*/etcd/member/snap/db")
     with bbolt.File(database) as file:
         rows = b"".join(file.rows(b"key").values())
@@ -288,9 +289,9 @@ def test_restore_fails_if_the_snapshots_unit_is_down(leader, monkeypatch):
     params = {"backup-id": leader.give_to_other_unit("full").id, "dry-run": False}
     leader.run("restore", params)
     proposal, leader.peers.proposed = leader.peers.proposal(), None
-    monkeypatch.setattr(restore, "_SHARE_WAIT", 0.0)
+    monkeypatch.setattr(sharing, "_SHARE_WAIT", 0.0)
     with pytest.raises(errors.UnreachableError, match="etcd/1 did not serve"):
-        restore.prepare(leader.node, proposal, proposal.initial_members[0])
+        prepare.prepare(leader.node, proposal, proposal.initial_members[0])
     monkeypatch.setattr(firewall, "_reaches", lambda *_: False)
     with pytest.raises(errors.Error, match="cannot be reached"):
         leader.run("restore", params)
@@ -300,7 +301,7 @@ def test_restore_never_deletes_its_source_for_space(leader, monkeypatch):
     snapshot = leader.give("full")
     monkeypatch.setattr(type(leader.node.root), "free_bytes", lambda _: 0)
     with pytest.raises(errors.TargetError):
-        restore._check_free_space(leader.node, 1, snapshot.manifest.revision)
+        space_checks.check_free_space(leader.node, 1, snapshot.manifest.revision)
     assert leader.store.read() == [snapshot]
 
 
@@ -311,11 +312,11 @@ def test_restore_of_another_units_snapshot_deletes_only_older_ones(
     snapshot = leader.give(own)
     leader.run("restore", {"backup-id": leader.give_to_other_unit("full").id, "dry-run": False})
     proposal = leader.peers.proposal()
-    almost_enough = 2 * proposal.detail.size + restore.MARGIN - 1
+    almost_enough = 2 * proposal.detail.size + space_checks.MARGIN - 1
     monkeypatch.setattr(type(leader.node.root), "free_bytes", lambda _: almost_enough)
-    monkeypatch.setattr(restore.peer_transfer, "is_served", lambda _: True)
+    monkeypatch.setattr(sharing.peer_transfer, "is_served", lambda _: True)
     with pytest.raises(errors.EtcdError) as failure:  # No server has the snapshot.
-        restore.prepare(leader.node, proposal, proposal.initial_members[0])
+        prepare.prepare(leader.node, proposal, proposal.initial_members[0])
     assert leader.store.read() == [snapshot] * stays
     assert isinstance(failure.value, errors.TargetError) is stays
 

@@ -15,7 +15,7 @@ from keeper_settings import keeper_file
 from backup import create, keeper_files, verify, worker
 from backup.restore import fetch
 from cluster.model.view import Alarm
-from commands.members import data_check
+from commands.members import health as health_command
 from etcd.admin import health
 from etcd.client import metrics
 from etcd.faults import check_reports, fault_reports
@@ -178,11 +178,13 @@ def test_check_that_never_concludes_is_reported_until_it_does(cluster, monkeypat
         inject_into_children(patch, NO_ROOM)
         unit.check_after_a_day()
     assert re.search(r'data_check_problem{cause=".*/var/tmp has', exporter.render_page())
-    assert "/var/tmp has" in data_check.describe_overdue(client, found, node.name, time.time())
+    assert "/var/tmp has" in health_command.describe_overdue_checks(
+        client, found, node.name, time.time()
+    )
     check_reports.FILE.unlink()  # as on another unit
-    assert node.name in data_check.describe_overdue(client, found, "other", time.time())
+    assert node.name in health_command.describe_overdue_checks(client, found, "other", time.time())
 
     unit.check_after_a_day()
     assert "data_check_overdue_seconds 0\n" in exporter.render_page()
-    assert not data_check.describe_overdue(client, found, "other", time.time())
+    assert not health_command.describe_overdue_checks(client, found, "other", time.time())
     assert client.revision() == revision

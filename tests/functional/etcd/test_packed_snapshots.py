@@ -21,17 +21,17 @@ from cluster.model.generation import (
     InitialMember,
     Snapshot,
 )
-from commands.backups import backup_commands
+from commands.backups import diff_backup
 from commands.recovery import restore
 from etcd.offline import snapshot
 from etcd.server import config as etcd_config
 from etcd.server import service
 from etcd.server.config import InitialClusterState
 from etcd.storage import bbolt
-from hook.backups import restore as backups_restore
-from hook.backups.restore import QuotaError
 from hook.context.settings import Settings
 from hook.lifecycle import admin_command
+from hook.restore import local_file, prepare, propose, sharing
+from hook.restore.space_checks import QuotaError
 from machine import processes, procfs
 from support import fake_unit, snapshot_archives
 from support.any_record import replace
@@ -59,13 +59,13 @@ def restored(cluster, node, path: pathlib.Path, extra_state: str = "", **options
     """Restore a file as the leader does, start an etcd on the result, and return its client."""
     member = cluster.node(**options)
     initial_member = InitialMember(member.name.replace("-", "/"), member.peer_url)
-    with backups_restore.verified_file(node, str(path)) as file:
-        detail = backups_restore.file_detail(node, str(path), file.info)
+    with local_file.verified_file(node, str(path)) as file:
+        detail = propose.file_detail(node, str(path), file.info)
         detail = replace(detail, first_revision=detail.revision, extra_state=extra_state)
         proposal = Generation(2, "two", generation.Source.BACKUP, (initial_member,), detail)
-        backups_restore.start_share(node, proposal, file.copy.path if file.copy.unpacked else None)
-        backups_restore.keep_verified_copy(node, file)
-    backups_restore.prepare(node, proposal, initial_member)
+        sharing.start_share(node, proposal, file.copy.path if file.copy.unpacked else None)
+        local_file.keep_verified_copy(node, file)
+    prepare.prepare(node, proposal, initial_member)
     (prepared,) = node.root.prepared_dir.iterdir()
     shutil.move(prepared / "etcd", member.data_dir)
     member.start(initial=InitialClusterState.NEW, initial_cluster=proposal.initial_cluster)
@@ -77,20 +77,20 @@ def restored(cluster, node, path: pathlib.Path, extra_state: str = "", **options
 @pytest.mark.parametrize("event", ["original changed", "machine crashed", "hook killed"])
 def test_leader_prepares_from_whichever_copy_is_intact(node, tmp_path, monkeypatch, event):
     path, member = tmp_path / "snapshot.db", InitialMember("etcd/0", "https://127.0.0.1:2380")
-    with backups_restore.verified_file(node, str(path)) as file:
-        detail = backups_restore.file_detail(node, str(path), file.info)
-        backups_restore.keep_verified_copy(node, file)
+    with local_file.verified_file(node, str(path)) as file:
+        detail = propose.file_detail(node, str(path), file.info)
+        local_file.keep_verified_copy(node, file)
     (damaged,) = node.download_dir.iterdir()
     if event == "original changed":
         damaged = path
     elif event == "machine crashed":
         monkeypatch.setattr(procfs, "boot_id", lambda: "the-next-boot")
     else:
-        damaged = backups_restore._fetch(node, detail, node.download_dir, None)
+        damaged = prepare._fetch(node, detail, node.download_dir, None)
     damaged.write_bytes(bytes(file.info.size))
     detail = replace(detail, first_revision=detail.revision)
     proposal = Generation(2, "two", generation.Source.BACKUP, (member,), detail)
-    backups_restore.prepare(node, proposal, member)
+    prepare.prepare(node, proposal, member)
     (database,) = node.root.prepared_dir.glob("*/etcd/member/snap/db")
     assert snapshot.revision(database) == detail.revision
     assert not node.download_dir.exists()
@@ -98,7 +98,7 @@ def test_leader_prepares_from_whichever_copy_is_intact(node, tmp_path, monkeypat
 
 def test_classic_tarball_restores_without_a_parameter(cluster, node, tmp_path):
     tarball = snapshot_archives.classic_tarball(cluster.nodes[0].data_dir, tmp_path / "old.db")
-    with backups_restore.verified_file(node, str(tarball)) as file:
+    with local_file.verified_file(node, str(tarball)) as file:
         assert (file.copy.name, file.info.hashed) == ("db", False)
     assert len(list(restored(cluster, node, tarball).iter_prefix("moved/"))) == KEYS
 
@@ -131,7 +131,7 @@ def test_every_snapshot_format_gives_the_same_revision(cluster, node, tmp_path, 
         command = ["tar", "-C", path, "--sparse", "-I", "xz -0", "-cf", tmp_path / "given", "."]
         subprocess.run(command, check=True)
         path = tmp_path / "given"
-    with backups_restore.verified_file(node, str(path)) as file:
+    with local_file.verified_file(node, str(path)) as file:
         assert file.info.revision == KEYS + 1
 
 
@@ -143,7 +143,7 @@ def test_damaged_page_in_a_tarball_is_rejected(node, tmp_path):
     (tmp_path / "given").write_bytes(snapshot_archives.tar({"db": bytes(content)}))
     with (
         pytest.raises(errors.BadHashError),
-        backups_restore.verified_file(node, str(tmp_path / "given")),
+        local_file.verified_file(node, str(tmp_path / "given")),
     ):
         pass
 
@@ -187,7 +187,7 @@ def test_diff_compares_tarball_with_the_cluster(cluster, online, tmp_path):
     online.put("moved/new", "added")
     cluster.etcdctl("del", "moved/2")
     saved = tmp_path / "differences"
-    answer = backup_commands.file_diff(
+    answer = diff_backup.file_diff(
         lambda: contextlib.nullcontext(online), tmp_path / "work", str(tarball), "", 2, str(saved)
     )
     assert answer.data[0]["counts"] == {"added": 1, "changed": 1, "deleted": 1}
@@ -205,7 +205,7 @@ def test_quota_check_agrees_with_etcd(cluster, node, online, tmp_path):
     with pytest.raises(errors.NoSpaceError):
         restored(cluster, node, path, quota_bytes=size).put("key", "value")
     node.state.settings = Settings(quota_bytes=size)
-    with pytest.raises(QuotaError), backups_restore.verified_file(node, str(path)):
+    with pytest.raises(QuotaError), local_file.verified_file(node, str(path)):
         pass
     node.root.discard_prepared("two")
     node.state.settings = Settings(quota_bytes=size + (2 << 20))

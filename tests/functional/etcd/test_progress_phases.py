@@ -8,9 +8,8 @@ import pytest
 
 import progress
 from backup import verify
-from commands.backups import backup_commands
+from commands.backups import diff_backup, snapshot
 from etcd.datadir.root import DataRoot
-from hook.backups import restore
 from support import fake_host
 
 
@@ -36,7 +35,7 @@ def test_snapshot_verify_and_diff_report_progress(cluster, finished, tmp_path):
         client.put(f"/app/{number}", b"x" * 20_000)
     client.put("/other", "v")
     root = DataRoot(tmp_path / "root")
-    saved = restore.save_snapshot(cluster.client, root, str(tmp_path / "saved"))
+    saved = snapshot.save_snapshot(cluster.client, root, str(tmp_path / "saved"))
     assert finished["Saving the snapshot"].total > 0 and "Checking every page" in finished
 
     verify.verify_snapshot(saved.path, tmp_path / "verified")
@@ -45,7 +44,7 @@ def test_snapshot_verify_and_diff_report_progress(cluster, finished, tmp_path):
 
     with cluster.client() as client:
         host = fake_host.create(client, root=DataRoot(tmp_path))
-        backup_commands.backup_diff(host, "/app/", 1, str(saved.path), "")
+        diff_backup.diff_backup(host, "/app/", 1, str(saved.path), "")
     assert finished["Copying the snapshot"].done == saved.size
     assert finished["Comparing keys"].total == 100
     assert finished["Comparing keys"].fraction > 0.95

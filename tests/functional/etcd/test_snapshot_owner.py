@@ -14,9 +14,11 @@ import pytest
 
 import errors
 from backup import create
+from commands.backups import snapshot as snapshot_command
+from commands.framework import saved_files
 from etcd.datadir.root import DataRoot
 from etcd.offline import snapshot
-from hook.backups import restore
+from hook.restore import prepare, space_checks
 from support import fake_unit
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
@@ -35,8 +37,8 @@ def home(monkeypatch):
     os.chown(made, other_user.UID, other_user.GID)
     person = types.SimpleNamespace(pw_dir=str(made))
     ids = {"ubuntu": (other_user.UID, other_user.GID), None: (-1, -1)}
-    monkeypatch.setattr(restore.pwd, "getpwnam", lambda _: person)
-    monkeypatch.setattr(restore.files, "owner_ids", ids.__getitem__)
+    monkeypatch.setattr(saved_files.pwd, "getpwnam", lambda _: person)
+    monkeypatch.setattr(prepare.files, "owner_ids", ids.__getitem__)
     yield made
     assert list(roots.iterdir()) == [] and roots.stat().st_uid == 0
     shutil.rmtree(at)
@@ -51,7 +53,7 @@ def node(cluster):
 
 
 def test_snapshot_in_home_belongs_to_user(node, home):
-    info = restore.save_snapshot(node.client, node.root, str(home / "taken"))
+    info = snapshot_command.save_snapshot(node.client, node.root, str(home / "taken"))
     assert info.path.parent == home / "taken" and [info.path] == list(info.path.parent.iterdir())
     details = info.path.stat()
     assert (details.st_uid, stat.S_IMODE(details.st_mode)) == (other_user.UID, 0o600)
@@ -62,12 +64,12 @@ def test_path_through_link_owned_by_user_is_rejected(node, home):
     assert other_user.run(*other_user.LINK, home.parent / "roots", home / "link") == ""
     for target in (home / "link", home / "link" / "below"):
         with pytest.raises(errors.TargetError, match="No snapshot was saved"):
-            restore.save_snapshot(node.client, node.root, str(target))
+            snapshot_command.save_snapshot(node.client, node.root, str(target))
 
 
 @pytest.mark.parametrize("name", ["person2", "person-s", "person/../another"])
 def test_snapshot_in_path_that_only_resembles_a_home_belongs_to_root(node, home, name):
-    info = restore.save_snapshot(node.client, node.root, str(home.parent / name))
+    info = snapshot_command.save_snapshot(node.client, node.root, str(home.parent / name))
     assert info.path.stat().st_uid == 0
 
 
@@ -86,7 +88,7 @@ def test_snapshot_ignores_paths_replaced_by_links_while_writing(node, home, monk
         return verify(path, **options)
 
     monkeypatch.setattr(snapshot, "verify", swap)
-    info = restore.save_snapshot(node.client, node.root, str(place))
+    info = snapshot_command.save_snapshot(node.client, node.root, str(place))
     assert not info.path.is_symlink() and info.path.stat().st_uid == other_user.UID
     assert verify(info.path).sha256 == info.sha256
 
@@ -99,14 +101,16 @@ def test_damaged_stream_leaves_no_file(node, home, monkeypatch):
     with pytest.raises(
         errors.BadHashError, match=rf"^{home}/taken/etcd-\d+-\d+\.db does not match"
     ):
-        restore.save_snapshot(node.client, node.root, str(home / "taken"))
+        snapshot_command.save_snapshot(node.client, node.root, str(home / "taken"))
     assert list((home / "taken").iterdir()) == []
 
 
 def test_move_does_not_follow_link_owned_by_user(home):
     assert other_user.run(*other_user.LINK, home.parent / "roots", home / "kept") == ""
     with pytest.raises(errors.TargetError, match="Nothing was changed"):
-        restore.check_retention_dir(types.SimpleNamespace(root=ROOT), str(home / "kept" / "x"))
+        space_checks.check_retention_dir(
+            types.SimpleNamespace(root=ROOT), str(home / "kept" / "x")
+        )
 
 
 def test_other_user_cannot_take_member_lock(home):

@@ -6,7 +6,7 @@ import types
 
 import pytest
 
-from commands.security import certificate_actions
+from commands.security import list_client_certificates
 from hook.certificates import operator_clients, scraper_clients
 from simulation.long_term.clients import OLD_COPY, TarballClient
 from simulation.long_term.world import DAY, YEAR, World
@@ -43,7 +43,9 @@ def test_short_lived_certificate_is_announced_late(world):
 
 def list_states(world: World) -> list[str]:
     with world.primary.unit() as (_, node):
-        result = certificate_actions._list_client_certificates(types.SimpleNamespace(node=node))
+        result = list_client_certificates._list_client_certificates(
+            types.SimpleNamespace(node=node)
+        )
     return [each["state"] for each in result.data]
 
 

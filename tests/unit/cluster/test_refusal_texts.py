@@ -316,12 +316,12 @@ def test_no_message_overrides_a_safeguard(words):
 def test_only_the_preview_of_an_action_offers_its_confirmation():
     assert find_files("confirm=true") == {
         "values/juju_run.py",  # It only looks for the parameter.
-        "commands/backups/undelete_action.py",
+        "commands/backups/undelete.py",
         "commands/members/upgrade.py",
         "commands/recovery/follow_disks.py",
         "commands/recovery/recover.py",
         "commands/roles/reinstate.py",
         "commands/roles/promote.py",
         "commands/roles/take_over.py",
-        "commands/security/certificate_actions.py",
+        "commands/security/rotate_ca.py",
     }

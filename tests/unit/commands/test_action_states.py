@@ -22,7 +22,7 @@ from cluster.model.view import Alarm, Disk, Member, Unit
 from cluster.status import messages
 from commands import etcd_admin
 from commands.framework import action_base
-from commands.members import cluster_commands
+from commands.members import health, member_list
 from etcd.admin import membership, old_cluster
 from etcd.client import api
 from etcd.datadir.root import DataRoot
@@ -246,7 +246,7 @@ def test_actions_return_valid_keys_or_one_line_error(
     assert answered or SITUATIONS[state][0].record is None
 
 
-def run_admin(words: str) -> cluster_commands.CommandResult:
+def run_admin(words: str) -> member_list.CommandResult:
     """Run an etcd-admin command, and return its result."""
     return etcd_admin._run_command(etcd_admin.build_parser().parse_args(words.split()))
 
@@ -290,7 +290,7 @@ def test_etcd_admin_and_action_return_the_same_result(
 def test_health_reports_expired_certificate():
     """`expires in 0 days` would suggest that the certificate is still valid."""
     expiries = {"server": time.time() - 3600}
-    found = cluster_commands.health(fake_host.create(Etcd(Situation()), expiries=lambda: expiries))
+    found = health.health(fake_host.create(Etcd(Situation()), expiries=lambda: expiries))
     assert "the server certificate has expired" in found.text
     assert found.data["certificate-days.server"] == "-1"
 

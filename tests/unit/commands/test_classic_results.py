@@ -10,7 +10,7 @@ import errors
 from commands import classic
 from commands.framework import parameters
 from commands.framework.result import CommandResult
-from commands.members import cluster_commands
+from commands.members import alarm_list
 from etcd.admin.health import Health
 from support import fake_host
 
@@ -63,7 +63,7 @@ def test_health_says_when_the_channel_differs(channel, running, differs):
 
 
 def test_alarm_output_is_empty_without_alarms():
-    result = cluster_commands.alarm_list(fake_host.create(SimpleNamespace(alarms=tuple)))
+    result = alarm_list.alarm_list(fake_host.create(SimpleNamespace(alarms=tuple)))
     assert add_results("alarm-list", result) == {**result.results, "output": ""}
 
 

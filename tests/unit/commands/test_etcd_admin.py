@@ -21,7 +21,7 @@ from cluster.model.view import Unit
 from commands import etcd_admin
 from commands.framework import admin_host, registry
 from commands.framework.result import CommandResult
-from commands.members import cluster_commands
+from commands.security import certificates
 from hook.backups.manager import Backups
 from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import AdminConfig
@@ -101,7 +101,7 @@ def test_closed_pipe_is_not_an_error(monkeypatch: pytest.MonkeyPatch, capsys):
     """`etcd-admin history | head` must not print a traceback."""
     monkeypatch.setattr(AdminConfig, "read", lambda: AdminConfig(()))
     monkeypatch.setattr(
-        cluster_commands, "certificates", lambda _: CommandResult("x" * 100_000, {})
+        certificates, "list_certificates", lambda _: CommandResult("x" * 100_000, {})
     )
     reader, writer = os.pipe()
     os.close(reader)
@@ -116,7 +116,7 @@ def test_interrupt_prints_one_line(monkeypatch: pytest.MonkeyPatch, capsys):
         raise KeyboardInterrupt
 
     monkeypatch.setattr(AdminConfig, "read", lambda: AdminConfig(()))
-    monkeypatch.setattr(cluster_commands, "certificates", interrupted)
+    monkeypatch.setattr(certificates, "list_certificates", interrupted)
     assert etcd_admin.main(["certificates"]) == 130
     assert len(capsys.readouterr().err.splitlines()) == 1
 

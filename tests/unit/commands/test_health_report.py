@@ -11,7 +11,6 @@ from cluster.analysis.memory import Memory
 from cluster.model.advisory import Advisory, Topic
 from cluster.model.mode import Mode, Stage
 from cluster.model.view import Alarm, Member
-from commands.members import cluster_commands
 from commands.members import health as health_command
 from etcd.admin import health as admin_health
 from etcd.admin.health import EndpointHealth, Health
@@ -69,12 +68,12 @@ def check(monkeypatch, tmp_path):
     monkeypatch.setattr(keeper_files.Config, "read", lambda *_: config)
     monkeypatch.setattr(keeper_files, "CRASHES", tmp_path / "crashes")
     monkeypatch.setattr(host, "measure_memory", lambda: Memory(1 << 30, 20480))
-    monkeypatch.setattr(health_command.data_check, "describe_overdue", lambda *_: "")
+    monkeypatch.setattr(health_command, "describe_overdue_checks", lambda *_: "")
     unit = fake_host.create(config=AdminConfig((), member="db-0"), mode=Mode(Stage.OWN_CLUSTER))
 
     def run(found):
         monkeypatch.setattr(admin_health, "check_health", lambda *_: found)
-        return cluster_commands.health(unit)
+        return health_command.health(unit)
 
     return run
 
@@ -125,5 +124,5 @@ def test_restore_in_progress_gets_no_advice_to_recover(check):
 
 def test_standby_lists_its_advisories_too():
     UnitStatus("standby", "active", "Standby", (Advisory(Topic.SLIP, "a slip"),)).save()
-    found = cluster_commands.health(fake_host.create(mode=Mode(Stage.STANDBY)))
+    found = health_command.health(fake_host.create(mode=Mode(Stage.STANDBY)))
     assert found.text.endswith("attention: a slip")

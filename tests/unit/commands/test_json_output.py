@@ -14,7 +14,7 @@ from backup.catalog.manifest import Manifest
 from backup.pitr import archive
 from backup.pitr.history import Change
 from backup.pitr.recovery_points import RecoveryPoints
-from commands.backups import backup_commands
+from commands.backups import history, list_backups
 from support import fake_host
 
 
@@ -37,7 +37,7 @@ def test_backup_list_has_windows_gaps_and_problems(monkeypatch, tmp_path):
     found = RecoveryPoints(listing, (segment,))
     monkeypatch.setattr(Operations, "recovery_points", lambda *_: found)
     host = fake_host.create(backups=Operations(object(), "here", None, tmp_path, None))
-    answer = backup_commands.backup_list(host, "")
+    answer = list_backups.list_backups(host, "")
     records = json.loads(answer.as_results("json")["backups"])
     assert [record["id"] for record in records] == [m.id for m in taken]
     windows = [
@@ -54,7 +54,7 @@ def test_history_reports_whether_it_was_truncated(monkeypatch, count, truncated)
     monkeypatch.setattr(
         restore_target, "history", lambda _own, _prefix, _since, most, _: changes[-most:]
     )
-    answer = backup_commands.history(fake_host.create(), "", "1d", count, "")
+    answer = history.history(fake_host.create(), "", "1d", count, "")
     assert [record["revision"] for record in answer.data] == ["1", "2", "3"][-count:]
     assert answer.data[0]["truncated"] is truncated
     assert answer.results["truncated"] == str(truncated).lower()

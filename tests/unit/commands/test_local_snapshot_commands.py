@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from backup import keeper_files
-from commands.backups import local_snapshots
+from commands.members import health
 from support import keeper_config
 
 
 def test_health_names_the_limit_and_the_last_error(tmp_path):
     config = keeper_config.build(folder=tmp_path, remote="", local_snapshot_interval=60.0)
-    text = local_snapshots.describe_health(
+    text = health.describe_local_snapshots(
         config, keeper_files.Status(local_error="too little space"), 0.0
     )
     assert "do not survive" in text and "too little space" in text
-    assert not local_snapshots.describe_health(
+    assert not health.describe_local_snapshots(
         keeper_config.build(folder=tmp_path), keeper_files.Status(), 0.0
     )

@@ -22,19 +22,19 @@ from cluster.model.generation import (
 )
 from cluster.model.view import Unit
 from commands import etcd_admin
-from commands.backups import backup_commands
+from commands.backups import diff_backup
 from commands.framework import admin_host
 from commands.framework.action_base import ActionHost, RefusedError
-from commands.members import cluster_commands
+from commands.members import alarm_disarm
 from commands.recovery import restore, restore_wait
 from etcd.offline import snapshot
 from etcd.server import service
-from hook.backups import restore as backups_restore
-from hook.backups.restore import QuotaError
 from hook.context.settings import Settings
 from hook.lifecycle import admin_command, install
 from hook.lifecycle.admin_command import AdminConfig, Progress
 from hook.reconcile import fast_path
+from hook.restore import prepare, sharing, space_checks
+from hook.restore.space_checks import QuotaError
 from machine import juju_exec
 from support import fake_unit
 from support.any_record import replace
@@ -111,7 +111,7 @@ def test_dry_run_fails_if_only_the_peer_port_is_open(charm, monkeypatch, machine
     charm.peers.units = lambda: units
     share = types.SimpleNamespace(url="https://198.18.0.1:20000/snapshot.db", start=lambda _: None)
     monkeypatch.setattr(peer_transfer, "free_port", lambda _: 20000)
-    monkeypatch.setattr(backups_restore, "_share", lambda *_: share)
+    monkeypatch.setattr(sharing, "_share", lambda *_: share)
     monkeypatch.setattr(firewall, "_reaches", lambda _, port: machine_is_up and port == 2380)
     if machine_is_up:
         with pytest.raises(RefusedError, match="20000 to 29999"):
@@ -188,10 +188,10 @@ def test_backup_over_quota_is_rejected(charm, params):
 
 def test_quota_check_leaves_room_for_the_largest_request(charm):
     node = charm.build_node()
-    backups_restore.check_quota(node, 60 * MIB)
+    space_checks.check_quota(node, 60 * MIB)
     node.state.settings = Settings(quota_bytes=64 * MIB, max_request_bytes=10 * MIB)
     with pytest.raises(QuotaError):
-        backups_restore.check_quota(node, 60 * MIB)
+        space_checks.check_quota(node, 60 * MIB)
 
 
 @pytest.mark.parametrize(
@@ -214,12 +214,10 @@ def test_prepare_checks_quota_unless_all_data_is_lost(charm, monkeypatch, has_da
     node, proposal, restored = charm.build_node(), charm.peers.proposal(), []
     node.state.settings = Settings(quota_bytes=MIB)
     node.peers.published = replace(node.peers.published, token="one" if has_data else None)
-    monkeypatch.setattr(backups_restore, "_source", lambda *_: fetch.File(str(charm.file)))
-    monkeypatch.setattr(
-        backups_restore.in_place, "restore", lambda *_, **__: restored.append(True)
-    )
+    monkeypatch.setattr(prepare, "_source", lambda *_: fetch.File(str(charm.file)))
+    monkeypatch.setattr(prepare.in_place, "restore", lambda *_, **__: restored.append(True))
     with pytest.raises(QuotaError) if has_data else contextlib.nullcontext():
-        backups_restore.prepare(node, proposal, proposal.initial_members[0])
+        prepare.prepare(node, proposal, proposal.initial_members[0])
     assert bool(restored) is not has_data
 
 
@@ -292,9 +290,7 @@ def test_admin_compact_asks_for_confirmation_only_on_a_terminal(
     admin, monkeypatch, flag, answer, acts
 ):
     compacted = []
-    monkeypatch.setattr(
-        cluster_commands.compact_defrag, "compact", lambda *_: compacted.append(True)
-    )
+    monkeypatch.setattr(alarm_disarm.compact_defrag, "compact", lambda *_: compacted.append(True))
     assert admin(f"compact {flag}", answer) == (0 if acts else 1)
     assert bool(compacted) is acts
 
@@ -367,4 +363,4 @@ def test_output_option_is_accepted_anywhere(typed):
 )
 def test_diff_treats_path_as_snapshot_if_no_point_in_time_is_given(given, paths):
     with contextlib.nullcontext() if paths else pytest.raises(errors.Error):
-        assert backup_commands.resolve_diff_paths(*given) == paths
+        assert diff_backup.resolve_diff_paths(*given) == paths

@@ -12,7 +12,7 @@ from ops import testing
 
 from cluster.model.mode import Mode
 from cluster.model.rotation_record import Stage
-from commands.security import certificate_actions
+from commands.security import generate_client_certificates
 from hook.certificates import operator_clients
 from minijuju.agent import actions
 from relations.peer.relation import Peers
@@ -145,7 +145,7 @@ def test_result_says_that_certificate_has_full_access(run_hook, tmp_path):
     run_hook(lambda node: operator_clients.issue_certificate(node, "web", 30))
     (issued,) = run_hook(operator_clients.issued_certificates)
     result = types.SimpleNamespace(certificate=issued, path=tmp_path, warning="")
-    results = run_hook(lambda node: certificate_actions._credential_results(node, result))
+    results = run_hook(lambda node: generate_client_certificates.credential_results(node, result))
     assert results["access"] == "full"
 
 
@@ -154,7 +154,7 @@ def test_non_string_name_suggests_quoted_command(tmp_path, name, printed):
     schema = ACTIONS["generate-client-certificates"]["params"]["common-name"]
     assert not actions.problems(schema, name)  # Juju passes the value on to the charm.
     with pytest.raises(client_archive.BundleError) as refused:
-        certificate_actions._check_name_is_string(
+        generate_client_certificates._check_name_is_string(
             "etcd/3", {"common-name": name, "validity-days": 7, "key-type": "rsa"}
         )
     assert f"as {printed}," in str(refused.value)

@@ -11,8 +11,8 @@ from backup.local import policy
 from backup.local.store import LocalStore
 from cluster.maintenance import policy as maintenance
 from etcd.datadir.root import DataRoot
-from hook.backups import restore
 from hook.context.settings import Settings, SettingsError
+from hook.restore import space_checks
 from support import local_store
 
 
@@ -116,7 +116,9 @@ def test_snapshots_are_deleted_only_if_that_helps(size, free, kept):
 
 @pytest.mark.parametrize("size", [0, 100 << 20, 8 << 30])
 def test_reserve_covers_a_defragmentation_and_a_restore(size):
-    assert policy.reserve(0, size) > max(maintenance.disk_needed(size), 2 * size + restore.MARGIN)
+    assert policy.reserve(0, size) > max(
+        maintenance.disk_needed(size), 2 * size + space_checks.MARGIN
+    )
 
 
 @pytest.mark.parametrize("text", ["90", "15M", "daily", "30 2 * * *", "off", "false"])

@@ -8,7 +8,7 @@ import pytest
 
 from cluster.analysis import zones
 from cluster.model.view import Member, Unit
-from commands.members import cluster_commands
+from commands.members import member_list
 from hook.lifecycle.admin_command import AdminConfig
 from relations.peer import schema
 from support import fake_host
@@ -54,8 +54,6 @@ def test_zone_round_trips_through_the_databag():
 def test_member_list_shows_zones_if_any(layout, shown):
     members, units = placed(layout)
     client = types.SimpleNamespace(observe=lambda: types.SimpleNamespace(members=members))
-    result = cluster_commands.member_list(
-        fake_host.create(client, config=AdminConfig((), units=units))
-    )
+    result = member_list.member_list(fake_host.create(client, config=AdminConfig((), units=units)))
     assert [each["zone"] for each in result.data] == shown
     assert ("Zones:" in result.text) == ("warning" in result.results) == any(shown)

@@ -21,10 +21,11 @@ from cluster.model.generation import (
 )
 from cluster.model.view import Failure, Unit
 from hook.backups import manager as backup_manager
-from hook.backups import restore, sources
+from hook.backups import sources
 from hook.backups.manager import Backups
 from hook.backups.sources import RestoreSources
 from hook.context.settings import Settings
+from hook.restore import prepare
 from keeper import systemd_unit
 from relations.peer import schema
 from support import fake_unit, memory_store
@@ -86,8 +87,8 @@ def test_failed_archive_replay_falls_back_to_the_backup(tmp_path, monkeypatch):
     monkeypatch.setattr(rebuild, "rebuild", damaged)
     initial_member = generation.InitialMember("etcd/0", "https://198.18.0.1:2380")
     proposal = Generation(1, "x", generation.Source.BACKUP, (initial_member,), found)
-    with pytest.raises(restore.ReplayFailedError) as caught:
-        restore.prepare(mine._node, proposal, initial_member, mine)
+    with pytest.raises(prepare.ReplayFailedError) as caught:
+        prepare.prepare(mine._node, proposal, initial_member, mine)
     peers.published = Unit("etcd/0", failure=Failure("x", str(caught.value)))
     assert RestoreSources(mine)._latest_source(RestoreSources(mine)._assess()).revision == 20, (
         "the wording is ignored"

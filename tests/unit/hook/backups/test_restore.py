@@ -28,13 +28,14 @@ from cluster.model.generation import (
     SourceDetail,
 )
 from cluster.model.view import Disk, DiskFacts, Failure, Unit
+from commands.backups import snapshot as snapshot_command
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.offline import snapshot
 from etcd.offline.snapshot import SnapshotInfo
 from etcd.server import service
-from hook.backups import restore
 from hook.backups.manager import Backups
+from hook.restore import local_file, prepare, propose, space_checks
 from machine import files
 from support import fake_unit
 from support.any_record import replace
@@ -80,7 +81,7 @@ def test_first_revision_exceeds_all_known_revisions(tmp_path, newest):
     record = replace(OLD, detail=SourceDetail(first_revision=known["record"]))
     node = unit(tmp_path, known["live"], 10**6, known["told"], record)
     detail = SourceDetail(revision=known["snapshot"], first_revision=known["backups"])
-    made = restore.build_proposal(node, detail)
+    made = propose.build_proposal(node, detail)
     assert high_of(made) == 7000 + revision_bump.MARGIN
     assert made.initial_members == (
         InitialMember("etcd/0", URL),
@@ -89,16 +90,16 @@ def test_first_revision_exceeds_all_known_revisions(tmp_path, newest):
 
 
 def take_snapshot(node, target: str):
-    return restore.save_snapshot(node.client, node.root, target)
+    return snapshot_command.save_snapshot(node.client, node.root, target)
 
 
 def test_first_revision_uses_disk_and_backups_if_cluster_is_unreachable(tmp_path):
     detail = SourceDetail(revision=5)
-    made = restore.build_proposal(unit(tmp_path, None, 8000, 2, OLD), detail, known=lambda: 7000)
+    made = propose.build_proposal(unit(tmp_path, None, 8000, 2, OLD), detail, known=lambda: 7000)
     assert high_of(made) == 8000 + revision_bump.MARGIN
-    made = restore.build_proposal(unit(tmp_path, None, 10, 2, OLD), detail, known=lambda: 7000)
+    made = propose.build_proposal(unit(tmp_path, None, 10, 2, OLD), detail, known=lambda: 7000)
     assert high_of(made) == 7000 + revision_bump.MARGIN
-    made = restore.build_proposal(unit(tmp_path, None, 10, 2, OLD), detail)
+    made = propose.build_proposal(unit(tmp_path, None, 10, 2, OLD), detail)
     assert high_of(made) == 600 + revision_bump.MARGIN, "a record from an earlier charm revision"
 
 
@@ -107,7 +108,7 @@ def test_file_restore_does_not_query_remote(tmp_path):
         raise AssertionError("a restore from a file waits for no remote")
 
     detail = SourceDetail(revision=5)
-    assert high_of(restore.build_proposal(unit(tmp_path, 9, 0, 0, OLD), detail, known=asked)) > 9
+    assert high_of(propose.build_proposal(unit(tmp_path, 9, 0, 0, OLD), detail, known=asked)) > 9
 
 
 GOOD, EVIL = b"good" * 1000, b"evil" * 1000
@@ -149,8 +150,8 @@ def test_proposal_describes_verified_copy_even_if_original_changes(tmp_path, mon
     monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
     node = fake_unit.create(tmp_path)
     monkeypatch.setattr(snapshot, "database_size", lambda _: len(GOOD))
-    with restore.verified_file(node, str(path)) as file:
-        detail = restore.file_detail(node, str(path), file.info)
+    with local_file.verified_file(node, str(path)) as file:
+        detail = propose.file_detail(node, str(path), file.info)
     assert (detail.sha256, detail.size) == (sha256(GOOD), len(GOOD))
     assert detail.path == str(path)
     assert not node.download_dir.exists()
@@ -161,10 +162,10 @@ def test_errors_name_the_path_given_by_the_operator(tmp_path, monkeypatch):
     monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
     node = fake_unit.create(tmp_path)
     with pytest.raises(errors.SnapshotError) as caught:
-        restore.verified_file(node, str(path)).__enter__()
+        local_file.verified_file(node, str(path)).__enter__()
     assert str(path) in str(caught.value) and "fetched" not in str(caught.value)
     with pytest.raises(errors.SnapshotError, match="/not"):
-        restore.verified_file(node, str(path.parent / "not")).__enter__()
+        local_file.verified_file(node, str(path.parent / "not")).__enter__()
     assert not node.download_dir.exists()
 
 
@@ -180,7 +181,7 @@ def test_file_swapped_after_check_is_not_used(tmp_path):
 
 def test_repeated_restore_needs_no_more_space(tmp_path, monkeypatch):
     """The files of a killed restore are reused or deleted."""
-    path, disk = given(tmp_path), 2 * len(GOOD) + restore.MARGIN
+    path, disk = given(tmp_path), 2 * len(GOOD) + space_checks.MARGIN
     node = fake_unit.create(tmp_path)
     initial_member = InitialMember("etcd/0", URL)
     detail = LocalFile(unit=node.unit, path=str(path), sha256=sha256(GOOD), size=len(GOOD))
@@ -193,13 +194,13 @@ def test_repeated_restore_needs_no_more_space(tmp_path, monkeypatch):
         type(node.root), "free_bytes", lambda root: disk - files.used_bytes(root.path)
     )
     monkeypatch.setattr(snapshot, "check_version", lambda *_, **__: None)
-    monkeypatch.setattr(restore.in_place, "restore", lambda source, *_: source.read_bytes())
-    restore.prepare(node, proposal, initial_member)
+    monkeypatch.setattr(prepare.in_place, "restore", lambda source, *_: source.read_bytes())
+    prepare.prepare(node, proposal, initial_member)
     assert not node.download_dir.exists()
     disk = 0
     node.download_dir.mkdir()
     with pytest.raises(errors.TargetError):
-        restore.prepare(node, proposal, initial_member)
+        prepare.prepare(node, proposal, initial_member)
     assert not node.download_dir.exists(), "the download must be deleted to free space for etcd"
 
 
@@ -223,8 +224,13 @@ def test_snapshot_names_do_not_collide(tmp_path):
     (tmp_path / "etcd-20261126-080824.db").touch()
     (tmp_path / "etcd-20261126-080824-1.db").touch()
     with files.open_directory(str(tmp_path)) as there:
-        assert restore._free_name("etcd-20261126-080824", there) == "etcd-20261126-080824-2.db"
-        assert restore._free_name("etcd-20261126-080825", there) == "etcd-20261126-080825.db"
+        assert (
+            snapshot_command._free_name("etcd-20261126-080824", there)
+            == "etcd-20261126-080824-2.db"
+        )
+        assert (
+            snapshot_command._free_name("etcd-20261126-080825", there) == "etcd-20261126-080825.db"
+        )
 
 
 def test_snapshot_is_rejected_during_defrag(tmp_path, monkeypatch):
@@ -235,7 +241,7 @@ def test_snapshot_is_rejected_during_defrag(tmp_path, monkeypatch):
     node = fake_unit.create(tmp_path, online=online)
     with alone(lock) as had, pytest.raises(errors.UnreachableError, match="defragment"):
         assert had
-        restore.save_snapshot(node.client, node.root, str(tmp_path / "shared"))
+        snapshot_command.save_snapshot(node.client, node.root, str(tmp_path / "shared"))
     assert list((tmp_path / "shared").iterdir()) == []
 
 
@@ -244,7 +250,7 @@ def test_shared_directory_keeps_both_snapshots(tmp_path, monkeypatch):
     now = datetime.datetime(2026, 11, 26, 8, 8, 24, tzinfo=datetime.timezone.utc)
     clock = types.SimpleNamespace(now=lambda _: now)
     told = types.SimpleNamespace(datetime=clock, timezone=datetime.timezone)
-    monkeypatch.setattr(restore, "datetime", told)
+    monkeypatch.setattr(snapshot_command, "datetime", told)
     monkeypatch.setattr(snapshot, "verify", lambda path, **_: info(path))
     status = types.SimpleNamespace(db_size=len(GOOD))
     taken: list[SnapshotInfo] = []
@@ -258,7 +264,9 @@ def test_shared_directory_keeps_both_snapshots(tmp_path, monkeypatch):
 
         online = types.SimpleNamespace(status=lambda: status, snapshot=snapshot)
         node = fake_unit.create(tmp_path, online=online)
-        taken.append(restore.save_snapshot(node.client, node.root, str(tmp_path / "shared")))
+        taken.append(
+            snapshot_command.save_snapshot(node.client, node.root, str(tmp_path / "shared"))
+        )
 
     take(GOOD, meanwhile=EVIL)
     assert [each.path.read_bytes() for each in taken] == [EVIL, GOOD]
@@ -272,7 +280,7 @@ def test_target_inside_data_is_rejected(tmp_path, inside):
     (tmp_path / "root" / "link").symlink_to(tmp_path / "root" / "current")
     node = fake_unit.create(tmp_path, root=root)
     before = sorted(tmp_path.rglob("*"))
-    for ask in (take_snapshot, restore.check_retention_dir):
+    for ask in (take_snapshot, space_checks.check_retention_dir):
         with pytest.raises(errors.TargetError, match="inside etcd's own data"):
             ask(node, str(root.path / inside))
     assert sorted(tmp_path.rglob("*")) == before
@@ -284,12 +292,12 @@ def test_target_in_working_folder_is_rejected(tmp_path, inside):
     node = fake_unit.create(tmp_path, root=DataRoot(tmp_path / "root", owner=None))
     node.root.ensure()
     before = sorted(tmp_path.rglob("*"))
-    for ask in (take_snapshot, restore.check_retention_dir):
+    for ask in (take_snapshot, space_checks.check_retention_dir):
         with pytest.raises(errors.TargetError, match="inside etcd's own data"):
             ask(node, str(node.root.path / inside))
     with pytest.raises(errors.TargetError, match="inside etcd's own data"):
-        restore.save_snapshot(node.client, node.root, str(node.root.kept_dir))
-    restore.check_retention_dir(
+        snapshot_command.save_snapshot(node.client, node.root, str(node.root.kept_dir))
+    space_checks.check_retention_dir(
         node, str(node.root.kept_dir)
     )  # allowed here, because replaced data is already stored there
     assert sorted(tmp_path.rglob("*")) == before
@@ -303,7 +311,7 @@ def test_prepare_without_remote_raises_expected_error_type(tmp_path):
     detail = RemoteBackup(folder="prod/etcd", id="any", revision=5)
     proposal = Generation(4, "four", generation.Source.BACKUP, (initial_member,), detail)
     with pytest.raises(errors.EtcdError) as caught:
-        restore.prepare(node, proposal, initial_member, Backups(node, selection.OFF, "here"))
+        prepare.prepare(node, proposal, initial_member, Backups(node, selection.OFF, "here"))
     assert str(caught.value) == keeper_files.NO_REMOTE
 
 
@@ -312,9 +320,9 @@ def test_restore_replaces_unusable_attached_data(tmp_path):
     peers = fake_unit.Peers(published=told)
     node, detail = fake_unit.create(tmp_path, peers), SourceDetail(revision=5)
     with pytest.raises(errors.DataError, match="attached disks"):
-        restore.build_proposal(node, detail)
+        propose.build_proposal(node, detail)
     peers.published = replace(told, failure=Failure("x", "the log is damaged"))
-    assert restore.build_proposal(node, detail).number == 1
+    assert propose.build_proposal(node, detail).number == 1
 
 
 def test_cancelled_snapshot_leaves_nothing(tmp_path):
@@ -322,7 +330,10 @@ def test_cancelled_snapshot_leaves_nothing(tmp_path):
     child = os.fork()
     if not child:
         try:
-            with files.open_directory(tmp_path) as there, restore._private_dir(there) as own:
+            with (
+                files.open_directory(tmp_path) as there,
+                snapshot_command._private_dir(there) as own,
+            ):
                 pathlib.Path(files.descriptor_path(own), "etcd.db").write_bytes(b"pages")
                 os.kill(os.getpid(), signal.SIGTERM)
                 time.sleep(5)
@@ -342,7 +353,7 @@ def test_cancelled_snapshot_leaves_nothing(tmp_path):
 )
 def test_recorded_source_is_fetched_unless_incomplete(detail):
     node = types.SimpleNamespace(unit="etcd/0")
-    assert restore._source(node, detail) is detail
+    assert prepare._source(node, detail) is detail
     for incomplete in (type(detail)(), generation.SourceDetail()):
         with pytest.raises(ValueError, match="source"):
-            restore._source(node, incomplete)
+            prepare._source(node, incomplete)

@@ -18,8 +18,8 @@ from cluster.model.generation import (
     SourceDetail,
 )
 from commands.recovery import restore, restore_source
-from hook.backups import restore as backups_restore
 from hook.context.local_state import LocalState
+from hook.restore import propose, sharing
 from support import fake_unit
 from support.any_record import replace
 
@@ -59,7 +59,7 @@ def node(tmp_path, monkeypatch, proposal=None, committed=None, unit="etcd/0", be
 
 
 def test_file_is_served_at_proposed_url(served, tmp_path, monkeypatch):
-    backups_restore.start_share(node(tmp_path, monkeypatch), RECORD)
+    sharing.start_share(node(tmp_path, monkeypatch), RECORD)
     assert served.share.url == DETAIL.url
     assert served.share.bind == "fd00::2"
     assert str(served.share.file) == "/root/file.db"
@@ -67,7 +67,7 @@ def test_file_is_served_at_proposed_url(served, tmp_path, monkeypatch):
 
 def test_remote_backup_is_not_served(served, tmp_path, monkeypatch):
     backup = replace(RECORD, detail=RemoteBackup())
-    backups_restore.start_share(node(tmp_path, monkeypatch), backup)
+    sharing.start_share(node(tmp_path, monkeypatch), backup)
     assert served.share is None
 
 
@@ -97,7 +97,7 @@ CONFIRMED = replace(RECORD, confirmed=True)
 )
 def test_file_is_served_only_while_needed(served, tmp_path, monkeypatch, records, kept):
     served.share = "some file"
-    backups_restore.stop_share_if_unused(node(tmp_path, monkeypatch, **records))
+    sharing.stop_share_if_unused(node(tmp_path, monkeypatch, **records))
     assert (served.share is not None) is kept
 
 
@@ -110,7 +110,7 @@ def test_rejected_second_restore_keeps_serving_file_of_first_restore(served, mon
     source = contextlib.nullcontext(restore_source.Source(DETAIL, ()))
     monkeypatch.setattr(restore_source, "open_source", lambda *_: source)
     monkeypatch.setattr(restore, "_keep_authentication", lambda _, found: found)
-    monkeypatch.setattr(backups_restore, "build_proposal", refuse)
+    monkeypatch.setattr(propose, "build_proposal", refuse)
     charm = types.SimpleNamespace(
         build_node=types.SimpleNamespace,
         peers=types.SimpleNamespace(

@@ -12,7 +12,7 @@ from cluster.model import repair
 from cluster.model.repair import Repair
 from cluster.model.view import Unit
 from commands.diagnostics import report_sections
-from commands.members import cluster_commands
+from commands.members import health
 from hook.context import repair_log
 from keeper.maintenance import store
 from support import fake_host, fake_unit
@@ -90,7 +90,7 @@ def test_report_lists_repairs(node):
 
 def test_health_lists_repairs(node):
     repair_log.update(node, REPLACED, Repair(REPLACED.at + 60, "restart", "restarted etcd"))
-    found = cluster_commands.health(fake_host.create(Etcd(Situation())))
+    found = health.health(fake_host.create(Etcd(Situation())))
     assert found.ok
     assert len(found.results["repairs"].splitlines()) == 2
     assert "repairs: 2023-11-14 22:13 UTC replaced the data of etcd/1: it differs" in found.text

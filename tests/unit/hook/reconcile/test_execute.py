@@ -17,10 +17,10 @@ from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.server import service
 from hook import run
-from hook.backups import restore
 from hook.certificates.manager import CertificateStatus
 from hook.context import local_state
 from hook.context.configurator import EtcdConfigurator
+from hook.restore import prepare
 from machine import files, procfs
 from support import fake_unit
 
@@ -223,7 +223,7 @@ def test_cleanup_keeps_data_prepared_for_next_restore(tmp_path: pathlib.Path) ->
 
 def test_prepare_checks_space_for_old_data(tmp_path, monkeypatch):
     """The leader has checked only its own disk, and no member has stopped yet."""
-    monkeypatch.setattr(restore, "prepare", lambda *_: None)
+    monkeypatch.setattr(prepare, "prepare", lambda *_: None)
     monkeypatch.setattr(files, "free_bytes", lambda _: 0)
     initial_members = (InitialMember(fake_unit.NAME, URL),)
     source, keep = generation.Source.BACKUP, str(tmp_path / "keep")

@@ -17,10 +17,10 @@ from cluster.model.view import Etcd, Failure
 from cluster.plan import Plan
 from etcd.datadir.stamp import Stamp
 from etcd.server.first_start import StartError
-from hook.backups import restore
 from hook.context import local_state, repair_log
 from hook.reconcile import driver
 from hook.reconcile.driver import Reconciler, RemovalBlockedError
+from hook.restore import prepare, sharing
 from support import fake_unit
 from unit.cluster.views import record
 
@@ -116,13 +116,13 @@ def test_failed_bootstrap_step_is_published(hook, message):
     )
 
 
-@pytest.mark.parametrize("kind", [restore.ReplayFailedError, errors.DataError])
+@pytest.mark.parametrize("kind", [prepare.ReplayFailedError, errors.DataError])
 def test_replay_failure_is_flagged(hook, kind):
     def fail(_: object) -> None:
         raise kind("why")
 
     hook.run(Plan((steps.Adopt(TOKEN),), planner.State.HEALTHY, ""), fail)
-    assert hook.node.peers.published.replay_failed is (kind is restore.ReplayFailedError)
+    assert hook.node.peers.published.replay_failed is (kind is prepare.ReplayFailedError)
 
 
 def test_boundary_callback_runs_before_and_after_each_step(hook, monkeypatch):
@@ -146,7 +146,7 @@ def test_running_file_share_is_stopped_if_unused(hook, monkeypatch, running):
     monkeypatch.setattr(
         driver.systemd, "service_has_cgroup", lambda name: running and "share" in name
     )
-    monkeypatch.setattr(restore, "stop_share_if_unused", reviewed.append)
+    monkeypatch.setattr(sharing, "stop_share_if_unused", reviewed.append)
     hook.run(WAITS)
     assert len(reviewed) == running
 

@@ -1,0 +1,99 @@
+"""The `diff-backup` action: compare the cluster with a point in time or a snapshot."""
+
+from __future__ import annotations
+
+import contextlib
+import pathlib
+from typing import TYPE_CHECKING
+
+import progress
+from backup.admin import diff, restore_target
+from backup.admin.diff import DiffSummary
+from commands.backups import tables
+from commands.framework import registry
+from commands.framework.host import Host
+from commands.framework.result import CommandResult
+from errors import BackupError
+from etcd.admin import formatting
+from etcd.client.api import Client
+from etcd.client.responses import KeyValue
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+
+@registry.shared("diff-backup", "backup diff PREFIX")
+def diff_backup(
+    host: Host, prefix: str, count: int, path: str, save_to: str, revision: int = 0, time: str = ""
+) -> CommandResult:
+    """Show which keys were added, changed or deleted since a point in time or a snapshot."""
+    path, save_to = resolve_diff_paths(revision, time, path, save_to)
+    if path:  # Comparing with a snapshot file needs no backup remote.
+        return file_diff(host.client, host.root.path / "backup", path, prefix, count, save_to)
+    backups = host.backups()
+    target = restore_target.choose(backups, revision, time)
+    with diff.read_target(backups, target, prefix) as then, backups.cluster.client() as now:
+        outcome = _compare(then, now, prefix, count, save_to)
+    source = "; ".join(filter(None, (f"backup {target.plan.description}", target.fallback)))
+    return _diff_result(outcome, source, target.plan.revision, save_to)
+
+
+def file_diff(
+    connect: Callable[[], contextlib.AbstractContextManager[Client]],
+    workdir: pathlib.Path,
+    path: str,
+    prefix: str,
+    count: int,
+    save_to: str,
+) -> CommandResult:
+    """Compare a snapshot file, in any form that `restore` accepts, with the cluster."""
+    with (
+        connect() as now,
+        diff.read_file(pathlib.Path(path), workdir, prefix) as (revision, then),
+    ):
+        outcome = _compare(then, now, prefix, count, save_to)
+    return _diff_result(outcome, path, revision, save_to)
+
+
+def _compare(
+    then: Iterable[KeyValue], now: Client, prefix: str, count: int, save_to: str
+) -> DiffSummary:
+    with progress.phase("Comparing keys", now.count(prefix=prefix), "keys") as phase:
+        found = diff.differences(then, phase.track(now.iter_prefix(prefix)))
+        return diff.summarise(found, count, save_to)
+
+
+def resolve_diff_paths(revision: int, time_text: str, path: str, save_to: str) -> tuple[str, str]:
+    """Return the path of the snapshot to compare, and the path to save the differences to.
+
+    Either path is "" if it does not apply. If a time or a revision is given, the `path` parameter
+    is an alias of `save-to`. Otherwise `path` is the snapshot to compare.
+
+    Raises:
+        BackupError: the parameters contradict each other, or name nothing to compare.
+    """
+    if not revision and not time_text:
+        if not path:
+            raise BackupError("Nothing to compare. Give a time, a revision, or a snapshot's path")
+        return path, save_to
+    if path and (save_to or pathlib.Path(path).exists()):
+        raise BackupError(
+            "Give only one thing to compare the cluster with: the snapshot file in path, or a "
+            "time or revision. To write the differences to a new file, use save-to. Nothing was "
+            "changed"
+        )
+    return "", path or save_to
+
+
+def _diff_result(outcome: DiffSummary, source: str, revision: int, saved_to: str) -> CommandResult:
+    rows = [(each.change, tables.decode_key(each.key)) for each in outcome.first]
+    counts = {what: outcome.counts[what] for what in ("added", "changed", "deleted")}
+    text = ", ".join(f"{number} {what}" for what, number in counts.items())
+    text = f"Since revision {revision}: {text}. That revision was read from {source}"
+    text += f". The full list is in {saved_to}" if saved_to else ""
+    truncated = len(rows) < sum(counts.values())
+    summary = {"counts": counts, "moment-revision": revision, "truncated": truncated}
+    records = tables.with_summary([{"what": what, "key": key} for what, key in rows], summary)
+    results = {**{what: str(number) for what, number in counts.items()}, "moment": text}
+    table = formatting.format_table(("CHANGE", "KEY"), rows)
+    return CommandResult(f"{table}\n{formatting.wrap(text)}", records, results, "differences")

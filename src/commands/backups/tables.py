@@ -1,0 +1,54 @@
+"""The tables and JSON lists that several commands on backups return."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from backup.catalog import manifest
+from backup.pitr.history import Change
+from commands.framework.result import CommandResult
+from etcd.admin import formatting
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+
+def changes_result(
+    changes: Iterable[Change],
+    text: str,
+    results: Mapping[str, str],
+    summary: Mapping[str, Any],
+) -> CommandResult:
+    """Return a table of archived changes, followed by `text`. For `summary`, see `with_summary`."""
+    rows = [
+        (
+            str(each.revision),
+            manifest.format_time(each.at),
+            "delete" if each.deleted else "put",
+            decode_key(each.key),
+        )
+        for each in changes
+    ]
+    columns = ("REVISION", "TIME", "CHANGE", "KEY")
+    names = ("revision", "at", "what", "key")
+    records = [dict[str, Any](zip(names, row, strict=True)) for row in rows]
+    table = formatting.format_table(columns, rows)
+    return CommandResult(
+        f"{table}\n{formatting.wrap(text)}", with_summary(records, summary), results, "changes"
+    )
+
+
+def decode_key(key: bytes) -> str:
+    """Return a key as text, with escapes for bytes that are not UTF-8."""
+    return key.decode(errors="backslashreplace")
+
+
+def with_summary(
+    records: list[dict[str, Any]], summary: Mapping[str, Any]
+) -> list[dict[str, Any]]:
+    """Return `records` with the fields of `summary` added to the first record.
+
+    `summary` describes the whole list. It cannot go at the top level of the JSON output, because
+    existing programs expect that output to be a list of records.
+    """
+    return [{**records[0], **summary}, *records[1:]] if records else records

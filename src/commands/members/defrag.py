@@ -1,0 +1,42 @@
+"""The `defrag` action: give the free space in the members' databases back to the disk."""
+
+from __future__ import annotations
+
+import contextlib
+
+from backup import create
+from commands.framework import registry
+from commands.framework.host import Host
+from commands.framework.result import CommandResult
+from etcd.admin import compact_defrag, drain, formatting
+from etcd.datadir.root import DataRoot
+from etcd.server import service
+
+
+@registry.shared("defrag", "defrag MEMBER")
+def defrag(host: Host, member: str) -> CommandResult:
+    """Defragment the members one at a time, the raft leader last."""
+    # No hook can run during an action, so the members cannot be taken out of the load balancer.
+    drained = contextlib.nullcontext if host.in_action else drain.drained
+    local = host.config.member
+    root = service.configured_data_root()
+    free = {local: DataRoot(root).free_bytes()} if root else {}
+    # A backup may be reading from this unit's member.
+    lock = create.local_member_lock(local, compact_defrag.SNAPSHOT_WAIT)
+    balancer = ""
+    if host.in_action and drain.is_balanced():
+        balancer = (
+            "The load balancer keeps sending clients to each member while this action "
+            "defragments it. To avoid that, run `sudo etcd-admin defrag` on a unit instead"
+        )
+        host.say(balancer)
+    with host.client() as client:
+        done = compact_defrag.defragment(
+            client, member, lock, host.say, free, drained, compact_defrag.SNAPSHOT_WAIT
+        )
+    results = {"reclaimed": str(sum(each.reclaimed for each in done))}
+    if warning := ". ".join(filter(None, (compact_defrag.describe_blocking(done), balancer))):
+        results["warning"] = warning
+    return CommandResult(
+        formatting.defrag_table(done), formatting.defrag_records(done), results, "members"
+    )

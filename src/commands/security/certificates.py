@@ -1,0 +1,45 @@
+"""The `certificates` action: this unit's certificates, and the CAs that it knows."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+from msgspec import structs
+
+from backup import keeper_files
+from commands.framework import registry
+from commands.framework.result import CommandResult
+from etcd.admin import formatting
+from hook.context import deployment
+from tls import deadline, inventory, store
+
+if TYPE_CHECKING:
+    from commands.framework.action_base import ActionHost
+
+
+@registry.action("certificates")
+def _certificates(host: ActionHost) -> CommandResult:
+    charm = host.charm
+    found = list_certificates(host.node.certificates)
+    relation_id = charm.certificates.relation_id
+    now = time.time()
+    if near := deadline.announced(deadline.read(keeper_files.DEADLINES), now):
+        text = "\n".join(each.describe(now) for each in near)
+        found = structs.replace(found, results={"deadlines": text})
+    if not deployment.inherits_client_trust(charm.model.config, charm.peers, relation_id):
+        return found
+    trust = (
+        "etcd trusts every client certificate signed by the CA on the certificates relation, as "
+        "it did before the charm was refreshed. To stop trusting them, run "
+        f"`juju config {charm.app.name} {deployment.TRUST_OPTION}=false`"
+    )
+    return structs.replace(found, results={**found.results, "client-trust": trust})
+
+
+def list_certificates(cert_store: store.Store) -> CommandResult:
+    """List this unit's certificates and the CAs that it knows."""
+    found = inventory.read(cert_store)
+    now = time.time()
+    text = formatting.format_table(inventory.COLUMNS, inventory.rows(found, now))
+    return CommandResult(text, inventory.records(found, now), output_key="certificates")

@@ -1,0 +1,144 @@
+"""The `generate-client-certificates` action: issue a certificate to an operator's client."""
+
+from __future__ import annotations
+
+import json
+import time
+from typing import TYPE_CHECKING, Any
+
+import errors
+from backup.standby import updates
+from backup.standby.mirror import Mirror
+from cluster.model.mode import Stage
+from commands.framework import registry
+from commands.framework.action_base import ActionHost, RefusedError
+from hook.access import operator_users
+from hook.backups.manager import EXPORT_KEY
+from hook.certificates import manager as certificate_manager
+from hook.certificates import scraper_clients
+from hook.context import deployment
+from hook.context.unit import Node
+from hook.reconcile import fast_path
+from hook.standby import export, merging
+from tls import client_archive
+from tls.issued import Access, IssuedCertificate
+from values import juju_run
+from values.action_params import format_params
+
+if TYPE_CHECKING:
+    import pathlib
+    from collections.abc import Mapping
+
+    from tls.ca import CA
+
+_ROOT_WARNING = (
+    "This certificate is for the user root, who can read and change everything even with "
+    "authentication on. Authentication is on or may be on, so give each person a separate etcd "
+    "user instead"
+)
+
+
+@registry.action("generate-client-certificates")
+def generate_client_certificates(
+    host: ActionHost,
+    validity_days: int,
+    key_type: str,
+    read_only: bool,
+    json_gateway: bool,
+    metrics: bool,
+    prefix: str = "",
+    common_name: str = "",
+) -> dict[str, Any]:
+    """Issue a client certificate, and pack it with its key and the server CA."""
+    node = host.node
+    _check_name_is_string(node.unit, host.given)
+    if metrics:
+        if prefix or read_only or json_gateway:
+            raise RefusedError(
+                "A certificate for metrics has no access to keys, so it takes no prefix, "
+                "read-only or json-gateway. No certificate was issued"
+            )
+        return _issue_for_metrics(host, common_name or "prometheus", validity_days, key_type)
+    name = (
+        client_archive.check_common_name(common_name)
+        if common_name
+        else deployment.default_common_name(node.peers)
+    )
+    access = Access(client_archive.check_prefix(prefix), read_only, json_gateway)
+    if access.gateway:
+        host.require_leader()
+    issued = operator_users.issue(
+        node, name, validity_days, key_type, access, inherited_ca=inherited_ca(host)
+    )
+    return credential_results(node, issued)
+
+
+def inherited_ca(host: ActionHost) -> CA | None:
+    """On a standby, return the client CA that it will have after its promotion."""
+    node = host.node
+    if host.mode.stage is not Stage.STANDBY:
+        return None
+    found = export.read(host.charm.model, node)
+    path = Mirror(host.charm.build_backups(node).workdir).path / updates.FILE
+    cas = export.promoted_cas(node.peers, merging.apply(found, updates.read(path, found.keys)))
+    return cas.client
+
+
+def _issue_for_metrics(host: ActionHost, name: str, days: int, key_type: str) -> dict[str, Any]:
+    host.require_leader()
+    node = host.node
+    path, issued = scraper_clients.issue(
+        node, client_archive.check_common_name(name), days, key_type, inherited_ca(host)
+    )
+    fast_path.reconcile_soon(node)
+    return {**_describe_certificate(node.unit, issued, path), "access": "metrics"}
+
+
+def _check_name_is_string(unit: str, params: Mapping[str, Any]) -> None:
+    """Reject a `common-name` that YAML has changed, such as 1e3, which becomes 1000.0."""
+    name = params.get("common-name")
+    if isinstance(name, bool | int | float):
+        others = {k: v for k, v in params.items() if k != "common-name" and v not in ("", False)}
+        rest = " ".join(format_params(others))
+        again = juju_run.quoted(
+            unit, f"generate-client-certificates 'common-name=\"NAME\"' {rest}"
+        )
+        raise client_archive.BundleError(
+            f"Juju read common-name as {json.dumps(name)}, not as a string. No certificate was "
+            f"issued. Run {again}"
+        )
+
+
+def _describe_certificate(
+    unit: str, issued: IssuedCertificate, path: pathlib.Path
+) -> dict[str, Any]:
+    return {
+        "common-name": issued.name,
+        "serial": issued.serial,
+        "expires": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(issued.expires_at)),
+        "access": issued.access.describe(),
+        "copy": {"cmd": client_archive.copy_command(unit, path)},
+    }
+
+
+def credential_results(node: Node, result: operator_users.Issued) -> dict[str, Any]:
+    """Return an action's results for a new certificate, and have a hook publish it."""
+    fast_path.invalidate()
+    if node.peers.state().get(EXPORT_KEY):
+        node.schedule_reconcile_exactly(0)  # so that a standby learns of the certificate at once
+    issued = result.certificate
+    results = _describe_certificate(node.unit, issued, result.path)
+    if result.warning:
+        results["warning"] = result.warning
+    if issued.name == certificate_manager.ADMIN and _may_have_auth_enabled(node):
+        results["warning"] = _ROOT_WARNING
+    return results
+
+
+def _may_have_auth_enabled(node: Node) -> bool:
+    """Return whether authentication is enabled. Assume that it is if etcd does not say."""
+    try:
+        with node.client() as client:
+            return client.auth_enabled() is not False
+    except errors.EtcdError:
+        return True

@@ -1,0 +1,39 @@
+"""The `list-client-certificates` action: the certificates that operators have issued."""
+
+from __future__ import annotations
+
+import time
+
+from commands.framework import registry
+from commands.framework.action_base import ActionHost
+from commands.framework.result import CommandResult
+from etcd.admin import formatting
+from hook.certificates import deadlines, operator_clients
+from tls import inventory
+
+
+@registry.action("list-client-certificates")
+def _list_client_certificates(host: ActionHost) -> CommandResult:
+    node = host.node
+    now = time.time()
+    scrapers = operator_clients.scraper_certificates(node, expired=True)
+    states = [
+        *operator_clients.certificate_states(node, expired=True),
+        *((each, "metrics-only") for each in scrapers),
+    ]
+    unreplaced = deadlines.list_unreplaced(node)
+    records = [
+        {
+            "serial": each.serial,
+            "common-name": each.name,
+            "made": inventory.date(each.issued_at),
+            "ends": inventory.date(each.expires_at),
+            "unit": each.unit,
+            "state": state if each.expires_at > now else "expired",
+        }
+        for each, state in states
+        if each.expires_at > now or each in unreplaced
+    ]
+    columns = ("SERIAL", "COMMON NAME", "ISSUED", "EXPIRES", "UNIT", "STATE")
+    table = formatting.format_table(columns, [list(each.values()) for each in records])
+    return CommandResult(table, records, output_key="certificates")
