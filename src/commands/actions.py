@@ -12,74 +12,15 @@ from typing import Any
 import ops
 
 from commands import classic
-from commands.backups import (
-    create_backup,
-    delete_backup,
-    diff_backup,
-    history,
-    list_backups,
-    pin_backup,
-    preview,
-    snapshot,
-    undelete,
-    unpin_backup,
-    verify_backup,
-)
-from commands.diagnostics import check_machine, report, usage
 from commands.framework import action_base, parameters, registry
 from commands.framework.action_base import ActionHost, CharmInterface
 from commands.framework.result import CommandResult
-from commands.members import (
-    alarm_disarm,
-    alarm_list,
-    compact,
-    defrag,
-    endpoint_status,
-    endpoints,
-    health,
-    member_list,
-    member_remove,
-    move_leader,
-    upgrade,
-)
-from commands.recovery import recover, restore
-from commands.roles import export_credentials, promote, reinstate, take_over
-from commands.security import (
-    certificates,
-    check_authentication,
-    finish_rotation,
-    generate_client_certificates,
-    list_client_certificates,
-    package_client_credentials,
-    revoke_client_certificate,
-    rotate_ca,
-)
 from hook.context import progress_status
 from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import AdminConfig
 from machine import disks, untrusted
 
 log = logging.getLogger(__name__)
-
-MODULES = (
-    *(create_backup, delete_backup, diff_backup, history, list_backups, pin_backup),
-    *(preview, snapshot, undelete, unpin_backup, verify_backup),
-    *(check_machine, report, usage),
-    *(alarm_disarm, alarm_list, compact, defrag, endpoint_status, endpoints),
-    *(health, member_list, member_remove, move_leader, upgrade),
-    *(recover, restore),
-    *(export_credentials, promote, reinstate, take_over),
-    *(
-        certificates,
-        check_authentication,
-        finish_rotation,
-        generate_client_certificates,
-        list_client_certificates,
-        package_client_credentials,
-    ),
-    *(revoke_client_certificate, rotate_ca),
-)
-"""The modules that register actions when they are imported."""
 
 
 def run_action(
@@ -89,7 +30,7 @@ def run_action(
     name = event.handle.kind.removesuffix("_action").replace("_", "-")
     try:
         results = _run(
-            ActionHost(charm, name, event.params, event.log), function or registry.ACTIONS[name]
+            ActionHost(charm, name, event.params, event.log), function or registry.load(name)
         )
         event.set_results(action_base.format_results(results))
     except action_base.EXPECTED_ERRORS as error:
@@ -101,9 +42,7 @@ def run_admin_request(charm: CharmInterface) -> None:
     params = json.loads(os.environ[admin_command.REQUEST_VARIABLE])
     name = "recover" if params.pop("action", "") == "recover" else "restore"
     try:
-        reply = {
-            "results": _run(ActionHost(charm, name, params, log.info), registry.ACTIONS[name])
-        }
+        reply = {"results": _run(ActionHost(charm, name, params, log.info), registry.load(name))}
     except action_base.EXPECTED_ERRORS as error:
         reply = {"refused": disks.explain(error)}
     else:

@@ -18,32 +18,16 @@ from cluster.analysis import queries
 from cluster.model import generation
 from commands.backups import (
     create_backup,
-    delete_backup,
-    diff_backup,
-    history,
-    list_backups,
-    pin_backup,
-    preview,
     snapshot,
     undelete,
-    unpin_backup,
-    verify_backup,
 )
-from commands.diagnostics import report, usage
+from commands.diagnostics import report
 from commands.framework import admin_host, parameters, progress_bar, registry
 from commands.framework.admin_host import AdminHost
 from commands.framework.result import CommandResult
 from commands.members import (
-    alarm_disarm,
-    alarm_list,
     compact,
-    defrag,
-    endpoint_status,
-    endpoints,
     health,
-    member_list,
-    member_remove,
-    move_leader,
 )
 from commands.recovery import restore_params, restore_wait
 from commands.security import certificates
@@ -70,14 +54,13 @@ _CHARM_TIMEOUT = 600.0
 # The number of times that the charm reads or writes a whole snapshot file to copy and verify it.
 _PASSES = 6
 _INTERRUPTED = 130  # the shell's exit code for Ctrl-C
-MODULES = (
-    *(delete_backup, diff_backup, history, list_backups, pin_backup, preview),
-    *(snapshot, unpin_backup, verify_backup),
-    usage,
-    *(alarm_disarm, alarm_list, defrag, endpoint_status, endpoints, health),
-    *(member_list, member_remove, move_leader),
-)
-"""The other modules that register commands when they are imported."""
+_SHARED = (
+    "alarm-disarm", "alarm-list", "defrag", "delete-backup", "diff-backup", "endpoint-status",
+    "endpoints", "health", "history", "list-backups", "member-list", "member-remove",
+    "move-leader", "pin-backup", "preview", "snapshot", "unpin-backup", "usage",
+    "verify-backup",
+)  # fmt: skip
+"""The actions that their own modules register as commands. This module defines the others."""
 _ALIASES = {
     "alarm": ("alarms",),
     "backup": ("b", "backups"),
@@ -109,6 +92,8 @@ class DeclinedError(errors.Error):
     """The person at the terminal did not confirm."""
 
 
+for _action in _SHARED:
+    registry.load(_action)
 registry.command("health", "endpoint health")(health.health)
 registry.command("snapshot", "snapshot save FILE", file=_FILE)(snapshot.take_snapshot)
 

@@ -29,7 +29,7 @@ def test_handler_runs_the_registered_function(monkeypatch, name):
     called, context = [], charm_context.context()
     monkeypatch.setattr(actions, "run_action", lambda *given: called.append(given[-1]))
     context.run(context.on.action(name), testing.State())
-    assert called == [registry.ACTIONS[name]]
+    assert called == [registry.load(name)]
 
 
 @pytest.mark.parametrize(

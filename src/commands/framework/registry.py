@@ -3,10 +3,15 @@
 The function takes a `Host`, and then the parameters from `actions.yaml` as keyword arguments with
 underscores for hyphens. `parameters.read` has checked them. A parameter that has no default in
 `actions.yaml` is passed only if the operator gave it.
+
+An action's module has the action's name: `create-backup` is in `commands/*/create_backup.py`.
+`_FAMILIES` lists the exceptions.
 """
 
 from __future__ import annotations
 
+import importlib
+import pathlib
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
@@ -56,14 +61,34 @@ class AdminCommand(msgspec.Struct, frozen=True):
         }
 
 
+_FAMILIES = {
+    "debug": "report",
+    "cancel-take-over": "take-over",
+    "finish-take-over": "take-over",
+    "downgrade": "upgrade",
+    "pause-upgrade": "upgrade",
+    "pre-upgrade-check": "upgrade",
+    "resume-upgrade": "upgrade",
+}
+"""Maps each action that has no module of its own to the action whose module it shares."""
+_PACKAGE = pathlib.Path(__file__).parents[1]
+
 ACTIONS: dict[str, ActionFunction] = {}
-"""The function of each action."""
+"""The function of each action whose module has been imported. See `load`."""
 COMMANDS: dict[str, AdminCommand] = {}
 """The commands of `etcd-admin` by their words, such as `backup list`."""
 
 
 class ModeError(errors.Error):
     """The application's mode does not allow the command."""
+
+
+def load(name: str) -> ActionFunction:
+    """Import the module of one action, and return the action's function."""
+    module = _FAMILIES.get(name, name).replace("-", "_")
+    (path,) = _PACKAGE.glob(f"*/{module}.py")
+    importlib.import_module(f"commands.{path.parent.name}.{module}")
+    return ACTIONS[name]
 
 
 def check_mode(name: str, host: Host, params: Mapping[str, Any]) -> str:

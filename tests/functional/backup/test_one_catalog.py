@@ -143,7 +143,7 @@ class Leader:
 
     def run(self, action: str, params=None):
         given = {**OTHER_PARAMETERS.get(action, {}), **(params or {})}
-        return actions._run(ActionHost(self, action, given, print), registry.ACTIONS[action])
+        return actions._run(ActionHost(self, action, given, print), registry.load(action))
 
 
 @pytest.fixture

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import inspect
+import pathlib
+import re
 from typing import Any
 
 import charm_context
 import pytest
 from ops import testing
 
-from commands import actions, etcd_admin
+from commands import etcd_admin
 from commands.framework import parameters, registry
 from commands.framework.result import CommandResult
 from hook.lifecycle.admin_command import AdminConfig
@@ -160,13 +162,25 @@ def test_schema_leaves_choice_and_empty_value_checks_to_the_charm(action):
         assert schema.get("default") != "" or allowed is True
 
 
-def test_every_declared_action_is_registered():
-    assert actions.MODULES
-    assert set(registry.ACTIONS) == set(parameters.declarations())
+ACTIONS = {name: registry.load(name) for name in parameters.declarations()}
+SYNONYMS = {"debug": "report", "downgrade": "upgrade"}
+
+
+@pytest.mark.parametrize("name", ACTIONS)
+def test_action_is_in_the_file_that_its_name_says(name):
+    _, _, module = ACTIONS[name].__module__.split(".")  # commands.SUBJECT.MODULE
+    assert module.replace("_", "-") in SYNONYMS.get(name, name)
+
+
+def test_etcd_admin_has_every_shared_action():
+    sources = pathlib.Path(etcd_admin.__file__).parent.rglob("*.py")
+    pattern = re.compile(r'^@registry.shared\("(.*?)"', re.MULTILINE)
+    shared = [name for path in sources for name in pattern.findall(path.read_text())]
+    assert sorted(etcd_admin._SHARED) == sorted(shared)
 
 
 FUNCTIONS = {
-    **{name: (name, each, parameters.schemas(name)) for name, each in registry.ACTIONS.items()},
+    **{name: (name, each, parameters.schemas(name)) for name, each in ACTIONS.items()},
     **{f"etcd-admin {p}": (c.action, c.function, c.schemas) for p, c in registry.COMMANDS.items()},
 }
 
