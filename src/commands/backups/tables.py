@@ -19,7 +19,7 @@ def changes_result(
     results: Mapping[str, str],
     summary: Mapping[str, Any],
 ) -> CommandResult:
-    """Return a table of archived changes, followed by `text`. For `summary`, see `with_summary`."""
+    """Return a table of archived changes, and then `text`. For `summary`, see `with_summary`."""
     rows = [
         (
             str(each.revision),
