@@ -224,8 +224,8 @@ REASONS: Mapping[str, Reason] = {
         ),
         "It is not known which member is wrong. If etcd noticed the difference, a CORRUPT alarm "
         "blocks writes.",
-        "Once a majority agrees, the charm replaces the other member, and keeps its old data. A "
-        "member that only copied another does not count.",
+        "Once a majority agrees, the charm replaces the member that differs, and keeps its old "
+        "data. A member that only copied another does not count.",
         "Start any member that is down. If there is still no majority, compare the members with "
         "`juju run etcd/leader health`. Then run `juju remove-unit UNIT` for the wrong one, or "
         "`juju run etcd/leader restore time=latest dry-run=true --wait=1h`.",
@@ -235,7 +235,7 @@ REASONS: Mapping[str, Reason] = {
         ("… is hung and serves no reads. …",),
         "etcd was restarted three times within an hour, or a restart would cost quorum. A "
         "blocked journald is one cause.",
-        "It tries again an hour after the first restart.",
+        "It tries again an hour after the first restart, if the others have quorum.",
         "Start any member that is down. Check journald, the disk and the network: `juju ssh UNIT "
         "sudo journalctl -u etcd`. To restart etcd now, run `juju exec --unit UNIT -- systemctl "
         "kill -s KILL etcd`.",
@@ -264,7 +264,7 @@ REASONS: Mapping[str, Reason] = {
         "waiting",
         ("Stopped etcd: a restored or recovered cluster runs …",),
         "A restore or recovery has replaced the cluster.",
-        "It rejoins once Juju reports the new cluster.",
+        "The unit rejoins once Juju reports the new cluster.",
     ),
     "replaced": Reason(
         "blocked",
@@ -311,7 +311,7 @@ REASONS: Mapping[str, Reason] = {
         ),
         "The unit and a voter cannot connect in both directions, or three repairs have failed "
         "within an hour.",
-        "It tries again an hour after the first.",
+        "It promotes the learner once it can, and repeats a repair an hour after the first.",
         "Open the peer port between all members. Otherwise replace the unit: run `juju "
         "remove-unit UNIT` and `juju add-unit etcd`.",
     ),
