@@ -2,6 +2,9 @@
 
 The loop does no I/O. `run` is a generator that yields requests and is sent their results. A hook
 drives it against the real machine, and the tests drive the same loop against a simulated cluster.
+
+An ordinary hook (`_converge`) ends as soon as a step fails or has to wait, and leaves the rest to
+a later hook. A departing unit (`_leave`) may get no later hook, so it keeps trying.
 """
 
 from __future__ import annotations
@@ -100,6 +103,14 @@ class Outcome(msgspec.Struct, frozen=True):
     removal_blocked: bool = False
 
 
+class _Hook(msgspec.Struct, frozen=True):
+    """The arguments of `run` that every round needs."""
+
+    leader: bool
+    read_at: float
+    decide: Callable[[View], Plan]
+
+
 def run(
     *,
     leaves: bool,
@@ -117,93 +128,138 @@ def run(
         read_at: when the hook read Juju's records, in the monotonic seconds of `ReadClock`.
         decide: the planner; `plan` by default.
     """
-    plan = yield from _observe_and_plan(decide, leader)
-    until = (yield _READ_CLOCK) + (LEADER_LEAVE_WAIT if leader else LEAVE_WAIT)
-    rounds = 0
-    shown = ""
-    # Counts consecutive rounds that made progress. Such rounds may run past a departing unit's
-    # time limit, so that the unit can leave even on a slow machine.
-    progress = 0
-    while (
-        ((yield _READ_CLOCK) < until or 0 < progress < MAX_ROUNDS)
-        if leaves
-        else rounds < MAX_ROUNDS
-    ):
-        rounds += 1
-        if leaves and shown != plan.message:
-            shown = plan.message
-            yield ShowStatus(shown)
-        observed_at: float = yield _READ_CLOCK
-        if not plan.steps:
-            break
-        if observed_at > read_at + RECORD_MAX_AGE and _starts_data(plan):
-            yield ScheduleHook(RETRY_DELAY, exactly=True)
-            break
-        done, error = yield from _execute_steps(plan, observed_at, decide, leader)
-        acted = not error and any(not isinstance(step, steps.ScheduleReconcile) for step in done)
-        progress = progress + 1 if acted else 0
-        if error:
-            plan = structs.replace(plan, message=error)
-            yield ScheduleHook(RETRY_DELAY)
-            if not leaves:
-                break
-        if any(step.ends_hook for step in done):
-            if _commits_restore(plan):  # Clients are blocked until the next hook, so run it now.
-                yield ScheduleHook(0.0, exactly=True)
-            elif _needs_follow_up(plan):
-                yield ScheduleHook(RETRY_DELAY, exactly=True)
-            break
-        if any(isinstance(step, steps.ScheduleReconcile) for step in done) and not leaves:
-            break
-        plan = yield from _observe_and_plan(decide, leader)
-    else:
-        yield ScheduleHook(RETRY_DELAY)
-    removal_blocked = leaves and bool(plan.steps)
-    # If the unit must stay, this hook fails and Juju discards its databag writes. So schedule an
-    # extra hook, which can succeed and publish them.
+    hook = _Hook(leader, read_at, decide or planner.plan)
+    plan = yield from _observe_and_plan(hook)
+    began: float = yield _READ_CLOCK
+    if not leaves:
+        plan = yield from _converge(hook, plan)
+        return Outcome(plan)
+
+    deadline = began + (LEADER_LEAVE_WAIT if leader else LEAVE_WAIT)
+    plan = yield from _leave(hook, plan, deadline)
+    removal_blocked = bool(plan.steps)
     if removal_blocked:
+        # This hook fails, and Juju discards its databag writes. So schedule an extra hook, which
+        # can succeed and publish them.
         yield ScheduleHook(RETRY_DELAY, exactly=True)
     return Outcome(plan, removal_blocked)
 
 
-def _observe_and_plan(
-    decide: Callable[[View], Plan] | None, leader: bool
-) -> Generator[Request, Any, Plan]:
+def _converge(hook: _Hook, plan: Plan) -> Generator[Request, Any, Plan]:
+    """Act and plan again, for at most `MAX_ROUNDS` rounds. Return the last plan."""
+    for _ in range(MAX_ROUNDS):
+        observed_at: float = yield _READ_CLOCK
+        if not plan.steps:
+            return plan
+        if _needs_fresh_records(hook, plan, observed_at):
+            yield ScheduleHook(RETRY_DELAY, exactly=True)
+            return plan
+
+        done, error = yield from _execute_steps(hook, plan, observed_at)
+        if error:
+            yield ScheduleHook(RETRY_DELAY)
+            return structs.replace(plan, message=error)
+        if any(step.ends_hook for step in done):
+            yield from _schedule_follow_up(plan)
+            return plan
+        if any(_is_wait(step) for step in done):
+            return plan
+        plan = yield from _observe_and_plan(hook)
+
+    yield ScheduleHook(RETRY_DELAY)
+    return plan
+
+
+def _leave(hook: _Hook, plan: Plan, deadline: float) -> Generator[Request, Any, Plan]:
+    """Act and plan again until the monotonic time `deadline`. Return the last plan.
+
+    Rounds that make progress continue past the deadline, so that the unit can leave even on a slow
+    machine. `MAX_ROUNDS` of them in a row no longer count as progress.
+    """
+    shown = ""
+    rounds_with_progress = 0
+    while True:
+        now: float = yield _READ_CLOCK
+        is_progressing = 0 < rounds_with_progress < MAX_ROUNDS
+        if now >= deadline and not is_progressing:
+            yield ScheduleHook(RETRY_DELAY)
+            return plan
+        if plan.message != shown:
+            shown = plan.message
+            yield ShowStatus(shown)
+
+        observed_at: float = yield _READ_CLOCK
+        if not plan.steps:
+            return plan
+        if _needs_fresh_records(hook, plan, observed_at):
+            yield ScheduleHook(RETRY_DELAY, exactly=True)
+            return plan
+
+        done, error = yield from _execute_steps(hook, plan, observed_at)
+        if error:
+            yield ScheduleHook(RETRY_DELAY)
+            plan = structs.replace(plan, message=error)
+        if any(step.ends_hook for step in done):
+            yield from _schedule_follow_up(plan)
+            return plan
+        if error or all(_is_wait(step) for step in done):
+            rounds_with_progress = 0
+        else:
+            rounds_with_progress += 1
+        plan = yield from _observe_and_plan(hook)
+
+
+def _observe_and_plan(hook: _Hook) -> Generator[Request, Any, Plan]:
     view: View = yield _OBSERVE
-    if leader and not view.leader:  # Leadership lapsed, but the next hook may have it again.
+    if hook.leader and not view.leader:  # Leadership lapsed, but the next hook may have it again.
         yield ScheduleHook(RETRY_DELAY)
-    plan = (decide or planner.plan)(view)
+    plan = hook.decide(view)
     yield Planned(plan, view.now)
     return plan
 
 
 def _execute_steps(
-    plan: Plan,
-    observed_at: float,
-    decide: Callable[[View], Plan] | None,
-    leader: bool,
+    hook: _Hook, plan: Plan, observed_at: float
 ) -> Generator[Request, Any, tuple[list[steps.Step], str]]:
     """Execute the plan's steps until one fails or the observations behind the plan are too old.
 
-    A `ScheduleReconcile` step is exempt from the age limit, so that it still ends the hook when it
-    follows a slow step.
+    A wait is exempt from the age limit, so that it still ends the hook when it follows a slow
+    step. A final step is executed only if a new observation still leads to it.
 
     Returns:
         The completed steps, and the error message of the step that failed, or "".
     """
     done: list[steps.Step] = []
     for step in plan.steps:
-        if (yield _READ_CLOCK) - observed_at > planner.VIEW_MAX_AGE and not isinstance(
-            step, steps.ScheduleReconcile
-        ):
+        now: float = yield _READ_CLOCK
+        if now - observed_at > planner.VIEW_MAX_AGE and not _is_wait(step):
             break
-        if step.final and step not in (yield from _observe_and_plan(decide, leader)).steps:
-            break
+        if step.final:
+            latest = yield from _observe_and_plan(hook)
+            if step not in latest.steps:
+                break
         error: str = yield Execute(step)
         if error:
             return done, error
         done.append(step)
     return done, ""
+
+
+def _schedule_follow_up(plan: Plan) -> Generator[Request, Any, None]:
+    """Schedule the next hook, if this unit must act on the record that the plan has written."""
+    if _commits_restore(plan):  # Clients are blocked until the next hook, so run it now.
+        yield ScheduleHook(0.0, exactly=True)
+    elif _needs_follow_up(plan):
+        yield ScheduleHook(RETRY_DELAY, exactly=True)
+
+
+def _is_wait(step: steps.Step) -> bool:
+    return isinstance(step, steps.ScheduleReconcile)
+
+
+def _needs_fresh_records(hook: _Hook, plan: Plan, now: float) -> bool:
+    """Return whether the plan must be left to a new hook, which reads Juju's records again."""
+    return now > hook.read_at + RECORD_MAX_AGE and _starts_data(plan)
 
 
 def _starts_data(plan: Plan) -> bool:
