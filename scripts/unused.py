@@ -3,7 +3,7 @@
 A definition counts as used if its name appears in its own module, or in a module that imports it
 directly or indirectly. The name may appear as a variable, as an attribute, or as a word in a short
 string, because `getattr` takes strings. Uses in tests do not count. A function that is registered
-as an action or an `etcd-admin` command counts as used.
+as an action, an `etcd-admin` command or the handler of a step counts as used.
 """
 
 from __future__ import annotations
@@ -33,6 +33,7 @@ EXTERNAL_CALLERS = {
     "get_prefix": "the clients of the tests and benchmarks",
 }
 """Names that are used only from outside the Python code in src/, each with its caller."""
+_REGISTERS = re.compile(r"registry\.|\w+\.register$")  # decorators
 _MAX_STRING_LENGTH = 200  # characters; longer strings are not searched for names
 
 
@@ -71,7 +72,7 @@ def unused(sources: pathlib.Path) -> dict[str, str]:
             mentioned.setdefault(other, set()).update(names)
         for node in ast.walk(tree):
             if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
-                if any(ast.unparse(each).startswith("registry.") for each in node.decorator_list):
+                if any(_REGISTERS.match(ast.unparse(each)) for each in node.decorator_list):
                     continue
                 where = f"{path.relative_to(sources.parent)}:{node.lineno}"
                 defined.append((module, where, node.name))

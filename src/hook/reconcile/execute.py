@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import logging
 import pathlib
@@ -30,9 +29,11 @@ from hook.restore import prepare, space_checks
 from hook.standby import orders
 from keeper.standby import primary
 from machine import files
+from machine.waiting import wait_until
 
 if TYPE_CHECKING:
     from cluster.model.generation import Generation
+    from etcd.client.api import Client
     from hook.backups.manager import Backups
     from hook.certificates.manager import Keyring
     from hook.context.configurator import EtcdConfigurator
@@ -69,17 +70,17 @@ class Executor:
 
     @functools.singledispatchmethod
     def do(self, step: steps.Step) -> None:
-        """Execute one step."""
+        """Execute one step, with the handler below whose annotation names the step's type."""
         raise TypeError(f"no handler for {step!r}")
 
     @do.register
-    def _(self, step: steps.Propose) -> None:
+    def _publish_proposal(self, step: steps.Propose) -> None:
         self._node.peers.set_proposal(step.proposal)
         if step.proposal is None:
             self._node.peers.set_state("withdrawn", step.reason)
 
     @do.register
-    def _(self, step: steps.Commit) -> None:
+    def _commit_generation(self, step: steps.Commit) -> None:
         proposal = self._node.peers.proposal()
         self._node.peers.set_generation(step.generation)
         if proposal is not None and proposal.token == step.generation.token:
@@ -87,27 +88,27 @@ class Executor:
             self._node.peers.set_state("withdrawn", "")
 
     @do.register
-    def _(self, step: steps.ConfirmPromotion) -> None:
+    def _confirm_promotion(self, step: steps.ConfirmPromotion) -> None:
         orders.give(self._backups, step.promotion, self._node.application)
         self.do(steps.Commit(step.generation))
 
     @do.register
-    def _(self, step: steps.RecordRole) -> None:
+    def _record_role(self, step: steps.RecordRole) -> None:
         self._node.peers.set_role_record(step.record)
 
     @do.register
-    def _(self, step: steps.Fence) -> None:
+    def _fence_member(self, step: steps.Fence) -> None:
         try:
             primary.write_fence(self._node.root, step.order, self._node.state.me.last_started)
         finally:
             service.stop(last=True)
 
     @do.register
-    def _(self, step: steps.Unfence) -> None:
+    def _unfence_member(self, step: steps.Unfence) -> None:
         self._node.root.unfence()
 
     @do.register
-    def _(self, step: steps.Prepare) -> None:
+    def _prepare_restored_data(self, step: steps.Prepare) -> None:
         proposal = step.proposal
         initial_member = proposal.initial_member(self._node.unit)
         if initial_member is None:
@@ -125,7 +126,7 @@ class Executor:
         self._node.root.finish_prepare(proposal.token)
 
     @do.register
-    def _(self, step: steps.StageStart) -> None:
+    def _stage_start(self, step: steps.StageStart) -> None:
         try:
             service.ensure_unit(self._node.root.path)
             self._configurator.configure(compare=False)
@@ -134,15 +135,15 @@ class Executor:
             log.warning("Cannot prepare the next start in advance: %s", error)
 
     @do.register
-    def _(self, step: steps.Discard) -> None:
+    def _discard_prepared_data(self, step: steps.Discard) -> None:
         self._node.root.discard_prepared(step.token)
 
     @do.register
-    def _(self, step: steps.Stop) -> None:
+    def _stop_etcd(self, step: steps.Stop) -> None:
         service.stop(last=step.last)
 
     @do.register
-    def _(self, step: steps.TakeLastBackup) -> None:
+    def _take_last_backup(self, step: steps.TakeLastBackup) -> None:
         verify = self._node.settings.recover_total_loss
         try:
             last_backup.take(self._backups, step.seconds, verify=verify)
@@ -150,12 +151,12 @@ class Executor:
             self._node.local_state.expire_timer(step.TIMER)
 
     @do.register
-    def _(self, step: steps.SetAside) -> None:
+    def _move_data_aside(self, step: steps.SetAside) -> None:
         service.stop()
         self._node.root.move_aside(step.reason)
 
     @do.register
-    def _(self, step: steps.Adopt) -> None:
+    def _adopt_prepared_data(self, step: steps.Adopt) -> None:
         self._record_generation()
         # Write the systemd unit before moving the restored data into place. The unit keeps clients
         # blocked until the restore is confirmed, even if the machine reboots during this step.
@@ -165,37 +166,32 @@ class Executor:
         self._node.root.adopt_prepared(step.token)
 
     @do.register
-    def _(self, step: steps.PutBack) -> None:
+    def _reinstate_retained_data(self, step: steps.PutBack) -> None:
         self._node.root.reinstate_retained(step.token)
 
     @do.register
-    def _(self, step: steps.Bootstrap) -> None:
+    def _bootstrap_member(self, step: steps.Bootstrap) -> None:
         self._first_start(
             step.generation, InitialClusterState.NEW, step.generation.initial_cluster
         )
 
     @do.register
-    def _(self, step: steps.Join) -> None:
+    def _join_cluster(self, step: steps.Join) -> None:
         self._first_start(step.generation, InitialClusterState.EXISTING, step.initial_cluster)
 
     @do.register
-    def _(self, step: steps.CatchUp) -> None:
+    def _promote_when_caught_up(self, step: steps.CatchUp) -> None:
+        url = step.peer_url
         until = time.monotonic() + START_WAIT
         with (
             self._node.client(others=True) as client,
             progress.relay(lambda: join_progress.measure(self._node.root.etcd_dir, step.size)),
         ):
-            url = step.peer_url
-            while time.monotonic() < until and service.state() is Service.RUNNING:
-                membership = client.members()
-                member = membership.by_url(url)
-                if member is None:
-                    raise errors.NoSuchMemberError(f"no member has the peer URL {url}")
-                if member.name and peer_links.has_all_connections(url, membership.members):
-                    with contextlib.suppress(errors.NotInSyncError):
-                        client.promote(member.id)
-                        break
-                time.sleep(PROMOTE_INTERVAL)
+            wait_until(
+                lambda: service.state() is not Service.RUNNING or _try_promotion(client, url),
+                START_WAIT,
+                PROMOTE_INTERVAL,
+            )
         if inspection.has_data(self._node.root.etcd_dir):  # Otherwise the cluster rejected it.
             service.await_active(until - time.monotonic())
 
@@ -217,7 +213,7 @@ class Executor:
         first_start.start(self._node.root.etcd_dir, wait)
 
     @do.register
-    def _(self, step: steps.Start) -> None:
+    def _start_etcd(self, step: steps.Start) -> None:
         if (fence := self._node.root.read_fence()) and fence.order:
             raise errors.DataError(f"etcd was not started, because the {fence.where} was promoted")
         self._record_generation()
@@ -251,7 +247,7 @@ class Executor:
         self._keyring.announce_generation()
 
     @do.register
-    def _(self, step: steps.ReleaseLock) -> None:
+    def _release_restart_lock(self, step: steps.ReleaseLock) -> None:
         self._use_restart_lock()
 
     def _use_restart_lock(self) -> int:
@@ -282,7 +278,7 @@ class Executor:
         service.ensure_unit(state.root.path)
 
     @do.register
-    def _(self, step: steps.Restart) -> None:
+    def _restart_etcd(self, step: steps.Restart) -> None:
         self._node.local_state.update_counters(restarted=self._use_restart_lock())
         if step.hung:
             hung_restarts.record()
@@ -300,50 +296,50 @@ class Executor:
         etcd_config.enable_initial_check()
 
     @do.register
-    def _(self, step: steps.SwitchBack) -> None:
+    def _roll_back_release(self, step: steps.SwitchBack) -> None:
         upgrade.roll_back_release(self._node, step)
         self._configure()
         service.start(wait=START_WAIT)
 
     @do.register
-    def _(self, step: steps.Switch) -> None:
+    def _switch_release(self, step: steps.Switch) -> None:
         upgrade.switch_release(step.release)
 
     @do.register
-    def _(self, step: steps.RequestRelease) -> None:
+    def _request_release(self, step: steps.RequestRelease) -> None:
         self._node.state.update_me(requested_release=step.release)
 
     @do.register
-    def _(self, step: steps.FetchRelease) -> None:
+    def _fetch_release(self, step: steps.FetchRelease) -> None:
         release_transfer.fetch_release(self._node, step.offers)
 
     @do.register
-    def _(self, step: steps.ServeRelease) -> None:
+    def _serve_release(self, step: steps.ServeRelease) -> None:
         release_transfer.serve_release(self._node, step.release)
 
     @do.register
-    def _(self, step: steps.StopServingRelease) -> None:
+    def _stop_serving_release(self, step: steps.StopServingRelease) -> None:
         release_transfer.stop_serving()
 
     @do.register
-    def _(self, step: steps.DryRun) -> None:
+    def _dry_run_release(self, step: steps.DryRun) -> None:
         upgrade.dry_run_release(self._node, step.record)
 
     @do.register
-    def _(self, step: steps.EnableDowngrade) -> None:
+    def _enable_downgrade(self, step: steps.EnableDowngrade) -> None:
         downgrade.downgrade_storage(self._node.client, step.version, DOWNGRADE_WAIT)
 
     @do.register
-    def _(self, step: steps.CancelDowngrade) -> None:
+    def _cancel_downgrade(self, step: steps.CancelDowngrade) -> None:
         with self._node.client() as client:
             downgrade.cancel(client)
 
     @do.register
-    def _(self, step: steps.RecordUpgrade) -> None:
+    def _record_upgrade(self, step: steps.RecordUpgrade) -> None:
         self._node.peers.set_upgrade(step.record)
 
     @do.register
-    def _(self, step: steps.AddLearner) -> None:
+    def _add_learner(self, step: steps.AddLearner) -> None:
         if self._node.settings.extra:
             # They may name files that this machine lacks. A learner that cannot start would keep
             # other units from joining.
@@ -365,17 +361,17 @@ class Executor:
                 raise
 
     @do.register
-    def _(self, step: steps.Promote) -> None:
+    def _promote_learner(self, step: steps.Promote) -> None:
         with self._node.client() as client:
             client.promote(step.member_id)
 
     @do.register
-    def _(self, step: steps.RemoveMember) -> None:
+    def _remove_member(self, step: steps.RemoveMember) -> None:
         with self._node.client() as client:
             client.remove(step.member_id)
 
     @do.register
-    def _(self, step: steps.UpdateMember) -> None:
+    def _update_peer_url(self, step: steps.UpdateMember) -> None:
         others = {u.peer_url for u in self._node.peers.units() if u.name != self._node.unit}
         with self._node.client() as client:
             client.update_peer_urls(
@@ -385,12 +381,12 @@ class Executor:
         self._configure()  # The restart that follows closes any previous peer port.
 
     @do.register
-    def _(self, step: steps.MoveLeader) -> None:
+    def _move_leader(self, step: steps.MoveLeader) -> None:
         with self._node.client() as client:
             client.move_leader(step.to)
 
     @do.register
-    def _(self, step: steps.YieldLeadership) -> None:
+    def _yield_leadership(self, step: steps.YieldLeadership) -> None:
         try:
             with self._node.client(others=True) as client:
                 client.move_leader(step.to, YIELD_WAIT)
@@ -398,57 +394,57 @@ class Executor:
             log.warning("The stalled member did not transfer leadership: %s", error)
 
     @do.register
-    def _(self, step: steps.Grant) -> None:
+    def _grant_restart_lock(self, step: steps.Grant) -> None:
         self._node.peers.set_restart_lock(RestartLock(step.unit, step.number))
 
     @do.register
-    def _(self, step: steps.Rotate) -> None:
+    def _rotate_ca(self, step: steps.Rotate) -> None:
         self._node.peers.rotate(step.domain, step.done, again=step.again)
 
     @do.register
-    def _(self, _step: steps.RenewCAs) -> None:
+    def _renew_cas(self, _step: steps.RenewCAs) -> None:
         if authorities := self._node.peers.authorities():
             self._node.peers.replace_authorities(authorities.renewed(time.time()))
 
     @do.register
-    def _(self, step: steps.Fail) -> None:
+    def _publish_failure(self, step: steps.Fail) -> None:
         self._node.state.update_me(failure=Failure(step.token, step.reason), replay_failed=False)
 
     @do.register
-    def _(self, step: steps.ScheduleReconcile) -> None:
+    def _schedule_reconcile(self, step: steps.ScheduleReconcile) -> None:
         self._node.schedule_reconcile(step.seconds, step.within)
 
     @do.register
-    def _(self, step: steps.Open) -> None:
+    def _open_to_clients(self, step: steps.Open) -> None:
         if not hold.was_used():
             self._configurator.configure(compare=False)
         service.open_to_clients(self._node.root, START_WAIT)
 
     @do.register
-    def _(self, step: steps.EndHold) -> None:
+    def _end_hold(self, step: steps.EndHold) -> None:
         self._configure(compare=False)
         service.stop(last=True)
         hold.cancel_request()
         service.start(wait=START_WAIT)
 
     @do.register
-    def _(self, step: steps.Compare) -> None:
+    def _identify_corrupt_members(self, step: steps.Compare) -> None:
         with self._node.client() as client:
             for member in hash_check.identify_corrupt_members(client):
                 log.warning("The keys of member %s differ from those of the majority", member.name)
 
     @do.register
-    def _(self, step: steps.Arm) -> None:
+    def _arm_alarm(self, step: steps.Arm) -> None:
         with self._node.client() as client:
             client.arm(step.alarm)
 
     @do.register
-    def _(self, step: steps.Disarm) -> None:
+    def _disarm_alarm(self, step: steps.Disarm) -> None:
         with self._node.client() as client:
             client.disarm(step.alarm)
 
     @do.register
-    def _(self, step: steps.Finish) -> None:
+    def _clean_up_after_restore(self, step: steps.Finish) -> None:
         record = step.generation
         for kept in self._node.root.list_retained():
             # Handle only the data that this restore or recovery replaced. Leave alone any data
@@ -462,3 +458,18 @@ class Executor:
                 self._node.root.move_retained(kept, pathlib.Path(record.keep))
         shutil.rmtree(self._node.download_dir, ignore_errors=True)
         files.write(self._node.root.current / observe.FINISHED_FILE, f"{record.number}\n")
+
+
+def _try_promotion(client: Client, peer_url: str) -> bool:
+    """Promote the learner at `peer_url` if it is connected and in sync. Return whether it was."""
+    membership = client.members()
+    member = membership.by_url(peer_url)
+    if member is None:
+        raise errors.NoSuchMemberError(f"no member has the peer URL {peer_url}")
+    if not member.name or not peer_links.has_all_connections(peer_url, membership.members):
+        return False
+    try:
+        client.promote(member.id)
+    except errors.NotInSyncError:
+        return False
+    return True
