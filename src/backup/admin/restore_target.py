@@ -106,37 +106,55 @@ def choose_at(
 def _choose_local(
     backups: operations.Operations, revision: int, at: float | None, remote_error: errors.Error
 ) -> RestoreTarget:
-    """Return the target from a local snapshot, preferably this unit's."""
+    """Return the target from a local snapshot, preferably this unit's.
+
+    `remote_error` is why the remote cannot provide the target. If no snapshot can either, that
+    error is raised. Only where no remote is configured does the error describe the snapshots.
+    """
     problem = remote_error
     for listing in (backups.local.read_own(), backups.local.read()):
         found = RecoveryPoints(listing)
         try:
-            with _as_backup_error():
-                base = None if at is None else found.backup_at(at)
-                plan = RebuildPlan(base.revision, base) if base else found.plan_rebuild(revision)
+            plan = _plan_from_snapshots(found, revision, at)
         except errors.BackupError as error:
             if backups.is_local_only and listing.manifests:
                 problem = error
-            continue
-        later = newest_revision(backups, found, plan.base.cluster_id) - plan.revision
-        cause = str(remote_error).removesuffix(_UNCHANGED)
-        note = f"a local snapshot is used, because the remote cannot provide the data ({cause})"
-        return RestoreTarget(plan, found, later, fallback="" if backups.is_local_only else note)
+        else:
+            later = newest_revision(backups, found, plan.base.cluster_id) - plan.revision
+            fallback = "" if backups.is_local_only else _describe_fallback(remote_error)
+            return RestoreTarget(plan, found, later, fallback=fallback)
     with backups.suggesting_snapshots():
         raise problem
+
+
+def _plan_from_snapshots(found: RecoveryPoints, revision: int, at: float | None) -> RebuildPlan:
+    """Return the plan for a revision or a time. Without an archive, a time selects a snapshot."""
+    with _as_backup_error():
+        if at is None:
+            return found.plan_rebuild(revision)
+        snapshot = found.backup_at(at)
+        return RebuildPlan(snapshot.revision, snapshot)
+
+
+def _describe_fallback(remote_error: errors.Error) -> str:
+    cause = str(remote_error).removesuffix(_UNCHANGED)
+    return f"a local snapshot is used, because the remote cannot provide the data ({cause})"
 
 
 def _choose_remote(
     backups: operations.Operations, revision: int, at: float | None, cluster_name: str
 ) -> RestoreTarget:
+    """Return the target from a backup on the remote, and the archived changes after it."""
     with _as_backup_error():
         with open_history(backups, cluster_name) as records:
             point = RecoveryPoint(revision) if at is None else records.point_at(at)
             records.drop_if_damaged(point)
         found = records.points
+        # A first plan only shows which cluster had the revision. The final plan also depends on
+        # the users and roles that this cluster had then.
         timeline = found.plan_rebuild(point.revision, point.cluster_id).base.cluster_id
+        segments = found.segments_leading_to(point.revision, timeline, at)
         with create.work_directory(backups.workdir) as folder:
-            segments = found.segments_leading_to(point.revision, timeline, at)
             headers = auth_history.read_headers(backups.archive(cluster_name), segments, folder)
         auth = auth_history.target_at(point.revision, at, found.trusted_backups(timeline), headers)
         plan = found.plan_rebuild(point.revision, timeline, auth)

@@ -6,6 +6,8 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
+import msgspec
+
 import errors
 from backup.restore import firewall
 from cluster.model.view import DiskFacts
@@ -19,6 +21,22 @@ _QUICK_QUORUM_CHECK = 1.0  # seconds
 _HAS_QUORUM = "The cluster has quorum, so there is nothing to recover"
 
 
+class _Survivors(msgspec.Struct, frozen=True):
+    """The units that have the data of the current cluster.
+
+    Attributes:
+        disks: the raft position and the revision of each unit's data, by unit name.
+        unreported: the units that have such data, but cannot be chosen or have not described it.
+        broken: the units on whose data etcd cannot start.
+        down: the units in `disks` whose machine does not respond.
+    """
+
+    disks: Mapping[str, DiskFacts]
+    unreported: list[str]
+    broken: set[str]
+    down: set[str]
+
+
 @registry.action("recover")
 def _recover(host: ActionHost, unit: str, confirm: bool) -> dict[str, Any]:
     """Describe a recovery from quorum loss or, with `confirm`, start it."""
@@ -28,70 +46,119 @@ def _recover(host: ActionHost, unit: str, confirm: bool) -> dict[str, Any]:
         return follow_disks.run(host, unit, confirm=confirm)
     # A quick check is enough with `confirm`: the planner checks again, and allows for an election.
     _check_no_quorum(node, quick=confirm)
+
+    survivors = _find_survivors(node)
+    if unit.strip():
+        chosen = _parse_choice(survivors, unit)
+    else:
+        chosen = _choose_newest(survivors)
+        if confirm:
+            _check_none_is_newer(node, survivors, chosen)
+
+    loss = _describe_loss(node, survivors, chosen)
+    if confirm:
+        _start(host, chosen)
+        started = f"The recovery from {chosen} has started. Follow it in juju status"
+        results = {"message": f"{started}. {loss}"}
+    else:
+        results = _preview(host, chosen, survivors.disks[chosen], loss)
+    return {"disks": _summarize_disks(survivors.disks), **results}
+
+
+def _find_survivors(node: Node) -> _Survivors:
+    """Return the data that a recovery can start from. Raise `RefusedError` if there is none."""
     committed = node.peers.generation()
+
+    def is_current(token: str | None) -> bool:
+        # A unit that has been off since before the last restore still reports the replaced data.
+        return committed is None or token == committed.token
+
     own = node.root.inspect_disk(facts=True)
-    # Ignore units that have been off since before the last restore. They still report the data
-    # that the restore replaced.
-    current = [u for u in node.peers.units() if not committed or u.token == committed.token]
-    disks = {u.name: u.facts for u in current if u.alive and u.facts}
-    ours = not committed or own.token == committed.token
-    if own.facts is not None and ours and not node.peers.dying:
+    units = [u for u in node.peers.units() if is_current(u.token)]
+    disks = {u.name: u.facts for u in units if u.alive and u.facts}
+    if own.facts is not None and is_current(own.token) and not node.peers.dying:
         disks[node.unit] = own.facts
-    unreported = [
-        u.name
-        for u in node.peers.units()
-        if u.name not in disks and committed and u.token == committed.token
-    ]
+    unreported = [u.name for u in units if u.name not in disks] if committed else []
     if not disks:
         raise RefusedError(recover_preview.describe_missing_data(node.application, unreported))
-    # These are the units on whose data etcd cannot start.
-    broken = {u.name for u in current if u.broken}
+
+    broken = {u.name for u in units if u.broken}
     # A unit's report stays in its databag after its machine has died.
-    others = (u for u in current if u.name in disks and u.name != node.unit)
+    others = [u for u in units if u.name in disks and u.name != node.unit]
     down = {u.name for u in others if u.peer_url and not firewall.is_machine_up(u.peer_url)}
-    best = _choose_disk(disks, broken, down)
-    if confirm and not unit.strip() and any(disks[name] > disks[best] for name in down - broken):
-        raise RefusedError(
-            f"{recover_preview.describe_down(sorted(down))}. It has newer data than {best}. "
-            f"Nothing was changed. For the choices, run {juju_run.quoted(node.unit, 'recover')}"
-        )
+    return _Survivors(disks, unreported, broken, down)
+
+
+def _parse_choice(survivors: _Survivors, typed: str) -> str:
+    """Return the unit that the operator has named. Raise `RefusedError` if it has no data."""
     # Accept a member name (`etcd-0`) as well as a unit name (`etcd/0`), because the action's
     # result lists each unit's data under its member name.
-    unit = re.sub(r"-([0-9]+)$", r"/\1", unit.strip().lower()) or best
-    if unit not in disks:
+    unit = re.sub(r"-([0-9]+)$", r"/\1", typed.strip().lower())
+    if unit not in survivors.disks:
+        choices = ", ".join(sorted(survivors.disks))
+        raise RefusedError(f"{unit} has no data to recover from. Choose one of {choices}")
+    return unit
+
+
+def _choose_newest(survivors: _Survivors) -> str:
+    """Return the unit with the newest usable data, among the running units if there are any."""
+
+    def rank(unit: str) -> tuple[bool, bool, DiskFacts]:
+        return unit not in survivors.down, unit not in survivors.broken, survivors.disks[unit]
+
+    return max(survivors.disks, key=rank)
+
+
+def _check_none_is_newer(node: Node, survivors: _Survivors, chosen: str) -> None:
+    """Raise `RefusedError` if a unit that is down has newer usable data than the chosen unit."""
+    disks = survivors.disks
+    if any(disks[unit] > disks[chosen] for unit in survivors.down - survivors.broken):
+        down = recover_preview.describe_down(sorted(survivors.down))
         raise RefusedError(
-            f"{unit} has no data to recover from. Choose one of {', '.join(sorted(disks))}"
+            f"{down}. It has newer data than {chosen}. Nothing was changed. For the choices, run "
+            f"{juju_run.quoted(node.unit, 'recover')}"
         )
-    summaries = {
-        name.replace("/", "-"): f"revision {f.revision}, term {f.term}, index {f.index}"
-        for name, f in disks.items()
+
+
+def _describe_loss(node: Node, survivors: _Survivors, chosen: str) -> str:
+    """Return which units are down, any damage to the chosen data, and which writes are lost."""
+    down = recover_preview.describe_down(sorted(survivors.down)) if survivors.down else ""
+    damage = recover_preview.damage_warning(node, chosen, survivors.disks[chosen])
+    loss = recover_preview.describe_loss(chosen, survivors.disks, survivors.unreported)
+    return ". ".join(filter(None, (down, damage, loss)))
+
+
+def _summarize_disks(disks: Mapping[str, DiskFacts]) -> dict[str, str]:
+    """Return a description of each unit's data, by member name."""
+    return {
+        unit.replace("/", "-"): f"revision {disk.revision}, term {disk.term}, index {disk.index}"
+        for unit, disk in disks.items()
     }
-    message = recover_preview.describe_loss(unit, disks, unreported)
-    if damage := recover_preview.damage_warning(node, unit, disks[unit]):
-        message = f"{damage}. {message}"
-    if down:
-        message = f"{recover_preview.describe_down(sorted(down))}. {message}"
-    if not confirm:
-        command = juju_run.command(node.unit, f"recover unit={unit} confirm=true")
-        members, advice = recover_preview.check_other_members(node, unit)
-        warning = newer_backups.compare(host, disks[unit].revision)
-        needed = recover_preview.describe_needed_machine(unit) if unit != node.unit else ""
-        message = ". ".join(filter(None, (warning, message, advice, needed)))
-        return {"disks": summaries, "members": members, "message": message, "run": command}
-    host.charm.reconcile(node, recover=unit)
+
+
+def _preview(host: ActionHost, chosen: str, disk: DiskFacts, loss: str) -> dict[str, Any]:
+    """Return the results that describe the recovery, and the command that starts it."""
+    node = host.node
+    members, advice = recover_preview.check_other_members(node, chosen)
+    warning = newer_backups.compare(host, disk.revision)
+    needed = recover_preview.describe_needed_machine(chosen) if chosen != node.unit else ""
+    return {
+        "members": members,
+        "message": ". ".join(filter(None, (warning, loss, advice, needed))),
+        "run": juju_run.command(node.unit, f"recover unit={chosen} confirm=true"),
+    }
+
+
+def _start(host: ActionHost, chosen: str) -> None:
+    """Have the planner propose the recovery. Raise `RefusedError` if it does not."""
+    node = host.node
+    host.charm.reconcile(node, recover=chosen)
     if node.peers.proposal() is None:  # Quorum is back, or another step was more urgent.
         _check_no_quorum(node, quick=True)
         raise RefusedError(
-            f"The recovery from {unit} did not start. See juju status for the cause, then "
+            f"The recovery from {chosen} did not start. See juju status for the cause, then "
             "try again"
         )
-    started = f"The recovery from {unit} has started. Follow it in juju status"
-    return {"disks": summaries, "message": f"{started}. {message}"}
-
-
-def _choose_disk(disks: Mapping[str, DiskFacts], broken: set[str], down: set[str]) -> str:
-    """Return the unit with the newest usable data, among the running units if there are any."""
-    return max(disks, key=lambda name: (name not in down, name not in broken, disks[name]))
 
 
 def _check_no_quorum(node: Node, *, quick: bool) -> None:

@@ -31,24 +31,31 @@ def configure(model: ops.Model, node: PreparedNode, backups: Backups) -> Problem
         OSError: a file cannot be written.
     """
     publishing.write_update(model, node, backups.folder)
-    if not node.runs("follow_primary"):
-        _remove_files(node, backups)
-        return None
+    if node.runs("follow_primary"):
+        problem = _follow_primary(model, node, backups)
+        return Problem(f"Standby: {problem}", reason=BLOCKED) if problem else None
+    if _serves_restored_cluster(node):
+        _remove_standby_files(backups)
+    return None
+
+
+def _follow_primary(model: ops.Model, node: PreparedNode, backups: Backups) -> str:
+    """Tell the keeper which primary to follow. Return what blocks the standby, or ""."""
     if node.ready and not node.root.path.is_dir():
         node.root.ensure()  # The keeper's sandbox can write there only if it exists at its start.
     _record_role(node.peers, export.followed_folder(node.peers))
     try:
         primary = export.read(model, node).primary
     except export.ExportError as error:  # The keeper continues with the previous export.
-        return Problem(f"Standby: {error}", reason=BLOCKED)
+        return str(error)
     _record_role(node.peers, primary.folder)
+
     if export.followed_folder(node.peers):  # No mirror may exist before the role is stored.
         files.ensure_dir(keeper_files.STANDBY.parent)
         files.write(keeper_files.STANDBY, follower.PRIMARY.to_json(primary), 0o600)
     elif disks := [unit.name for unit in node.peers.units() if unit.token]:
-        text = f"{disks[0]} has the data of a cluster. Remove that unit, or reset {export.OPTION}"
-        return Problem(f"Standby: {text}", reason=BLOCKED)
-    return Problem(f"Standby: {backups.refusal}", reason=BLOCKED) if backups.refusal else None
+        return f"{disks[0]} has the data of a cluster. Remove that unit, or reset {export.OPTION}"
+    return backups.refusal
 
 
 def _record_role(peers: Peers, folder: str) -> None:
@@ -57,24 +64,37 @@ def _record_role(peers: Peers, folder: str) -> None:
         peers.set_role_record(peers.role_record().follow(folder))
 
 
-def _remove_files(node: Node, backups: Backups) -> None:
-    """Remove a former standby's files once this unit serves the promoted cluster.
+def _serves_restored_cluster(node: Node) -> bool:
+    """Return whether this unit serves clients from restored data, as it does after a promotion.
 
-    The hook that confirms the promotion is too early, because Juju may never store its records.
+    Only then may a former standby's files go. The hook that confirms the promotion is too early,
+    because Juju may never store its records.
     """
     record = node.peers.generation()
-    serves = record and node.state.me.token == record.token and not node.root.blocks_clients()
-    if serves and node.peers.restored():
-        keeper_files.STANDBY.unlink(missing_ok=True)
-        keeper_files.STANDBY_STATUS.unlink(missing_ok=True)
-        files.remove(Mirror(backups.workdir).path)
+    if record is None or node.state.me.token != record.token:
+        return False
+    return not node.root.blocks_clients() and node.peers.restored() is not None
+
+
+def _remove_standby_files(backups: Backups) -> None:
+    keeper_files.STANDBY.unlink(missing_ok=True)
+    keeper_files.STANDBY_STATUS.unlink(missing_ok=True)
+    files.remove(Mirror(backups.workdir).path)
 
 
 def describe(found: Status, now: float = 0.0) -> tuple[str, str]:
     """Return the reason key and the message of a standby unit's status."""
     now = now or time.time()
     problem = found.problem(now)
-    outdated = "the export is out of date. Run export-credentials on the primary"
-    parts = (problem, found.summary(now), outdated if found.export_outdated else found.key_warning)
-    reason = BLOCKED if problem else READY if found.backup and found.proven_at else WAITING
-    return reason, f"Standby: {'; '.join(filter(None, parts))}"
+    if problem:
+        reason = BLOCKED
+    elif found.backup and found.proven_at:
+        reason = READY
+    else:
+        reason = WAITING
+
+    warning = found.key_warning
+    if found.export_outdated:
+        warning = "the export is out of date. Run export-credentials on the primary"
+    message = "; ".join(filter(None, (problem, found.summary(now), warning)))
+    return reason, f"Standby: {message}"
