@@ -42,6 +42,7 @@ markdown_extensions:
 nav:
   - Home: index.md
   - tutorial.md
+  - cheat-sheet.md
   - How-to guides:
       - The cluster:
           - how-to/deploy.md

@@ -46,6 +46,15 @@ def test_ports_page_has_the_transfer_ports():
     assert f"{first} to {last}" in (ROOT / "docs/reference/ports.md").read_text()
 
 
+def test_cheat_sheet_names_the_actions_that_preview():
+    actions = yaml.safe_load((ROOT / "actions.yaml").read_text())
+    rows = (ROOT / "docs/cheat-sheet.md").read_text().splitlines()
+    for parameter in ("confirm", "dry-run"):
+        (row,) = [row for row in rows if f"you add `{parameter}=true` |" in row]
+        expected = {name for name, each in actions.items() if parameter in each.get("params", {})}
+        assert set(re.findall(r"`([\w-]+)`", row)) == expected
+
+
 def test_runbooks_match_the_alerts():
     sections = re.findall(r"^### (\w+)$", (ROOT / RUNBOOKS).read_text(), re.MULTILINE)
     assert sorted(sections) == sorted(rule["alert"] for rule in RULES)

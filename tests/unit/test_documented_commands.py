@@ -37,6 +37,8 @@ SOURCES = {
 """For these actions, the parameters of which one is required. No schema expresses this."""
 OTHERS = {"s3-integrator/leader": "sync-s3-credentials"}
 """Units of other charms that appear in the docs, and the action that is run on each."""
+OTHER_CHARMS = {"s3-integrator", "vault"}
+"""Applications of other charms that the docs configure."""
 NOT_IN_MINIJUJU = {"offers"}
 """Real Juju commands that minijuju lacks, so their arguments cannot be checked."""
 BUILDERS = ("juju_run.command", "juju_run.quoted", "wording.action_command")
@@ -123,7 +125,7 @@ def find_problem(command: str) -> str:
     if verb == "run" and len(flags.positionals) > 1:
         hasty = juju_run.is_slow(" ".join(flags.positionals[1:])) and "--wait" not in command
         return _action(*flags.positionals) or ("it lacks --wait" if hasty else "")
-    if verb == "config" and len(flags.positionals) > 1 and flags.positionals[0] != "vault":
+    if verb == "config" and flags.positionals[1:] and flags.positionals[0] not in OTHER_CHARMS:
         asked = {word.partition("=")[0] for word in flags.positionals[1:]} - {"value"}
         return f"no option {asked - OPTIONS.keys()}" if asked - OPTIONS.keys() else ""
     return ""
