@@ -15,6 +15,7 @@ import msgspec
 
 import errors
 from backup import keeper_files
+from cluster.analysis import absence
 from cluster.model.view import Member
 from etcd.client.api import Client
 from keeper import mode_file
@@ -62,7 +63,7 @@ class Reachability(msgspec.Struct, frozen=True):
     @property
     def quorum_margin(self) -> int:
         """How many more voters can fail before quorum is lost. Negative if it is already lost."""
-        return self.responding_voters - (self.voters // 2 + 1)
+        return self.responding_voters - absence.quorum(self.voters)
 
     @property
     def problems(self) -> tuple[tuple[str, ...], tuple[str, ...]]:

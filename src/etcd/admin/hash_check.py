@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import collections
 import contextlib
 
 import errors
@@ -44,14 +43,13 @@ def identify_corrupt_members(client: Client) -> tuple[Member, ...]:
     unresponsive = [m.name or f"{m.id:x}" for m in voters if m.id not in hashes]
     if view.UNATTRIBUTED_CORRUPT not in client.alarms():
         return ()  # The alarm was disarmed meanwhile, so new writes may explain a difference.
-    counted = collections.Counter(hashes.values())
-    right, agree = counted.most_common(1)[0] if counted else (None, 0)
-    if agree <= len(voters) // 2:
-        details = Comparison(tuple(voters), {}, hashes=hashes).describe()
+    comparison = Comparison(tuple(voters), revisions={}).with_hashes(hashes)
+    if not any(map(comparison.hash_confirmed, hashes)):
         raise UndecidedError(
-            f"Members hold different data, and no majority agrees: {details}. Nothing was changed"
+            f"Members hold different data, and no majority agrees: {comparison.describe()}. "
+            "Nothing was changed"
         )
-    wrong = tuple(m for m in voters if m.id in hashes and hashes[m.id] != right)
+    wrong = tuple(m for m in voters if m.id in comparison.diverged)
     if unresponsive and not wrong:
         raise UndecidedError(
             f"Cannot identify the corrupt member, because {', '.join(unresponsive)} did not "

@@ -1,4 +1,7 @@
-"""Compare the members' revisions, and decide from a comparison which members are wrong."""
+"""Compare the members' revisions, and decide from a comparison which members are wrong.
+
+`Comparison` is the only majority vote on the members' data, whether by revisions or by hashes.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +10,7 @@ import itertools
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
+from msgspec import structs
 
 from cluster.analysis import queries, wording
 from cluster.model.view import Member
@@ -70,6 +74,20 @@ class Comparison(msgspec.Struct, frozen=True):
             not any(Pair(pair) in self.conflicts for pair in itertools.combinations(group, 2))
             for group in itertools.combinations(opponents, self.quorum)
         )
+
+    def with_hashes(self, found: Mapping[int, HashKV | None]) -> Comparison:
+        """Return a copy with these hashes, by member ID, and with the conflicts that they show.
+
+        None stands for a database that is too damaged to be hashed.
+        """
+        conflicts = {
+            Pair((one, other))
+            for one, other in itertools.combinations(found, 2)
+            # Two damaged databases do not agree, so they cannot outvote an intact database.
+            if found[one] != found[other] or (found[one] is None and any(found.values()))
+        }
+        hashes = {member_id: hashed for member_id, hashed in found.items() if hashed}
+        return structs.replace(self, hashes=hashes, conflicts=self.conflicts | conflicts)
 
     def hash_confirmed(self, member_id: int) -> bool:
         """Return whether a majority of the voters has the same hash as this member."""

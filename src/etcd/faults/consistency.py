@@ -7,7 +7,6 @@ But each member has to send a copy of its whole database (`copy_hashes`).
 
 from __future__ import annotations
 
-import itertools
 import random
 from typing import TYPE_CHECKING
 
@@ -16,7 +15,7 @@ from msgspec import structs
 
 import errors
 from cluster.model.view import Fault
-from etcd.client.comparison import Comparison, HashKV, Pair
+from etcd.client.comparison import Comparison, HashKV
 from etcd.faults import copy_hashes
 from etcd.faults.copy_hashes import Staged
 
@@ -143,13 +142,4 @@ def _hash_members(
         members = [m for m in members if m.id in current]
         revision = min(current.values(), default=0)
     found, problems = copy_hashes.hash_copies(client, members, revision, staged)
-    conflicts = {
-        Pair((one, other))
-        for one, other in itertools.combinations(found, 2)
-        # Two damaged databases do not agree, so they cannot outvote an intact database.
-        if found[one] != found[other] or (found[one] is None and any(found.values()))
-    }
-    hashes = {member_id: hashed for member_id, hashed in found.items() if hashed}
-    return structs.replace(
-        base, hashes=hashes, conflicts=base.conflicts | conflicts, problems=tuple(problems)
-    )
+    return structs.replace(base.with_hashes(found), problems=tuple(problems))
