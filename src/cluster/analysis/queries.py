@@ -24,7 +24,6 @@ DISK_READ_RATE = confirmation.DISK_READ_RATE
 TRANSFER_RATE = 1e6
 """Bytes per second at which a database reaches a new member over a slow network."""
 
-CATCH_UP = absence.CATCH_UP
 quorum = absence.quorum
 counts_for_quorum = absence.counts_for_quorum
 

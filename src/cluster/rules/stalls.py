@@ -7,7 +7,7 @@ up raft leadership. A hung member is also restarted, under the restart lock and 
 
 from __future__ import annotations
 
-from cluster.analysis import queries, wording
+from cluster.analysis import absence, queries, wording
 from cluster.model import steps
 from cluster.model.generation import member_name
 from cluster.model.steps import Steps
@@ -33,18 +33,10 @@ def needs_restart(view: View, unit: Unit) -> bool:
 
 
 def can_spare(view: View, member: Member) -> bool:
-    """Return whether the other voters keep the cluster going while this hung member restarts.
-
-    Another stalled member counts towards quorum if its raft log is current. Otherwise, if two of
-    three members were hung, each would wait for the other forever.
-    """
-    others = [m for m in queries.voters(view) if m.id != member.id]
-    newest = max((m.raft_index for m in others), default=0)
-    in_raft = sum(
-        queries.is_caught_up(view, m) or (m.stalled and newest - m.raft_index <= queries.CATCH_UP)
-        for m in others
-    )
-    return queries.may_restart(view, member) or in_raft >= queries.quorum(len(others) + 1)
+    """Return whether this hung member may restart, as any member may or because it is hung."""
+    if queries.may_restart(view, member):
+        return True
+    return absence.may_be_away(view.etcd.members or (), member, absence.Absence.HUNG)
 
 
 def restart_hung(view: View) -> Steps | None:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 import errors
-from cluster.analysis import queries
+from cluster.analysis import absence
 from cluster.maintenance import blocking, policy
 from cluster.model.view import Member
 from etcd.admin import blocking_calls, defrag_request, lease_locks, membership
@@ -25,12 +25,15 @@ from machine.waiting import wait_until
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
+    from etcd.client.responses import Membership
+
 
 _DEFRAG_TIMEOUT = 600.0  # seconds, in addition to the time to copy the database
 _RECOVERY_TIMEOUT = 60.0  # seconds for a defragmented member to serve reads again
 _LOCK_WAIT = 120.0  # seconds that an operator's command waits for the lock
 SNAPSHOT_WAIT = 300.0  # seconds that it waits for a member to finish sending a snapshot
 _PROBE_TIMEOUT = 2.0  # seconds for the metrics of a member that serves no reads
+_DISPUTED = "the members hold different data"
 
 
 class DefragResult(msgspec.Struct, frozen=True):
@@ -132,8 +135,8 @@ def defragment(
     """Defragment the members one at a time, the raft leader last.
 
     A member serves no requests while it is defragmented. The cluster is therefore checked before
-    each member, and the operation stops as soon as any member is unhealthy. If the keeper is
-    defragmenting a member, this waits for it for up to two minutes.
+    each member, and the operation stops as soon as any member is not ready (see `absence`). If the
+    keeper is defragmenting a member, this waits for it for up to two minutes.
 
     A member with a large database is hidden by its own keeper, so that clients use the others.
     If it cannot be hidden, its clients wait.
@@ -162,7 +165,7 @@ def defragment(
         down = [m for m in found.members if full and is_down(client, m)]
         # A member that the operator asked for by name is never skipped.
         skipped = {m.id for m in down if not (which and m in chosen)}
-        _check_members(client, found.members, skipped, ())
+        _check_members(client, found, skipped, ())
         for member in down:
             say(f"Skipping {member.name}, which is not responding")
         chosen = [member for member in chosen if member.id not in skipped]
@@ -174,7 +177,7 @@ def defragment(
             _await_snapshot(client, member, snapshot_wait, say)
             lock = contextlib.nullcontext(True) if alone is None else alone(member)
             with drained(member.name), lock as acquired:
-                _check_members(client, client.observe().members, skipped, done)
+                _check_members(client, client.observe(), skipped, done)
                 url = member.client_urls[0]
                 # Defragmenting during a snapshot would block the member until the snapshot ends.
                 if not acquired or metrics.is_handling(client.metrics(url), "Snapshot"):
@@ -231,7 +234,7 @@ def _defragment_member(
         if stage is Stage.DONE:
             after = await_reads(client, url)
             return DefragResult(member, status.db_size, after, time.monotonic() - began)
-        _check_members(client, client.observe().members, set(), done)
+        _check_members(client, client.observe(), set(), done)
         if metrics.is_handling(client.metrics(url), "Snapshot"):
             _abort(f"a snapshot of {member.name} is being taken", done)
     elif not blocking.is_allowed(status.db_in_use):
@@ -291,25 +294,30 @@ def await_reads(client: Client, url: str) -> int:
 
 
 def _check_members(
-    client: Client, members: Sequence[Member], skipped: set[int], done: Sequence[DefragResult]
+    client: Client, found: Membership, skipped: set[int], done: Sequence[DefragResult]
 ) -> None:
-    """Raise unless every member is a healthy, up-to-date voter, or is skipped and still down."""
-    members = [member for member in members if member.healthy or member.id not in skipped]
+    """Raise unless every member is ready and serves reads, or is skipped and still down."""
+    members = [member for member in found.members if member.healthy or member.id not in skipped]
+    if unready := absence.list_unready(members, suspect=found.disputed):
+        reason = _DISPUTED if found.disputed else _describe_unready(members, unready[0])
+        _abort(reason, done)
     for member in members:
-        if member.learner:
-            _abort(f"{member.name} is a learner and may still be catching up", done)
-        if member.defragmenting:
-            _abort(f"{member.name} is already being defragmented", done)
-        if not member.healthy:
-            _abort(f"{member.name} is not responding or has no leader", done)
         try:
             client.health(member.client_urls[0])
-        except errors.EtcdError as error:
+        except errors.EtcdError as error:  # noqa: PERF203 - the message names the member
             _abort(f"{member.name} cannot serve reads ({error})", done)
-    newest = max(member.raft_index for member in members)
-    for member in members:
-        if newest - member.raft_index > queries.CATCH_UP:
-            _abort(f"{member.name} is {newest - member.raft_index} raft entries behind", done)
+
+
+def _describe_unready(members: Sequence[Member], member: Member) -> str:
+    if member.learner:
+        return f"{member.name} is a learner and may still be catching up"
+    if member.defragmenting:
+        return f"{member.name} is already being defragmented"
+    if member.corrupt or member.diverged:
+        return f"the data of {member.name} differs from that of the other members"
+    if not member.healthy:
+        return f"{member.name} is not responding or has no leader"
+    return f"{member.name} is {absence.measure_lag(members, member)} raft entries behind"
 
 
 def _abort(reason: str, done: Sequence[DefragResult]) -> None:

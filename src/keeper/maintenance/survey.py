@@ -9,7 +9,7 @@ import msgspec
 
 import errors
 from backup import archiver_status, keeper_files
-from cluster.analysis import queries
+from cluster.analysis import absence
 from cluster.maintenance.model import Database
 from cluster.model.view import Alarm, Member
 from etcd.admin import compact_defrag
@@ -60,13 +60,11 @@ def take_survey(client: Client, here: EndpointStatus) -> Survey:
         raise errors.NoSuchMemberError("this unit's member is not in the cluster")
     alarms = client.alarms() if membership.alarms is None else membership.alarms
     suspect = membership.disputed or any(alarm.kind == "CORRUPT" for alarm in alarms)
-    newest = max(member.raft_index for member in membership.members)
+    unready = absence.list_unready(membership.members, suspect=suspect)
     databases: dict[int, Database] = {}
     compacted = 0
     for member in membership.members:
-        caught_up = newest - member.raft_index <= queries.CATCH_UP
-        ready = member.healthy and caught_up and not (member.learner or member.diverged or suspect)
-        databases[member.id], page = _measure(client, member, ready=ready)
+        databases[member.id], page = _measure(client, member, ready=member not in unready)
         if member.id == here.member_id:
             compacted = int(metrics.total(page, "etcd_debugging_mvcc_compact_revision"))
     own = databases.pop(here.member_id)

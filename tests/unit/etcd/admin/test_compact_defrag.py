@@ -11,6 +11,8 @@ import errors
 from cluster.model.view import Alarm, Member
 from etcd.admin import compact_defrag, defrag_request, membership
 from etcd.client import responses
+from etcd.client.comparison import Comparison
+from support.any_record import replace
 
 MiB = 1 << 20
 
@@ -161,3 +163,29 @@ def test_defrag_rejects_an_unhealthy_member(cluster: FakeCluster, which: str):
     with pytest.raises(membership.OperatorError, match="etcd-2"):
         compact_defrag.defragment(cluster, which)  # pyright: ignore[reportArgumentType]
     assert not cluster.defragmented
+
+
+@pytest.mark.parametrize("alarm", [(), ("NOSPACE",)])
+@pytest.mark.parametrize("sign", ["diverged", "corrupt", "disputed"])
+def test_defrag_rejects_members_with_different_data(monkeypatch, sign, alarm):
+    """The clients of a busy member move to the others, and would read the wrong data there."""
+    cluster = FakeCluster(armed=alarm)
+    found = cluster.observe()
+    if sign == "disputed":
+        conflicts = frozenset({frozenset({1, 2})})
+        found = replace(found, comparison=Comparison(found.members, {}, conflicts))
+    else:
+        wrong = replace(found.members[2], **{sign: True})
+        found = replace(found, members=(*found.members[:2], wrong))
+    monkeypatch.setattr(cluster, "observe", lambda: found)
+    with pytest.raises(membership.OperatorError, match="differ"):
+        compact_defrag.defragment(cluster, "etcd-0")
+    assert not cluster.defragmented
+
+
+@pytest.mark.parametrize("size", [1, 2])
+def test_defrag_works_in_a_cluster_that_can_spare_no_member(monkeypatch, size):
+    cluster = FakeCluster()
+    found = replace(cluster.observe(), members=cluster.observe().members[:size])
+    monkeypatch.setattr(cluster, "observe", lambda: found)
+    assert len(compact_defrag.defragment(cluster)) == size

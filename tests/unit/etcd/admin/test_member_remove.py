@@ -6,7 +6,7 @@ from unittest import mock
 
 import pytest
 
-from cluster.analysis import queries
+from cluster.analysis import absence
 from cluster.model.view import Member
 from etcd.admin import membership
 
@@ -21,9 +21,9 @@ def client_with_lag(lag):
 
 
 def test_lagging_member_does_not_count_for_quorum():
-    client = client_with_lag(queries.CATCH_UP + 1)
+    client = client_with_lag(absence.CATCH_UP + 1)
     with pytest.raises(membership.OperatorError):
         membership.remove(client, "old3", ())
     client.remove.assert_not_called()
     assert membership.remove(client, "old2", ()).id == 2
-    assert membership.remove(client_with_lag(queries.CATCH_UP), "old3", ()).id == 3
+    assert membership.remove(client_with_lag(absence.CATCH_UP), "old3", ()).id == 3
