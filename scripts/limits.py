@@ -5,8 +5,6 @@
 
 from __future__ import annotations
 
-import pathlib
-
 from backup import schedule, verify
 from backup.admin.undelete import past
 from backup.pitr import recovery_points
@@ -79,7 +77,7 @@ def platform() -> Rows:
 def disk_space() -> Rows:
     """Return the free disk space that each operation needs."""
     margin = size(files.SPACE_MARGIN)
-    upgrade_margin = size(dry_run.required_bytes(pathlib.Path("/nonexistent"), 0))
+    upgrade_margin = size(dry_run.SPACE_MARGIN)
     return [
         (
             "A member, to avoid `low disk space`",
@@ -104,8 +102,7 @@ def disk_space() -> Rows:
         ),
         (
             "A restore",
-            f"Twice the restored database, plus {margin}. For a compressed, tar or zip file, the "
-            "leader needs three times the database.",
+            f"Twice the restored database, plus {margin}. A file to restore is not included.",
         ),
         ("`recover`", "Twice the surviving member's data directory"),
         (

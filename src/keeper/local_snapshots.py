@@ -240,7 +240,7 @@ class LocalSnapshots:
         def give_way() -> None:
             if (current := self._read_hold()) is not hold and current in _OPERATIONS:
                 raise _CancelledError
-            if files.free_bytes(config.data_root) < margin:
+            if files.missing_bytes(config.data_root, 0, margin):
                 raise errors.TargetError(f"{config.data_root} is nearly full. Free some space")
 
         rate = schedule.rate_limits(size, config.local_snapshot_interval).read

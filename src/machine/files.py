@@ -41,7 +41,7 @@ After any other error, such as an I/O error, the file may well exist.
 """
 _CHUNK = 1 << 20
 SPACE_MARGIN = 64 << 20
-"""Bytes that large writes must leave free, because etcd may be writing to the same disk."""
+"""Bytes that large writes must leave free: one WAL file, because etcd may use the same disk."""
 
 
 def fsync(path: pathlib.Path) -> None:
@@ -448,19 +448,34 @@ def free_bytes(path: pathlib.Path) -> int:
     return shutil.disk_usage(path).free
 
 
-def space_problem(path: pathlib.Path, size: int) -> str:
-    """Return an error message if `size` bytes plus `SPACE_MARGIN` do not fit at `path`, else "".
+def missing_bytes(path: pathlib.Path, size: int, margin: int | None = None) -> int:
+    """Return how much more free space is needed to write `size` bytes at `path`, or 0 if they fit.
 
-    The message reads `/srv has 10 MiB free, but 75 MiB are needed`. The caller adds what to do.
+    This is the rule for whether a file fits: it must leave `SPACE_MARGIN` free. Work that must
+    leave more, or may leave less, gives its own `margin`.
 
     Raises:
         OSError: the file system cannot be queried.
     """
-    free = free_bytes(path)
-    needed = size + SPACE_MARGIN
-    if free >= needed:
+    needed = size + (SPACE_MARGIN if margin is None else margin)
+    return max(needed - free_bytes(path), 0)
+
+
+def space_problem(path: pathlib.Path, size: int, margin: int | None = None, name: str = "") -> str:
+    """Return an error message if `size` bytes do not fit (see `missing_bytes`), otherwise "".
+
+    The message reads `/srv has 10 MiB free, but 75 MiB are needed`. The caller adds what to do.
+    `name` replaces the path in it.
+
+    Raises:
+        OSError: the file system cannot be queried.
+    """
+    missing = missing_bytes(path, size, margin)
+    if not missing:
         return ""
-    return f"{path} has {free >> 20} MiB free, but {math.ceil(needed / 2**20)} MiB are needed"
+    free = free_bytes(path)
+    needed_mib = math.ceil((free + missing) / 2**20)
+    return f"{name or path} has {free >> 20} MiB free, but {needed_mib} MiB are needed"
 
 
 def used_bytes(root: pathlib.Path) -> int:

@@ -55,7 +55,7 @@ def select_kept(snapshots: Sequence[tuple[float, float]]) -> list[int]:
 
 def reserve(disk_size: int, database_size: int) -> int:
     """Return the free space that is left for etcd, a defragmentation, an upgrade or a restore."""
-    return room.margin(disk_size) + room.restore_space(database_size)
+    return room.margin(disk_size) + _space_for_operations(database_size)
 
 
 def space_to_take(disk_size: int, database_size: int) -> tuple[int, int]:
@@ -65,7 +65,15 @@ def space_to_take(disk_size: int, database_size: int) -> tuple[int, int]:
     """
     small = COUNT * database_size < _NEGLIGIBLE
     margin = room.WAL_KEPT if small else room.margin(disk_size)
-    return margin + room.restore_space(database_size) + database_size, margin
+    return margin + _space_for_operations(database_size) + database_size, margin
+
+
+def _space_for_operations(database_size: int) -> int:
+    """Return the space for a restore, and for the file that an operator brings for it.
+
+    That also covers a defragmentation or an upgrade.
+    """
+    return room.restore_space(database_size) + database_size
 
 
 def count_to_keep(sizes: Sequence[int], free: int, goals: Sequence[int]) -> int:

@@ -17,7 +17,7 @@ from backup.remote.error_map import RemoteError
 from etcd.changelog import auth, kv_hash, replay, segment
 from etcd.changelog.leases import ArchivedLeases, LeasedKeys
 from etcd.client import responses
-from machine.files import SPACE_MARGIN
+from machine import files
 
 if TYPE_CHECKING:
     import pathlib
@@ -202,13 +202,10 @@ def _holding(segments: Sequence[archive.Segment], revisions: set[int]) -> list[a
 
 def _check_space(folder: pathlib.Path, size: int) -> None:
     """Raise an error if the disk has no space for `size` more bytes."""
-    needed = SPACE_MARGIN + size
-    free = shutil.disk_usage(folder).free
-    if free < needed:
+    if problem := files.space_problem(folder, size):
         raise RemoteError(
             error_map.Kind.FULL,
-            f"{folder} has {free >> 20} MiB free, but the archived changes need "
-            f"{needed >> 20} MiB. Free some space and try again",
+            f"{problem} for the archived changes. Free some space and try again",
         )
 
 

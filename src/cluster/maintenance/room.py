@@ -17,7 +17,6 @@ WAL_KEPT = 6 * WAL_FILE
 """The WAL of a member that has run for a while: five files, and one allocated in advance."""
 WAL_RESERVE = WAL_KEPT + 2 * WAL_FILE
 _MAX_MARGIN = 1280 << 20  # above the threshold of the alert EtcdDiskNearlyFull
-_RESTORE_COPIES = 3  # copies of the database that a restore from a compressed file makes
 _CLEAN_UP_AT = 0.8  # the share of the limit; the rest is for the writes during the clean-up
 _LEAST_GROWTH = 16 << 20  # by which the data must grow before any history is discarded
 _DISCARD_FACTOR = 4  # on a disk that other files fill, the most history to discard per new byte
@@ -118,8 +117,12 @@ def margin(disk_size: int) -> int:
 
 
 def restore_space(database_size: int) -> int:
-    """Return the space for a restore. It also covers a defragmentation or an upgrade."""
-    return _RESTORE_COPIES * database_size
+    """Return the space that a restore takes at its peak, without any margin.
+
+    There are two copies while a download is decompressed, and while a unit keeps an unpacked file
+    for the others. The restored copy then becomes the database (`etcd.offline.in_place`).
+    """
+    return 2 * database_size
 
 
 class Pace(enum.Enum):

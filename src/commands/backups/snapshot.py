@@ -22,7 +22,6 @@ from commands.framework.result import CommandResult
 from etcd.admin import formatting, membership
 from etcd.datadir import root as data_root
 from etcd.offline import snapshot
-from hook.restore import space_checks
 from machine import files, processes
 
 if TYPE_CHECKING:
@@ -92,12 +91,10 @@ def save_snapshot(
     try:
         with files.open_directory_safely(directory, create=True) as parent_fd, connect() as client:
             name = file_name or _free_name(f"etcd-{now:%Y%m%d-%H%M%S}", parent_fd)
-            need = client.status().db_size + space_checks.MARGIN
-            free = files.free_bytes(files.descriptor_path(parent_fd))
-            if free < need:
+            opened = files.descriptor_path(parent_fd)
+            if problem := files.space_problem(opened, client.status().db_size, name=target):
                 raise errors.TargetError(
-                    f"{directory} has {free >> 20} MiB free, but the snapshot needs "
-                    f"{(need >> 20) + 1} MiB. Nothing was written. Free some space or choose "
+                    f"{problem} for the snapshot. Nothing was written. Free some space or choose "
                     "another target"
                 )
             with _private_dir(parent_fd) as own:

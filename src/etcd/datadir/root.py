@@ -274,12 +274,9 @@ class DataRoot:
         """Raise `errors.TargetError` if another root has too little space for the current data."""
         with contextlib.suppress(OSError):
             files.remove(other._current_part)  # left by an interrupted move
-        free = other.free_bytes()
-        needed = self.used_bytes()
-        if free < needed:
+        if problem := files.space_problem(other.path, self.used_bytes()):
             raise errors.TargetError(
-                f"{other.path} has {free // 2**20} MiB free, but etcd's data needs "
-                f"{needed // 2**20 + 1} MiB. The data stays in {self.path}. Attach a larger "
+                f"{problem} for etcd's data. The data stays in {self.path}. Attach a larger "
                 "storage volume"
             )
 

@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 _TIMEOUT = 600.0  # seconds
+_RECOVERY_MARGIN = 0  # A recovery may use the whole disk, because it is the last resort.
 
 
 def salvage(
@@ -64,7 +65,7 @@ def salvage(
     target = workdir / "salvage.db"
     files.remove(copy)
     size = sum(p.stat().st_size for p in data_dir.rglob("*") if p.is_file())
-    snapshot.check_free_space(workdir, 2 * size)
+    snapshot.check_free_space(workdir, 2 * size, _RECOVERY_MARGIN)
     try:
         files.copy_tree(data_dir, copy)
         database = copy / "member" / "snap" / "db"
@@ -132,7 +133,7 @@ def apply_tail(
     folder = target.with_name("scratch")
     files.remove(folder)
     growth = sum(len(request.data) for request in tail.requests)
-    snapshot.check_free_space(target.parent, database.size + 3 * growth)
+    snapshot.check_free_space(target.parent, database.size + 3 * growth, _RECOVERY_MARGIN)
     folder.mkdir(mode=0o700)
     try:
         with progress.phase("Applying the write-ahead log"):

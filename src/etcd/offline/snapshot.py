@@ -394,16 +394,18 @@ def _hash(path: pathlib.Path, size: int, hashed: bool) -> str:
     return hasher.sha256
 
 
-def check_free_space(folder: pathlib.Path, needed: int) -> None:
-    """Raise `errors.TargetError` if a folder is unusable or has less than `needed` bytes free."""
+def check_free_space(folder: pathlib.Path, size: int, margin: int | None = None) -> None:
+    """Raise `errors.TargetError` if a folder is unusable, or `size` bytes do not fit in it.
+
+    For `margin`, see `files.missing_bytes`.
+    """
     try:
-        free = shutil.disk_usage(folder).free
+        folder.stat()
+        problem = files.space_problem(folder, size, margin)
     except OSError as error:
         raise errors.TargetError(f"{folder} cannot be used: {error.strerror}") from error
-    if free < needed:
-        raise errors.TargetError(
-            f"{folder} has {free // 2**20} MiB free, but {needed // 2**20 + 1} MiB are needed"
-        )
+    if problem:
+        raise errors.TargetError(problem)
 
 
 @contextlib.contextmanager

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 
+SPACE_MARGIN = 256 << 20  # bytes for new WAL files, of the member and of its copy
 READY_TIMEOUT = 120.0  # seconds for etcd to start, in addition to the time to read its database
 _WRITES = 3
 _KEY = b"\0etcd-charm/rehearsal"
@@ -152,14 +153,16 @@ def membership_mismatches(snapshot_file: pathlib.Path, members: Iterable[Member]
 
 
 def required_bytes(data_dir: pathlib.Path, database: int) -> int:
-    """Return the disk space that a dry run needs, in bytes, including the snapshot.
+    """Return the disk space that a dry run needs in addition to `SPACE_MARGIN`, in bytes.
+
+    That includes the snapshot.
 
     Args:
         data_dir: the member's data directory.
         database: the size of its database in bytes.
     """
     copied = (*wal.log_files(data_dir), *_raft_snapshots(data_dir))
-    return 2 * database + sum(path.lstat().st_size for path in copied) + (256 << 20)
+    return 2 * database + sum(path.lstat().st_size for path in copied)
 
 
 def _copy(

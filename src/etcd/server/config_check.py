@@ -66,7 +66,7 @@ def find_problem(config: etcd_config.Config, folder: pathlib.Path) -> str:
     try:
         files.remove(folder)
         folder.mkdir(mode=0o700, parents=True)
-        if shutil.disk_usage(folder).free < _REQUIRED_BYTES:
+        if files.missing_bytes(folder, 0, margin=_REQUIRED_BYTES):
             raise errors.DataError(
                 f"Cannot check etcd's new configuration: {folder.parent} has less than "
                 f"{_REQUIRED_BYTES >> 20} MiB free. The previous configuration stays in use"

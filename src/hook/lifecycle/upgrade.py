@@ -140,12 +140,11 @@ def _run_checks(node: Node, record: Upgrade) -> str:
         return f"{error}. Change the option extra-settings"
     with Client([node.local_url], node.current_admin_tls()) as online:
         need = dry_run.required_bytes(node.root.etcd_dir, online.status(node.local_url).db_size)
-        free = _make_room(node, need)
-        if free < need:
-            return (
-                f"testing the new release on a copy of the data needs {need >> 20} MiB on the "
-                f"data disk, but only {free >> 20} MiB are free"
-            )
+        _make_room(node, need)
+        if short := files.space_problem(
+            node.root.path, need, dry_run.SPACE_MARGIN, "the data disk"
+        ):
+            return f"testing the new release on a copy of the data needs more space: {short}"
         members, begins, sha256 = _take_snapshot(node, online)
         running = service.version()
         to = service.version(program)
@@ -192,19 +191,13 @@ def _take_snapshot(
     return members, begins, taken.sha256
 
 
-def _make_room(node: Node, need: int) -> int:
-    """Return the free disk space in bytes, after trying to make `need` bytes available.
-
-    The previous pre-upgrade snapshot is deleted only if space is short and deleting it frees
-    enough.
-    """
-    free = node.root.free_bytes()
+def _make_room(node: Node, need: int) -> None:
+    """Delete the previous pre-upgrade snapshot, if `need` bytes fit only without it."""
+    missing = files.missing_bytes(node.root.path, need, dry_run.SPACE_MARGIN)
     saved = node.root.path / installed_releases.SNAPSHOT_NAME
     with contextlib.suppress(FileNotFoundError):
-        if free < need <= free + saved.stat().st_size:
+        if 0 < missing <= saved.stat().st_size:
             saved.unlink()
-            return node.root.free_bytes()
-    return free
 
 
 def prepare_data(node: Node, release: str) -> None:

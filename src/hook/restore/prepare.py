@@ -100,7 +100,7 @@ def _open_snapshot(
     try:
         if isinstance(detail, UnitSnapshot):
             sharing.await_snapshot(node, proposal, detail)
-        space_checks.check_free_space(node, detail.size * 2 + space_checks.MARGIN, detail.revision)
+        space_checks.check_free_space(node, detail.size, detail.revision)
         path = _fetch(node, detail, directory, backups)
         snapshot.check_version(
             path,

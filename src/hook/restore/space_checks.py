@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING
 
 import errors
 from backup.local.store import LocalStore
+from cluster.maintenance import room
 from etcd.datadir import root as data_root
 from machine import files
 
 if TYPE_CHECKING:
     from hook.context.unit import Node
 
-MARGIN = 64 * 1024**2  # bytes that must stay free
 _GIB = 1 << 30
 
 
@@ -42,8 +42,10 @@ def check_quota(node: Node, size: int) -> None:
     )
 
 
-def check_free_space(node: Node, need: int, revision: int) -> None:
-    """Check the free space. Files left by an interrupted download count as free: they are reused.
+def check_free_space(node: Node, size: int, revision: int) -> None:
+    """Check that the data disk has room to restore a database of `size` bytes.
+
+    Files that are already downloaded or unpacked count towards it, because they are reused.
 
     Local snapshots are deleted if that makes enough room, but only those from before `revision`,
     which is being restored. The others are its source, or have writes that the restore discards.
@@ -51,17 +53,20 @@ def check_free_space(node: Node, need: int, revision: int) -> None:
     Raises:
         errors.TargetError: there is too little.
     """
-    free = node.root.free_bytes()
-    if node.download_dir.is_dir():
-        free += files.used_bytes(node.download_dir)
+    present = files.used_bytes(node.download_dir) if node.download_dir.is_dir() else 0
+    to_write = max(room.restore_space(size) - present, 0)
+    problem = files.space_problem(node.root.path, to_write, name="the data disk")
+    if not problem:
+        return
     store = LocalStore(node.root.path)
     later = (n for n, each in enumerate(store.read(), 1) if each.manifest.revision >= revision)
     keep = max(later, default=0)
-    if free + store.make_room(need - free, keep=keep) < need:
+    missing = files.missing_bytes(node.root.path, to_write)
+    if store.make_room(missing, keep=keep) < missing:
         hint = ", or delete local snapshots that you do not need," if keep else ""
         raise errors.TargetError(
-            f"the restore needs {(need >> 20) + 1} MiB on the data disk, but only {free >> 20} "
-            f"MiB are free. The cluster is unchanged. Free some space{hint} and restore again"
+            f"the restore needs more space: {problem}. The cluster is unchanged. Free some "
+            f"space{hint} and restore again"
         )
 
 
@@ -76,20 +81,19 @@ def check_retention_dir(node: Node, keep: str) -> None:
         raise errors.TargetError(f"target {keep!r} is not an absolute path. Nothing was changed")
     if directory.resolve() != node.root.kept_dir.resolve():  # the default location
         data_root.check_outside_data(node.root, directory)
+    size = node.root.used_bytes()
     try:
         with (
             files.open_directory_safely(directory, create=True) as parent_fd,
             tempfile.TemporaryFile(dir=files.descriptor_path(parent_fd)),  # leaves nothing behind
         ):
-            free = files.free_bytes(files.descriptor_path(parent_fd))
+            problem = files.space_problem(files.descriptor_path(parent_fd), size, name=keep)
     except OSError as error:
         raise errors.TargetError(
             f"cannot write to target {keep}: {error.strerror}. Nothing was changed"
         ) from error
-    need = node.root.used_bytes() + MARGIN
-    if free < need:
+    if problem:
         raise errors.TargetError(
-            f"target {keep} has {free >> 20} MiB free, but the replaced data needs "
-            f"{(need >> 20) + 1} MiB. Nothing was changed. Free some space or choose another "
-            "target"
+            f"target {problem} for the replaced data. Nothing was changed. Free some space or "
+            "choose another target"
         )

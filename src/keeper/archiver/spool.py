@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import logging
-import os
 import threading
 import time
 from typing import TYPE_CHECKING
@@ -13,6 +12,7 @@ from backup.catalog import compression
 from backup.pitr import archive
 from backup.remote import rclone
 from backup.remote.error_map import RemoteError
+from machine import files
 from machine.waiting import Backoff
 
 if TYPE_CHECKING:
@@ -95,12 +95,11 @@ class Spool:
 
     def is_full(self) -> bool:
         """Return whether the spool has reached its size limit or the disk is low on space."""
-        disk = os.statvfs(self.folder)
         size = 0
         for path in self.folder.glob("*/*"):
             with contextlib.suppress(FileNotFoundError):  # it has just been uploaded
                 size += path.stat().st_size
-        return disk.f_bavail * disk.f_frsize < _MIN_FREE or size > _MAX_SIZE
+        return size > _MAX_SIZE or files.missing_bytes(self.folder, 0, margin=_MIN_FREE) > 0
 
     def run(self) -> None:
         """Upload segments as they arrive, forever. Retry failed uploads with backoff."""

@@ -31,6 +31,7 @@ from hook.backups import snapshot_lists
 from hook.backups.manager import Backups
 from hook.reconcile import fast_path
 from hook.restore import prepare, sharing, space_checks
+from machine import files
 from support import fake_unit
 from support.any_record import replace
 from support.ports import closed_port
@@ -299,7 +300,7 @@ def test_restore_fails_if_the_snapshots_unit_is_down(leader, monkeypatch):
 
 def test_restore_never_deletes_its_source_for_space(leader, monkeypatch):
     snapshot = leader.give("full")
-    monkeypatch.setattr(type(leader.node.root), "free_bytes", lambda _: 0)
+    monkeypatch.setattr(files, "free_bytes", lambda _: 0)
     with pytest.raises(errors.TargetError):
         space_checks.check_free_space(leader.node, 1, snapshot.manifest.revision)
     assert leader.store.read() == [snapshot]
@@ -312,8 +313,8 @@ def test_restore_of_another_units_snapshot_deletes_only_older_ones(
     snapshot = leader.give(own)
     leader.run("restore", {"backup-id": leader.give_to_other_unit("full").id, "dry-run": False})
     proposal = leader.peers.proposal()
-    almost_enough = 2 * proposal.detail.size + space_checks.MARGIN - 1
-    monkeypatch.setattr(type(leader.node.root), "free_bytes", lambda _: almost_enough)
+    almost_enough = 2 * proposal.detail.size + files.SPACE_MARGIN - 1
+    monkeypatch.setattr(files, "free_bytes", lambda _: almost_enough)
     monkeypatch.setattr(sharing.peer_transfer, "is_served", lambda _: True)
     with pytest.raises(errors.EtcdError) as failure:  # No server has the snapshot.
         prepare.prepare(leader.node, proposal, proposal.initial_members[0])

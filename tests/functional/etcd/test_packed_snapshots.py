@@ -15,6 +15,7 @@ import pytest
 
 import errors
 from backup.restore import snapshot_file, unpacker
+from cluster.maintenance import room
 from cluster.model import generation
 from cluster.model.generation import (
     Generation,
@@ -94,6 +95,35 @@ def test_leader_prepares_from_whichever_copy_is_intact(node, tmp_path, monkeypat
     (database,) = node.root.prepared_dir.glob("*/etcd/member/snap/db")
     assert snapshot.revision(database) == detail.revision
     assert not node.download_dir.exists()
+
+
+@pytest.mark.parametrize("form", ["plain", "zstd", "data directory"])
+def test_restore_takes_no_more_space_than_it_asks_for(
+    cluster, node, online, tmp_path, monkeypatch, form
+):
+    """The use of the disk peaks just before some file is deleted."""
+    for number in range(4):
+        online.put(f"large/{number}", os.urandom(1 << 20))
+    path = tmp_path / "given"
+    online.snapshot(path)
+    size = path.stat().st_size
+    if form == "zstd":
+        path.write_bytes(snapshot_archives.zstd(path.read_bytes()))
+    elif form == "data directory":
+        cluster.nodes[0].stop()
+        path = cluster.nodes[0].data_dir
+    copies, unlink = [], os.unlink
+
+    def count_and_unlink(*args, **kwargs):
+        # etcd allocates its WAL in advance. The margin is for that.
+        found = [each for each in node.root.path.rglob("*") if "wal" not in each.parent.name]
+        copies.append(sum(each.stat().st_size > size / 2 for each in found))
+        unlink(*args, **kwargs)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "unlink", count_and_unlink)
+        restored(cluster, node, path)
+    assert 1 <= max(copies) <= room.restore_space(size) / size
 
 
 def test_classic_tarball_restores_without_a_parameter(cluster, node, tmp_path):

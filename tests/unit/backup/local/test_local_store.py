@@ -10,9 +10,10 @@ import pytest
 from backup.local import policy
 from backup.local.store import LocalStore
 from cluster.maintenance import policy as maintenance
+from cluster.maintenance import room
 from etcd.datadir.root import DataRoot
 from hook.context.settings import Settings, SettingsError
-from hook.restore import space_checks
+from machine import files
 from support import local_store
 
 
@@ -117,7 +118,7 @@ def test_snapshots_are_deleted_only_if_that_helps(size, free, kept):
 @pytest.mark.parametrize("size", [0, 100 << 20, 8 << 30])
 def test_reserve_covers_a_defragmentation_and_a_restore(size):
     assert policy.reserve(0, size) > max(
-        maintenance.disk_needed(size), 2 * size + space_checks.MARGIN
+        maintenance.disk_needed(size), room.restore_space(size) + files.SPACE_MARGIN
     )
 
 

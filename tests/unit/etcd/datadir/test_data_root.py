@@ -180,7 +180,7 @@ def test_interrupted_move_frees_its_space(root, tmp_path, monkeypatch):
     storage = DataRoot(tmp_path / "storage", owner=None)
     half = storage.path / "current.part"
     (half / "etcd").mkdir(parents=True)
-    monkeypatch.setattr(DataRoot, "free_bytes", lambda _: 0 if half.exists() else 1 << 30)
+    monkeypatch.setattr(files, "free_bytes", lambda _: 0 if half.exists() else 1 << 30)
     root.check_fits_in(storage)
     root.copy_to(storage)
     assert storage.inspect_disk().token == ONE.token
@@ -347,7 +347,7 @@ def test_restore_reports_missing_space(tmp_path, monkeypatch):
     file.write_bytes(b"x" * 4096)
     full = os.statvfs_result((4096, 4096, 100, 0, 0, 0, 0, 0, 0, 255))
     monkeypatch.setattr(snapshot.os, "statvfs", lambda _: full)
-    with pytest.raises(errors.TargetError, match="0 MiB free, but 1 MiB are needed"):
+    with pytest.raises(errors.TargetError, match="0 MiB free, but 65 MiB are needed"):
         snapshot.restore(file, tmp_path / "data", "etcd-0", "", "t", "")
     assert sorted(p.name for p in tmp_path.iterdir()) == ["snapshot.db"]
 

@@ -118,7 +118,7 @@ def test_oversized_raft_snapshot_is_rejected(
     os.truncate(huge, 1 << 43)
     with pytest.raises(errors.DataError, match="8796093022208 bytes"):
         dry_run.raft_snapshot(tmp_path)
-    assert dry_run.required_bytes(tmp_path, 0) > 1 << 43, "it would be copied"
+    assert dry_run.required_bytes(tmp_path, 0) >= 1 << 43, "it would be copied"
     huge.unlink()
     secret.write_text("root's own")
     huge.symlink_to(secret)

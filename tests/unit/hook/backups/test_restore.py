@@ -181,7 +181,7 @@ def test_file_swapped_after_check_is_not_used(tmp_path):
 
 def test_repeated_restore_needs_no_more_space(tmp_path, monkeypatch):
     """The files of a killed restore are reused or deleted."""
-    path, disk = given(tmp_path), 2 * len(GOOD) + space_checks.MARGIN
+    path, disk = given(tmp_path), 2 * len(GOOD) + files.SPACE_MARGIN
     node = fake_unit.create(tmp_path)
     initial_member = InitialMember("etcd/0", URL)
     detail = LocalFile(unit=node.unit, path=str(path), sha256=sha256(GOOD), size=len(GOOD))
@@ -190,9 +190,7 @@ def test_repeated_restore_needs_no_more_space(tmp_path, monkeypatch):
     (half / "db").write_bytes(GOOD)
     node.download_dir.mkdir()
     (node.download_dir / "snapshot.db").write_bytes(GOOD)
-    monkeypatch.setattr(
-        type(node.root), "free_bytes", lambda root: disk - files.used_bytes(root.path)
-    )
+    monkeypatch.setattr(files, "free_bytes", lambda _: disk - files.used_bytes(node.root.path))
     monkeypatch.setattr(snapshot, "check_version", lambda *_, **__: None)
     monkeypatch.setattr(prepare.in_place, "restore", lambda source, *_: source.read_bytes())
     prepare.prepare(node, proposal, initial_member)

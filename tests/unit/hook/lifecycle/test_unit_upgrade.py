@@ -23,6 +23,7 @@ from etcd.server import service
 from hook.context import configurator
 from hook.context.configurator import EtcdConfigurator
 from hook.lifecycle import installed_releases, upgrade
+from machine import files
 from support import fake_unit, programs
 
 OLD, NEW = "3.5.35-a", "3.6.16-b"
@@ -177,13 +178,11 @@ def test_killed_dry_run_is_cleaned_up(
     killed()
     online = types.SimpleNamespace(status=lambda _: types.SimpleNamespace(db_size=8 * 10**9))
     monkeypatch.setattr(upgrade, "Client", lambda *_: contextlib.nullcontext(online))
-    monkeypatch.setattr(type(node.root), "free_bytes", free)
+    monkeypatch.setattr(files, "free_bytes", free)
     record = node.peers.upgrade()
     assert record is not None
     upgrade.dry_run_release(node, record)
-    assert (
-        node.state.me.upgrade_failure and "0 MiB are free" in node.state.me.upgrade_failure.reason
-    )
+    assert node.state.me.upgrade_failure and "0 MiB free" in node.state.me.upgrade_failure.reason
     killed()
     installed_releases.clean_up(fake_unit.create(tmp_path, upgraded(upgrade_record.Phase.FAILED)))
     assert not any(path.exists() for path in left)
@@ -216,9 +215,7 @@ def test_old_snapshot_is_deleted_for_space(
         snapshot=take,
     )
     monkeypatch.setattr(upgrade, "Client", lambda *_: contextlib.nullcontext(online))
-    monkeypatch.setattr(
-        type(node.root), "free_bytes", lambda _: free + (0 if taken.exists() else 1 << 30)
-    )
+    monkeypatch.setattr(files, "free_bytes", lambda _: free + (0 if taken.exists() else 1 << 30))
     record = node.peers.upgrade()
     assert record is not None
     with pytest.raises(TakenError) if tried else contextlib.nullcontext():
@@ -246,7 +243,7 @@ def test_member_change_does_not_fail_release(
         snapshot=take,
     )
     monkeypatch.setattr(upgrade, "Client", lambda *_: contextlib.nullcontext(online))
-    monkeypatch.setattr(type(node.root), "free_bytes", lambda _: 1 << 40)
+    monkeypatch.setattr(files, "free_bytes", lambda _: 1 << 40)
     monkeypatch.setattr(create, "snapshot_lock", contextlib.nullcontext)
     verified = types.SimpleNamespace(auth_enabled=False)
     monkeypatch.setattr(snapshot, "verify", lambda *_, **__: verified)

@@ -13,7 +13,6 @@ from cluster.model import generation, steps
 from cluster.model.generation import Generation, InitialMember, SourceDetail
 from cluster.model.view import Member, Service, Unit
 from etcd.client import responses
-from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.server import service
 from hook import run
@@ -175,7 +174,7 @@ def test_data_is_not_moved_to_storage_that_is_too_small(
     monkeypatch.setattr(service, "stop", lambda: calls.append("stop"))
     monkeypatch.setattr(service, "start", lambda: calls.append("start"))
     monkeypatch.setattr(local_state, "STATE_DIR", tmp_path / "notes")
-    monkeypatch.setattr(DataRoot, "free_bytes", lambda _: 4096)
+    monkeypatch.setattr(files, "free_bytes", lambda _: 4096)
     monkeypatch.setattr(files, "owner_ids", lambda *_: (-1, -1))
     with pytest.raises(errors.TargetError):
         fake_unit.executor(node).do(steps.Restart())
