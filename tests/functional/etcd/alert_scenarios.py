@@ -20,7 +20,7 @@ from tls.deadline import Deadline
 PROMTOOL = pathlib.Path(__file__).resolve().parents[3] / "build" / "prometheus" / "promtool"
 TOPOLOGY = {"juju_model": "m", "juju_model_uuid": "12345678-9", "juju_application": "etcd"}
 NOW = 1_795_000_000.0
-BEFORE, MINUTES = 10, 60  # healthy minutes at the start, and total minutes
+BEFORE, MINUTES = 10, 60  # healthy minutes at the start, and the shortest run
 VERSION = '# TYPE etcd_server_version gauge\netcd_server_version{{server_version="{}"}} 1\n'
 LEADS = "# TYPE etcd_server_has_leader gauge\netcd_server_has_leader {}\n"
 
@@ -114,10 +114,10 @@ class Scenario:
         return [unit for unit in range(self.units) if unit not in gone]
 
 
-def series(scenario: Scenario | Grows | Archives) -> list[dict[str, str]]:
-    """Return a scenario as promtool input series. A missing page leaves a gap."""
+def series(scenario: Scenario | Grows | Archives, length: int) -> list[dict[str, str]]:
+    """Return `length` minutes of a scenario as promtool input. A missing page leaves a gap."""
     found: dict[str, list[str]] = {}
-    for minute in range(MINUTES):
+    for minute in range(length):
         for unit, page in scenario.pages(minute).items():
             labels = ",".join(
                 f'{key}="{value}"'
@@ -143,7 +143,7 @@ def firing(folder: pathlib.Path, scenario, expected: set[str], *minutes: int) ->
         "tests": [
             {
                 "interval": "1m",
-                "input_series": series(scenario),
+                "input_series": series(scenario, max(MINUTES, max(minutes) + 1)),
                 "promql_expr_test": [
                     {
                         "expr": 'count by (alertname) (ALERTS{alertstate="firing"})',

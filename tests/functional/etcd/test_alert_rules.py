@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 import subprocess
-import sys
 
 import pytest
 import yaml
@@ -81,8 +80,7 @@ def test_overdue_data_check_fires_after_a_wait(tmp_path, minute, expected):
 
 
 @pytest.mark.parametrize(("minute", "expected"), [(240, set[str]()), (255, {"EtcdPaused"})])
-def test_forgotten_pause_fires_after_four_hours(tmp_path, monkeypatch, minute, expected):
-    monkeypatch.setattr(sys.modules[__name__], "MINUTES", 256)
+def test_forgotten_pause_fires_after_four_hours(tmp_path, minute, expected):
     assert firing(tmp_path, Scenario(1, paused=True), expected, minute) == ""
 
 
@@ -161,10 +159,7 @@ class Maintained(Scenario):
     ],
     ids=["recovered", "recovered long ago", "cannot defragment", "awaits its window"],
 )
-def test_maintenance_state_fires_the_expected_alerts(
-    tmp_path, monkeypatch, report, in_use, expected
-):
-    monkeypatch.setattr(sys.modules[__name__], "MINUTES", 75)
+def test_maintenance_state_fires_the_expected_alerts(tmp_path, report, in_use, expected):
     assert firing(tmp_path, Maintained(1, report=report, in_use=in_use), expected, 74) == ""
 
 
@@ -228,8 +223,7 @@ def test_dead_machine_fires_alert_after_three_minutes(tmp_path):
     ],
     ids=["in turn", "none"],
 )
-def test_learner_fires_alert_only_when_stuck(tmp_path, monkeypatch, grows, expected):
-    monkeypatch.setattr(sys.modules[__name__], "MINUTES", 85)
+def test_learner_fires_alert_only_when_stuck(tmp_path, grows, expected):
     assert firing(tmp_path, grows, expected, 84) == ""
 
 
@@ -246,8 +240,7 @@ def test_learner_fires_alert_only_when_stuck(tmp_path, monkeypatch, grows, expec
     ids=str,
 )
 @pytest.mark.slow
-def test_unverified_archive_fires_alert(tmp_path, monkeypatch, archives, expected):
-    monkeypatch.setattr(sys.modules[__name__], "MINUTES", 11 * 60)
+def test_unverified_archive_fires_alert(tmp_path, archives, expected):
     assert firing(tmp_path, archives, expected, 11 * 60 - 1) == ""
 
 
