@@ -21,7 +21,7 @@ from single_backup import ABOUT, FOLDER, reach, stored, take
 import errors
 from backup import create, verify
 from backup.admin import operations, output
-from backup.catalog import compression, repository
+from backup.catalog import compression
 from backup.catalog import manifest as backup_manifest
 from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
@@ -462,8 +462,8 @@ def test_many_backups_are_listed_in_bulk(local, tmp_path, etcd, monkeypatch):
     for number in range(200):
         at = manifest.taken_at - 3600 * (number + 1)
         name = backup_manifest.new_id(at, 3, 100)
-        other = repository.replace(manifest, id=name, file=name + ".db", compression="")
-        other = repository.replace(other, taken_at=at, stored_size=3)
+        other = replace(manifest, id=name, file=name + ".db", compression="")
+        other = replace(other, taken_at=at, stored_size=3)
         (folder / other.file).write_bytes(b"abc")
         (folder / f"{name}.json").write_text(other.to_json())
     started, start = [], processes.start
