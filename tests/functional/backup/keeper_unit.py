@@ -45,6 +45,10 @@ class Unit:
     def write(self, config: keeper_files.Config) -> None:
         (self.folder / "keeper.json").write_text(config.to_json())
 
+    def change(self, **changes) -> None:
+        """Change some fields of the configuration that was written last."""
+        self.write(replace(keeper_files.Config.read(self.folder / "keeper.json"), **changes))
+
     def list_again(self) -> None:
         """Have the next step list the remote, as a change of the configuration does."""
         config = keeper_files.Config.read(self.folder / "keeper.json")

@@ -261,9 +261,9 @@ def test_verification_keeps_signatures_and_signs_no_unsigned_manifest(unit, remo
     Catalog(remote, "here").write_manifest(before)
     unit.list_again()
     assert unit.until(lambda s: s.unsigned).verified_id == ""
-    unit.write(replace(unit.keeper._config, interval=1.0))
+    unit.change(interval=1.0)
     unit.until(lambda s: s.newest != before.id)
-    unit.write(replace(unit.keeper._config, interval=3600.0))
+    unit.change(interval=3600.0)
     status = unit.until(lambda s: s.verified_id)
     assert status.unsigned == 1 and status.verified_id != before.id, (
         "verification must not sign an unsigned manifest"

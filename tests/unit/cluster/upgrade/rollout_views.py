@@ -7,7 +7,7 @@ from typing import Any
 from cluster.model import upgrade_record
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import Disk, Releases, Service, View
-from cluster.upgrade import rollout
+from cluster.upgrade import preflight, rollout
 from support.any_record import replace
 from unit.cluster import views
 
@@ -61,3 +61,8 @@ def newcomer(view: View, has: str) -> View:
         etcd=etcd,
         releases=Releases(has, has),
     )
+
+
+def route_problem(view: View) -> str:
+    """Return why the pre-upgrade checks find no safe route, or "" if they find one."""
+    return next(check.problem for check in preflight.run_checks(view) if "route" in check.name)

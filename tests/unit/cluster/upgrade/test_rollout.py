@@ -14,7 +14,15 @@ from cluster.model.view import Disk, Failure, Policy, Releases, RestartLock, Ser
 from cluster.upgrade import direct_switch, preflight, rollout
 from support.any_record import replace
 from unit.cluster import views
-from unit.cluster.upgrade.rollout_views import NEW, NEXT, OLD, Phase, cluster, in_phase
+from unit.cluster.upgrade.rollout_views import (
+    NEW,
+    NEXT,
+    OLD,
+    Phase,
+    cluster,
+    in_phase,
+    route_problem,
+)
 
 
 def test_staged_patch_starts_automatically() -> None:
@@ -56,8 +64,8 @@ def test_path_check_names_next_release(runs: str, to: str, expected: str) -> Non
     view = replace(view, etcd=replace(view.etcd, members=tuple(members)))
     for number in range(3):
         view = views.changed(view, number, release=runs)
-    assert expected in preflight._path_problem(view)
-    assert bool(preflight._path_problem(view)) is bool(expected)
+    assert expected in route_problem(view)
+    assert bool(route_problem(view)) is bool(expected)
 
 
 def test_each_check_reports_its_problem() -> None:
@@ -498,7 +506,7 @@ def test_downgrade_checks_highest_release() -> None:
     view = cluster(to=OLD, etcd=views.etcd(0))
     for number, release in enumerate((NEXT, NEXT, "3.7.3-d")):
         view = views.changed(view, number, release=release)
-    assert "etcd 3.6 first" in preflight._path_problem(view)
+    assert "etcd 3.6 first" in route_problem(view)
 
 
 def restoring(view: View) -> View:

@@ -11,7 +11,7 @@ from cluster.model.view import Releases
 from cluster.upgrade import preflight, rollout
 from support.any_record import replace
 from unit.cluster import views
-from unit.cluster.upgrade.rollout_views import JOINS, newcomer
+from unit.cluster.upgrade.rollout_views import JOINS, newcomer, route_problem
 from unit.cluster.upgrade.route_views import BUNDLED, EARLY, V34, V35, V36, V37, cluster
 
 
@@ -34,7 +34,7 @@ def test_route_passes_the_checks(runs: str, offered: str, route: tuple[str, ...]
 
 
 def test_too_early_release_has_no_safe_route():
-    assert "attach etcd 3.4.38" in preflight._path_problem(cluster("3.4.10-p"))
+    assert "attach etcd 3.4.38" in route_problem(cluster("3.4.10-p"))
 
 
 def test_move_waits_until_every_unit_is_refreshed():
