@@ -17,7 +17,7 @@ from backup.remote import rclone, selection
 from backup.remote import settings as remote_settings
 from backup.remote.selection import Choice
 from cluster.model.generation import PointInTime
-from hook.backups import manager as backup_manager
+from etcd.server import service
 from hook.backups.manager import Backups
 from hook.backups.sources import RestoreSources
 from hook.context.settings import Settings
@@ -101,7 +101,7 @@ def test_recovery_ignores_unsigned_backups(ready, tmp_path, monkeypatch, keys):
     detail, held = origin(ready, recover=True)
     assert detail is None
     assert "none verified" in held and "restore time=latest" in held
-    monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 5, 16))
+    monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
     node = fake_unit.create(tmp_path, PEERS)
     by_hand, _ = RestoreSources(Backups(node, ready, "old")).select_backup("proven")
     assert (by_hand.id, by_hand.authentic) == (made.id, "no")
@@ -113,7 +113,7 @@ def test_highest_revision_covers_all_backups(ready, tmp_path, monkeypatch):
     publish(ready, tmp_path, verified=False, folder="own", highest_revision=9500)
     detail, _ = origin(ready, recover=True)
     assert (detail.id, detail.revision, detail.first_revision) == (old.id, 7, 9000)
-    monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 5, 16))
+    monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
     node = fake_unit.create(tmp_path, PEERS)
     own = Backups(node, ready, "own")
     detail, _ = RestoreSources(own).select_backup(old.id, "old")
@@ -219,11 +219,11 @@ def test_secondary_remote_is_used_only_if_primary_is_empty(ready, tmp_path):
 
 def test_backup_of_a_newer_etcd_is_rejected(ready, tmp_path, monkeypatch):
     made = publish(ready, tmp_path, verified=True)
-    monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 4, 23))
+    monkeypatch.setattr(service, "version", lambda: (3, 4, 23))
     wanted = Settings(cluster_name="old")
     node = fake_unit.create(tmp_path, PEERS, settings=wanted)
     asked = Backups(node, ready, "old")
     with pytest.raises(errors.BackupError, match=r"from etcd 3\.5\.16, but 3\.4\.23 is installed"):
         RestoreSources(asked).select_backup("latest")
-    monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 5, 0))
+    monkeypatch.setattr(service, "version", lambda: (3, 5, 0))
     assert RestoreSources(asked).select_backup("latest")[0].id == made.id

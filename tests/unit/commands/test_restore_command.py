@@ -26,7 +26,7 @@ from commands.backups import diff_backup
 from commands.framework import admin_host
 from commands.framework.action_base import ActionHost, RefusedError
 from commands.members import alarm_disarm
-from commands.recovery import restore, restore_wait
+from commands.recovery import restore, restore_source, restore_wait
 from etcd.offline import snapshot
 from etcd.server import service
 from hook.context.settings import Settings
@@ -72,6 +72,8 @@ def charm(tmp_path, monkeypatch):
         refusal="",
         ownership_note=lambda _: "",
     )
+    for module in (restore, restore_source):
+        monkeypatch.setattr(module, "RestoreSources", lambda backups: backups)
     made.file = tmp_path / "given.db"
     made.file.write_bytes(SNAPSHOT)
     monkeypatch.setattr(install, "fetch_resource", lambda *_: made.file)

@@ -62,7 +62,7 @@ def test_empty_cluster_can_skip_versions(tmp_path, monkeypatch, token):
     memory_store.add(store, 1, 10, etcd_version="3.7.3", storage_version="3.7.0")
     monkeypatch.setattr(Backups, "remote", lambda _: store)
     monkeypatch.setattr(Backups, "refusal", "")
-    monkeypatch.setattr(backup_manager.service, "version", lambda: (3, 5, 34))
+    monkeypatch.setattr(sources.service, "version", lambda: (3, 5, 34))
     node = fake_unit.create(tmp_path, fake_unit.Peers(published=Unit("etcd/0", token=token)))
     with pytest.raises(errors.BackupError, match="attach etcd 3") as refused:
         RestoreSources(Backups(node, selection.OFF, "here")).select_backup("latest")
@@ -88,7 +88,7 @@ def test_failed_archive_replay_falls_back_to_the_backup(tmp_path, monkeypatch):
     initial_member = generation.InitialMember("etcd/0", "https://198.18.0.1:2380")
     proposal = Generation(1, "x", generation.Source.BACKUP, (initial_member,), found)
     with pytest.raises(prepare.ReplayFailedError) as caught:
-        prepare.prepare(mine._node, proposal, initial_member, mine)
+        prepare.prepare(mine.node, proposal, initial_member, mine)
     peers.published = Unit("etcd/0", failure=Failure("x", str(caught.value)))
     assert RestoreSources(mine)._latest_source(RestoreSources(mine)._assess()).revision == 20, (
         "the wording is ignored"
@@ -189,7 +189,7 @@ def test_recovery_uses_first_backup_of_new_cluster(tmp_path, monkeypatch, source
     first = memory_store.add(store, 1, 1000, keys, cluster_id=8, verified_at=verified_at)
     since = archive.Segment(8, 1001, 1189, 1.0, 2.0, "0" * 32).signed(keys, 2.0)
     store.put_bytes(f"here/archive/{since.name}", b"changes")
-    monkeypatch.setattr(backup_manager.total_loss, "auth_last_enabled", lambda *_: False)
+    monkeypatch.setattr(sources.total_loss, "auth_last_enabled", lambda *_: False)
     detail = RemoteBackup(folder="here", id=old.id, revision=10, first_revision=1000)
     peers = fake_unit.Peers(
         keys=keys, record=Generation(2, "new", source, (), detail, confirmed=True)
