@@ -40,3 +40,13 @@ def test_import_leaves_out_slow_packages(module, unwanted):
     code = f"import sys; sys.path = {sys.path}; import {module}; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True, timeout=120)
     assert unwanted not in loaded.split()
+
+
+@pytest.mark.slow
+def test_action_loads_no_other_action():
+    code = (
+        f"import sys; sys.path = {sys.path}; from commands import actions; "
+        "actions.registry.load('member-list'); print(*actions.registry.ACTIONS)"
+    )
+    loaded = subprocess.check_output([sys.executable, "-c", code], text=True, timeout=120)
+    assert loaded.split() == ["member-list"]
