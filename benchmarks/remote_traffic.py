@@ -61,7 +61,7 @@ class _Run:
 
     def __init__(self, site: archive_site.Site, store: counted_store.Store, count: int):
         self._site, self._totals, self._count = site, store.totals, count
-        self._journal = site.folder / journal.FILE
+        self._journal = journal.FILE.inside(site.folder).path
         self._documents = Documents(site.remote, archive_site.FOLDER, site.keys)
         self._began, cluster = time.time(), site.online.status().cluster_id
         folder = f"{archive_site.FOLDER}/{archive.FOLDER}"

@@ -206,7 +206,7 @@ class EtcdCharm(ops.CharmBase):
         install.restart_outdated_keeper()
         if message := fast_path.status_if_unchanged():
             self._status = UnitStatus(
-                "healthy", "active", message, unit_status.read_saved().advisories
+                "healthy", "active", message, unit_status.FILE.read().advisories
             )
         return bool(message)
 

@@ -20,7 +20,7 @@ from msgspec import structs
 from backup import keeper_files, worker
 from machine import processes
 processes.lower_priority()
-config = keeper_files.Config.read()
+config = keeper_files.CONFIG.load()
 """
 # A shorter interval than the default raises the rate limits, which is harder on clients. The
 # folder is separate, or the real keeper would verify the backup a second time.

@@ -20,7 +20,7 @@ from keeper.backups import scheduler
 from backup import keeper_files, worker
 while True:
     interval = float(pathlib.Path("/tmp/due").read_text())
-    config = keeper_files.Config.read()
+    config = keeper_files.CONFIG.load()
     config = structs.replace(config, workdir="/var/lib/etcd/due", interval=interval)
     with worker.cluster_from_config(config).client() as client:
         manifest = scheduler.back_up(config, client, config.root())

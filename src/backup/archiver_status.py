@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import pathlib
-
 import msgspec
 
 from backup import keeper_files
 from backup.catalog import listing
-from machine import codec
+from machine import codec, state_file
+from machine.state_file import Durability, StateFile
 
 _STALE_AFTER = 60.0  # seconds after which a status is out of date
 _MAX_LAG = 300.0  # seconds of unarchived changes that count as a fault
@@ -52,11 +51,6 @@ class Status(msgspec.Struct, frozen=True):
     def to_json(self) -> str:
         """Return the content of the status file."""
         return _STATUS.to_json(self, indent=1)
-
-    @classmethod
-    def read(cls, path: pathlib.Path = keeper_files.ARCHIVE_STATUS) -> Status:
-        """Read this unit's archiver status. Return an empty status if there is none."""
-        return _STATUS.read_file(path)
 
     def is_active(self, now: float) -> bool:
         """Return whether the archiver is running on this unit."""
@@ -111,3 +105,12 @@ class Status(msgspec.Struct, frozen=True):
 
 
 _STATUS = codec.Codec(Status, dict.fromkeys(("gap", "error"), codec.Form(sanitize=True)))
+FILE = StateFile(
+    state_file.KEEPER_DIR / "archive.json",
+    state_file.json_text(_STATUS.read_json, Status.to_json),
+    about="The archiver's progress.",
+    if_lost="This unit does not archive.",
+    default=Status(),
+    durability=Durability.ATOMIC,
+    folder_mode=0o755,
+)

@@ -1,15 +1,6 @@
-"""The list of files that the charm and the keeper share, and the keeper's configuration.
+"""The keeper's configuration, and the simple files that the charm and the keeper share.
 
-Never move a file or change its format: an old keeper runs alongside a new charm during a refresh.
-
-Packages below this one also use a few shared files, and so must name them themselves:
-
-- `machine.juju_exec.WAKE`, which triggers a hook.
-- `etcd.faults.fault_reports.STALL` and `DATA`, the watchdogs' reports.
-- `etcd.faults.check_reports.FILE`, which says when the check of this member's data is overdue.
-- `etcd.usage.trend.FILE`, the recorded sizes of the database.
-- `etcd.admin.drain`'s requests to leave the load balancer, and their answers.
-- `backup.create.LOCK`, which keeps a snapshot and a defragmentation from overlapping.
+A shared file with a record of its own is declared with that record.
 """
 
 from __future__ import annotations
@@ -29,48 +20,134 @@ from backup.keeper_status import Status
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
 from backup.remote.settings import Settings
-from machine import codec, files, untrusted
+from machine import codec, files, state_file, untrusted
+from machine.state_file import Durability, StateFile
 from machine.untrusted import InputError
 from tls import pem_files
 
-# Written by the charm.
-CONFIG = pathlib.Path("/etc/etcd/keeper.json")  # `Config`
-REMOTE = CONFIG.with_name("remote.json")  # the remote for scheduled backups
-CHOSEN = CONFIG.with_name("remote-chosen.json")  # a new remote, until the keeper uses it too
-COPY = CONFIG.with_name("remote-copy.json")  # the secondary remote, if there is one
-KEYS = CONFIG.with_name("backup-keys.json")  # the keys that sign manifests
-FENCE = CONFIG.with_name("fence.json")  # `keeper.fencing.KnownPeers`
-STANDBY = CONFIG.with_name("standby.json")  # on a standby: `backup.standby.credentials.Primary`
-STANDBY_UPDATE = CONFIG.with_name("standby-update.bin")  # see `backup.standby.updates`
-MODE = CONFIG.with_name("mode.json")  # `keeper.mode_file`
-SCRAPERS = CONFIG.with_name("scrapers.pem")  # who may read the metrics from another machine
-DEADLINES = CONFIG.with_name("deadlines.json")  # `tls.deadline`
-# The instructions are separate from `CONFIG`, because a change to that file restarts the archiver.
-MAINTENANCE_INSTRUCTIONS = CONFIG.with_name("maintenance.json")
-REASON = files.MEMORY / "reason"  # the reason key of this unit's status
-UNIT_STATUS = files.MEMORY / "status.json"  # `hook.unit_status.UnitStatus`, for `health`
-# Exists on the Juju leader while the peer relation records that authentication is enabled.
-AUTH_RECORDED = files.MEMORY / "auth-recorded"
+
+def _parse_settings(text: str) -> Settings:
+    try:
+        return Settings.from_json(text)
+    except RemoteError as error:
+        raise ValueError(str(error)) from error
+
+
+_SETTINGS = state_file.json_text(_parse_settings, Settings.to_json)
+
+# Written by the charm. `CONFIG` is at the end of this module.
+REMOTE = StateFile(
+    state_file.CONFIG_DIR / "remote.json",
+    _SETTINGS,
+    about="The remote for scheduled backups, with its credentials.",
+    if_lost="Backups fail until the next full reconcile. There is no previous remote to fall back "
+    "on.",
+    default=None,
+    mode=0o600,
+)
+CHOSEN = StateFile(
+    state_file.CONFIG_DIR / "remote-chosen.json",
+    _SETTINGS,
+    about="A new remote, which `etcd-admin` uses before the keeper does.",
+    if_lost="If it is missing, `etcd-admin` uses `remote.json`. If it is damaged, its backup "
+    "commands fail.",
+    default=None,
+    mode=0o600,
+)
+COPY = StateFile(
+    state_file.CONFIG_DIR / "remote-copy.json",
+    _SETTINGS,
+    about="The secondary remote, with its credentials.",
+    if_lost="Nothing is copied until the next full reconcile.",
+    default=None,
+    mode=0o600,
+)
+KEYS = StateFile(
+    state_file.CONFIG_DIR / "backup-keys.json",
+    state_file.json_text(Keys.from_json, Keys.to_json),
+    about="The keys that sign manifests.",
+    if_lost="Backups fail, rather than go unsigned, until a hook writes the keys from Juju's "
+    "secret.",
+    default=Keys(),
+    mode=0o600,
+)
+STANDBY_UPDATE = StateFile(
+    state_file.CONFIG_DIR / "standby-update.bin",
+    state_file.BYTES,
+    about="On the leader of a primary: the encrypted update that the keeper uploads for standbys.",
+    if_lost="Nothing is uploaded until the next full reconcile.",
+    default=b"",
+    mode=0o600,
+    folder_mode=0o755,
+)
+SCRAPERS = StateFile(
+    state_file.CONFIG_DIR / "scrapers.pem",
+    state_file.TEXT,
+    about="The certificates that may read the metrics from another machine.",
+    if_lost="No other machine can read the metrics.",
+    default="",
+)
+REASON = StateFile(
+    files.MEMORY / "reason",
+    state_file.text(lambda text: untrusted.printable(text, 40), str),
+    about="The reason key of this unit's status.",
+    if_lost="The reason is unknown.",
+    default="",
+    folder_mode=0o755,
+)
+AUTH_RECORDED = StateFile(
+    files.MEMORY / "auth-recorded",
+    state_file.FLAG,
+    about="Exists on the Juju leader while the peer relation records that authentication is "
+    "enabled.",
+    if_lost="The keeper asks for a hook if authentication is enabled.",
+    default="",
+    durability=Durability.IN_PLACE,
+    folder_mode=0o755,
+)
 
 # Written by the keeper.
-STATUS = keeper_status.FILE  # `Status`
-ARCHIVE_STATUS = STATUS.with_name("archive.json")  # `backup.archiver_status.Status`
-STANDBY_STATUS = STATUS.with_name("standby.json")  # `backup.standby.status.Status`
-MAINTENANCE_REPORT = STATUS.with_name("maintenance.json")
-CRASHES = STATUS.with_name("crashes.json")  # `etcd.faults.crashes`
-TIMELINE = STATUS.with_name("revisions.json")  # when the cluster reached each sampled revision
-# Its mtime is when a comparison of hashes last confirmed this member's data, and it holds the
-# machine's boot ID of that time.
-DATA_CONFIRMED = STATUS.with_name("data-confirmed")
-MANIFEST_CACHE = STATUS.with_name("manifests")
-FOLDERS = STATUS.with_name("folders")  # `backup.continuity.missing`; the charm also adds some
-OUTBOX = STATUS.with_name("outbox")  # segments to upload; a restore also adds some
-TASKS = files.MEMORY / "keeper-tasks.json"  # the background tasks that keep failing
-SLOW_DISK = files.MEMORY / "slow-disk"  # the percentage of slow syncs, while there are too many
-# Exists from when the set of local snapshots changes until the next full reconcile begins.
-SNAPSHOTS_CHANGED = files.MEMORY / "snapshots-changed"
-# Exists from when authentication is enabled or disabled until the next hook removes it.
-AUTH_CHANGED = files.MEMORY / "auth-changed"
+DATA_CONFIRMED = StateFile(
+    state_file.KEEPER_DIR / "data-confirmed",
+    state_file.TEXT,
+    about="Its mtime is when a comparison of hashes last confirmed this member's data. It holds "
+    "the machine's boot ID of that time.",
+    if_lost="If it is missing, the time until the next comparison starts again.",
+    default="",
+    mode=0o600,
+    durability=Durability.IN_PLACE,
+)
+SLOW_DISK = StateFile(
+    files.MEMORY / "slow-disk",
+    state_file.TEXT,
+    about="The percentage of etcd's syncs that are slow, while there are too many.",
+    if_lost="The disk is not reported as slow.",
+    default="",
+    durability=Durability.ATOMIC,
+    folder_mode=0o755,
+)
+SNAPSHOTS_CHANGED = StateFile(
+    files.MEMORY / "snapshots-changed",
+    state_file.FLAG,
+    about="Exists from when the set of local snapshots changes until the next full reconcile "
+    "begins.",
+    if_lost="The next `update-status` may end early.",
+    default="",
+    durability=Durability.ATOMIC,
+    folder_mode=0o755,
+)
+AUTH_CHANGED = StateFile(
+    files.MEMORY / "auth-changed",
+    state_file.FLAG,
+    about="Exists from when authentication is enabled or disabled until the next hook removes it.",
+    if_lost="The next `update-status` may end early.",
+    default="",
+    mode=0o600,
+    durability=Durability.IN_PLACE,
+)
+MANIFEST_CACHE = state_file.KEEPER_DIR / "manifests"
+FOLDERS = state_file.KEEPER_DIR / "folders"  # `backup.continuity.missing`; the charm adds some too
+OUTBOX = state_file.KEEPER_DIR / "outbox"  # segments to upload; a restore also adds some
 
 NO_REMOTE = (
     "there is no remote for backups. Integrate the s3-credentials endpoint with an S3 provider, "
@@ -79,11 +156,6 @@ NO_REMOTE = (
 METRICS_HOST = "127.0.0.1"  # where the keeper serves metrics, over TLS
 METRICS_PATH = "/metrics"
 _RELOAD_TIMEOUT = 120.0  # seconds within which a running keeper reads a new configuration
-
-
-def read_reason() -> str:
-    """Return the machine-readable reason for this unit's Juju status, or "" if it is unknown."""
-    return untrusted.printable(files.read_or_empty(REASON), 40)
 
 
 DEFAULT_MEMORY = 1 << 30
@@ -203,20 +275,6 @@ class Config(msgspec.Struct, frozen=True):
         except InputError as error:
             raise ValueError(f"the configuration of etcd-keeper is invalid: {error}") from error
 
-    @classmethod
-    def read(cls, path: pathlib.Path = CONFIG) -> Config:
-        """Read this unit's keeper configuration.
-
-        Raises:
-            ValueError: the file is missing, unreadable or malformed.
-        """
-        try:
-            return cls.from_json(path.read_text())
-        except OSError as error:
-            raise ValueError(
-                f"no backups are configured on this unit: {path} cannot be read"
-            ) from error
-
     def root(self) -> rclone.Remote:
         """Return the root of the primary remote, which several clusters may share.
 
@@ -226,12 +284,14 @@ class Config(msgspec.Struct, frozen=True):
         if not self.remote:
             raise RemoteError(error_map.Kind.CONFIG, NO_REMOTE)
         try:
-            text = pathlib.Path(self.remote).read_text()
+            settings = REMOTE.at(pathlib.Path(self.remote)).load()
         except OSError as error:
             raise RemoteError(
                 error_map.Kind.CONFIG, f"{self.remote} cannot be read: {error.strerror}"
             ) from error
-        return rclone.Remote(Settings.from_json(text))
+        except ValueError as error:
+            raise RemoteError(error_map.Kind.CONFIG, str(error)) from error
+        return rclone.Remote(settings)
 
     def copy_root(self) -> rclone.Remote | None:
         """Return the root of the secondary remote, or None if there is none.
@@ -248,7 +308,7 @@ class Config(msgspec.Struct, frozen=True):
             RemoteError: the keys exist but cannot be read. Continuing would write unsigned
                 backups.
         """
-        found = read_keys(pathlib.Path(self.keys)) if self.keys else Keys()
+        found = KEYS.at(pathlib.Path(self.keys)).read() if self.keys else Keys()
         if self.keys and not found:
             raise RemoteError(
                 error_map.Kind.CONFIG, f"cannot read the backup signing keys in {self.keys}"
@@ -314,7 +374,7 @@ def is_reload_overdue(now: float) -> bool:
     Raises:
         OSError: there is no configuration.
     """
-    return now - CONFIG.stat().st_mtime > _RELOAD_TIMEOUT
+    return now - CONFIG.path.stat().st_mtime > _RELOAD_TIMEOUT
 
 
 def unresponsive_message(now: float) -> str:
@@ -325,27 +385,10 @@ def unresponsive_message(now: float) -> str:
     """
     with contextlib.suppress(OSError, ValueError):
         late = is_reload_overdue(now)
-        if late and Status.read(STATUS).role == "off" and not Config.read(CONFIG).off:
+        if late and keeper_status.FILE.read().role == "off" and not CONFIG.load().off:
             why = "etcd-keeper is not reporting. Run `journalctl -u etcd-keeper` on this unit"
             return f"Backups are not taken: {why}"
     return ""
-
-
-def write(path: pathlib.Path, text: str) -> None:
-    """Replace a file atomically. It is not synced, to avoid slowing etcd's disk."""
-    path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
-    part = path.with_name(f".{path.name}.part")
-    part.write_text(text)
-    part.chmod(0o644)
-    part.replace(path)
-
-
-def read_keys(path: pathlib.Path = KEYS) -> Keys:
-    """Read the signing keys. Return empty keys if the file cannot be read."""
-    try:
-        return Keys.from_json(path.read_text())
-    except (OSError, ValueError):
-        return Keys()
 
 
 _DATES = codec.Form(minimum=-1e12)  # an external CA may be valid from the year 1
@@ -370,3 +413,12 @@ _CONFIG = codec.Codec(
 )
 # The keeper's tasks read the same text several times a second.
 _parse_config = functools.lru_cache(1)(_CONFIG.read_json)
+CONFIG = StateFile(
+    state_file.CONFIG_DIR / "keeper.json",
+    state_file.json_text(Config.from_json, Config.to_json),
+    about="The keeper's configuration. A change restarts the archiver.",
+    if_lost="The keeper's tasks wait, and systemd does not start it without the file. The next "
+    "full reconcile writes it again.",
+    default=None,
+    folder_mode=0o755,
+)

@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-import pathlib
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
 from backup import schedule
 from backup.catalog import listing
-from machine import codec
+from machine import codec, state_file
+from machine.state_file import Durability, StateFile
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-FILE = pathlib.Path("/var/lib/etcd-keeper/status.json")
 _VERIFICATION_OVERDUE = 2 * 86400.0  # seconds after which the daily verification counts as overdue
 # Seconds after a backup by which the expired backups should have been deleted.
 _OVERDUE = 600.0
@@ -140,11 +139,6 @@ class Status(msgspec.Struct, frozen=True):
     def to_json(self) -> str:
         """Return the content of the status file."""
         return _STATUS.to_json(self, indent=1)
-
-    @classmethod
-    def read(cls, path: pathlib.Path = FILE) -> Status:
-        """Read this unit's keeper status. Return an empty status if there is none."""
-        return _STATUS.read_file(path)
 
     def covered_at(self, now: float) -> float:
         """Return the Unix time up to which all writes are backed up, or 0 if it is unknown."""
@@ -317,4 +311,14 @@ _STATUS = codec.Codec(
     Status,
     dict.fromkeys((*_ERRORS, "problems", "write_denial", "local_error"), _MESSAGE),
     names=_STATUS_KEYS,
+)
+FILE = StateFile(
+    state_file.KEEPER_DIR / "status.json",
+    state_file.json_text(_STATUS.read_json, Status.to_json),
+    about="The state of the backups, for the charm and the metrics.",
+    if_lost="The keeper writes it again. If it does not, the status says that it is not "
+    "reporting.",
+    default=Status(),
+    durability=Durability.ATOMIC,
+    folder_mode=0o755,
 )

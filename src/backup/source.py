@@ -49,7 +49,7 @@ def restrict(cluster: worker.Cluster, membership: responses.Membership) -> worke
     Raises:
         consistency.DivergedError: members hold different data, and none is known to be right.
     """
-    report = fault_reports.read(fault_reports.DATA)
+    report = fault_reports.DATA.read()
     fault = report.fault if membership.by_id(report.member_id) else Fault.NONE
     diverged = {m.id for m in membership.members if m.diverged}
     if fault is Fault.DIVERGED:

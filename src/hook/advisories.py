@@ -11,7 +11,7 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
-from backup import keeper_files
+from backup import keeper_status
 from cluster.analysis import memory
 from cluster.maintenance import messages as maintenance_messages
 from cluster.model import generation
@@ -36,16 +36,16 @@ def check_machine(unit: str) -> Iterator[Advisory]:
     yield Advisory(Topic.HOST_FAULT, problem)
     yield Advisory(Topic.LOW_SPACE, "" if problem else host.describe_low_space(unit))
     yield Advisory(Topic.SLOW_DISK, disk_watch.status_note(unit, host.data_root()))
-    yield crashes.describe(crashes.read(keeper_files.CRASHES), unit, time.time())
+    yield crashes.describe(crashes.FILE.read(), unit, time.time())
     yield memory.describe_shortage(host.measure_memory(), unit)
-    status = keeper_files.Status.read(keeper_files.STATUS)
+    status = keeper_status.FILE.read()
     if status.local_stuck:
         yield Advisory(
             Topic.NO_SNAPSHOTS,
             f"no local snapshot can be taken: {status.local_error}",
             "The charm keeps trying, so fix the cause",
         )
-    report = maintenance_store.read_report(keeper_files.MAINTENANCE_REPORT)
+    report = maintenance_store.REPORT.read()
     if maintenance_messages.needs_operator(report) and not report.full:
         yield Advisory(
             Topic.SKIPPED_DEFRAG,

@@ -32,12 +32,12 @@ def instruct_keeper(node: Node) -> None:
         return
     hold = holds.current_hold(mode)
     instructions = store.Instructions(node.settings.maintenance, hold, mode.paused)
-    store.write_instructions(instructions, keeper_files.MAINTENANCE_INSTRUCTIONS)
+    store.INSTRUCTIONS.write(instructions)
 
 
 def list_withheld(settings: Settings) -> tuple[str, ...]:
     """Return what automatic maintenance would do on this unit if the charm were not paused."""
-    report = store.read_report(keeper_files.MAINTENANCE_REPORT)
+    report = store.REPORT.read()
     if report.state is not State.DISABLED:
         return ()
     if report.full:
@@ -47,7 +47,7 @@ def list_withheld(settings: Settings) -> tuple[str, ...]:
 
 def amend_status(node: ObservedNode, status: UnitStatus) -> UnitStatus:
     """Return `status`, or a blocked one if the database is full and maintenance has stopped."""
-    report = store.read_report(keeper_files.MAINTENANCE_REPORT)
+    report = store.REPORT.read()
     if not (report.full and messages.needs_operator(report)):
         return status
     etcd = node.seen.etcd

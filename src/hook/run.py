@@ -32,7 +32,7 @@ from msgspec import structs
 
 import errors
 from backup import keeper_files
-from backup.standby.status import Status as StandbyStatus
+from backup.standby import status as standby_status
 from cluster import pause
 from cluster.model import advisory
 from cluster.model.advisory import Advisory, Topic
@@ -336,7 +336,7 @@ def describe_standby(plan: Plan) -> Plan:
     """Return the plan with the keeper's findings as the status of an installed standby."""
     if plan.state is not State.STANDBY:
         return plan
-    reason, message = standby_unit.describe(StandbyStatus.read())
+    reason, message = standby_unit.describe(standby_status.FILE.read())
     return structs.replace(plan, state=State(reason), message=message)
 
 

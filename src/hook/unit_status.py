@@ -13,7 +13,8 @@ from cluster.model import advisory
 from cluster.model.advisory import Advisory
 from hook.context.settings import SettingsError
 from hook.lifecycle.machine_owner import ForeignEtcdError
-from machine import codec, files, untrusted
+from machine import codec, files, state_file, untrusted
+from machine.state_file import StateFile
 from relations.peer.schema import PeerError
 
 if TYPE_CHECKING:
@@ -64,18 +65,21 @@ class UnitStatus(msgspec.Struct, frozen=True):
         if self.reason in ("", ERROR_REASONS[ForeignEtcdError]):
             return  # If another unit owns the machine, it owns these files too.
         with contextlib.suppress(OSError):
-            files.ensure_dir(keeper_files.REASON.parent)
-            files.write(keeper_files.REASON, self.reason, 0o644)
-            files.write(keeper_files.UNIT_STATUS, _CODEC.to_json(self), 0o600)
+            keeper_files.REASON.write(self.reason)
+            FILE.write(self)
 
 
 _TEXT = codec.Form(sanitize=True)
 _CODEC = codec.Codec(UnitStatus, {"message": _TEXT, "detail": _TEXT})
-
-
-def read_saved() -> UnitStatus:
-    """Return the status of this unit's last hook, or an empty one if there was none."""
-    return _CODEC.read_file(keeper_files.UNIT_STATUS)
+FILE = StateFile(
+    files.MEMORY / "status.json",
+    state_file.record(_CODEC),
+    about="The status and the advisories of the last hook, for `health`.",
+    if_lost="No advisories from that hook are shown.",
+    default=UnitStatus(),
+    mode=0o600,
+    folder_mode=0o755,
+)
 
 
 def from_error(error: Exception) -> UnitStatus:

@@ -32,7 +32,7 @@ class AuthWatch:
     """
 
     def __init__(
-        self, trigger_hook: Callable[[], object], config: pathlib.Path = keeper_files.CONFIG
+        self, trigger_hook: Callable[[], object], config: pathlib.Path = keeper_files.CONFIG.path
     ) -> None:
         self._trigger_hook = trigger_hook
         self._config = config
@@ -50,17 +50,17 @@ class AuthWatch:
         recorded = keeper_files.AUTH_RECORDED.exists()
         if recorded == self._recorded and time.monotonic() < self._paused_until:
             return
+        config = keeper_files.CONFIG.at(self._config).read()
+        if config is None or not config.is_leader:
+            return
         try:
-            config = keeper_files.Config.read(self._config)
-            if not config.is_leader:
-                return
             with worker.cluster_from_config(config).client() as client:
                 enabled = client.auth_enabled()
         except (ValueError, errors.EtcdError) as error:  # the unit's status already shows these
             log.debug("Cannot determine whether authentication is enabled: %s", error)
             return
         if enabled != recorded:
-            keeper_files.AUTH_CHANGED.touch()
+            keeper_files.AUTH_CHANGED.write("")
             self._trigger_hook()
         # Poll less often while authentication is enabled, because etcd 3.4 then logs a warning for
         # each poll. No data is exposed if the charm is late to notice that authentication was

@@ -33,7 +33,8 @@ class CopyTracker:
         `page` has the member's metrics.
         """
         self._transfers = metrics.describe_transfers(page)
-        before = copy_record.read(root.current)
+        record = copy_record.FILE.inside(root.current)
+        before = record.read()
         started = metrics.start_time(page)
         inode = inspection.database_inode(root.etcd_dir)
         # A restart resets etcd's count. Only a hidden defragmentation explains a new file then.
@@ -43,13 +44,14 @@ class CopyTracker:
             if replaced or self._transfers not in ("", before.checked):
                 self._mark(root, unchecked=True)
             now = structs.replace(before, started=started, inode=inode)
-            copy_record.write(root.current, now)
+            record.write(now)
 
     def confirm(self, root: DataRoot) -> None:
         """Record that all voters were equal, in a comparison that began after the last poll."""
+        record = copy_record.FILE.inside(root.current)
         with contextlib.suppress(OSError):
-            now = structs.replace(copy_record.read(root.current), checked=self._transfers)
-            copy_record.write(root.current, now)
+            now = structs.replace(record.read(), checked=self._transfers)
+            record.write(now)
             self._mark(root, unchecked=False)
 
     def _mark(self, root: DataRoot, *, unchecked: bool) -> None:

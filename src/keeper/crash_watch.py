@@ -6,7 +6,6 @@ import contextlib
 import time
 from typing import TYPE_CHECKING
 
-from backup import keeper_files
 from etcd.faults import crashes
 from etcd.server import service
 
@@ -17,7 +16,7 @@ INTERVAL = 5.0  # seconds between polls
 
 
 class CrashWatch:
-    """Reads the journal whenever etcd has stopped or started, and writes `keeper_files.CRASHES`.
+    """Reads the journal whenever etcd has stopped or started, and writes `crashes.FILE`.
 
     The file outlives a reboot, which the journal may not.
     """
@@ -30,13 +29,13 @@ class CrashWatch:
         """Record new crashes, forget old ones, and trigger a hook if that changed anything."""
         now = time.time()
         started = _read_start_time()
-        stored = crashes.read(keeper_files.CRASHES)
+        stored = crashes.FILE.read()
         recent = crashes.select_recent(stored, now)
         if started != self._checked_start:
             since = recent[-1].at if recent else now - crashes.PERIOD
             recent = crashes.select_recent([*recent, *crashes.find(since)], now)
         if tuple(recent) != stored:
-            keeper_files.write(keeper_files.CRASHES, crashes.to_json(recent))
+            crashes.FILE.write(tuple(recent))
             self._trigger_hook()
         self._checked_start = started
 

@@ -11,7 +11,7 @@ import errors
 from backup import keeper_files
 from etcd.client import metrics
 from etcd.client.api import Client
-from machine import files, procfs
+from machine import procfs
 from values import juju_run
 
 if TYPE_CHECKING:
@@ -33,21 +33,25 @@ class DiskWatch:
     def __init__(
         self,
         trigger_hook: Callable[[], object],
-        config: pathlib.Path = keeper_files.CONFIG,
-        report: pathlib.Path = keeper_files.SLOW_DISK,
+        config: pathlib.Path = keeper_files.CONFIG.path,
+        report: pathlib.Path = keeper_files.SLOW_DISK.path,
     ) -> None:
         self._trigger_hook = trigger_hook
         self._config = config
-        self._report = report
+        self._report = keeper_files.SLOW_DISK.at(report)
         # Each sample has the number of all syncs, and of slow syncs, since etcd started.
         self._samples = collections.deque[tuple[float, float]](maxlen=int(WINDOW / INTERVAL) + 1)
 
     def poll(self) -> None:
         """Take a sample. If etcd does not respond, the last report stays."""
-        with contextlib.suppress(ValueError, errors.EtcdError):
-            config = keeper_files.Config.read(self._config)
-            with Client([config.local], config.tls) as client:
-                self.record(client.metrics(config.local))
+        config = keeper_files.CONFIG.at(self._config).read()
+        if config is None:
+            return
+        with (
+            contextlib.suppress(ValueError, errors.EtcdError),
+            Client([config.local], config.tls) as client,
+        ):
+            self.record(client.metrics(config.local))
 
     def record(self, page: str) -> None:
         """Add a sample from etcd's metrics page. Trigger a hook if the verdict has changed."""
@@ -61,18 +65,18 @@ class DiskWatch:
         was_slow = self._report.exists()
         is_slow = slow >= max(_MIN_SLOW_SYNCS, _SLOW_SHARE * count)
         if is_slow:
-            keeper_files.write(self._report, str(math.ceil(100 * slow / count)))
+            self._report.write(str(math.ceil(100 * slow / count)))
         else:
-            self._report.unlink(missing_ok=True)
+            self._report.remove()
         if is_slow != was_slow:
             self._trigger_hook()
 
 
 def status_note(
-    unit: str, data: pathlib.Path, report: pathlib.Path = keeper_files.SLOW_DISK
+    unit: str, data: pathlib.Path, report: pathlib.Path = keeper_files.SLOW_DISK.path
 ) -> str:
     """Return a note that names the disk of the folder `data` if it is slow, or else ""."""
-    percent = files.read_or_empty(report)
+    percent = keeper_files.SLOW_DISK.at(report).read()
     if not percent.isdigit():
         return ""
     return (

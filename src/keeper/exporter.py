@@ -7,7 +7,6 @@ certificate. On the unit's address, it accepts only the certificates in `keeper_
 
 from __future__ import annotations
 
-import contextlib
 import http.server
 import logging
 import socket
@@ -19,8 +18,8 @@ import urllib.parse
 from typing import TYPE_CHECKING, Any, cast
 
 import background
-from backup import archiver_status, keeper_files
-from backup.standby.status import Status as StandbyStatus
+from backup import archiver_status, keeper_files, keeper_status
+from backup.standby import status as standby_status
 from cluster.model.mode import Role
 from etcd.faults import check_reports, crashes, fault_reports
 from etcd.server import config as etcd_config
@@ -51,8 +50,8 @@ class Exporter:
 
     def __init__(
         self,
-        config: pathlib.Path = keeper_files.CONFIG,
-        status: pathlib.Path = keeper_files.STATUS,
+        config: pathlib.Path = keeper_files.CONFIG.path,
+        status: pathlib.Path = keeper_status.FILE.path,
         tls: pem_files.TLSFiles | None = None,
         sight: Callable[[], Reachability | None] = lambda: None,
         *,
@@ -68,13 +67,13 @@ class Exporter:
         self._tls = tls or etcd_config.tls_files("server")
         self._sight = sight
         self._server: _Server | None = None
-        self._scrapers = config.with_name(keeper_files.SCRAPERS.name) if remote else None
+        self._scrapers = keeper_files.SCRAPERS.beside(config).path if remote else None
         self._task = background.Task("remote-metrics" if remote else "metrics")
         self._last_logged = ""
 
     def apply_config(self) -> None:
         """Listen on the configured port. If the port is in use, the next call tries again."""
-        config = self._read_config()
+        config = keeper_files.CONFIG.at(self._config).read()
         host = keeper_files.METRICS_HOST
         port = config.metrics_port if config else 0
         if self._scrapers:
@@ -103,14 +102,12 @@ class Exporter:
 
     def render_page(self) -> str:
         """Collect the current metrics and return the page."""
-        config = self._read_config()
+        config = keeper_files.CONFIG.at(self._config).read()
         seen = metrics.scrape_etcd(config) if config is not None else None
-        status = keeper_files.Status.read(self._status)
+        status = keeper_status.FILE.at(self._status).read()
         closed = service.blocks_clients() or hiding.is_active()
-        reason = keeper_files.read_reason()
-        archived = archiver_status.Status.read(
-            self._status.with_name(keeper_files.ARCHIVE_STATUS.name)
-        )
+        reason = keeper_files.REASON.read()
+        archived = archiver_status.FILE.beside(self._status).read()
         mode = mode_file.read(self._config).mode
         return metrics.render(
             config,
@@ -122,21 +119,22 @@ class Exporter:
             reason,
             archived,
             config.free_bytes if config is not None else None,
-            (fault_reports.current_stall(), fault_reports.read(fault_reports.DATA).fault),
-            store.read_report(self._status.with_name(keeper_files.MAINTENANCE_REPORT.name)),
+            (fault_reports.current_stall(), fault_reports.DATA.read().fault),
+            store.REPORT.beside(self._status).read(),
             background.failures(),
             mode.paused,
-            StandbyStatus.read() if mode.role is Role.STANDBY else None,
-            deadline.read(self._config.with_name(keeper_files.DEADLINES.name)),
-            check_reports.read(),
-            crashes.read(self._status.with_name(keeper_files.CRASHES.name)),
+            standby_status.FILE.read() if mode.role is Role.STANDBY else None,
+            deadline.FILE.beside(self._config).read(),
+            check_reports.FILE.read(),
+            crashes.FILE.beside(self._status).read(),
         )
 
     def tls_context(self) -> ssl.SSLContext:
         """Return a new TLS context. Each connection gets its own, so renewals apply at once."""
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         tls.minimum_version = ssl.TLSVersion.TLSv1_2
-        if (config := self._read_config()) and config.tls_min_version != etcd_config.TLS_1_2:
+        config = keeper_files.CONFIG.at(self._config).read()
+        if config and config.tls_min_version != etcd_config.TLS_1_2:
             tls.minimum_version = ssl.TLSVersion.TLSv1_3
         tls.set_ciphers(etcd_config.OPENSSL_CIPHERS)
         tls.load_cert_chain(self._tls.cert, self._tls.key)
@@ -145,11 +143,6 @@ class Exporter:
             tls.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # The file has no CAs.
             tls.load_verify_locations(self._scrapers)
         return tls
-
-    def _read_config(self) -> keeper_files.Config | None:
-        with contextlib.suppress(ValueError):  # the keeper has no configuration yet
-            return keeper_files.Config.read(self._config)
-        return None
 
     def _log_once(self, message: str) -> None:
         if message != self._last_logged:

@@ -29,8 +29,10 @@ from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Fence, Stamp
 from etcd.server import config as etcd_config
 from etcd.server import service
-from machine import codec, files, systemd
+from machine import codec, files, state_file, systemd
+from machine.state_file import StateFile
 from tls import generation_uri
+from tls import store as tls_store
 from tls.generation_uri import GenerationId
 
 if TYPE_CHECKING:
@@ -68,23 +70,6 @@ class KnownPeers(msgspec.Struct, frozen=True):
         # Do not sort the keys, because `former` lists the members from oldest to newest.
         return json.dumps(_KNOWN.to_object(self), indent=1) + "\n"
 
-    @classmethod
-    def read(cls, path: pathlib.Path | None = None) -> KnownPeers | None:
-        """Read the file. Return None if it is missing or malformed.
-
-        Raises:
-            errors.UnreadableError: the file exists but cannot be read. It must not be treated as
-                missing, because it is the only record of former members.
-        """
-        try:
-            return _KNOWN.read_json((path or keeper_files.FENCE).read_text())
-        except (FileNotFoundError, ValueError):
-            return None
-        except OSError as error:
-            raise errors.UnreadableError(
-                f"cannot read {path or keeper_files.FENCE}: {error.strerror}"
-            ) from error
-
     @property
     def peers(self) -> dict[str, str]:
         """Current and former members, from peer URL to unit name."""
@@ -97,6 +82,15 @@ _FORMS = {
     "former": codec.Form(sanitize=True, max_items=10_000),
 }
 _KNOWN = codec.Codec(KnownPeers, _FORMS)
+KNOWN_PEERS_FILE = StateFile(
+    state_file.CONFIG_DIR / "fence.json",
+    state_file.json_text(_KNOWN.read_json, KnownPeers.to_json),
+    about="The current and former members, which the keeper checks for a newer generation. It is "
+    "the only record of former members.",
+    if_lost="Nothing is checked until the next full reconcile, and former members are forgotten.",
+    default=None,
+    strict=True,
+)
 
 
 def describe_peer(peers: Mapping[str, str], url: str) -> str:
@@ -111,8 +105,8 @@ class FenceGuard:
         self,
         trigger_hook: Callable[[], object],
         on_removal: Callable[[], object],
-        known: pathlib.Path = keeper_files.FENCE,
-        config: pathlib.Path = keeper_files.CONFIG,
+        known: pathlib.Path = KNOWN_PEERS_FILE.path,
+        config: pathlib.Path = keeper_files.CONFIG.path,
         certificate: pathlib.Path | None = None,
         runs: Callable[[], bool] | None = None,
         stop_etcd: Callable[[], object] | None = None,
@@ -139,7 +133,7 @@ class FenceGuard:
 
     def check(self) -> float:
         """Check once, and return the seconds until the next check."""
-        known = KnownPeers.read(self._known)
+        known = KNOWN_PEERS_FILE.at(self._known).read()
         if known is None:
             return NORMAL_INTERVAL
         root = DataRoot(pathlib.Path(known.root), owner=None)
@@ -185,7 +179,7 @@ class FenceGuard:
         """
         own = GenerationId.of(stamp.generation, stamp.token)
         with contextlib.suppress(OSError, ValueError, KeyError, TypeError):
-            facts = json.loads((self._certificate / "facts.json").read_text())
+            facts = tls_store.FACTS_FILE.inside(self._certificate).load()
             certified = GenerationId.read(map(str, facts["uris"]))
             if certified.token == own.token and certified.number > own.number:
                 return certified
@@ -194,7 +188,7 @@ class FenceGuard:
     def _all_connected(self, known: KnownPeers) -> bool:
         """Whether this unit's etcd is connected to all other members of its cluster."""
         try:
-            config = keeper_files.Config.read(self._config)
+            config = keeper_files.CONFIG.at(self._config).load()
             dialled = connected.connected_peers(config.local, config.tls, _ETCD_TIMEOUT)
         except (OSError, ValueError):
             return False

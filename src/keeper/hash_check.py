@@ -15,7 +15,7 @@ from etcd.client.api import Client
 from etcd.faults import consistency
 
 if __name__ == "__main__":
-    config = keeper_files.Config.read(pathlib.Path(sys.argv[1]))
+    config = keeper_files.CONFIG.at(pathlib.Path(sys.argv[1])).load()
     began = time.monotonic()
     with Client([config.local], config.tls) as client:
         fault = consistency.check_member(client, config.local).fault

@@ -18,7 +18,7 @@ import msgspec
 from msgspec import structs
 
 import errors
-from backup import create, keeper_files, schedule, worker
+from backup import create, keeper_files, keeper_status, schedule, worker
 from backup.keeper_status import LocalStatus
 from backup.local import policy
 from backup.local.store import LocalSnapshot, LocalStore
@@ -57,10 +57,10 @@ class _CancelledError(Exception):
 class Paths(msgspec.Struct, frozen=True):
     """The files that the task shares with the charm and the other tasks."""
 
-    config: pathlib.Path = keeper_files.CONFIG
-    instructions: pathlib.Path = keeper_files.MAINTENANCE_INSTRUCTIONS
-    status: pathlib.Path = keeper_files.STATUS
-    changed: pathlib.Path = keeper_files.SNAPSHOTS_CHANGED
+    config: pathlib.Path = keeper_files.CONFIG.path
+    instructions: pathlib.Path = maintenance_store.INSTRUCTIONS.path
+    status: pathlib.Path = keeper_status.FILE.path
+    changed: pathlib.Path = keeper_files.SNAPSHOTS_CHANGED.path
     lock: pathlib.Path = create.LOCK
 
 
@@ -86,12 +86,11 @@ class LocalSnapshots:
 
     def poll(self) -> None:
         """Free space if necessary, take a snapshot if one is due, and announce any change."""
-        try:
-            config = keeper_files.Config.read(self._paths.config)
-        except ValueError:  # The charm has not configured the keeper yet.
+        config = keeper_files.CONFIG.at(self._paths.config).read()
+        if config is None:  # The charm has not configured the keeper yet.
             return
         store = LocalStore(config.data_root)
-        status = keeper_files.Status.read(self._paths.status)
+        status = keeper_status.FILE.at(self._paths.status).read()
         try:
             self._free_space(config, store)
             if config.takes_local_snapshots(status):
@@ -123,12 +122,12 @@ class LocalSnapshots:
         """Trigger a hook if the snapshots that the charm publishes may have changed."""
         found = {each.id for each in store.read() if each.manifest.revision > 1}
         if found != self._announced:
-            keeper_files.write(self._paths.changed, "")
+            keeper_files.SNAPSHOTS_CHANGED.at(self._paths.changed).write("")
             self._trigger_hook()
         self._announced = found
 
     def _read_hold(self) -> Hold:
-        found = maintenance_store.read_instructions(self._paths.instructions)
+        found = maintenance_store.INSTRUCTIONS.at(self._paths.instructions).read()
         return found.hold if found else Hold.NONE
 
     def _is_restoring(self) -> bool:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import functools
 from typing import TYPE_CHECKING
 
@@ -10,10 +9,12 @@ import msgspec
 from msgspec import structs
 
 from backup import keeper_files
+from backup.standby import credentials
 from cluster.model.mode import Mode, Operation, Stage
 from cluster.model.role_record import RoleRecord
 from keeper.maintenance import store
-from machine import codec, files
+from machine import codec, state_file
+from machine.state_file import StateFile
 
 if TYPE_CHECKING:
     import pathlib
@@ -40,25 +41,32 @@ class _Stored(msgspec.Struct, frozen=True):
 
 _CODEC = codec.Codec(_Stored)
 _parse = functools.lru_cache(1)(_CODEC.read_json)  # Each task reads the file before each step.
+FILE = StateFile(
+    state_file.CONFIG_DIR / "mode.json",
+    state_file.json_text(_parse, _CODEC.to_json),
+    about="The mode as of the last hook, for the keeper and `etcd-admin`.",
+    if_lost="The mode is derived from `standby.json`, `keeper.json` and `maintenance.json`.",
+    default=None,
+    folder_mode=0o755,
+)
 
 
 def write(mode: Mode, record: RoleRecord) -> None:
     """Write the file, if its content has changed."""
-    files.ensure_dir(keeper_files.MODE.parent)
     names = tuple(each.value for each in mode.operations)
     stored = _Stored(structs.replace(mode, operations=()), record, names)
-    files.write(keeper_files.MODE, _CODEC.to_json(stored), 0o644)
+    FILE.write(stored)
 
 
-def read(config: pathlib.Path = keeper_files.CONFIG) -> Content:
+def read(config: pathlib.Path = keeper_files.CONFIG.path) -> Content:
     """Read the file next to `config`. Until a refreshed charm has written it, use older files."""
-    with contextlib.suppress(OSError, ValueError):
-        stored = _parse(config.with_name(keeper_files.MODE.name).read_text())
+    if stored := FILE.beside(config).read():
         known = tuple(o for o in Operation if o.value in stored.operations or stored.mode.has(o))
         return Content(structs.replace(stored.mode, operations=known), stored.record)
-    standby = config.with_name(keeper_files.STANDBY.name).exists()
+    standby = credentials.FILE.beside(config).exists()
     stage = Stage.STANDBY if standby else Stage.OWN_CLUSTER
-    with contextlib.suppress(ValueError):
-        stage = Stage.TAKEOVER if keeper_files.Config.read(config).takeover else stage
-    found = store.read_instructions(config.with_name(keeper_files.MAINTENANCE_INSTRUCTIONS.name))
+    settings = keeper_files.CONFIG.at(config).read()
+    if settings and settings.takeover:
+        stage = Stage.TAKEOVER
+    found = store.INSTRUCTIONS.beside(config).read()
     return Content(Mode(stage, paused=bool(found and found.paused)), RoleRecord())

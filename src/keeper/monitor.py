@@ -80,7 +80,7 @@ class ClusterMonitor:
     def __init__(
         self,
         trigger_hook: Callable[[], object],
-        config: pathlib.Path = keeper_files.CONFIG,
+        config: pathlib.Path = keeper_files.CONFIG.path,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         """Create the monitor. `clock` returns monotonic seconds."""
@@ -109,7 +109,7 @@ class ClusterMonitor:
         The exception is a pause, in which the operator may stop and start etcd by hand.
         """
         try:
-            config = keeper_files.Config.read(self._config)
+            config = keeper_files.CONFIG.at(self._config).load()
             found = probe_members(self._connect(config))
         except (ValueError, OSError, errors.EtcdError):
             self._connected_at = -math.inf  # The port may have changed.

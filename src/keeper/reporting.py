@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING
 import msgspec
 
 import background
-from backup import archiver_status, keeper_files
-from machine import codec, juju_exec
+from backup import archiver_status, keeper_files, keeper_status
+from machine import codec, files, juju_exec, state_file
+from machine.state_file import Durability, StateFile
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -19,12 +20,21 @@ _IDLE_WAIT = 60.0  # seconds after which `deliver` returns, so that its task doe
 
 
 class _FailingTasks(msgspec.Struct, frozen=True):
-    """The content of `keeper_files.TASKS`: the problem of each failing task, by task name."""
+    """The content of `reporting.TASKS_FILE`: the problem of each failing task, by task name."""
 
     failing: dict[str, str] = msgspec.field(default_factory=dict[str, str])
 
 
-_TASKS = codec.Codec(_FailingTasks, {"failing": codec.Form(sanitize=True, max_length=300)})
+_CODEC = codec.Codec(_FailingTasks, {"failing": codec.Form(sanitize=True, max_length=300)})
+TASKS_FILE = StateFile(
+    files.MEMORY / "keeper-tasks.json",
+    state_file.record(_CODEC),
+    about="The keeper's tasks that keep failing.",
+    if_lost="No task is reported as failing.",
+    default=_FailingTasks(),
+    durability=Durability.ATOMIC,
+    folder_mode=0o755,
+)
 
 
 class HookTrigger:
@@ -56,14 +66,14 @@ def report_failures(trigger_hook: Callable[[], object]) -> None:
     """Record which tasks keep failing, and trigger a hook if that set has changed."""
     failing = {name: problem for name, problem in background.failures().items() if problem}
     # Compare only the names. An error's text may differ each time, and must not cause more hooks.
-    if failing.keys() != _TASKS.read_file(keeper_files.TASKS).failing.keys():
-        keeper_files.write(keeper_files.TASKS, _TASKS.to_json(_FailingTasks(failing)))
+    if failing.keys() != TASKS_FILE.read().failing.keys():
+        TASKS_FILE.write(_FailingTasks(failing))
         trigger_hook()
 
 
 def task_problem() -> str:
     """Return the status message for the keeper's failing tasks, or "" if there are none."""
-    failing = _TASKS.read_file(keeper_files.TASKS).failing
+    failing = TASKS_FILE.read().failing
     if not failing:
         return ""
     return (
@@ -74,13 +84,13 @@ def task_problem() -> str:
 
 def backup_problem(now: float) -> str:
     """Return the status message for the backups and the archive, or "" if both are healthy."""
-    status = keeper_files.Status.read(keeper_files.STATUS)
+    status = keeper_status.FILE.read()
     # A restore or a recovery has just replaced the cluster that the status describes.
     with contextlib.suppress(OSError, ValueError):
-        generation = keeper_files.Config.read(keeper_files.CONFIG).generation
+        generation = keeper_files.CONFIG.load().generation
         if status.generation not in (0, generation) and not keeper_files.is_reload_overdue(now):
             return ""
-    archive = archiver_status.Status.read(keeper_files.ARCHIVE_STATUS)
+    archive = archiver_status.FILE.read()
     return keeper_files.unresponsive_message(now) or status.problem_message(
         now, archive.problem_message(now)
     )

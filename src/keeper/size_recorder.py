@@ -16,13 +16,13 @@ if TYPE_CHECKING:
 
 
 def record_size(
-    config_file: pathlib.Path = keeper_files.CONFIG, path: pathlib.Path = trend.FILE
+    config_file: pathlib.Path = keeper_files.CONFIG.path, path: pathlib.Path = trend.FILE.path
 ) -> None:
     """Ask this unit's member for its size, and record it."""
     # The monitor reports an etcd that does not respond. A measurement that is missing for that
     # reason, or because the root disk is full, does no harm.
     with contextlib.suppress(ValueError, OSError, errors.EtcdError):
-        config = keeper_files.Config.read(config_file)
+        config = keeper_files.CONFIG.at(config_file).load()
         with Client([config.local], config.tls) as client:
             status = client.status(config.local)
         trend.record(status.cluster_id, status.db_in_use or status.db_size, time.time(), path)

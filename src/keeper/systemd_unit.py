@@ -7,12 +7,12 @@ import shlex
 
 from msgspec import structs
 
-from backup import keeper_files
+from backup import keeper_files, keeper_status
 from backup.catalog.signing import Keys
-from backup.remote.error_map import RemoteError
 from backup.remote.settings import Settings
 from etcd.server import service
-from machine import files, processes, sandbox, systemd
+from machine import files, processes, sandbox, state_file, systemd
+from machine.state_file import StateFile
 
 UNIT = "etcd-keeper.service"
 ORPHANED_UNIT = "etcd-orphaned.service"
@@ -64,13 +64,13 @@ def ensure(
         keys: the application's signing keys.
         copy: the secondary remote, or None if there is none.
     """
-    for path in (keeper_files.CONFIG.parent, keeper_files.STATUS.parent):
+    for path in (keeper_files.CONFIG.path.parent, keeper_status.FILE.path.parent):
         files.ensure_dir(path)
     _write_settings(keeper_files.REMOTE, settings)
     _write_settings(keeper_files.CHOSEN, None if chosen == settings else chosen)
     _write_settings(keeper_files.COPY, copy)
     if keys:
-        files.write(keeper_files.KEYS, keys.to_json(), 0o600)
+        keeper_files.KEYS.write(keys)
     config = structs.replace(
         config,
         charm_dir=str(charm_dir),
@@ -83,7 +83,7 @@ def ensure(
         if settings
         else "",
     )
-    files.write(keeper_files.CONFIG, config.to_json(), 0o644)
+    keeper_files.CONFIG.write(config)
     text = unit_text(
         charm_dir,
         config.memory,
@@ -98,29 +98,12 @@ def ensure(
         systemd.restart_service(UNIT)
 
 
-def configured_remote() -> Settings | None:
-    """Return the remote that the keeper is configured with, or None."""
-    return _read_settings(keeper_files.REMOTE)
-
-
-def configured_copy_remote() -> Settings | None:
-    """Return the secondary remote that the keeper is configured with, or None."""
-    return _read_settings(keeper_files.COPY)
-
-
-def _write_settings(path: pathlib.Path, settings: Settings | None) -> None:
+def _write_settings(file: StateFile[Settings, None], settings: Settings | None) -> None:
     """Write a remote's settings, or remove the file."""
     if settings is None:
-        path.unlink(missing_ok=True)
+        file.remove()
     else:
-        files.write(path, settings.to_json(), 0o600)
-
-
-def _read_settings(path: pathlib.Path) -> Settings | None:
-    try:
-        return Settings.from_json(path.read_text())
-    except (OSError, RemoteError):
-        return None
+        file.write(settings)
 
 
 def shell_test_absent(path: pathlib.Path) -> str:
@@ -199,7 +182,7 @@ OOMScoreAdjust=300
 # If the kernel kills a child for memory, such as the temporary etcd, the keeper continues.
 OOMPolicy=continue
 
-StateDirectory={keeper_files.STATUS.parent.name}
+StateDirectory={state_file.KEEPER_DIR.name}
 RuntimeDirectory={files.MEMORY.name}
 RuntimeDirectoryPreserve=yes
 {_sandbox(workdir, [each for each in remotes if each], metrics_port)}

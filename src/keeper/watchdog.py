@@ -15,7 +15,7 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
-from backup import keeper_files, schedule, worker
+from backup import keeper_files, keeper_status, schedule, worker
 from cluster.model.view import Fault
 from etcd.client.api import Client
 from etcd.client.comparison import Comparison
@@ -25,7 +25,7 @@ from etcd.faults.check_reports import AgreedHash
 from etcd.server import hiding, service
 from keeper.backups import shared_checks
 from keeper.copy_tracker import CopyTracker
-from machine import files, procfs
+from machine import procfs
 from machine.waiting import Backoff
 
 if TYPE_CHECKING:
@@ -75,17 +75,14 @@ class _Notifier:
 
 def _read_config(path: pathlib.Path) -> keeper_files.Config | None:
     """Return the keeper's configuration, or None while it cannot act as a client of etcd."""
-    try:
-        return None if service.blocks_clients() else keeper_files.Config.read(path)
-    except ValueError:
-        return None
+    return None if service.blocks_clients() else keeper_files.CONFIG.at(path).read()
 
 
 class StallWatchdog:
     """Reads from this unit's member, and diagnoses it when two reads in a row time out."""
 
     def __init__(
-        self, trigger_hook: Callable[[], object], config: pathlib.Path = keeper_files.CONFIG
+        self, trigger_hook: Callable[[], object], config: pathlib.Path = keeper_files.CONFIG.path
     ) -> None:
         self._notifier = _Notifier(trigger_hook)
         self._config = config
@@ -167,27 +164,27 @@ class DataWatchdog:
     def __init__(
         self,
         trigger_hook: Callable[[], object],
-        config: pathlib.Path = keeper_files.CONFIG,
-        status: pathlib.Path = keeper_files.STATUS,
+        config: pathlib.Path = keeper_files.CONFIG.path,
+        status: pathlib.Path = keeper_status.FILE.path,
     ) -> None:
         self._notifier = _Notifier(trigger_hook)
         self._config = config
         self._status = status
         # This time is stored, or the keeper's restarts could postpone the comparison for ever.
-        self._record = status.with_name(keeper_files.DATA_CONFIRMED.name)
-        self._confirmed_at = _read_mtime(self._record)
+        self._record = keeper_files.DATA_CONFIRMED.beside(status)
+        self._confirmed_at = _read_mtime(self._record.path)
         if not self._confirmed_at:
             self._record_confirmation(time.time())
         self._unchecked_at = 0.0  # the Unix time of the last start that was left to the keeper
         # etcd's own check is off for a planned start, and a power cut may have come right after.
-        if files.read_or_empty(self._record) not in ("", procfs.boot_id()):
+        if self._record.read() not in ("", procfs.boot_id()):
             self._unchecked_at = time.time()
         self._copy = CopyTracker(trigger_hook)
         self._was_serving = False  # at the previous check
         self._not_before = 0.0  # monotonic seconds
         self._backoff = Backoff(_HASH_RETRY, HASH_INTERVALS[1])
         self._suspicious = False
-        self._deadline = (last := check_reports.read()).deadline
+        self._deadline = (last := check_reports.FILE.read()).deadline
         self._problem = last.problem
         self._agreed = last.agreed
         self._announced = True  # An earlier keeper process may have announced an overdue check.
@@ -199,7 +196,7 @@ class DataWatchdog:
                 self._compare(config)
             except errors.EtcdError as error:  # Keep the previous fault report.
                 check_reports.write(check_reports.Report(self._deadline, str(error), self._agreed))
-        self._notifier.update(fault_reports.read(fault_reports.DATA).fault)
+        self._notifier.update(fault_reports.DATA.read().fault)
         return _REVISION_INTERVAL
 
     def _compare(self, config: keeper_files.Config) -> None:
@@ -208,7 +205,7 @@ class DataWatchdog:
         self._was_serving = False
         with Client([config.local], config.tls) as online:
             here = online.status(config.local)
-            if fault_reports.read(fault_reports.DATA).member_id != here.member_id:
+            if fault_reports.DATA.read().member_id != here.member_id:
                 fault_reports.write(fault_reports.DATA, fault_reports.Report())
             self._copy.notice_transfer(root, online.metrics(config.local))
             found = online.observe(here)
@@ -252,7 +249,7 @@ class DataWatchdog:
         if a backup has found a difference, or etcd's own check at a start was left to the keeper.
         """
         now = time.time()
-        shared = shared_checks.read(self._status)
+        shared = shared_checks.FILE.beside(self._status).read()
         name = f"{member_id:x}"
         if not hiding.was_used():  # That restart was planned.
             self._unchecked_at = _read_mtime(service.UNCHECKED_CONFIG) or self._unchecked_at
@@ -271,11 +268,11 @@ class DataWatchdog:
         fails verification, or the members' revisions differ and no majority agrees.
         """
         suspicious = comparison.disputed or bool(
-            keeper_files.Status.read(self._status).verification_error
+            keeper_status.FILE.at(self._status).read().verification_error
         )
         new_sign = suspicious and not self._suspicious
         self._suspicious = suspicious
-        reported = fault_reports.read(fault_reports.DATA).fault is not Fault.NONE
+        reported = fault_reports.DATA.read().fault is not Fault.NONE
         due = self._due_at(comparison, member_id) <= time.time() or reported
         return new_sign or (due and time.monotonic() >= self._not_before)
 
@@ -330,5 +327,5 @@ class DataWatchdog:
     def _record_confirmation(self, at: float) -> None:
         self._confirmed_at = at
         with contextlib.suppress(OSError):  # A full disk must not stop the checks.
-            self._record.write_text(procfs.boot_id())
-            os.utime(self._record, (at, at))
+            self._record.write(procfs.boot_id())
+            os.utime(self._record.path, (at, at))

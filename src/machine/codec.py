@@ -23,7 +23,6 @@ from machine import untrusted
 from machine.untrusted import InputError
 
 if TYPE_CHECKING:
-    import pathlib
     from collections.abc import Mapping
 
 _Record = TypeVar("_Record", bound=msgspec.Struct)
@@ -158,13 +157,6 @@ class Codec(Generic[_Record]):
     ) -> _Record:
         """Return the record in `text`. See `read` and `untrusted.json_object`."""
         return self.read(untrusted.json_object(text, limit, depth), **given)
-
-    def read_file(self, path: pathlib.Path) -> _Record:
-        """Return the record in a file, or a record of defaults if the file cannot be read."""
-        try:
-            return self.read_json(path.read_text())
-        except (OSError, ValueError):
-            return self._kind()
 
     def _bounded(self, name: str, value: Any) -> Any:
         """Check a field's value recursively against its bounds, and return the sanitized value."""

@@ -164,7 +164,7 @@ def read(path: pathlib.Path) -> str:
 
 
 def read_or_empty(path: pathlib.Path) -> str:
-    """Return the text of a file that only the charm writes, or "" if it cannot be read."""
+    """Return the text of a configuration or kernel file, or "" if it cannot be read."""
     try:
         return path.read_text()
     except OSError:

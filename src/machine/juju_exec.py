@@ -16,7 +16,8 @@ import types
 from typing import TYPE_CHECKING
 
 import errors
-from machine import files, hook_lock, processes, sandbox, systemd
+from machine import files, hook_lock, processes, sandbox, state_file, systemd
+from machine.state_file import Durability, StateFile
 
 if TYPE_CHECKING:
     import pathlib
@@ -25,10 +26,22 @@ if TYPE_CHECKING:
 FAILED_UNIT = "etcd-failed.service"
 WAKE_UNIT = "etcd-wake.service"
 WAKE_PATH_UNIT = "etcd-wake.path"
-WAKE = files.MEMORY / "wake"
-"""When this file appears, systemd removes it and runs the charm."""
-DUE = files.MEMORY / "wake-due"
-"""The same, for a timer. A later timer replaces this request."""
+WAKE = StateFile(
+    files.MEMORY / "wake",
+    state_file.FLAG,
+    about="A request for a hook. When it appears, systemd removes it and runs the charm.",
+    if_lost="No hook is requested.",
+    default="",
+    durability=Durability.IN_PLACE,
+)
+DUE = StateFile(
+    files.MEMORY / "wake-due",
+    state_file.FLAG,
+    about="The same request as `wake`, from a timer. A later timer replaces it.",
+    if_lost="No hook is requested.",
+    default="",
+    durability=Durability.IN_PLACE,
+)
 
 _KILL_SELF = '/usr/bin/python3 -Ic "import os; os.kill(os.getpid(), 9)"'
 """A command that kills its own process, so a shell that runs it with `exec` dies of a signal.
@@ -87,7 +100,7 @@ def trigger_hook() -> None:
         errors.ToolError: the file cannot be written.
     """
     try:
-        WAKE.touch()
+        WAKE.write("")
     except OSError as error:
         raise errors.ToolError(f"{WAKE} cannot be written: {error.strerror}") from error
 
@@ -98,9 +111,9 @@ def clear_requests() -> None:
     _remove(DUE)
 
 
-def _remove(request: pathlib.Path) -> None:
+def _remove(request: StateFile[str, str]) -> None:
     with contextlib.suppress(OSError):  # A request that stays only costs a hook.
-        request.unlink()
+        request.remove()
 
 
 def render_condition() -> str:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import json
 from typing import TYPE_CHECKING, Any
 
 import records
-from machine import files
+from machine import state_file
+from machine.state_file import StateFile
 from tls import ca, certificate
 from tls.ca import KeyType
 
@@ -30,11 +30,22 @@ class Request(records.Redacted, frozen=True):
     key: bytes
 
 
+FILE = StateFile(
+    state_file.CONFIG_DIR / "tls/request.json",
+    state_file.json_value(dict[str, Any]),
+    about="The signing request for an external CA, with its private key.",
+    if_lost="A new key and request are made.",
+    default=None,
+    mode=0o600,
+    folder_mode=0o755,
+)
+
+
 class Requests:
     """The unit's single signing request, kept in a file that only root can read."""
 
     def __init__(self, path: pathlib.Path):
-        self._path = path
+        self._file = FILE.at(path)
 
     def ensure(
         self,
@@ -63,7 +74,7 @@ class Requests:
             if same_type or (not stored_type and is_signed(stored)):
                 return stored
         request = make(common_name, sans, key_type)
-        text = json.dumps(
+        self._file.write(
             {
                 "for": wanted,
                 "csr": request.csr.decode(),
@@ -71,8 +82,6 @@ class Requests:
                 "key_type": key_type.value,
             }
         )
-        self._path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
-        files.write(self._path, text, 0o600)
         return request
 
     def _read(self) -> tuple[object, Request | None, str]:
@@ -81,7 +90,7 @@ class Requests:
         The key type is "" in a file from an earlier charm revision, which always used `ec`.
         """
         try:
-            raw: dict[str, Any] = json.loads(self._path.read_text())
+            raw = self._file.load()
             request = Request(raw["csr"].encode(), raw["key"].encode())
             return raw["for"], request, str(raw.get("key_type", ""))
         except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):

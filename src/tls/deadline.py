@@ -6,11 +6,11 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from machine import files
+from machine import state_file
+from machine.state_file import StateFile
 from tls import certificate, inventory
 
 if TYPE_CHECKING:
-    import pathlib
     from collections.abc import Iterable
 
 NOTICE_DAYS = 35
@@ -53,14 +53,15 @@ def announced(deadlines: Iterable[Deadline], now: float) -> list[Deadline]:
     return sorted(each for each in deadlines if now >= each.at - each.notice)
 
 
-def write(path: pathlib.Path, deadlines: Iterable[Deadline]) -> None:
-    """Store the deadlines, including those that are not announced yet."""
-    files.write(path, msgspec.json.encode(sorted(deadlines)), 0o600)
-
-
-def read(path: pathlib.Path) -> list[Deadline]:
-    """Return the stored deadlines, or none if the file is missing or malformed."""
-    try:
-        return msgspec.json.decode(path.read_bytes(), type=list[Deadline])
-    except (OSError, msgspec.DecodeError):
-        return []
+FILE = StateFile(
+    state_file.CONFIG_DIR / "deadlines.json",
+    state_file.Format[list[Deadline]](
+        "JSON",
+        lambda data: msgspec.json.decode(data, type=list[Deadline]),
+        lambda deadlines: msgspec.json.encode(sorted(deadlines)),
+    ),
+    about="The expiry dates that the keeper reports, including those that are not announced yet.",
+    if_lost="No expiry is reported until the next full reconcile.",
+    default=list[Deadline](),
+    mode=0o600,
+)

@@ -17,10 +17,19 @@ import re
 import shutil
 import stat
 
-from machine import codec, files, untrusted
+from machine import codec, files, state_file, untrusted
+from machine.state_file import StateFile
 from tls import certificate
 
 ROOT = pathlib.Path("/etc/etcd/tls")
+FACTS_FILE = StateFile(
+    state_file.CONFIG_DIR / "tls/{name}/facts.json",
+    state_file.json_text(untrusted.json_object, lambda facts: json.dumps(facts, sort_keys=True)),
+    about="The properties of a certificate, so that a hook need not parse it.",
+    if_lost="The certificate is parsed again.",
+    default=None,
+    mode=0o600,
+)
 ADMINISTRATORS = ("client", "founder")
 """The names of the certificates that give administrator access to etcd."""
 _NAME = re.compile(r"[a-z]+")
@@ -89,8 +98,7 @@ class Store:
     ) -> certificate.Facts | None:
         """Return a certificate's properties from `facts.json`; None if it is missing or stale."""
         try:
-            text = (self.path(name) / "facts.json").read_text()
-            raw = untrusted.json_object(text)
+            raw = FACTS_FILE.inside(self.path(name)).load()
             if raw.get("digest") == _digest(*published):
                 return _FACTS.read(raw)
         except (FileNotFoundError, ValueError):
@@ -118,7 +126,7 @@ class Store:
         files.write(target / "cert.pem", cert, 0o600)
         files.write(target / "ca.pem", ca, 0o600)
         files.write(target / "key.pem", key, 0o600)
-        files.write(target / "facts.json", json.dumps(record, sort_keys=True), 0o600)
+        FACTS_FILE.inside(target).write(record)
         if (readers := self._readers(name)) is not None:
             self._grant_read(target, readers)
         files.fsync(target)

@@ -16,7 +16,7 @@ import types
 from typing import TYPE_CHECKING
 
 import errors
-from backup import keeper_files
+from backup import keeper_files, keeper_status
 from backup.catalog import compression, listing, manifest, owner, pins
 from backup.catalog.manifest import Manifest
 from backup.catalog.signing import Keys
@@ -448,7 +448,7 @@ def _statuses() -> list[bytes]:
 
 def _read_status(raw: bytes, folder: pathlib.Path) -> None:
     (folder / "s").write_bytes(raw)
-    status = keeper_files.Status.read(folder / "s")
+    status = keeper_status.FILE.at(folder / "s").read()
     status.problem_message(1e9)
     status.summary(1e9)
 

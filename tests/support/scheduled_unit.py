@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 import errors
-from backup import keeper_files, worker
+from backup import keeper_files, keeper_status, worker
 from backup.catalog.signing import Keys
 from backup.continuity.assessment import Stored, assess
 from backup.verify import InconclusiveError, Verification
@@ -127,7 +127,7 @@ class Unit:
         """Replace the scheduler with a new one."""
         places = (self.folder / name for name in ("config", "status", "cache", "lock"))
         self.keeper = BackupScheduler(
-            lambda: self.hooks.append(keeper_files.Status.read(self.folder / "status")),
+            lambda: self.hooks.append(keeper_status.FILE.at(self.folder / "status").read()),
             *places,
             closed=lambda: self.closed,
             down=lambda: self.down,
@@ -136,7 +136,7 @@ class Unit:
 
     @property
     def config(self) -> keeper_files.Config:
-        return keeper_files.Config.read(self.folder / "config")
+        return keeper_files.CONFIG.at(self.folder / "config").load()
 
     def reconfigure(self, **changes: object) -> None:
         config = replace(self.config, **changes)

@@ -7,6 +7,7 @@ import subprocess
 
 from etcd.server import config as etcd_config
 from etcd.server import hold, service
+from support import state_files
 
 
 def redirect(monkeypatch, folder: pathlib.Path) -> None:
@@ -14,10 +15,11 @@ def redirect(monkeypatch, folder: pathlib.Path) -> None:
     for module, names in (
         (service, ("STARTED", "UNCHECKED_CONFIG")),
         (etcd_config, ("LISTENING",)),
-        (hold, ("REQUEST", "CONFIG", "CRL_LINK")),
+        (hold, ("CONFIG", "CRL_LINK")),
     ):
         for name in names:
             monkeypatch.setattr(module, name, folder / getattr(module, name).name)
+    state_files.redirect(monkeypatch, folder, hold.REQUEST)
 
 
 def prepare_start(data_root: pathlib.Path) -> str:

@@ -14,9 +14,13 @@ from backup.restore import firewall
 from cluster.model.view import PeerPort
 from commands import etcd_admin
 from etcd.admin import peer_port
+from hook import unit_status
 from hook.context import local_state, repair_log
 from hook.lifecycle import install, machine_owner
+from keeper import mode_file
 from machine import libraries
+from support import state_files
+from tls import deadline
 
 # Many tests parse the charm's YAML files, or run etcd-admin several times.
 yaml.safe_load = functools.partial(yaml.load, Loader=yaml.CSafeLoader)
@@ -33,22 +37,17 @@ def _skip_fsync(monkeypatch: pytest.MonkeyPatch) -> None:
 def _own_machine(
     monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    monkeypatch.setattr(keeper_files, "REASON", tmp_path_factory.getbasetemp() / "reason")
-    monkeypatch.setattr(keeper_files, "UNIT_STATUS", tmp_path_factory.getbasetemp() / "status")
-    keeper_files.UNIT_STATUS.unlink(missing_ok=True)
-    monkeypatch.setattr(keeper_files, "DEADLINES", tmp_path_factory.getbasetemp() / "deadlines")
-    keeper_files.DEADLINES.unlink(missing_ok=True)
-    monkeypatch.setattr(keeper_files, "MODE", tmp_path_factory.getbasetemp() / "mode.json")
-    monkeypatch.setattr(
-        local_state, "MISSING_MOUNT_FILE", tmp_path_factory.getbasetemp() / "missed"
-    )
-    needrestart = tmp_path_factory.getbasetemp() / "needrestart" / "conf.d" / "etcd-charm.conf"
+    folder = tmp_path_factory.getbasetemp()
+    emptied = unit_status.FILE, deadline.FILE, repair_log.FILE
+    kept = keeper_files.REASON, mode_file.FILE, local_state.MISSING_MOUNT_FILE
+    state_files.redirect(monkeypatch, folder, *emptied, *kept)
+    for file in emptied:
+        file.remove()
+    needrestart = folder / "needrestart" / "conf.d" / "etcd-charm.conf"
     monkeypatch.setattr(libraries, "NEEDRESTART_CONFIG", needrestart)
     monkeypatch.setattr(peer_port, "probe", lambda _: PeerPort.UNREACHABLE)
     monkeypatch.setattr(peer_port, "loses_large_packets", lambda *_: False)
     monkeypatch.setattr(firewall, "_reaches", lambda *_: True)
-    monkeypatch.setattr(repair_log, "FILE", tmp_path_factory.getbasetemp() / "repairs.json")
-    repair_log.FILE.unlink(missing_ok=True)
-    monkeypatch.setattr(install, "_SOURCE_FILE", pathlib.Path("/nonexistent/source"))
+    monkeypatch.setattr(install._SOURCE_FILE, "path", pathlib.Path("/nonexistent/source"))
     monkeypatch.setattr(machine_owner, "claim", lambda *_: False)
     monkeypatch.setattr(machine_owner, "check", lambda *_: None)

@@ -137,8 +137,8 @@ def test_restore_sets_maintenance_status_at_once(
 ):
     """A script that waits for `active` after the action must not see the earlier status."""
     monkeypatch.setattr(service, "DATA_ROOT", tmp_path)
-    monkeypatch.setattr(fast_path, "FILE", tmp_path / "idle.json")
-    fast_path.FILE.write_text("the state of the last healthy hook")
+    monkeypatch.setattr(fast_path.FILE, "path", tmp_path / "idle.json")
+    fast_path.FILE.path.write_text("the state of the last healthy hook")
     detail = RemoteBackup(first_revision=9, revision=5)
     initial_members = (InitialMember("etcd/0", "https://198.18.0.10:2380"),)
     proposal = Generation(2, "two", generation.Source.BACKUP, initial_members, detail)

@@ -69,7 +69,7 @@ def test_own_corrupt_databag_blocks_unit(context: testing.Context):
     after = run(context, testing.State(relations={relation}))
     assert isinstance(after.unit_status, testing.BlockedStatus)
     assert "etcd/0" in after.unit_status.message
-    assert keeper_files.read_reason() == "relation"
+    assert keeper_files.REASON.read() == "relation"
 
 
 def test_old_port_is_closed_after_restart(
@@ -301,14 +301,14 @@ def test_conflicting_timing_options_block_unit(context: testing.Context):
     after = run(context, state(config={"election-timeout": 100}))
     assert isinstance(after.unit_status, testing.BlockedStatus)
     assert "election-timeout=100" in after.unit_status.message
-    assert keeper_files.read_reason() == "configuration"
-    assert keeper_files.read_reason() in reasons.REASONS
+    assert keeper_files.REASON.read() == "configuration"
+    assert keeper_files.REASON.read() in reasons.REASONS
 
 
 def test_missing_certificates_set_waiting_status(context: testing.Context):
     after = run(context, state())
     assert after.unit_status == testing.WaitingStatus("no certificates")
-    assert keeper_files.read_reason() == "certificates"
+    assert keeper_files.REASON.read() == "certificates"
 
 
 @pytest.mark.parametrize("started", [True, False])

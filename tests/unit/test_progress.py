@@ -112,7 +112,7 @@ def test_bar_is_silent_in_a_pipe(capsys):
 
 @pytest.mark.parametrize("own", [None, ops.MaintenanceStatus("restoring")])
 def test_status_is_restored_after_action(monkeypatch, tmp_path, own):
-    monkeypatch.setattr(progress_file, "FILE", tmp_path / "progress.json")
+    monkeypatch.setattr(progress_file.FILE, "path", tmp_path / "progress.json")
     monkeypatch.setattr(progress_status, "_POLL_INTERVAL", 0.001)
     unit, logged = types.SimpleNamespace(status=ops.ActiveStatus("Healthy")), queue.Queue()
     with progress_status.reporting(unit, logged.put):
@@ -126,11 +126,11 @@ def test_status_is_restored_after_action(monkeypatch, tmp_path, own):
 
 
 def test_progress_file_expires(monkeypatch, tmp_path):
-    monkeypatch.setattr(progress_file, "FILE", tmp_path / "progress.json")
+    monkeypatch.setattr(progress_file.FILE, "path", tmp_path / "progress.json")
     report = Report("Downloading", 3 << 30, 8 << 30, elapsed=1.5, left=2.5)
     progress_file.write(report)
     assert progress_file.read() == report
-    os.utime(progress_file.FILE, (0, 0))
+    os.utime(progress_file.FILE.path, (0, 0))
     assert progress_file.read() is None
 
 

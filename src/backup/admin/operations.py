@@ -11,7 +11,7 @@ import msgspec
 from msgspec import structs
 
 import errors
-from backup import create, keeper_files, schedule, secondary, verify, worker
+from backup import create, keeper_files, keeper_status, schedule, secondary, verify, worker
 from backup.admin import folders
 from backup.catalog import listing as backup_listing
 from backup.catalog import pins, repository
@@ -207,7 +207,7 @@ class Operations(msgspec.Struct, frozen=True):
     def _read_tips(self, found: Assessment) -> list[reverted.Tip]:
         tips = reverted.find_backup_tips(found.listing, found.cluster_id)
         # A large archive takes long to list, and the keeper has normally done that.
-        keeper = keeper_files.Status.read(keeper_files.STATUS)
+        keeper = keeper_status.FILE.read()
         if self.archives and not keeper.has_compared_archive(time.time()):
             primary = archive.Archive(self.require_remote(), self.folder)
             # A broken archive must not stop the backups.

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from backup import keeper_files
-from machine import codec
+from machine import codec, state_file
+from machine.state_file import Durability, StateFile
 from values import juju_run
 
 if TYPE_CHECKING:
@@ -51,7 +51,16 @@ class _Seen(msgspec.Struct, frozen=True):
     wrapper: str = ""
 
 
-_SEEN = codec.Codec(_Seen)
+_SEEN = StateFile(
+    state_file.KEEPER_DIR / "folders/{digest}",
+    state_file.record(codec.Codec(_Seen)),
+    about="The backups that this unit has seen in one folder of one remote.",
+    if_lost="If it is missing, the folder is not known to have been in use. If it is damaged, the "
+    "folder was in use, but its backups are unknown.",
+    default=_Seen(),
+    durability=Durability.ATOMIC,
+    folder_mode=0o700,
+)
 
 
 class Remembered(msgspec.Struct, frozen=True):
@@ -96,7 +105,7 @@ class FolderMemory:
     def __init__(self, directory: pathlib.Path, remote: Settings, folder: str) -> None:
         store = [] if remote.path.startswith("/") else _ADDRESS.findall(remote.config)
         self.name = hashlib.sha256(repr((remote.path, folder, store)).encode()).hexdigest()[:16]
-        self._file = directory / self.name
+        self._file = _SEEN.inside(directory, digest=self.name)
         backend = remote.store_options.get("type", "")
         self._is_object_store = backend in _OBJECT_STORES
         # With another password, a `crypt` remote shows another folder of the same bucket.
@@ -111,7 +120,7 @@ class FolderMemory:
         """Return what the file says. `location` names the remote in messages."""
         if not self.is_expected:
             return Remembered(location=location)
-        seen = _SEEN.read_file(self._file)
+        seen = self._file.read()
         return Remembered(seen, location, self._is_object_store and seen.wrapper == self._wrapper)
 
     def expect(self) -> None:
@@ -127,12 +136,12 @@ class FolderMemory:
         newest = next((m.id for m in listing.manifests if m.id in listing.times), "")
         verified = listing.protected_backup is not None
         seen = _Seen(listing.manifests[-1].id, verified, newest, self._wrapper)
-        if seen != _SEEN.read_file(self._file):
+        if seen != self._file.read():
             self._write(seen)
 
     def _write(self, seen: _Seen) -> None:
         with contextlib.suppress(OSError):  # A full disk must not stop the backups.
-            keeper_files.write(self._file, _SEEN.to_json(seen))
+            self._file.write(seen)
 
 
 def _is_later(backup_id: str, other: str) -> bool:

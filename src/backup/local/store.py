@@ -16,15 +16,31 @@ import msgspec
 from backup.catalog.manifest import Manifest
 from backup.local import policy
 from etcd.datadir import root as data_root
-from machine import files
+from machine import files, state_file
+from machine.state_file import StateFile
 
 if TYPE_CHECKING:
     import pathlib
     from collections.abc import Sequence
 
 ID_PREFIX = "local-"
-_MANIFEST = "manifest.json"
-_INTERVAL = "interval"
+_MANIFEST = StateFile(
+    state_file.DATA_DIR / "local-snapshots/{number}/manifest.json",
+    state_file.json_text(Manifest.from_json, Manifest.to_json),
+    about="The manifest of a local snapshot.",
+    if_lost="The snapshot is not listed.",
+    default=None,
+    mode=0o600,
+    untrusted=True,
+)
+_INTERVAL = StateFile(
+    state_file.DATA_DIR / "local-snapshots/{number}/interval",
+    state_file.TEXT,
+    about="The seconds between local snapshots when this one was taken.",
+    if_lost="Six hours are assumed.",
+    default="",
+    mode=0o600,
+)
 _DEFAULT_INTERVAL = 6 * 3600  # seconds; assumed for a snapshot of an earlier charm revision
 
 
@@ -47,14 +63,14 @@ class LocalSnapshot(msgspec.Struct, frozen=True):
     @property
     def interval(self) -> int:
         """The shortest time between two snapshots, in seconds, when this one was taken."""
-        text = files.read_or_empty(self.folder / _INTERVAL)
+        text = _INTERVAL.inside(self.folder).read()
         return int(text) if text.isdecimal() else _DEFAULT_INTERVAL
 
     def update_manifest(self, manifest: Manifest) -> None:
         """Replace the manifest, unless the snapshot has been deleted meanwhile."""
         with contextlib.suppress(FileNotFoundError):
             if self.path.exists():
-                files.write(self.folder / _MANIFEST, manifest.to_json(), 0o600)
+                _MANIFEST.inside(self.folder).write(manifest)
 
     def delete(self) -> None:
         """Delete the snapshot. A hook and the keeper may both do so at the same time."""
@@ -75,7 +91,7 @@ class LocalStore:
         for number in sorted(self._list_numbers(), reverse=True):
             folder = self.path / str(number)
             with contextlib.suppress(OSError, ValueError):
-                each = LocalSnapshot(folder, Manifest.from_json(files.read(folder / _MANIFEST)))
+                each = LocalSnapshot(folder, _MANIFEST.inside(folder).load())
                 if each.path.stat().st_size == each.manifest.stored_size:
                     found.append(each)
         return found
@@ -87,8 +103,8 @@ class LocalStore:
         with stored.rename(part / manifest.file).open("rb") as file:
             os.fchmod(file.fileno(), 0o600)
             os.fsync(file)
-        files.write(part / _MANIFEST, manifest.to_json(), 0o600)
-        files.write(part / _INTERVAL, str(int(interval)), 0o600)
+        _MANIFEST.inside(part).write(manifest)
+        _INTERVAL.inside(part).write(str(int(interval)))
         files.ensure_dir(self.path, 0o700)
         folder = self.path / str(max(self._list_numbers(), default=0) + 1)
         files.rename(part, folder)

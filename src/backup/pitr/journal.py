@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from backup.pitr.archive import Segment
-from machine import files
+from machine import state_file
+from machine.state_file import StateFile
 
 if TYPE_CHECKING:
     import pathlib
@@ -21,8 +22,15 @@ if TYPE_CHECKING:
 
     from backup.pitr.archive import Archive
 
-FILE = "uploads"
-"""The journal's name, next to the archiver's status file."""
+FILE = StateFile(
+    state_file.KEEPER_DIR / "uploads",
+    state_file.TEXT,
+    about="The segments that the running archiver has uploaded. New lines are appended without a "
+    "flush.",
+    if_lost="The keeper lists the archive instead.",
+    default="",
+    mode=0o600,
+)
 _MAX_BYTES = 2 << 20  # about 13,000 lines; the older half is then dropped
 _ONE_REQUEST = 1000  # objects in one page of an S3 listing
 _SEGMENTS_PER_HOUR = 2500
@@ -35,7 +43,8 @@ def append(path: pathlib.Path, segment: Segment) -> None:
         with path.open("a") as file:
             file.write(f"{segment.name} {segment.size}\n")
         if path.stat().st_size > _MAX_BYTES:
-            files.write(path, path.read_text()[_MAX_BYTES // 2 :].partition("\n")[2], 0o600)
+            whole = FILE.at(path)
+            whole.write(whole.load()[_MAX_BYTES // 2 :].partition("\n")[2])
     except OSError:
         discard(path)
 
@@ -43,7 +52,7 @@ def append(path: pathlib.Path, segment: Segment) -> None:
 def discard(path: pathlib.Path) -> None:
     """Delete the journal, so that its readers list the archive."""
     with contextlib.suppress(OSError):
-        path.unlink()
+        FILE.at(path).remove()
 
 
 def read(path: pathlib.Path) -> tuple[Segment, ...]:
@@ -52,7 +61,7 @@ def read(path: pathlib.Path) -> tuple[Segment, ...]:
 
 
 def _lines(path: pathlib.Path) -> list[str]:
-    return files.read_or_empty(path).split("\n")[:-1]  # The last line may be unfinished.
+    return FILE.at(path).read().split("\n")[:-1]  # The last line may be unfinished.
 
 
 def _parse(lines: Sequence[str]) -> tuple[Segment, ...]:

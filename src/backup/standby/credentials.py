@@ -1,4 +1,4 @@
-"""What a standby's keeper knows of its primary, and whether that is current. No I/O."""
+"""What a standby's keeper knows of its primary, and whether that is current."""
 
 from __future__ import annotations
 
@@ -10,6 +10,8 @@ from msgspec import structs
 
 from backup.catalog import signing
 from backup.catalog.signing import Keys
+from machine import codec, state_file
+from machine.state_file import StateFile
 
 if TYPE_CHECKING:
     from backup.standby.documents import Notice
@@ -75,3 +77,14 @@ class Primary(msgspec.Struct, frozen=True):
             return ""
         day = time.strftime("%Y-%m-%d", time.gmtime(due))
         return f"cannot follow the primary's new signing key from {day}. Run `juju refresh` there"
+
+
+FILE = StateFile(
+    state_file.CONFIG_DIR / "standby.json",
+    state_file.record(codec.Codec(Primary)),
+    about="On a standby: the primary's folder and signing keys.",
+    if_lost="The keeper follows no primary until the next full reconcile.",
+    default=None,
+    mode=0o600,
+    folder_mode=0o755,
+)

@@ -18,7 +18,7 @@ from backup.standby.documents import Documents
 from backup.standby.mirror import Mirror, is_needed
 from backup.standby.survey import Survey
 from backup.standby.tracker import SegmentTracker
-from machine import codec, files
+from machine import files
 
 if TYPE_CHECKING:
     import pathlib
@@ -26,9 +26,6 @@ if TYPE_CHECKING:
     from backup.catalog.manifest import Manifest
     from backup.remote import rclone
     from backup.standby.mirror import Point
-
-
-PRIMARY = codec.Codec(Primary)
 
 
 class Follower:
@@ -43,7 +40,8 @@ class Follower:
 
     def __init__(self, remote: rclone.Remote, primary: Primary, workdir: pathlib.Path) -> None:
         self.mirror = Mirror(workdir)
-        self.update = updates.read(self.mirror.path / updates.FILE, primary.keys)
+        self._update_file = updates.MIRRORED_FILE.inside(self.mirror.path)
+        self.update = updates.parse(self._update_file.read(), primary.keys)
         self.primary = primary.updated(self.update)
         self._remote = remote
         self._workdir = workdir
@@ -59,8 +57,7 @@ class Follower:
         if found is not None and updates.supersedes(found, self.update):
             self.update = found
             self.primary = self.primary.updated(found)
-            self.mirror.path.mkdir(mode=0o700, parents=True, exist_ok=True)
-            files.write(self.mirror.path / updates.FILE, found.to_bytes(), 0o600)
+            self._update_file.write(found.to_bytes())
 
     def survey(
         self,

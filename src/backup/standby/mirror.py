@@ -20,7 +20,8 @@ from backup.catalog.manifest import Manifest
 from backup.pitr import auth_history, lease_check, rebuild, recovery_points
 from backup.pitr.archive import Segment
 from etcd.changelog import segment as segment_file
-from machine import files
+from machine import files, state_file
+from machine.state_file import StateFile
 
 if TYPE_CHECKING:
     import pathlib
@@ -29,6 +30,15 @@ if TYPE_CHECKING:
 FOLDER = "standby"
 """The mirror's name in the keeper's working directory."""
 _CLOCK_MARGIN = 600.0  # seconds; a backup and a segment can come from different units
+
+_MANIFEST = StateFile(
+    state_file.DATA_DIR / "backup/standby/{id}.json",
+    state_file.json_text(Manifest.from_json, Manifest.to_json),
+    about="On a standby: the manifest of the primary's newest verified backup.",
+    if_lost="The keeper downloads and verifies a backup again.",
+    default=None,
+    mode=0o600,
+)
 
 
 def is_needed(segment: Segment, base: Manifest) -> bool:
@@ -81,7 +91,7 @@ class Mirror:
         found: list[Manifest] = []
         for path in self.path.glob("*.json"):
             with contextlib.suppress(FileNotFoundError, ValueError):
-                found.append(Manifest.from_json(path.read_text()))
+                found.append(_MANIFEST.at(path).load())
         if not found:
             return None
         base = max(found, key=lambda each: (each.revision, each.id))
@@ -103,7 +113,7 @@ class Mirror:
         files.fsync(verified)
         with self._lock(fcntl.LOCK_EX):
             files.rename(verified, self.path / f"{manifest.id}.db")
-            files.write(self.path / f"{manifest.id}.json", manifest.to_json(), 0o600)
+            _MANIFEST.inside(self.path, id=manifest.id).write(manifest)
             # Manifests go first, so that none is ever left without its snapshot.
             for path in (*self.path.glob("2*.json"), *self.path.glob("2*.db")):
                 if path.stem != manifest.id:

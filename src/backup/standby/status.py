@@ -3,16 +3,12 @@
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING
 
 import msgspec
 
-from backup import keeper_files
 from backup.catalog import listing, manifest
-from machine import codec
-
-if TYPE_CHECKING:
-    import pathlib
+from machine import codec, state_file
+from machine.state_file import Durability, StateFile
 
 PROOF_INTERVAL = 3600.0  # seconds between two proofs, unless a new backup arrives earlier
 LATE_AFTER = 300.0
@@ -53,11 +49,6 @@ class Status(msgspec.Struct, frozen=True):
     export_outdated: bool = False
     key_warning: str = ""
 
-    @classmethod
-    def read(cls, path: pathlib.Path = keeper_files.STANDBY_STATUS) -> Status:
-        """Read the status. Return an empty status if there is none."""
-        return _STATUS.read_file(path)
-
     def to_json(self) -> str:
         """Return the content of the status file."""
         return _STATUS.to_json(self, indent=1)
@@ -93,3 +84,12 @@ class Status(msgspec.Struct, frozen=True):
 
 _MESSAGES = ("remote_error", "shortfall", "backup_error", "proof_error")
 _STATUS = codec.Codec(Status, dict.fromkeys(_MESSAGES, codec.Form(sanitize=True)))
+FILE = StateFile(
+    state_file.KEEPER_DIR / "standby.json",
+    state_file.json_text(_STATUS.read_json, Status.to_json),
+    about="On a standby: what the mirror can restore, and its problems.",
+    if_lost="The standby is not ready until the keeper writes it again.",
+    default=Status(),
+    durability=Durability.ATOMIC,
+    folder_mode=0o755,
+)

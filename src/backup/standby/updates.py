@@ -20,14 +20,23 @@ from backup.catalog.signing import Keys
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from backup.standby import documents, renewal
+from machine import state_file
+from machine.state_file import StateFile
 
 if TYPE_CHECKING:
-    import pathlib
-
     from backup.remote import rclone
 
 FILE = "update.bin"
 _OBJECT = f"{documents.FOLDER}/{FILE}"
+MIRRORED_FILE = StateFile(
+    state_file.DATA_DIR / "backup/standby" / FILE,
+    state_file.BYTES,
+    about="On a standby: the primary's newest update, encrypted.",
+    if_lost="The keeper downloads it again.",
+    default=b"",
+    mode=0o600,
+    folder_mode=0o700,
+)
 _HEADER = b"etcd-update-1\n"
 _NONCE_BYTES = 12
 _MAX_BYTES = 16 << 20
@@ -67,14 +76,6 @@ def parse(data: bytes, keys: Keys) -> Update | None:
     try:
         return msgspec.json.decode(content, type=Update) if content else None
     except msgspec.DecodeError:
-        return None
-
-
-def read(path: pathlib.Path, keys: Keys) -> Update | None:
-    """Return the update in a local file, or None if the file is missing or invalid."""
-    try:
-        return parse(path.read_bytes(), keys)
-    except OSError:
         return None
 
 

@@ -7,14 +7,11 @@ data from clients always appears in quotes, so quoted text is removed.
 
 from __future__ import annotations
 
-import contextlib
 import json
 import re
 from typing import TYPE_CHECKING, Any
 
 from backup import keeper_files
-from backup.remote.error_map import RemoteError
-from backup.remote.settings import Settings
 from machine import untrusted
 from machine.untrusted import InputError
 
@@ -113,10 +110,9 @@ def clean_option(value: Any) -> Any:
 
 def read_secrets() -> Iterator[str]:
     """Yield the credentials of the remotes and the backup signing keys that this unit holds."""
-    yield from (key.value for key in keeper_files.read_keys(keeper_files.KEYS).keys)
-    for path in (keeper_files.REMOTE, keeper_files.CHOSEN, keeper_files.COPY):
-        with contextlib.suppress(OSError, RemoteError):
-            settings = Settings.from_json(path.read_text())
+    yield from (key.value for key in keeper_files.KEYS.read().keys)
+    for file in (keeper_files.REMOTE, keeper_files.CHOSEN, keeper_files.COPY):
+        if settings := file.read():
             options = [line.partition("=")[::2] for line in settings.config.splitlines()]
             for name, value in (*options, *settings.environment):
                 if _SECRET_NAME.search(name) and value.strip().lower() not in _SWITCHES:

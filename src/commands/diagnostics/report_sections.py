@@ -17,7 +17,7 @@ import time
 from typing import TYPE_CHECKING, TypeAlias
 
 import errors
-from backup import keeper_files
+from backup import archiver_status, keeper_files, keeper_status
 from cluster.status import repairs
 from commands.diagnostics import redaction
 from commands.framework.admin_host import AdminHost
@@ -30,6 +30,7 @@ from hook.context import repair_log
 from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import AdminConfig
 from keeper import systemd_unit
+from keeper.maintenance import store as maintenance_store
 from machine import journal_log, juju_exec, processes
 from tls import store
 
@@ -61,10 +62,10 @@ def for_unit(unit: str, since: float) -> Sections:
         "cluster/members.txt": _members,
         "cluster/endpoints.txt": _endpoints,
         "cluster/alarms.txt": lambda: _ask(alarm_list.alarm_list),
-        "status/reason.txt": keeper_files.read_reason,
+        "status/reason.txt": keeper_files.REASON.read,
         "status/repairs.txt": lambda: redaction.clean_message(repairs.to_text(repair_log.read())),
-        "status/keeper.json": functools.partial(_record, keeper_files.STATUS),
-        "status/archive.json": functools.partial(_record, keeper_files.ARCHIVE_STATUS),
+        "status/keeper.json": functools.partial(_record, keeper_status.FILE.path),
+        "status/archive.json": functools.partial(_record, archiver_status.FILE.path),
         "status/maintenance.json": _maintenance,
         "status/certificates.txt": _certificates,
         "status/services.txt": functools.partial(
@@ -73,11 +74,9 @@ def for_unit(unit: str, since: float) -> Sections:
         "config/etcd.conf.yaml": etcd_config.CONFIG.read_text,
         "config/etcd.service": service.UNIT_FILE.read_text,
         "config/start.sh": service.START_SCRIPT.read_text,
-        "config/keeper.json": functools.partial(_record, keeper_files.CONFIG),
-        "config/admin.json": functools.partial(_record, admin_command.CONFIG_FILE),
-        "config/maintenance.json": functools.partial(
-            _record, keeper_files.MAINTENANCE_INSTRUCTIONS
-        ),
+        "config/keeper.json": functools.partial(_record, keeper_files.CONFIG.path),
+        "config/admin.json": functools.partial(_record, admin_command.CONFIG_FILE.path),
+        "config/maintenance.json": functools.partial(_record, maintenance_store.INSTRUCTIONS.path),
         "logs/etcd.log": lambda: redaction.clean_etcd_log(_journal(service.UNIT, start)),
         "logs/keeper.log": lambda: redaction.clean_message(_journal(systemd_unit.UNIT, start)),
         "logs/charm.log": lambda: redaction.clean_message(_juju_log(unit, start)),
@@ -117,9 +116,9 @@ def _endpoints() -> str:
 
 def _maintenance() -> str:
     """Return the keeper's report on automatic maintenance, without clients' key prefixes."""
-    if not keeper_files.MAINTENANCE_REPORT.exists():
-        return f"{keeper_files.MAINTENANCE_REPORT} does not exist"
-    found = json.loads(keeper_files.MAINTENANCE_REPORT.read_text())
+    if not maintenance_store.REPORT.exists():
+        return f"{maintenance_store.REPORT} does not exist"
+    found = json.loads(maintenance_store.REPORT.path.read_text())
     found.pop("contents", None)
     return formatting.to_json(redaction.clean_record(found))
 
@@ -130,9 +129,11 @@ def _metrics() -> str:
     If that page is turned off or unavailable, return etcd's own metrics page.
     """
     with AdminConfig.read().client() as client:
-        with contextlib.suppress(ValueError, errors.EtcdError):
-            if port := keeper_files.Config.read(keeper_files.CONFIG).metrics_port:
-                return client.metrics(etcd_config.url(keeper_files.METRICS_HOST, port))
+        config = keeper_files.CONFIG.read()
+        if config and config.metrics_port:
+            url = etcd_config.url(keeper_files.METRICS_HOST, config.metrics_port)
+            with contextlib.suppress(ValueError, errors.EtcdError):
+                return client.metrics(url)
         return client.metrics(client.endpoints[0])
 
 

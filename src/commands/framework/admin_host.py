@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import pathlib
 import sys
@@ -94,9 +93,8 @@ class AdminHost(msgspec.Struct):
 
     def expiries(self) -> Mapping[str, float]:
         """See `Host`."""
-        with contextlib.suppress(ValueError):  # the keeper is not configured yet
-            return dict(keeper_files.Config.read().certificates)
-        return {}
+        config = keeper_files.CONFIG.read()
+        return dict(config.certificates) if config else {}
 
     def say(self, message: str) -> None:
         """See `Host`."""
@@ -107,6 +105,10 @@ class AdminHost(msgspec.Struct):
 def keeper_config() -> keeper_files.Config:
     """Return the keeper's configuration. Raise BackupError if there is none yet."""
     try:
-        return keeper_files.Config.read()
+        return keeper_files.CONFIG.load()
+    except OSError as error:
+        raise BackupError(
+            f"no backups are configured on this unit: {keeper_files.CONFIG} cannot be read"
+        ) from error
     except ValueError as error:
         raise BackupError(str(error)) from error

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING
 from msgspec import structs
 
 import errors
-from backup import archiver_status, keeper_files
+from backup import archiver_status, keeper_files, keeper_status
 from backup.admin import current_status
 from backup.admin.current_status import CurrentStatus
 from backup.catalog import listing, manifest
 from backup.local.store import LocalStore
-from backup.standby.status import Status as StandbyStatus
+from backup.standby import status as standby_status
 from cluster.model import advisory, generation, upgrade_record, versions
 from cluster.model.advisory import Advisory, Topic
 from cluster.model.mode import Stage
@@ -55,13 +55,13 @@ def health(host: Host) -> CommandResult:
         return _standby_health(host, now, extra)
     if mode.stage is Stage.PROMOTION or (mode.orders and not host.config.endpoints):
         text = "No member serves clients. See juju status"
-        keys = {"healthy": "false", "reason": keeper_files.read_reason(), **extra}
+        keys = {"healthy": "false", "reason": keeper_files.REASON.read(), **extra}
         return _report_without_cluster(host, text, keys, ok=False)
     return _check_cluster(host, extra, now)
 
 
 def _standby_health(host: Host, now: float, extra: dict[str, str]) -> CommandResult:
-    found = StandbyStatus.read()
+    found = standby_status.FILE.read()
     reason, text = standby_unit.describe(found, now)
     ok = reason == standby_unit.READY
     keys = {"healthy": str(ok).lower(), "reason": reason, **extra}
@@ -78,9 +78,7 @@ def _check_cluster(host: Host, mode_keys: Mapping[str, str], now: float) -> Comm
     """Check the cluster and this unit. `mode_keys` are the results that describe the mode."""
     unit = generation.unit_name(host.config.member)
     days = {name: int((end - now) // certificate.DAY) for name, end in host.expiries().items()}
-    config = None
-    with contextlib.suppress(ValueError):  # the keeper is not configured yet
-        config = keeper_files.Config.read()
+    config = keeper_files.CONFIG.read()
     with host.client() as client:
         found = admin_health.check_health(
             client, host.config.quota, days, config.free_bytes if config else None
@@ -92,12 +90,12 @@ def _check_cluster(host: Host, mode_keys: Mapping[str, str], now: float) -> Comm
         extra["data-check"] = overdue
     remedy = describe_upgrade(found.version, host.application)
     found = structs.replace(found, upgrade_remedy=remedy, memory=etcd_host.measure_memory())
-    saved = unit_status.read_saved()
+    saved = unit_status.FILE.read()
     # The advice on the version also covers the other members, and names the risk.
     advice = [each for each in saved.advisories if each.topic is not Topic.OUTDATED]
     advice += [Advisory(Topic.OUTDATED, found.version_advice), *advisories.check_machine(unit)]
     verdict, *facts = found.to_text().split("\n")
-    keys = {**found.to_results(), **extra, "reason": found.reason(keeper_files.read_reason())}
+    keys = {**found.to_results(), **extra, "reason": found.reason(keeper_files.REASON.read())}
     head = [verdict, *_list_next_steps(found, saved, unit)]
     return _to_result(head, advice, [*facts, *_describe_extra(extra)], keys, ok=found.healthy)
 
@@ -107,7 +105,7 @@ def _report_without_cluster(
 ) -> CommandResult:
     """Return the report of a unit that has no cluster to check, such as a standby."""
     unit = generation.unit_name(host.config.member)
-    advice = [*unit_status.read_saved().advisories, *advisories.check_machine(unit)]
+    advice = [*unit_status.FILE.read().advisories, *advisories.check_machine(unit)]
     return _to_result([verdict], advice, [], keys, ok=ok)
 
 
@@ -121,9 +119,9 @@ def _to_result(
 
 
 def _describe_backups(config: keeper_files.Config | None, cluster_id: int) -> dict[str, str]:
-    current = CurrentStatus(keeper_files.Status.read())
+    current = CurrentStatus(keeper_status.FILE.read())
     if config:
-        elsewhere = not archiver_status.Status.read().is_active(time.time())
+        elsewhere = not archiver_status.FILE.read().is_active(time.time())
         current = current_status.read(config, current.status, cluster_id, with_archive=elsewhere)
     status = current.status
     now = time.time()
@@ -131,7 +129,7 @@ def _describe_backups(config: keeper_files.Config | None, cluster_id: int) -> di
     local = describe_local_snapshots(config, status, now) if config else ""
     if config and local and config.off:
         text = "Scheduled backups to the remote are off" if config.remote else _NO_REMOTE
-    archived = archiver_status.Status.read().summary(now, status)
+    archived = archiver_status.FILE.read().summary(now, status)
     found = {"backups": "; ".join(filter(None, (text, archived)))}
     return found | ({"local-snapshots": local} if local else {})
 
@@ -185,7 +183,7 @@ def describe_upgrade(version: str, application: str) -> str:
 def describe_overdue_checks(client: Client, health: Health, own: str, now: float) -> str:
     """Return a line for each member whose check is overdue. `own` names this unit's member."""
     lines: list[str] = []
-    report = check_reports.read()
+    report = check_reports.FILE.read()
     if seconds := report.overdue(now):
         late = listing.format_duration(seconds)
         lines.append(f"the check of {own}'s data is overdue by {late}: {report.cause}")

@@ -11,7 +11,7 @@ from etcd.server import service
 from hook.backups import fencing
 from hook.context.unit import Node
 from keeper import fencing as keeper_fencing
-from keeper.fencing import KnownPeers
+from keeper.fencing import KNOWN_PEERS_FILE
 from values import juju_run
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ def check_other_members(node: Node, chosen: str) -> tuple[dict[str, str], str]:
 
     The recovery needs the machine of the `chosen` unit, so the advice is never to switch it off.
     """
-    known = KnownPeers.read()
+    known = KNOWN_PEERS_FILE.read()
     members: Mapping[str, str] = known.members if known is not None else {}
     without_address: list[str] = []
     if not members:

@@ -16,8 +16,8 @@ from backup.catalog import listing, manifest
 from backup.pitr import auth_history
 from backup.remote.error_map import RemoteError
 from backup.standby import credentials
+from backup.standby import status as standby_status
 from backup.standby.follower import Follower
-from backup.standby.status import Status
 from cluster.access.model import ROLE_PREFIX
 from cluster.model import rotation_record
 from cluster.model.role_record import Order
@@ -136,7 +136,7 @@ def _list_stranded(node: Node, export: exports.Export) -> list[str]:
 
 def _preview(follower: Follower, peers: Peers, *, rehearsal: bool) -> _Preview:
     """Bring this unit's mirror up to date if the remote responds, and judge the result."""
-    status = Status.read()
+    status = standby_status.FILE.read()
     survey = None
     obstacles = list[str]()
     try:

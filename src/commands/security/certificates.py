@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 
 from msgspec import structs
 
-from backup import keeper_files
 from commands.framework import registry
 from commands.framework.result import CommandResult
 from etcd.admin import formatting
@@ -24,7 +23,7 @@ def _certificates(host: ActionHost) -> CommandResult:
     found = list_certificates(host.node.certificates)
     relation_id = charm.certificates.relation_id
     now = time.time()
-    if near := deadline.announced(deadline.read(keeper_files.DEADLINES), now):
+    if near := deadline.announced(deadline.FILE.read(), now):
         text = "\n".join(each.describe(now) for each in near)
         found = structs.replace(found, results={"deadlines": text})
     if not deployment.inherits_client_trust(charm.model.config, charm.peers, relation_id):

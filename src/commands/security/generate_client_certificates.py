@@ -79,8 +79,9 @@ def inherited_ca(host: ActionHost) -> CA | None:
     if host.mode.stage is not Stage.STANDBY:
         return None
     found = export.read(host.charm.model, node)
-    path = Mirror(host.charm.build_backups(node).workdir).path / updates.FILE
-    cas = export.promoted_cas(node.peers, merging.apply(found, updates.read(path, found.keys)))
+    mirrored = updates.MIRRORED_FILE.inside(Mirror(host.charm.build_backups(node).workdir).path)
+    update = updates.parse(mirrored.read(), found.keys)
+    cas = export.promoted_cas(node.peers, merging.apply(found, update))
     return cas.client
 
 

@@ -20,7 +20,8 @@ from typing import IO, TYPE_CHECKING
 
 import errors
 from cluster.analysis import routing
-from machine import files, juju_exec
+from machine import files, juju_exec, state_file
+from machine.state_file import StateFile
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable
@@ -29,15 +30,20 @@ log = logging.getLogger(__name__)
 
 ANSWER_WAIT = 30.0  # seconds for the leader to answer a request
 _POLL_INTERVAL = 0.2  # seconds
-_ANSWER = "load-balancer"
-"""The file that exists while a load balancer is related. It lists the drained members."""
+ANSWER_FILE = StateFile(
+    files.MEMORY / "load-balancer",
+    state_file.TEXT,
+    about="The members that the Juju leader has taken out of the load balancer.",
+    if_lost="No load balancer is related.",
+    default=None,
+)
 _REQUEST = "drain-"
 """The prefix of the files that each hold the name of a member to drain."""
 
 
 def is_balanced() -> bool:
     """Return whether a load balancer is related, as of this unit's last hook."""
-    return (files.MEMORY / _ANSWER).exists()
+    return ANSWER_FILE.exists()
 
 
 @contextlib.contextmanager
@@ -91,13 +97,12 @@ def record_answer(members: Iterable[str] | None) -> None:
 
     Call this from a hook. Pass None if no load balancer is related.
     """
-    path = files.MEMORY / _ANSWER
     # If the file cannot be written, drain requests time out or are not made at all.
     with contextlib.suppress(OSError):
         if members is None:
-            path.unlink(missing_ok=True)
+            ANSWER_FILE.remove()
         else:
-            files.write(path, " ".join(members))
+            ANSWER_FILE.write(" ".join(members))
 
 
 @contextlib.contextmanager
@@ -119,9 +124,8 @@ def _open_request(member: str) -> Generator[IO[str]]:
 def _await_answer(member: str) -> None:
     until = time.monotonic() + ANSWER_WAIT
     while time.monotonic() < until:
-        try:
-            answer = (files.MEMORY / _ANSWER).read_text()
-        except OSError:
+        answer = ANSWER_FILE.read()
+        if answer is None:
             return  # The load balancer was removed meanwhile.
         if member in answer.split():
             time.sleep(routing.DRAIN_DELAY)

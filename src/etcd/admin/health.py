@@ -359,7 +359,7 @@ def check_health(
     clusters = {s.cluster_id for s in statuses}
     if len(clusters) > 1:
         problem = "the endpoints belong to different clusters"
-    reported = fault_reports.read(fault_reports.DATA)
+    reported = fault_reports.DATA.read()
     own = next((m for m in members if m.id == reported.member_id), None)
     if own is not None and not (comparison and (comparison.conflicts or comparison.hashes)):
         problem = problem or (

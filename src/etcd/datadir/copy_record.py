@@ -6,16 +6,10 @@ start time and the count together. The record stays with the data, and only the 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import msgspec
 
-from machine import codec, files
-
-if TYPE_CHECKING:
-    import pathlib
-
-_FILE = "copies.json"
+from machine import codec, state_file
+from machine.state_file import StateFile
 
 
 class CopyRecord(msgspec.Struct, frozen=True):
@@ -32,15 +26,11 @@ class CopyRecord(msgspec.Struct, frozen=True):
     inode: int = 0
 
 
-_CODEC = codec.Codec(CopyRecord)
-
-
-def read(current: pathlib.Path) -> CopyRecord:
-    """Return the record of the data in `DataRoot.current`, which is empty if there is none."""
-    return _CODEC.read_file(current / _FILE)
-
-
-def write(current: pathlib.Path, record: CopyRecord) -> None:
-    """Replace the record if it has changed."""
-    if record != read(current):
-        files.write(current / _FILE, _CODEC.to_json(record), 0o600)
+FILE = StateFile(
+    state_file.DATA_DIR / "current/copies.json",
+    state_file.record(codec.Codec(CopyRecord)),
+    about="The last copy of the raft leader's database that was compared with the other members.",
+    if_lost="Any copy that etcd reports counts as not compared.",
+    default=CopyRecord(),
+    mode=0o600,
+)

@@ -14,10 +14,17 @@ from cluster.analysis.identity import DataIds
 from cluster.model.view import DiskFacts
 from etcd.storage import bbolt, bbolt_live, wal
 from etcd.storage.bbolt import FormatError
-from machine import files
+from machine import files, state_file
+from machine.state_file import StateFile
 
-CLOSED_MARKER = "closed"
-"""A file next to `etcd/` that makes the systemd unit start etcd with client access blocked."""
+CLOSED_MARKER = StateFile(
+    state_file.DATA_DIR / "current/closed",
+    state_file.FLAG,
+    about="Makes the start script start etcd with client access blocked.",
+    if_lost="Clients may connect.",
+    default="",
+    mode=0o600,
+)
 ETCD_DIR = "etcd"
 _RAFT_SNAPSHOT = re.compile(r"[0-9a-f]{16}-([0-9a-f]{16})\.snap")  # term and index
 _TRANSIENT_ERRNOS = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN, errno.EINTR)
@@ -174,7 +181,7 @@ def _read_error(what: str, error: Exception) -> errors.EtcdError:
 def remove_closed_marker(folder: pathlib.Path) -> bool:
     """Unblock client access to the data in `folder`; return whether it was blocked."""
     try:
-        (folder / CLOSED_MARKER).unlink()
+        CLOSED_MARKER.inside(folder).path.unlink()
     except FileNotFoundError:
         return False
     files.fsync(folder)

@@ -15,13 +15,21 @@ import errors
 from etcd.datadir import inspection, ownership
 from etcd.datadir import stamp as data_stamp
 from etcd.datadir.stamp import Stamp
-from machine import files, untrusted
+from machine import files, state_file, untrusted
+from machine.state_file import StateFile
 
 if TYPE_CHECKING:
     import pathlib
 
-METADATA_FILE = "kept.json"
-"""The file that records when and why the data was moved aside."""
+METADATA_FILE = StateFile(
+    state_file.DATA_DIR / "kept/{name}/kept.json",
+    state_file.json_text(untrusted.json_object, json.dumps),
+    about="When and why the data was moved aside.",
+    if_lost="The data is listed without those details.",
+    default=dict[str, Any](),
+    mode=0o600,
+    untrusted=True,
+)
 
 
 class RetainedData(msgspec.Struct, frozen=True):
@@ -37,16 +45,14 @@ def write_metadata(folder: pathlib.Path, stamp: Stamp | None, reason: str) -> st
     """Record when and why `folder` is moved aside; return its new directory name."""
     now = datetime.datetime.now(datetime.timezone.utc)
     metadata = {"at": now.isoformat(timespec="seconds"), "reason": reason}
-    files.write(folder / METADATA_FILE, json.dumps(metadata), 0o600)
+    METADATA_FILE.inside(folder).write(metadata)
     origin = f"g{stamp.generation}-{stamp.token[:8]}" if stamp else "g0-unknown"
     return f"{now:%Y%m%dT%H%M%S}.{now.microsecond:06d}Z-{origin}"
 
 
 def read(path: pathlib.Path) -> RetainedData:
     """Return the description of retained data, without any details that cannot be read."""
-    metadata: dict[str, Any] = {}
-    with contextlib.suppress(OSError, ValueError):
-        metadata = untrusted.json_object(files.read(path / METADATA_FILE))
+    metadata = METADATA_FILE.inside(path).read()
     stamp = None
     with contextlib.suppress(errors.DataError, errors.UnreadableError):
         stamp = data_stamp.read_stamp(path)

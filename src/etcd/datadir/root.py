@@ -26,12 +26,20 @@ from etcd.datadir import copy_record, inspection, ownership, retained
 from etcd.datadir import stamp as data_stamp
 from etcd.datadir.retained import RetainedData
 from etcd.datadir.stamp import Fence, Stamp
-from machine import disks, files
+from machine import disks, files, state_file
+from machine.state_file import StateFile
 
 if TYPE_CHECKING:
     import pathlib
 
-_UNCHECKED_COPY = "unchecked-copy"
+_UNCHECKED_COPY = StateFile(
+    state_file.DATA_DIR / "current/unchecked-copy",
+    state_file.FLAG,
+    about="Marks data that came from the raft leader, and has not been compared since.",
+    if_lost="The data counts like that of any other member.",
+    default="",
+    mode=0o600,
+)
 _PART = ".part"
 WORK_DIRS = ("fetched", "backup", "trial")
 """Directories for temporary files in the data root. Their contents can always be recreated."""
@@ -171,15 +179,18 @@ class DataRoot:
         """
         with files.open_directory(self.current) as folder:
             with os.fdopen(
-                os.open(data_stamp.STAMP_FILE, os.O_RDONLY | os.O_NOFOLLOW, dir_fd=folder)
+                os.open(
+                    data_stamp.STAMP_FILE.path.name, os.O_RDONLY | os.O_NOFOLLOW, dir_fd=folder
+                )
             ) as file:
                 if Stamp.from_json(file.read()).token != token:
                     return False
             flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW
-            marker = os.open(data_stamp.FENCE_FILE, flags, 0o644, dir_fd=folder)
+            declared = data_stamp.FENCE_FILE
+            marker = os.open(declared.path.name, flags, declared.mode, dir_fd=folder)
             # The write may fail on a full disk. An empty fence file still stops etcd starting.
             with contextlib.suppress(OSError):
-                os.write(marker, fence.to_json().encode())
+                os.write(marker, declared.format.encode(fence))
                 os.fsync(marker)
             os.close(marker)
             os.fsync(folder)
@@ -187,9 +198,8 @@ class DataRoot:
 
     def read_fence(self) -> Fence | None:
         """Return why etcd is barred from starting on the current data, or None if it is not."""
-        path = self.current / data_stamp.FENCE_FILE
         try:
-            return Fence.from_json(path.read_text())
+            return data_stamp.FENCE_FILE.inside(self.current).load()
         except FileNotFoundError:
             return None
         except (OSError, ValueError):
@@ -204,7 +214,7 @@ class DataRoot:
         Call this only if the leader's `Generation` record names this data as the current cluster's
         again, as it does after a restore is rolled back.
         """
-        (self.current / data_stamp.FENCE_FILE).unlink(missing_ok=True)
+        data_stamp.FENCE_FILE.inside(self.current).remove()
 
     def create_current(self, stamp: Stamp, *, closed: bool = False) -> pathlib.Path:
         """Create `current/` with a `stamp.json` and no data, and return etcd's directory in it.
@@ -237,18 +247,18 @@ class DataRoot:
 
     def is_unchecked_copy(self) -> bool:
         """Return whether the data came from the raft leader, and has not been compared since."""
-        return os.path.lexists(self.current / _UNCHECKED_COPY)
+        return os.path.lexists(_UNCHECKED_COPY.inside(self.current).path)
 
     def set_unchecked_copy(self, unchecked: bool) -> None:
         """Create or remove the marker for `is_unchecked_copy`, which stays with the data."""
         if unchecked:
-            files.write(self.current / _UNCHECKED_COPY, "", 0o600)
+            _UNCHECKED_COPY.inside(self.current).write("")
         else:
-            (self.current / _UNCHECKED_COPY).unlink(missing_ok=True)
+            _UNCHECKED_COPY.inside(self.current).remove()
 
     def blocks_clients(self) -> bool:
         """Return whether client access to the current data is blocked."""
-        return (self.current / inspection.CLOSED_MARKER).exists()
+        return inspection.CLOSED_MARKER.inside(self.current).exists()
 
     def unblock_clients(self) -> bool:
         """Allow client access from etcd's next start; return whether it was blocked."""
@@ -457,7 +467,7 @@ class DataRoot:
             blocks_clients=self.blocks_clients(),
             full=disks.describe_full(self.path),
             unchecked_copy=self.is_unchecked_copy(),
-            checked_transfers=copy_record.read(self.current).checked,
+            checked_transfers=copy_record.FILE.inside(self.current).read().checked,
         )
 
     def _part(self, token: str) -> pathlib.Path:
@@ -480,7 +490,7 @@ class DataRoot:
                 f"This unit has no etcd data for the cluster generation with token {token[:8]}"
             )
         files.rename(source, self.current)
-        (self.current / retained.METADATA_FILE).unlink(missing_ok=True)
+        retained.METADATA_FILE.inside(self.current).remove()
         return True
 
     def _create_stamped(
@@ -489,8 +499,8 @@ class DataRoot:
         self.ensure()
         (part / inspection.ETCD_DIR).mkdir(mode=ownership.OWNER_ONLY, parents=True)
         if closed:
-            files.write(part / inspection.CLOSED_MARKER, "open: etcd-admin open\n", 0o600)
-        files.write(part / data_stamp.STAMP_FILE, stamp.to_json(), 0o600)
+            inspection.CLOSED_MARKER.inside(part).write("open: etcd-admin open\n")
+        data_stamp.STAMP_FILE.inside(part).write(stamp)
         ownership.grant_to_etcd(part, self.owner)
         return part
 

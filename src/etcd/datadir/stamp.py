@@ -12,16 +12,13 @@ import msgspec
 
 import errors
 from cluster.model.view import Fenced
-from machine import codec, files
+from machine import codec, files, state_file
+from machine.state_file import Durability, StateFile
 
 if TYPE_CHECKING:
     import pathlib
 
     from cluster.model.generation import Generation
-
-STAMP_FILE = "stamp.json"
-FENCE_FILE = "fenced"
-"""While this file exists, systemd does not start etcd on the data; see `keeper.fencing`."""
 
 
 class Stamp(msgspec.Struct, frozen=True):
@@ -93,6 +90,26 @@ class Fence(msgspec.Struct, frozen=True):
 
 _STAMP = codec.Codec(Stamp)
 _FENCE = codec.Codec(Fence)
+STAMP_FILE = StateFile(
+    state_file.DATA_DIR / "current/stamp.json",
+    state_file.json_text(Stamp.from_json, Stamp.to_json),
+    about="The generation and the member that the data belongs to.",
+    if_lost="The data is moved aside. If the file is only unreadable, the data stays and the hook "
+    "retries.",
+    default=None,
+    mode=0o600,
+    untrusted=True,
+)
+FENCE_FILE = StateFile(
+    state_file.DATA_DIR / "current/fenced",
+    state_file.json_text(Fence.from_json, Fence.to_json),
+    about="Why systemd must not start etcd on the data. It is flushed, and counts even if a full "
+    "disk leaves it empty.",
+    if_lost="If it is missing, etcd may start. If it is damaged, the next generation is taken to "
+    "have replaced the data.",
+    default=None,
+    durability=Durability.IN_PLACE,
+)
 
 
 def read_stamp(folder: pathlib.Path) -> Stamp:
@@ -102,12 +119,13 @@ def read_stamp(folder: pathlib.Path) -> Stamp:
         errors.DataError: the stamp is missing or malformed, so the data will be moved aside.
         errors.UnreadableError: the stamp is temporarily unreadable, so the data must be kept.
     """
+    file = STAMP_FILE.inside(folder)
     try:
-        return Stamp.from_json(files.read(folder / STAMP_FILE))
+        return file.load()
     except (OSError, ValueError) as error:
         if isinstance(error, OSError) and error.errno not in files.NO_FILE:
             raise errors.UnreadableError(
-                f"Cannot read {folder / STAMP_FILE}: {error.strerror}. The data is unchanged"
+                f"Cannot read {file}: {error.strerror}. The data is unchanged"
             ) from error
         raise errors.DataError(
             f"the data in {folder} has no valid stamp.json, the file that says which cluster it "

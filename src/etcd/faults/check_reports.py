@@ -12,13 +12,12 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from etcd.client.comparison import HashKV
-from machine import codec, files
+from machine import codec, files, state_file
+from machine.state_file import StateFile
 
 if TYPE_CHECKING:
     from etcd.client.api import Client
 
-FILE = files.MEMORY / "data-check.json"
-"""It is in memory, because a full disk is a likely reason for an overdue check."""
 _TTL = 3600  # seconds; the keeper does not renew the lease during a comparison
 
 
@@ -55,18 +54,20 @@ class Report(msgspec.Struct, frozen=True):
 
 FORMS = {"compact_revision": codec.Form(minimum=-1), "problem": codec.Form(sanitize=True)}
 """The limits for records with a hash, whose compact revision is -1 before the first compaction."""
-_REPORT = codec.Codec(Report, FORMS)
-
-
-def read() -> Report:
-    """Return the keeper's report, or an empty report if there is none."""
-    return _REPORT.read_file(FILE)
+FILE = StateFile(
+    files.MEMORY / "data-check.json",
+    state_file.record(codec.Codec(Report, FORMS)),
+    about="When the check of this member's data is overdue. It is in memory, because a full disk "
+    "is a likely reason for that.",
+    if_lost="No check is overdue.",
+    default=Report(),
+)
 
 
 def write(report: Report) -> None:
     """Store a report. A failure is ignored, because it must not stop the checks."""
     with contextlib.suppress(OSError):
-        files.write(FILE, _REPORT.to_json(report))
+        FILE.write(report)
 
 
 def announce(client: Client, member_id: int, *, overdue: bool) -> None:

@@ -19,10 +19,10 @@ from cluster.analysis import wording
 from cluster.model.advisory import Advisory, Topic
 from etcd.server import exit_reason, service
 from etcd.server.exit_reason import FailureKind
-from machine import codec, processes, untrusted
+from machine import codec, processes, state_file, untrusted
+from machine.state_file import Durability, StateFile
 
 if TYPE_CHECKING:
-    import pathlib
     from collections.abc import Iterable, Iterator, Sequence
 
 PERIOD = 86400.0
@@ -49,21 +49,30 @@ class _Log(msgspec.Struct, frozen=True):
 _CODEC = codec.Codec(_Log, {"cause": codec.Form(sanitize=True, max_length=300)})
 
 
+def _parse_log(text: str) -> tuple[Crash, ...]:
+    return _CODEC.read_json(text).crashes
+
+
+def _render_log(crashes: tuple[Crash, ...]) -> str:
+    return _CODEC.to_json(_Log(crashes[-_MAX_KEPT:]))
+
+
+FILE = StateFile(
+    state_file.KEEPER_DIR / "crashes.json",
+    state_file.json_text(_parse_log, _render_log),
+    about="etcd's crashes of the last day, oldest first.",
+    if_lost="The keeper finds them in the journal again when it or etcd next starts.",
+    default=(),
+    durability=Durability.ATOMIC,
+    folder_mode=0o755,
+)
+
+
 class Entry(NamedTuple):
     """A line of the journal, which systemd or etcd wrote at a Unix time."""
 
     at: float
     text: str
-
-
-def read(path: pathlib.Path) -> tuple[Crash, ...]:
-    """Return the stored crashes, oldest first."""
-    return _CODEC.read_file(path).crashes
-
-
-def to_json(crashes: Sequence[Crash]) -> str:
-    """Return the text that `read` parses."""
-    return _CODEC.to_json(_Log(tuple(crashes[-_MAX_KEPT:])))
 
 
 def select_recent(crashes: Iterable[Crash], now: float) -> list[Crash]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import time
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -12,15 +11,9 @@ import errors
 from cluster.model.view import Fault
 from etcd.faults import stall
 from etcd.server import service
-from machine import codec, files, processes
+from machine import codec, files, processes, state_file
+from machine.state_file import StateFile
 
-if TYPE_CHECKING:
-    import pathlib
-
-STALL = files.MEMORY / "stall.json"
-"""Exists while the member serves no reads. The keeper rewrites it every few seconds."""
-DATA = files.MEMORY / "divergence.json"
-"""Exists while the member's data differs from that of other members."""
 _FRESH = 30.0  # seconds for which a report of a stall is valid
 
 
@@ -40,20 +33,29 @@ class Report(msgspec.Struct, frozen=True):
     at: float = 0.0
 
 
-_REPORT = codec.Codec(Report)
+_FORMAT = state_file.record(codec.Codec(Report))
+STALL = StateFile(
+    files.MEMORY / "stall.json",
+    _FORMAT,
+    about="Why the member serves no reads. The keeper rewrites it every few seconds.",
+    if_lost="The member is not stalled.",
+    default=Report(),
+)
+DATA = StateFile(
+    files.MEMORY / "divergence.json",
+    _FORMAT,
+    about="Says that the member's data differs from that of other members.",
+    if_lost="No difference is known.",
+    default=Report(),
+)
 
 
-def read(path: pathlib.Path) -> Report:
-    """Return the report in a file, or a report of no fault if there is none."""
-    return _REPORT.read_file(path) if path.exists() else Report()
-
-
-def write(path: pathlib.Path, report: Report) -> None:
+def write(file: StateFile[Report, Report], report: Report) -> None:
     """Store a report, or remove the file if there is no fault."""
     if report.fault is Fault.NONE:
-        path.unlink(missing_ok=True)
+        file.remove()
     else:
-        files.write(path, _REPORT.to_json(report))
+        file.write(report)
 
 
 def ready_pid() -> int:
@@ -67,7 +69,7 @@ def ready_pid() -> int:
 
 def current_stall() -> Fault:
     """Return why the running etcd process serves no reads, or NONE if no stall is reported."""
-    report = read(STALL)
+    report = STALL.read()
     if report.fault is Fault.NONE or time.monotonic() - report.at > _FRESH:
         return Fault.NONE
     if report.pid != ready_pid():

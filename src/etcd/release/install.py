@@ -16,15 +16,30 @@ import errors
 from etcd.release import staging
 from etcd.server import config as etcd_config
 from etcd.server import hiding, service
-from machine import apt, disks, files, libraries, processes, systemd, users
+from machine import apt, disks, files, libraries, processes, state_file, systemd, users
+from machine.state_file import StateFile
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
 INSTALL_UNIT = "etcd-install.service"
-_PROBLEM = files.MEMORY / "install-problem"  # holds the error of the last attempt
-# This file marks an unfinished installation. It is on disk, so that it survives a reboot.
-_BEGUN = pathlib.Path("/var/lib/etcd-charm/installing")
+_PROBLEM = StateFile(
+    files.MEMORY / "install-problem",
+    state_file.TEXT,
+    about="The error of the last attempt to install etcd. Its mtime delays the next attempt.",
+    if_lost="The last attempt did not fail.",
+    default="",
+    folder_mode=0o755,
+)
+_BEGUN = StateFile(
+    state_file.CHARM_DIR / "installing",
+    state_file.TEXT,
+    about="Marks an unfinished installation, even across a reboot. apt writes `fetched` to it "
+    "once the packages are downloaded.",
+    if_lost="No installation is pending.",
+    default="",
+    folder_mode=0o755,
+)
 _INSTALL_WAIT = 900.0  # seconds that a hook waits for the installation
 _APT_LOCK_TIMEOUT = 600  # seconds; a new machine may be upgrading itself
 _RETRY_SECONDS = 240.0  # seconds before a retry; less than the default update-status interval
@@ -49,16 +64,15 @@ def install(release: pathlib.Path | None, waits: int = apt.LOCK_TIMEOUT) -> bool
     except (errors.EtcdError, OSError) as error:
         record_failure(disks.explain(error))
         return False
-    _PROBLEM.unlink(missing_ok=True)
-    _BEGUN.unlink(missing_ok=True)
+    _PROBLEM.remove()
+    _BEGUN.remove()
     return True
 
 
 def record_failure(why: str) -> None:
     """Record why etcd cannot be installed. The charm retries on `update-status` and at boot."""
     mark_pending()
-    files.ensure_dir(_PROBLEM.parent)
-    files.write(_PROBLEM, why)
+    _PROBLEM.write(why)
     # Create the user anyway, because hooks write TLS keys that it must own.
     users.ensure_user(service.USER, service.DATA_ROOT)
 
@@ -88,14 +102,13 @@ def begin_install(release: pathlib.Path | None, charm_dir: pathlib.Path) -> None
 def failed_recently() -> bool:
     """Return whether the last attempt failed too recently to retry in this hook."""
     with contextlib.suppress(OSError):
-        return 0 <= time.time() - _PROBLEM.stat().st_mtime < _RETRY_SECONDS
+        return 0 <= time.time() - _PROBLEM.path.stat().st_mtime < _RETRY_SECONDS
     return False
 
 
 def mark_pending() -> None:
     """Record that etcd still has to be installed on this machine."""
-    files.ensure_dir(_BEGUN.parent)
-    files.write(_BEGUN, "")
+    _BEGUN.write("")
 
 
 def is_installing() -> bool:
@@ -126,13 +139,13 @@ def _await_install(enough: Callable[[], bool]) -> None:
 
 
 def _fetched() -> bool:
-    return bool(files.read_or_empty(_BEGUN))
+    return bool(_BEGUN.read())
 
 
 def install_problem() -> str:
     """Return why the last installation attempt failed, or "" if it succeeded."""
     if _PROBLEM.exists():
-        return _PROBLEM.read_text()
+        return _PROBLEM.load()
     if _BEGUN.exists():
         return "The installation of etcd was interrupted. The charm will retry"
     return ""

@@ -25,7 +25,8 @@ import errors
 from cluster.model import versions
 from etcd.release import tarball as release_tarball
 from etcd.server import service
-from machine import apt, disks, files
+from machine import apt, disks, files, state_file
+from machine.state_file import StateFile
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
@@ -35,13 +36,22 @@ PACKAGED = pathlib.Path("/usr/bin")
 BUNDLED = pathlib.Path(__file__).resolve().parents[3] / "releases"
 """The charm's folder of bundled releases. Each is a file `etcd-RELEASE.tar.gz`."""
 _PROGRAMS = release_tarball.PROGRAMS
-_RESOURCE_DIGEST = "release.sha256"
-"""The file that holds the digest of the tarball that a release was staged from.
-
-A release from the distribution's package has no such file.
-"""
-_PACKAGE_STATE = "package.seen"
-"""The file that records the sizes and mtimes of the package's binaries when they were staged."""
+_RELEASE_DIR = pathlib.Path("/usr/local/lib/etcd-{release}")
+_RESOURCE_DIGEST = StateFile(
+    _RELEASE_DIR / "release.sha256",
+    state_file.TEXT,
+    about="The digest of the tarball that the release was staged from.",
+    if_lost="If it is missing, the release is from the distribution's package. If it is damaged, "
+    "the tarball is unpacked again.",
+    default="",
+)
+_PACKAGE_STATE = StateFile(
+    _RELEASE_DIR / "package.seen",
+    state_file.TEXT,
+    about="The sizes and mtimes of the package's binaries when they were staged.",
+    if_lost="The package's binaries are staged again.",
+    default=None,
+)
 _DIGEST_LENGTH = 12  # characters of the digest in a release name
 _FOLDER = re.compile(r"etcd-\d+\.\d+\.\d+-[0-9a-f]+")
 _PARTIAL_PREFIX = ".etcd-release-"  # prefix of the directories in which releases are assembled
@@ -122,7 +132,7 @@ def preserve_active() -> None:
     link_commands()
     # Delete the old directory only if the charm created it, as the digest file shows. Otherwise an
     # operator created the link and owns its target.
-    if old is not None and (old / _RESOURCE_DIGEST).exists():
+    if old is not None and _RESOURCE_DIGEST.inside(old).exists():
         shutil.rmtree(old, ignore_errors=True)
 
 
@@ -135,7 +145,7 @@ def stage_packaged() -> str:
 
 def follows_package() -> bool:
     """Return whether the staged release is the distribution's package rather than a tarball."""
-    return not (_staged_link() / _RESOURCE_DIGEST).exists() and (PACKAGED / "etcd").exists()
+    return not _RESOURCE_DIGEST.inside(_staged_link()).exists() and (PACKAGED / "etcd").exists()
 
 
 def package_changed() -> bool:
@@ -156,7 +166,7 @@ def stage(tarball: pathlib.Path) -> str:
     digest = files.sha256(tarball)
     for known in _folders():
         with contextlib.suppress(OSError):
-            if (known / _RESOURCE_DIGEST).read_text().strip() == digest:
+            if _RESOURCE_DIGEST.inside(known).read().strip() == digest:
                 files.replace_symlink(_staged_link(), known)
                 return _linked_release(_staged_link())
     release = unpack(tarball, digest)
@@ -185,7 +195,7 @@ def unpack(tarball: pathlib.Path, digest: str = "") -> str:
                 )
             raise errors.InstallError(message) from error
         if digest:
-            (working / _RESOURCE_DIGEST).write_text(f"{digest}\n")
+            _RESOURCE_DIGEST.inside(working).write(f"{digest}\n")
         files.fsync_tree(working)
         return _finish_release(working, version)
 
@@ -248,7 +258,7 @@ def link_commands() -> None:
 def _is_packaged(release: pathlib.Path) -> bool:
     """Return whether a release was staged from the package's current binaries."""
     with contextlib.suppress(OSError):
-        return (release / _PACKAGE_STATE).read_text() == _package_state()
+        return _PACKAGE_STATE.inside(release).read() == _package_state()
     return False
 
 
@@ -289,7 +299,7 @@ def _folders() -> Iterator[pathlib.Path]:
     file.
     """
     for path in service.INSTALLED.parent.glob("etcd-*"):
-        if _FOLDER.fullmatch(path.name) or (path / _RESOURCE_DIGEST).exists():
+        if _FOLDER.fullmatch(path.name) or _RESOURCE_DIGEST.inside(path).exists():
             yield path
 
 
@@ -300,7 +310,7 @@ def _preserve_binaries(programs: pathlib.Path) -> str:
     """
     with _working_directory() as working:
         seen = _package_state()
-        for name in (*_PROGRAMS, _RESOURCE_DIGEST):
+        for name in (*_PROGRAMS, _RESOURCE_DIGEST.path.name):
             path = (programs / name).resolve()
             if path.is_file():
                 try:
@@ -310,7 +320,7 @@ def _preserve_binaries(programs: pathlib.Path) -> str:
                     files.fsync(working / name)
         release = _finish_release(working, service.version(working / "etcd"))
         if programs == PACKAGED:
-            files.write(folder(release) / _PACKAGE_STATE, seen)
+            _PACKAGE_STATE.inside(folder(release)).write(seen)
         return release
 
 
@@ -327,8 +337,8 @@ def _finish_release(working: pathlib.Path, version: tuple[int, ...]) -> str:
         files.fsync(working)
         files.rename(working, target)
         return release
-    if (working / _RESOURCE_DIGEST).exists():  # the same binaries from a different tarball
-        files.write(target / _RESOURCE_DIGEST, (working / _RESOURCE_DIGEST).read_text())
+    if _RESOURCE_DIGEST.inside(working).exists():  # the same binaries from a different tarball
+        _RESOURCE_DIGEST.inside(target).write(_RESOURCE_DIGEST.inside(working).load())
     _update_tools(working, target)
     return release
 

@@ -22,9 +22,18 @@ import os
 import pathlib
 
 from etcd.server import config as etcd_config
-from machine import files
+from machine import files, state_file
+from machine.state_file import StateFile
 
-REQUEST = files.MEMORY / "hold"
+REQUEST = StateFile(
+    files.MEMORY / "hold",
+    state_file.FLAG,
+    about="Makes the start script start etcd on restored data in a way that lets clients in later "
+    "without a restart.",
+    if_lost="etcd starts with client access blocked, and is restarted to let clients in.",
+    default="",
+    folder_mode=0o755,
+)
 CONFIG = pathlib.Path("/run/etcd/held.conf.yaml")
 """The configuration of an etcd that started on hold. It disappears when that process exits."""
 CRL_LINK = pathlib.Path("/run/etcd/clients.crl")
@@ -37,13 +46,12 @@ def request() -> None:
     to the CRL.
     """
     if etcd_config.CRL.exists():
-        files.ensure_dir(REQUEST.parent)
-        files.write(REQUEST, "")
+        REQUEST.write("")
 
 
 def cancel_request() -> None:
     """Undo `request`. A running etcd is not affected."""
-    REQUEST.unlink(missing_ok=True)
+    REQUEST.remove()
 
 
 def was_used() -> bool:

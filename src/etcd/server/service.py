@@ -19,7 +19,7 @@ from etcd.datadir import inspection, stamp
 from etcd.datadir.root import DataRoot
 from etcd.server import config as etcd_config
 from etcd.server import hold
-from machine import files, libraries, processes, systemd
+from machine import files, libraries, processes, state_file, systemd
 from machine.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ UNCHECKED_CONFIG = STARTED.with_name("unchecked.conf.yaml")
 INSTALLED = pathlib.Path("/usr/local/lib/etcd")  # a link to the active release; see `staging`
 UNIT_DIR = pathlib.Path(__file__).resolve().parents[4]
 """The Juju unit's directory. It disappears when the unit is removed, even by force."""
-DATA_ROOT = pathlib.Path("/var/lib/etcd")
+DATA_ROOT = state_file.DATA_DIR
 KILL_GRACE_SECONDS = 0.4
 """Seconds that etcd gets to exit before it is killed, when all members are stopping.
 
@@ -90,7 +90,7 @@ def ensure_unit(data_root: pathlib.Path) -> bool:
     text = etcd_config.template("etcd.service.j2").render(
         data_root=data_root,
         home=UNIT_DIR,
-        fenced=stamp.FENCE_FILE,
+        fenced=stamp.FENCE_FILE.path.name,
         config=etcd_config.CONFIG,
         script=START_SCRIPT,
         user=USER,
@@ -114,7 +114,7 @@ def render_start_script() -> str:
         environment="' '".join(variables),  # The template has the outer quotes.
         etcd=etcd_config,
         hold=hold,
-        closed=inspection.CLOSED_MARKER,
+        closed=inspection.CLOSED_MARKER.path.name,
         peer_ca=peer_ca,
         client_ca=client_ca,
         started=STARTED,

@@ -12,10 +12,17 @@ import statistics
 
 import msgspec
 
-from machine import files
+from machine import state_file
+from machine.state_file import StateFile
 
-FILE = pathlib.Path("/var/lib/etcd-keeper/sizes")
-"""One line for each measurement: the Unix time, the cluster ID and the bytes in use."""
+FILE = StateFile(
+    state_file.KEEPER_DIR / "sizes",
+    state_file.TEXT,
+    about="One line for each measurement of the database: the Unix time, the cluster ID and the "
+    "bytes in use.",
+    if_lost="Growth is not forecast until there are enough new measurements.",
+    default="",
+)
 INTERVAL = 600.0  # seconds between measurements
 _PERIOD = 86400  # seconds for which measurements are kept
 _MIN_PERIOD = 3600  # seconds of measurements that a trend needs
@@ -28,7 +35,7 @@ class Trend(msgspec.Struct, frozen=True):
     seconds: float
 
 
-def record(cluster_id: int, in_use: int, now: float, path: pathlib.Path = FILE) -> None:
+def record(cluster_id: int, in_use: int, now: float, path: pathlib.Path = FILE.path) -> None:
     """Record how many bytes of the database are in use at the time `now`.
 
     Earlier measurements are dropped if they are too old or were taken before a restore.
@@ -37,10 +44,10 @@ def record(cluster_id: int, in_use: int, now: float, path: pathlib.Path = FILE) 
         OSError: the file cannot be written.
     """
     sizes = [*_read(cluster_id, now, path), (int(now), in_use)]
-    files.write(path, "".join(f"{at} {cluster_id} {size}\n" for at, size in sizes))
+    FILE.at(path).write("".join(f"{at} {cluster_id} {size}\n" for at, size in sizes))
 
 
-def estimate(cluster_id: int, now: float, path: pathlib.Path = FILE) -> Trend | None:
+def estimate(cluster_id: int, now: float, path: pathlib.Path = FILE.path) -> Trend | None:
     """Return the database's growth rate, from a linear fit of its recorded sizes.
 
     Return None if the measurements span less than `_MIN_PERIOD` seconds.
@@ -55,8 +62,8 @@ def estimate(cluster_id: int, now: float, path: pathlib.Path = FILE) -> Trend | 
 
 def _read(cluster_id: int, now: float, path: pathlib.Path) -> list[tuple[int, int]]:
     """Return the time and the size of each recent measurement, or [] if the file is damaged."""
-    with contextlib.suppress(OSError, ValueError):
-        lines = [map(int, line.split()) for line in path.read_text().splitlines()]
+    with contextlib.suppress(ValueError):
+        lines = [map(int, line.split()) for line in FILE.at(path).read().splitlines()]
         return [
             (at, size)
             for at, cluster, size in lines

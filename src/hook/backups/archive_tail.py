@@ -7,7 +7,7 @@ import pathlib
 from typing import TYPE_CHECKING
 
 import errors
-from backup import create, keeper_files
+from backup import create, keeper_files, keeper_status
 from backup.pitr import archive, tail
 from backup.remote.error_map import RemoteError
 from etcd.datadir import inspection
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 
-def archive_tail(kept: RetainedData, config_file: pathlib.Path = keeper_files.CONFIG) -> None:
+def archive_tail(kept: RetainedData, config_file: pathlib.Path = keeper_files.CONFIG.path) -> None:
     """Upload the replaced cluster's last revisions, which the change archive still lacks.
 
     Do nothing if archiving is off.
@@ -30,13 +30,12 @@ def archive_tail(kept: RetainedData, config_file: pathlib.Path = keeper_files.CO
     `kept` is this unit's data of that cluster. The keeper's `config_file` says where it was
     archived.
     """
-    try:
-        config = keeper_files.Config.read(config_file)
-    except ValueError:
+    config = keeper_files.CONFIG.at(config_file).read()
+    if config is None:
         return
     if config.off or not config.archive_interval or kept.stamp is None:
         return
-    if keeper_files.Status.read().write_denial:  # the folder belongs to another application
+    if keeper_status.FILE.read().write_denial:  # the folder belongs to another application
         return
     try:
         remote = config.root()

@@ -8,12 +8,10 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
-from backup import keeper_files
 from cluster.model import generation
 from etcd.server import service
 from keeper import fencing
-from keeper.fencing import KnownPeers
-from machine import files
+from keeper.fencing import KNOWN_PEERS_FILE, KnownPeers
 from tls import generation_uri
 from tls.generation_uri import GenerationId
 
@@ -31,7 +29,7 @@ _MAX_FORMER = 24  # former members to remember
 
 def write_fence_config(node: ObservedNode) -> bool:
     """Write the current and former members for the keeper. Return whether the file changed."""
-    before = KnownPeers.read()
+    before = KNOWN_PEERS_FILE.read()
     units = {u.peer_url: u.name for u in node.peers.units() if u.peer_url}
     members = dict(before.members) if before else {}
     if node.members is not None:
@@ -42,7 +40,7 @@ def write_fence_config(node: ObservedNode) -> bool:
     former = {u: name for u, name in former.items() if u != node.peer_url and u not in members}
     former = dict(list(former.items())[-_MAX_FORMER:])
     known = KnownPeers(str(service.UNIT_DIR), str(node.root.path), members, former)
-    return files.write(keeper_files.FENCE, known.to_json())
+    return KNOWN_PEERS_FILE.write(known)
 
 
 def _other_members(
@@ -62,7 +60,7 @@ def old_members_still_serving(node: Node) -> tuple[str, ...]:
 
     Members that cannot be reached are left out.
     """
-    known = KnownPeers.read()
+    known = KNOWN_PEERS_FILE.read()
     committed = node.peers.generation()
     if known is None or committed is None:
         return ()

@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING
 from msgspec import structs
 
 import errors
+from backup import keeper_files
 from backup.admin.operations import Operations
 from backup.remote import rclone
 from errors import BackupError
 from etcd.admin import lease_locks
-from keeper import systemd_unit
 from keeper.backups import changes
 from machine import disks, waiting
 
@@ -34,7 +34,7 @@ def take(backups: Backups, seconds: float, *, verify: bool) -> None:
     try:
         operations = backups.build_operations()
         # Juju may have broken the relation that provides the remote before this hook.
-        if operations.remote is None and (previous := systemd_unit.configured_remote()):
+        if operations.remote is None and (previous := keeper_files.REMOTE.read()):
             operations = structs.replace(operations, remote=rclone.Remote(previous))
         operations.require_remote()
         if backups.only_reads():

@@ -25,7 +25,8 @@ from cluster.modes import table
 from hook.backups import snapshot_lists
 from hook.certificates import operator_clients
 from keeper import reporting, systemd_unit
-from machine import files, processes
+from machine import files, processes, state_file
+from machine.state_file import StateFile
 from relations import rclone_config
 
 if TYPE_CHECKING:
@@ -42,7 +43,14 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-CHECKED = files.MEMORY / "remote-checked"
+CHECKED = StateFile(
+    files.MEMORY / "remote-checked",
+    state_file.TEXT,
+    about="The fingerprint of the remote that last passed the write, read and delete test.",
+    if_lost="The remote is tested again.",
+    default="",
+    folder_mode=0o755,
+)
 AUTH_KEY = "authentication"
 """Key in the application's state. Its value is `on` while authentication is enabled."""
 EXPORT_KEY = "standby-export"
@@ -79,7 +87,7 @@ class Problem(msgspec.Struct, frozen=True):
 
 def record_auth(node: ObservedNode) -> None:
     """On the leader, record in the peer relation whether authentication is enabled."""
-    keeper_files.AUTH_CHANGED.unlink(missing_ok=True)
+    keeper_files.AUTH_CHANGED.remove()
     if not node.peers.is_leader() or node.members is None:
         return
     try:
@@ -90,10 +98,9 @@ def record_auth(node: ObservedNode) -> None:
         return
     node.peers.set_state(AUTH_KEY, "on" if enabled else "")
     if enabled:
-        files.ensure_dir(keeper_files.AUTH_RECORDED.parent)
-        keeper_files.AUTH_RECORDED.touch()
+        keeper_files.AUTH_RECORDED.write("")
     else:
-        keeper_files.AUTH_RECORDED.unlink(missing_ok=True)
+        keeper_files.AUTH_RECORDED.remove()
 
 
 class Backups:
@@ -135,7 +142,7 @@ class Backups:
         snapshot_lists.publish_snapshots(self.node)
         scrapers = b"".join(operator_clients.scraper_certificates(self.node).values())
         if scrapers or keeper_files.SCRAPERS.exists():
-            files.write(keeper_files.SCRAPERS, scrapers.decode(), 0o644)
+            keeper_files.SCRAPERS.write(scrapers.decode())
         settings, problem = self._choose_keeper_remote()
         if settings:
             self._share_folder_memory(settings)
@@ -146,7 +153,7 @@ class Backups:
             settings,
             self._chosen.settings,
             self.keys,
-            systemd_unit.configured_copy_remote() if unread else self._copy.settings,
+            keeper_files.COPY.read() if unread else self._copy.settings,
         )
         if problem:
             return problem
@@ -170,7 +177,7 @@ class Backups:
         if state is selection.State.OFF:
             return None, None
         if settings is None:
-            before = systemd_unit.configured_remote()
+            before = keeper_files.REMOTE.read()
             sentence = self._chosen.message
             if before and state is selection.State.INVALID:
                 sentence += ". Backups still go to the previous remote"
@@ -178,12 +185,11 @@ class Backups:
             unread = selection.State.UNREADABLE
             return before, Problem(sentence, waiting=state is waiting, transient=state is unread)
         try:
-            if files.read_or_empty(CHECKED) != settings.fingerprint and not self.only_reads():
+            if CHECKED.read() != settings.fingerprint and not self.only_reads():
                 rclone.Remote(settings).check()
-                files.ensure_dir(CHECKED.parent)
-                files.write(CHECKED, settings.fingerprint)
+                CHECKED.write(settings.fingerprint)
         except RemoteError as error:
-            before = systemd_unit.configured_remote()
+            before = keeper_files.REMOTE.read()
             if before is None or before == settings:
                 return before, Problem(
                     f"Backups are not running: {error}", transient=error.transient
@@ -284,7 +290,7 @@ class Backups:
     @functools.cached_property
     def keys(self) -> Keys:
         """The keys that sign this application's manifests, read once."""
-        return self.node.peers.ensure_backup_keys(keeper_files.read_keys())
+        return self.node.peers.ensure_backup_keys(keeper_files.KEYS.read())
 
     @property
     def claimant(self) -> Claimant:

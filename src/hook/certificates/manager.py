@@ -12,7 +12,7 @@ import contextlib
 import hashlib
 import json
 import time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 from msgspec import structs
@@ -21,7 +21,8 @@ from cluster.model import generation
 from etcd.server import config as etcd_config
 from hook.certificates.ca_migration import CaMigration
 from hook.certificates.old_ca import OldCa
-from machine import files
+from machine import files, state_file
+from machine.state_file import StateFile
 from relations import certificates
 from tls import certificate, csr, inventory, renewal, revocation, store
 from tls import chain as tls_chain
@@ -40,6 +41,21 @@ ADMIN = "root"  # etcd's administrative user
 _NAMES = ("peer", "server", "client", etcd_config.GATEWAY, etcd_config.CLOSED_TLS)
 RECHECK_INTERVAL = 6 * 3600  # seconds between full certificate checks when no event requires one
 _DEPARTURE_POLL = 30.0  # seconds between checks whether a departing unit is gone
+_CHECKED = StateFile(
+    state_file.CONFIG_DIR / "tls/checked.json",
+    state_file.json_value(dict[str, Any]),
+    about="When, and against which CAs and addresses, the certificates were last found to be "
+    "current.",
+    if_lost="The certificates are checked again.",
+    default=None,
+)
+_CRL_SOURCE = StateFile(
+    state_file.CONFIG_DIR / "tls/heeded",
+    state_file.TEXT,
+    about="The list of revoked serial numbers from which the CRL was made.",
+    if_lost="The CRL is written again.",
+    default=None,
+)
 
 
 class CertificateStatus(msgspec.Struct, frozen=True):
@@ -152,7 +168,7 @@ class Keyring:
         self._pinned = pinned
         self._key_type = KeyType(key_type)
         self._disk = disk
-        self._checked = disk.path("server").with_name("checked.json")
+        self._checked = _CHECKED.beside(disk.path("server"))
         self._peers = cluster
         self._relation = relation
         self._token = token
@@ -168,7 +184,7 @@ class Keyring:
         if not all(self._disk.path(name).exists() for name in _NAMES):
             return False
         try:
-            recorded = json.loads(self._checked.read_text())
+            recorded = self._checked.load()
             if self._became_due(float(recorded["at"])):
                 return False
             age = time.time() - float(recorded["at"])
@@ -194,7 +210,7 @@ class Keyring:
             status = CertificateStatus(True, message, status.blocked, self._migration.next_check())
         self.update_crl()
         if not status.ready or status.message:
-            self._checked.unlink(missing_ok=True)
+            self._checked.remove()
         elif not self.is_fresh():
             recorded = {
                 "at": time.time(),
@@ -204,9 +220,9 @@ class Keyring:
                 "sources": self._peers.source_addresses(),
             }
             try:
-                files.write(self._checked, json.dumps(recorded))
+                self._checked.write(recorded)
             except OSError:  # The record only saves time, so a full disk must not stop the hook.
-                files.remove(self._checked)
+                files.remove(self._checked.path)
         if status.ready and status.message and self._peers.dying:
             # Juju removes a leaving unit's relations first. Advice about them would mislead.
             return CertificateStatus(True)
@@ -261,16 +277,16 @@ class Keyring:
         text = self._peers.revoked()
         folder = self._disk.path("server").parent
         crl = folder / "revoked.crl"
-        source = folder / "heeded"  # `source` holds the CRL's input.
+        source = _CRL_SOURCE.inside(folder)
         with contextlib.suppress(OSError):
-            if crl.exists() and source.read_text() == text:
+            if crl.exists() and source.read() == text:
                 return CertificateStatus(True)
         if (authorities := self._peers.authorities()) is not None:
             own = self._own_serials()
             listed = revocation.parse_revoked_serials(text)
             revoked = {serial: expiry for serial, expiry in listed.items() if serial not in own}
             files.write(crl, revocation.render(authorities.peer, revoked), 0o644)
-            files.write(source, text, 0o644)
+            source.write(text)
         return CertificateStatus(True)
 
     def _own_serials(self) -> dict[str, int]:
@@ -487,7 +503,7 @@ class Keyring:
         facts = self._disk.load("server")
         due = served and facts and renewal.is_due(facts, time.time())
         spent = served[1] if due and served and not spent else spent
-        requests = csr.Requests(self._disk.path("server").with_name("request.json"))
+        requests = csr.Requests(csr.FILE.beside(self._disk.path("server")).path)
         is_signed = self._relation.has_signed
         return requests.ensure(self._common_name, sans, spent, self._key_type, is_signed)
 

@@ -26,7 +26,8 @@ from hook.context import configurator, repair_log
 from hook.context import settings as charm_settings
 from hook.context.configurator import EtcdConfigurator
 from hook.context.settings import Settings, SettingsError
-from machine import files, untrusted
+from machine import files, state_file, untrusted
+from machine.state_file import StateFile
 from machine.untrusted import InputError
 
 if TYPE_CHECKING:
@@ -41,7 +42,13 @@ log = logging.getLogger(__name__)
 AGREED = "options"
 REFUSED = "refused-options"  # "FINGERPRINT REASON"
 REFUSED_BY = "refused-options-by"  # "FINGERPRINT UNIT"
-FAILED = files.MEMORY / "failed-options"  # fingerprint of options that failed at a restart
+FAILED = StateFile(
+    files.MEMORY / "failed-options",
+    state_file.TEXT,
+    about="The fingerprint of options with which etcd failed at a restart.",
+    if_lost="Those options may be tried again.",
+    default="",
+)
 RETRY = 60.0  # seconds before a configuration check that could not run is repeated
 _OPTIONS = (FailureKind.ADDRESS, FailureKind.OTHER)
 """The kinds of start-up failure that new options can cause."""
@@ -95,7 +102,7 @@ def apply_options(node: PreparedNode, *, options_only: bool) -> None:
         node.state.update_me(rejected_options=None)
     started = node.root.stamp() is not None
     if options_only and (
-        not started or configurator.written_fingerprint() == node.settings.fingerprint
+        not started or configurator.FINGERPRINT_FILE.read() == node.settings.fingerprint
     ):
         return
     try:
@@ -107,7 +114,7 @@ def apply_options(node: PreparedNode, *, options_only: bool) -> None:
         if node.settings.fingerprint == node.state.me.options:
             log.warning("Keeping etcd's current configuration: %s", error)
             if isinstance(error, errors.SettingError):  # The release has changed under them.
-                files.remove(configurator.FINGERPRINT_FILE)  # Check again in every hook.
+                configurator.FINGERPRINT_FILE.remove()  # Check again in every hook.
                 problem = f"{error}. Change the option extra-settings"
                 node.state.settings = structs.replace(node.settings, problem=problem)
             return  # etcd already runs with these options, so they are not the cause.
@@ -151,7 +158,7 @@ def retry_rejected(node: Node) -> None:
     wanted = node.settings.rejected
     if wanted is None or node.state.me.rejected_options is None:
         return
-    if files.read_or_empty(FAILED) == wanted.fingerprint:
+    if FAILED.read() == wanted.fingerprint:
         return
     node.state.settings = wanted
     try:
@@ -176,7 +183,7 @@ def revert_if_failed(node: Node, wait: float) -> None:
     if failure is None or failure.kind not in _OPTIONS:
         return
     log.warning("Reverting the options, because etcd failed with them: %s", failure.message)
-    files.write(FAILED, node.settings.fingerprint)
+    FAILED.write(node.settings.fingerprint)
     try:
         _reject(node, failure.message)
     except SettingsError as error:

@@ -9,12 +9,19 @@ import errors
 from etcd.datadir import inspection
 from etcd.server import config as etcd_config
 from etcd.server import config_check
-from machine import files
+from machine import files, state_file
+from machine.state_file import StateFile
 
 if TYPE_CHECKING:
     from etcd.datadir.root import DataRoot
 
-VALIDATED_FILE = files.MEMORY / "tried"  # digests of the latest configurations that passed
+VALIDATED_FILE = StateFile(
+    files.MEMORY / "tried",
+    state_file.TEXT,
+    about="The digests of the latest configurations with which etcd could start.",
+    if_lost="A configuration is tested again.",
+    default="",
+)
 _CACHE_SIZE = 4  # digests to keep
 
 
@@ -34,7 +41,7 @@ def validate_config(config: etcd_config.Config, root: DataRoot, *, usual: bool) 
         return
     if problem := _quota_problem(config):
         raise errors.OptionsError(problem)
-    if etcd_config.digest(config) in files.read_or_empty(VALIDATED_FILE).split():
+    if etcd_config.digest(config) in VALIDATED_FILE.read().split():
         return
 
     # The test start runs as the etcd user, which must be able to enter the data root. Installing
@@ -65,5 +72,5 @@ def _quota_problem(config: etcd_config.Config) -> str:
 def record_valid(config: etcd_config.Config) -> None:
     """Record that etcd starts with a configuration, so that it is not checked again."""
     digest = etcd_config.digest(config)
-    known = [each for each in files.read_or_empty(VALIDATED_FILE).split() if each != digest]
-    files.write(VALIDATED_FILE, "\n".join([*known[1 - _CACHE_SIZE :], digest]))
+    known = [each for each in VALIDATED_FILE.read().split() if each != digest]
+    VALIDATED_FILE.write("\n".join([*known[1 - _CACHE_SIZE :], digest]))

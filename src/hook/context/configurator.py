@@ -12,7 +12,8 @@ from etcd.server import bind_check, known_settings, listeners, service
 from etcd.server import config as etcd_config
 from etcd.server.config import InitialClusterState
 from hook.context import config_validation
-from machine import files
+from machine import files, state_file
+from machine.state_file import StateFile
 
 if TYPE_CHECKING:
     import pathlib
@@ -21,13 +22,14 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-FINGERPRINT_FILE = files.MEMORY / "configured"
-"""Holds the fingerprint of the options in etcd's configuration file."""
-
-
-def written_fingerprint() -> str:
-    """Return the fingerprint of the options that etcd's next start reads, or "" if unknown."""
-    return files.read_or_empty(FINGERPRINT_FILE)
+FINGERPRINT_FILE = StateFile(
+    files.MEMORY / "configured",
+    state_file.TEXT,
+    about="The fingerprint of the options that etcd's next start reads.",
+    if_lost="The options count as not written yet.",
+    default="",
+    folder_mode=0o755,
+)
 
 
 class EtcdConfigurator:
@@ -59,8 +61,7 @@ class EtcdConfigurator:
         config = self._build(initial, initial_cluster, token, compare)
         self._validate(config)
         changed = etcd_config.ensure_config(config)
-        files.ensure_dir(files.MEMORY)
-        files.write(FINGERPRINT_FILE, self._node.settings.fingerprint)
+        FINGERPRINT_FILE.write(self._node.settings.fingerprint)
         config_validation.record_valid(config)
         return changed
 

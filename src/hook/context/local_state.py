@@ -3,33 +3,86 @@
 from __future__ import annotations
 
 import contextlib
-import json
 import pathlib
 import time
+from typing import Any
 
 import errors
 from cluster.analysis import join_limits
 from cluster.model import generation
 from cluster.model.view import KnownVoters
-from machine import codec, files
+from machine import codec, files, state_file
+from machine.state_file import Durability, StateFile
 
-TIMERS_FILE = files.MEMORY / "since.json"
-DATA_CHECK_FILE = files.MEMORY / "data-examined"
-"""Caches the result of the last check for damaged data.
-
-Older versions of the charm used a file named `examined`. That file is ignored, because they also
-recorded data as damaged when they merely lacked the memory to read it.
-"""
-JOINS_FILE = files.MEMORY / "joins.json"
-STATE_DIR = pathlib.Path("/var/lib/etcd-charm")
+TIMERS_FILE = StateFile(
+    files.MEMORY / "since.json",
+    state_file.json_value(dict[str, float]),
+    about="The start times of the planner's timers.",
+    if_lost="The timers start again.",
+    default=dict[str, float](),
+    durability=Durability.IN_PLACE,
+    folder_mode=0o755,
+)
+# Earlier revisions used a file named `examined`. It is ignored, because they also recorded data as
+# damaged when they merely lacked the memory to read it.
+DATA_CHECK_FILE = StateFile(
+    files.MEMORY / "data-examined",
+    state_file.TEXT,
+    about="The result of the last check for damaged data.",
+    if_lost="The data is checked again.",
+    default="",
+)
+JOINS_FILE = StateFile(
+    files.MEMORY / "joins.json",
+    state_file.json_value(list[float]),
+    about="The times of this unit's recent attempts to join.",
+    if_lost="The attempts are counted from zero.",
+    default=list[float](),
+    durability=Durability.IN_PLACE,
+    folder_mode=0o755,
+)
+STATE_DIR = state_file.CHARM_DIR
 MOUNT_WAIT = 60.0  # seconds
-MISSING_MOUNT_FILE = files.MEMORY / "missed"
-"""Names the storage that a hook waited for without success. Later hooks do not wait for it."""
+_PATH = state_file.text(pathlib.Path, str)
+MISSING_MOUNT_FILE = StateFile(
+    files.MEMORY / "missed",
+    _PATH,
+    about="The storage that a hook waited for without success. Later hooks do not wait for it.",
+    if_lost="The next hook waits for the mount.",
+    default=None,
+    folder_mode=0o755,
+    strict=True,
+    untrusted=True,
+)
 _BOOT_KEY = "began"
 """The key in `TIMERS_FILE` that holds `_boot_time` at the time of writing."""
-
-
-_VOTERS = codec.Codec(KnownVoters)
+_COUNTERS = StateFile(
+    STATE_DIR / "{member}.json",
+    state_file.json_value(dict[str, Any]),
+    about="The last generation that this unit started, and the last restart locks that it used.",
+    if_lost="The unit has started no generation, and used no lock.",
+    default=dict[str, Any](),
+    folder_mode=0o755,
+    strict=True,
+)
+_VOTERS = StateFile(
+    STATE_DIR / "{member}-voters.json",
+    state_file.record(codec.Codec(KnownVoters)),
+    about="The voters that a quorum last reported, for use after a loss of quorum.",
+    if_lost="The voters are unknown until there is a quorum.",
+    default=KnownVoters(),
+    folder_mode=0o755,
+)
+_MOUNTED = StateFile(
+    STATE_DIR / "{member}-mounted",
+    _PATH,
+    about="Where this unit's storage was last seen mounted.",
+    if_lost="The charm does not wait for the storage to be mounted again.",
+    default=None,
+    folder_mode=0o755,
+    strict=True,
+    untrusted=True,
+)
 
 
 class LocalState:
@@ -41,9 +94,9 @@ class LocalState:
     def __init__(self, unit: str):
         self._unit = unit
         member = generation.member_name(unit)
-        self._counters = STATE_DIR / f"{member}.json"
-        self._voters = STATE_DIR / f"{member}-voters.json"
-        self._mounted = STATE_DIR / f"{member}-mounted"
+        self._counters = _COUNTERS.inside(STATE_DIR, member=member)
+        self._voters = _VOTERS.inside(STATE_DIR, member=member)
+        self._mounted = _MOUNTED.inside(STATE_DIR, member=member)
 
     # Kept in /run, so lost at a reboot.
 
@@ -54,12 +107,9 @@ class LocalState:
         late NTP sync or a suspend. Otherwise a jump would count as time spent waiting.
         """
         began = _boot_time()
-        try:
-            raw = json.loads(TIMERS_FILE.read_text())
-        except (OSError, ValueError):
-            return {}
-        jump = began - float(raw.pop(_BOOT_KEY, began))
-        return {str(key): float(value) + jump for key, value in raw.items()}
+        timers = dict(TIMERS_FILE.read())
+        jump = began - timers.pop(_BOOT_KEY, began)
+        return {key: value + jump for key, value in timers.items()}
 
     def update_timers(self, clocks: tuple[str, ...], now: float) -> None:
         """Start the named timers unless they are running already, and delete all others."""
@@ -74,15 +124,12 @@ class LocalState:
 
     def cached_data_check(self, key: str) -> bool | None:
         """Return whether the data check cached under `key` found damage, or None if not cached."""
-        try:
-            recorded, _, found = DATA_CHECK_FILE.read_text().rpartition("\n")
-        except (OSError, ValueError):
-            return None
-        return found == "broken" if recorded == key else None
+        recorded, _, found = DATA_CHECK_FILE.read().rpartition("\n")
+        return found == "broken" if found and recorded == key else None
 
     def cache_data_check(self, key: str, found: bool) -> None:
         """Cache the result of a data check, so that the next hook need not read all the data."""
-        files.write(DATA_CHECK_FILE, f"{key}\n{'broken' if found else 'whole'}")
+        DATA_CHECK_FILE.write(f"{key}\n{'broken' if found else 'whole'}")
 
     def count_joins(self) -> int:
         """Return the attempts to join in the last hour, since this unit was last a voter."""
@@ -90,16 +137,15 @@ class LocalState:
 
     def record_join(self) -> None:
         """Count one attempt to join."""
-        JOINS_FILE.parent.mkdir(parents=True, exist_ok=True)
-        JOINS_FILE.write_text(json.dumps([*_recent_joins(), time.time()]))
+        JOINS_FILE.write([*_recent_joins(), time.time()])
 
     def undo_join(self) -> None:
         """Stop counting the last attempt to join, because etcd refused to add the learner."""
-        JOINS_FILE.write_text(json.dumps(_recent_joins()[:-1]))
+        JOINS_FILE.write(_recent_joins()[:-1])
 
     def clear_joins(self) -> None:
         """Stop counting all attempts to join, because this unit has become a voter."""
-        JOINS_FILE.unlink(missing_ok=True)
+        JOINS_FILE.remove()
 
     # Kept on the machine's root disk.
 
@@ -114,28 +160,21 @@ class LocalState:
             errors.UnreadableError: the file cannot be read now. It must not be treated as empty:
                 an update would overwrite it, and the unit could bootstrap a generation twice.
         """
-        try:
-            return dict(json.loads(self._counters.read_text()))
-        except (FileNotFoundError, ValueError):
-            return {}
-        except OSError as error:
-            raise _read_error(self._counters, error) from error
+        return dict(self._counters.read())
 
     def update_counters(self, **numbers: int) -> None:
         """Set counters. Unlike the databag, they survive a hook that is killed."""
-        files.ensure_dir(STATE_DIR)
-        files.write(self._counters, json.dumps({**self.read_counters(), **numbers}))
+        self._counters.write({**self.read_counters(), **numbers})
 
     def known_voters(self) -> KnownVoters:
         """Return the voters that a quorum last reported to this unit."""
-        return _VOTERS.read_file(self._voters)
+        return self._voters.read()
 
     def save_known_voters(self, voters: KnownVoters) -> None:
         """Save the voters for use after a loss of quorum, unless the disk is full."""
         if voters != self.known_voters():
             with contextlib.suppress(OSError):
-                files.ensure_dir(STATE_DIR)
-                files.write(self._voters, _VOTERS.to_json(voters))
+                self._voters.write(voters)
 
     def await_storage(
         self, place: pathlib.Path, advice: str = "Check `juju storage`"
@@ -154,24 +193,22 @@ class LocalState:
                 `MOUNT_WAIT`.
             errors.UnreadableError: the record of earlier mounts cannot be read now.
         """
-        until = time.monotonic() + (0 if _read_path(MISSING_MOUNT_FILE) == place else MOUNT_WAIT)
+        until = time.monotonic() + (0 if MISSING_MOUNT_FILE.read() == place else MOUNT_WAIT)
         while not files.is_mount(place):
-            if _read_path(self._mounted) != place:
+            if self._mounted.read() != place:
                 aside = (files.list_directory(place / name, "") for name in ("prepared", "kept"))
                 return place if files.is_folder(place / "current") or any(aside) else None
             if time.monotonic() >= until:
                 with contextlib.suppress(OSError):
-                    files.ensure_dir(MISSING_MOUNT_FILE.parent)
-                    files.write(MISSING_MOUNT_FILE, str(place))
+                    MISSING_MOUNT_FILE.write(place)
                 raise errors.DataError(
                     f"This unit's storage is not mounted at {place}. Nothing was changed, and "
                     f"the charm will retry. {advice}"
                 )
             time.sleep(0.5)
         with contextlib.suppress(OSError):
-            MISSING_MOUNT_FILE.unlink(missing_ok=True)
-            files.ensure_dir(STATE_DIR)
-            files.write(self._mounted, str(place))
+            MISSING_MOUNT_FILE.remove()
+            self._mounted.write(place)
         return place
 
     def await_disk(self, root: pathlib.Path) -> None:
@@ -187,31 +224,16 @@ class LocalState:
             self.await_storage(disk)
         elif files.is_folder(root / "current"):  # The data is on the root disk again.
             with contextlib.suppress(OSError):
-                self._mounted.unlink()
-        elif (recorded := _read_path(self._mounted)) and root.resolve().is_relative_to(recorded):
+                self._mounted.remove()
+        elif (recorded := self._mounted.read()) and root.resolve().is_relative_to(recorded):
             gone = f"`juju remove-unit {self._unit}` if the disk is lost"
             self.await_storage(
                 recorded, f"Run `juju exec --unit {self._unit} -- mount {recorded}`, or {gone}"
             )
 
 
-def _read_path(note: pathlib.Path) -> pathlib.Path | None:
-    """Return the path stored in a file, or None if there is none."""
-    try:
-        return pathlib.Path(files.read(note))
-    except (FileNotFoundError, ValueError):
-        return None
-    except OSError as error:
-        raise _read_error(note, error) from error
-
-
-def _read_error(path: pathlib.Path, error: OSError) -> errors.UnreadableError:
-    return errors.UnreadableError(f"{path} cannot be read now: {error.strerror}")
-
-
 def _write_timers(timers: dict[str, float]) -> None:
-    TIMERS_FILE.parent.mkdir(parents=True, exist_ok=True)
-    TIMERS_FILE.write_text(json.dumps({**timers, _BOOT_KEY: _boot_time()}))
+    TIMERS_FILE.write({**timers, _BOOT_KEY: _boot_time()})
 
 
 def _boot_time() -> float:
@@ -220,9 +242,5 @@ def _boot_time() -> float:
 
 
 def _recent_joins() -> list[float]:
-    try:
-        raw = json.loads(JOINS_FILE.read_text())
-    except (OSError, ValueError):
-        return []
     now = time.time()  # Times in the future came from a wrong clock, and are dropped.
-    return [float(at) for at in raw if now - join_limits.WINDOW < float(at) <= now]
+    return [at for at in JOINS_FILE.read() if now - join_limits.WINDOW < at <= now]

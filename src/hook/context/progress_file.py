@@ -6,29 +6,36 @@ import contextlib
 import time
 
 import progress
-from backup import keeper_files
-from machine import codec, files
+from machine import codec, files, state_file
+from machine.state_file import Durability, StateFile
 
-FILE = files.MEMORY / "progress.json"
+FILE = StateFile(
+    files.MEMORY / "progress.json",
+    state_file.record(codec.Codec(progress.Report)),
+    about="The progress of the running hook, for `etcd-admin`.",
+    if_lost="No progress is shown.",
+    default=None,
+    durability=Durability.ATOMIC,
+    folder_mode=0o755,
+)
 _MAX_AGE = 10.0  # seconds after which the hook that wrote the file is taken to be dead
-_CODEC = codec.Codec(progress.Report)
 
 
 def write(report: progress.Report) -> None:
     """Publish a report. It is only for display, so errors are ignored."""
     with contextlib.suppress(OSError):
-        keeper_files.write(FILE, _CODEC.to_json(report))
+        FILE.write(report)
 
 
 def remove() -> None:
     """Withdraw the last report."""
     with contextlib.suppress(OSError):
-        FILE.unlink()
+        FILE.remove()
 
 
 def read() -> progress.Report | None:
     """Return what a running hook has last reported, or None."""
-    with contextlib.suppress(OSError, ValueError):
-        if time.time() - FILE.stat().st_mtime < _MAX_AGE:
-            return _CODEC.read_json(FILE.read_text())
+    with contextlib.suppress(OSError):
+        if time.time() - FILE.path.stat().st_mtime < _MAX_AGE:
+            return FILE.read()
     return None

@@ -13,12 +13,11 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from backup import keeper_files
 from cluster.model import repair
 from cluster.model.repair import Repair
-from hook.context import local_state
 from keeper.maintenance import store as maintenance_store
-from machine import codec, files
+from machine import codec, state_file
+from machine.state_file import StateFile
 from machine.untrusted import InputError
 from relations.peer.schema import PeerError
 
@@ -29,7 +28,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-FILE = local_state.STATE_DIR / "repairs.json"
 _KEY = "repairs"  # in the `extras` of a unit's databag
 
 
@@ -39,11 +37,20 @@ class _Log(msgspec.Struct, frozen=True):
 
 _TEXT = codec.Form(sanitize=True, max_length=300)
 _CODEC = codec.Codec(_Log, {"at": codec.Form(maximum=1e11), "summary": _TEXT, "cause": _TEXT})
+FILE = StateFile(
+    state_file.CHARM_DIR / "repairs.json",
+    state_file.record(_CODEC),
+    about="The recent automatic repairs of the whole cluster, which `health` shows.",
+    if_lost="The next full reconcile rebuilds it from the units' databags.",
+    default=_Log(),
+    mode=0o600,
+    folder_mode=0o755,
+)
 
 
 def read() -> tuple[Repair, ...]:
     """Return the repairs that this unit knew of at its last hook, newest first."""
-    return _CODEC.read_file(FILE).repairs
+    return FILE.read().repairs
 
 
 def update(node: Node, *new: Repair) -> tuple[Repair, ...]:
@@ -56,12 +63,10 @@ def update(node: Node, *new: Repair) -> tuple[Repair, ...]:
     merged = repair.keep_newest((*known, *new, *_published(node), *_nospace_repairs(node.unit)))
     if not merged:
         return ()
-    text = _CODEC.to_json(_Log(merged))
-    node.peers.set_extra(_KEY, text)
+    node.peers.set_extra(_KEY, _CODEC.to_json(_Log(merged)))
     if merged != known:
         with contextlib.suppress(OSError):  # The disk may be full. The next hook tries again.
-            files.ensure_dir(FILE.parent)
-            files.write(FILE, text, 0o600)
+            FILE.write(_Log(merged))
     return merged
 
 
@@ -73,7 +78,7 @@ def _published(node: Node) -> Iterator[Repair]:
 
 def _nospace_repairs(unit: str) -> Iterator[Repair]:
     """Yield the repairs of the keeper, which cannot write to the log itself."""
-    report = maintenance_store.read_report(keeper_files.MAINTENANCE_REPORT)
+    report = maintenance_store.REPORT.read()
     if at := report.compacted_at:
         yield Repair(int(at), "nospace", "compacted old revisions", "a disk was filling up")
     for at in report.recoveries:

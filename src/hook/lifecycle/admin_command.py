@@ -20,18 +20,17 @@ from etcd.client.api import Client
 from etcd.server import config as etcd_config
 from etcd.server import service
 from hook.context import client_endpoints
-from machine import codec, files, processes, untrusted
+from machine import codec, files, processes, state_file, untrusted
+from machine.state_file import StateFile
 
 if TYPE_CHECKING:
     from hook.context.unit import Node
     from tls import pem_files
 
-CONFIG_FILE = pathlib.Path("/etc/etcd/admin.json")
-"""The configuration of `etcd-admin`: a serialised `AdminConfig`."""
 COMMAND = pathlib.Path("/usr/local/bin/etcd-admin")
 ALIAS = COMMAND.with_name("flyadmin")
 """A symlink to `COMMAND`, under the name that users of fly-etcd know."""
-ETCDCTL_ENV = CONFIG_FILE.with_name("etcdctl.env")
+ETCDCTL_ENV = state_file.CONFIG_DIR / "etcdctl.env"
 """Shell settings that let root run `etcdctl` without flags."""
 REQUEST_VARIABLE = "ETCD_ADMIN_RESTORE"
 """Variable that carries a request from etcd-admin to the charm, as JSON.
@@ -135,18 +134,18 @@ class AdminConfig(msgspec.Struct, frozen=True):
         return _CODEC.to_json(self) + "\n"
 
     @classmethod
-    def read(cls, path: pathlib.Path = CONFIG_FILE) -> AdminConfig:
+    def read(cls) -> AdminConfig:
         """Read the file.
 
         Raises:
             errors.EtcdError: the charm has not written it yet.
         """
         try:
-            return _CODEC.read_json(path.read_text())
+            return CONFIG_FILE.load()
         except (OSError, ValueError) as error:
             raise errors.EtcdError(
-                f"cannot read {path}. Run this command as root, after `juju status` shows that "
-                "etcd is installed"
+                f"cannot read {CONFIG_FILE}. Run this command as root, after `juju status` shows "
+                "that etcd is installed"
             ) from error
 
     def client(self) -> Client:
@@ -158,6 +157,13 @@ class AdminConfig(msgspec.Struct, frozen=True):
 
 
 _CODEC = codec.Codec(AdminConfig, {"units": codec.Form(sparse=True)})
+CONFIG_FILE = StateFile(
+    state_file.CONFIG_DIR / "admin.json",
+    state_file.json_text(_CODEC.read_json, AdminConfig.to_json),
+    about="The endpoints and the state of the cluster, for `etcd-admin`.",
+    if_lost="`etcd-admin` fails. The next full reconcile writes it again.",
+    default=None,
+)
 
 
 def admin_tls() -> pem_files.TLSFiles:
@@ -171,13 +177,13 @@ def ensure(charm_dir: pathlib.Path, place: AdminConfig) -> None:
     # Pass on SUDO_USER, so that `etcd-admin` can record who pinned a backup.
     sudo_user = '${SUDO_USER:+"SUDO_USER=$SUDO_USER"}'
     text = f'#!/bin/sh\numask 077\nexec {env} {clean} {sudo_user} {shlex.join(command)} "$@"\n'
-    files.ensure_dir(CONFIG_FILE.parent)
+    files.ensure_dir(CONFIG_FILE.path.parent)
     files.write(COMMAND, text, mode=0o755)
     with contextlib.suppress(FileExistsError):  # It is our link, or another program's file.
         COMMAND.with_name(ALIAS.name).symlink_to(COMMAND.name)
     if place.endpoints:
         files.write(ETCDCTL_ENV, etcdctl_env(place.endpoints[0]), mode=0o644)
-    files.write(CONFIG_FILE, place.to_json(), mode=0o644)
+    CONFIG_FILE.write(place)
 
 
 def etcdctl_env(endpoint: str) -> str:

@@ -17,10 +17,10 @@ from backup import keeper_files
 from cluster.model import versions
 from etcd.release import install, staging
 from etcd.server import service
-from hook.context import local_state
 from hook.lifecycle import machine_owner, old_hiding, removal
 from keeper import systemd_unit
-from machine import apt, files, juju_exec, libraries, systemd
+from machine import apt, files, juju_exec, libraries, state_file, systemd
+from machine.state_file import StateFile
 from relations.peer import relation
 from relations.peer.schema import PeerError
 
@@ -30,9 +30,20 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-_REPORTED_RELEASE = "reported-release"
-"""Name of the file in `files.MEMORY` that holds the release last reported to Juju."""
-_SOURCE_FILE = local_state.STATE_DIR / "source"  # the source at the last installation attempt
+_REPORTED_RELEASE = StateFile(
+    files.MEMORY / "reported-release",
+    state_file.TEXT,
+    about="The release whose version `juju status` shows.",
+    if_lost="The version is reported again.",
+    default="",
+)
+_SOURCE_FILE = StateFile(
+    state_file.CHARM_DIR / "source",
+    state_file.TEXT,
+    about="The source of etcd at the last attempt to install it.",
+    if_lost="A change of the source is not noticed until the next installation.",
+    default="",
+)
 
 
 def ensure(
@@ -48,7 +59,7 @@ def ensure(
 
     `fresh` means that this unit has become the owner of the machine's etcd after `install`.
     """
-    last = _SOURCE_FILE.read_text() if _SOURCE_FILE.exists() else ""
+    last = _SOURCE_FILE.load() if _SOURCE_FILE.exists() else ""
     source = _choose_source(charm.config, peers) or last or relation.BUNDLED
     if isinstance(event, ops.InstallEvent):
         _install(charm, source, background=_is_only_unit(charm))
@@ -76,12 +87,11 @@ def ensure(
 def report_version(unit: ops.Unit) -> None:
     """Update the Version column of `juju status` if an upgrade or rollback changed the release."""
     release = staging.active()
-    record = files.MEMORY / _REPORTED_RELEASE
-    if not release or files.has_content(record, release, 0o644):
+    if not release or _REPORTED_RELEASE.contains(release):
         return
     with contextlib.suppress(errors.ToolError, OSError):  # the next hook tries again
         unit.set_workload_version(versions.dotted(service.version()))
-        files.write(record, release, 0o644)
+        _REPORTED_RELEASE.write(release)
 
 
 def restart_outdated_keeper() -> None:
@@ -116,7 +126,7 @@ def _install(charm: ops.CharmBase, source: str, *, background: bool = False) -> 
     """Install the attached release, or else the release of `source`."""
     charm.unit.status = ops.MaintenanceStatus("Installing etcd")
     with contextlib.suppress(OSError):  # a full disk is reported by the installation
-        files.write(_SOURCE_FILE, source)
+        _SOURCE_FILE.write(source)
     try:
         release = fetch_resource(charm.model, "etcd")
         if release is None and source == relation.BUNDLED:

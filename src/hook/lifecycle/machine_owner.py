@@ -23,7 +23,8 @@ from etcd.server import config as etcd_config
 from etcd.server import service
 from hook.context import local_state
 from keeper import systemd_unit
-from machine import codec, files, systemd, waiting
+from machine import codec, files, state_file, systemd, waiting
+from machine.state_file import StateFile
 from values import juju_run
 
 if TYPE_CHECKING:
@@ -33,18 +34,17 @@ log = logging.getLogger(__name__)
 
 STATE_DIR = local_state.STATE_DIR
 """Holds the owner record and the owner's local state. It survives a reboot."""
-FILE = STATE_DIR / "owner.json"
 AGENTS = service.UNIT_DIR.parent
 ASIDE = pathlib.Path("/var/lib/etcd-before")
 """Where the status suggests moving an existing etcd's files."""
 # Where the status suggests copying an existing etcd's database. The path is on the leader's
 # machine, because the `restore` action reads only local files.
 _COPY = "/root/found"
-_CONFIGS = (etcd_config.CONFIG, etcd_config.CLOSED_CONFIG, keeper_files.CONFIG)
+_CONFIGS = (etcd_config.CONFIG, etcd_config.CLOSED_CONFIG, keeper_files.CONFIG.path)
 _CLEANUP_TIMEOUT = 900.0  # seconds; the clean-up waits for an installation and for etcd to stop
 _SKELETON = (".bash_logout", ".bashrc", ".profile")
 """The files that `useradd` puts in the data root if that is the home of an existing etcd user."""
-_KEEPER = keeper_files.STATUS.parent
+_KEEPER = state_file.KEEPER_DIR
 
 
 class ForeignEtcdError(errors.EtcdError):
@@ -75,14 +75,25 @@ class Owner(msgspec.Struct, frozen=True):
 
 
 _OWNER = codec.Codec(Owner)
-
-
-def read() -> Owner | None:
-    """Return this machine's owner, or None if the record is missing or unreadable."""
-    try:
-        return _OWNER.read_json(files.read(FILE))
-    except (OSError, ValueError):
-        return None
+_FORMAT = state_file.json_text(_OWNER.read_json, Owner.to_json)
+FILE = StateFile(
+    STATE_DIR / "owner.json",
+    _FORMAT,
+    about="The unit that owns this machine's etcd.",
+    if_lost="A unit that has run here before claims the machine again. Any other unit does so "
+    "only if it finds no etcd.",
+    default=None,
+    folder_mode=0o755,
+    untrusted=True,
+)
+FORMER_OWNER_FILE = StateFile(
+    pathlib.Path("/var/lib/etcd-removed/{name}/owner.json"),
+    _FORMAT,
+    about="The removed unit whose data this is, for the operator.",
+    if_lost="Nothing: the charm never reads it.",
+    default=None,
+    mode=0o600,
+)
 
 
 def claim(me: Owner, began: Callable[[], bool]) -> bool:
@@ -94,7 +105,7 @@ def claim(me: Owner, began: Callable[[], bool]) -> bool:
         ForeignEtcdError: another unit owns the machine, or it has an etcd that no unit owns.
             Nothing was changed.
     """
-    found = read()
+    found = FILE.read()
     if found == me:
         return False
     _await_cleanup()
@@ -115,8 +126,7 @@ def claim(me: Owner, began: Callable[[], bool]) -> bool:
         _clear_state()
         _reset_config_folder()
     try:
-        files.ensure_dir(STATE_DIR)
-        files.write(FILE, me.to_json(), 0o644)
+        FILE.write(me)
     except OSError as error:
         if not known:
             raise
@@ -132,7 +142,7 @@ def _await_cleanup() -> None:
 
 def check(me: Owner, began: Callable[[], bool]) -> None:
     """Raise `ForeignEtcdError` unless this unit owns the machine's etcd. See `claim`."""
-    found = read()
+    found = FILE.read()
     if found != me and not (found is None and began()):
         raise ForeignEtcdError(
             f"{me.unit} does not own its machine's etcd. Nothing was changed. See `juju status` "

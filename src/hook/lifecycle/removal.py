@@ -20,13 +20,16 @@ from typing import TYPE_CHECKING
 import errors
 from backup import keeper_files
 from backup.restore import peer_transfer
+from backup.standby import credentials
 from etcd.release import install, staging
 from etcd.server import config as etcd_config
 from etcd.server import hiding, service
 from hook.lifecycle import admin_command, machine_owner, old_hiding
-from keeper import systemd_unit
-from machine import files, juju_exec, libraries, processes, sandbox, systemd
-from tls import client_archive, store
+from keeper import mode_file, systemd_unit
+from keeper.fencing import KNOWN_PEERS_FILE
+from keeper.maintenance import store as maintenance_store
+from machine import files, juju_exec, libraries, processes, sandbox, state_file, systemd
+from tls import client_archive, deadline, store
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -51,27 +54,27 @@ def paths_to_remove() -> tuple[pathlib.Path, ...]:
         etcd_config.CONFIG,
         etcd_config.CLOSED_CONFIG,
         service.START_SCRIPT,
-        keeper_files.CONFIG,
-        keeper_files.REMOTE,
-        keeper_files.CHOSEN,
-        keeper_files.COPY,
-        keeper_files.KEYS,
-        keeper_files.MAINTENANCE_INSTRUCTIONS,
-        keeper_files.FENCE,
-        keeper_files.MODE,
-        keeper_files.STANDBY,
-        keeper_files.STANDBY_UPDATE,
-        keeper_files.SCRAPERS,
-        keeper_files.DEADLINES,
+        keeper_files.CONFIG.path,
+        keeper_files.REMOTE.path,
+        keeper_files.CHOSEN.path,
+        keeper_files.COPY.path,
+        keeper_files.KEYS.path,
+        maintenance_store.INSTRUCTIONS.path,
+        KNOWN_PEERS_FILE.path,
+        mode_file.FILE.path,
+        credentials.FILE.path,
+        keeper_files.STANDBY_UPDATE.path,
+        keeper_files.SCRAPERS.path,
+        deadline.FILE.path,
         libraries.NEEDRESTART_CONFIG,
-        admin_command.CONFIG_FILE,
+        admin_command.CONFIG_FILE.path,
         admin_command.ETCDCTL_ENV,
         admin_command.COMMAND,
         client_archive.PATH,
         client_archive.CLASSIC_PATH,
         client_archive.SCRAPER_PATH,
         staging.transfer_tarball(),
-        keeper_files.STATUS.parent,
+        state_file.KEEPER_DIR,
         service.STARTED.parent,
         *(systemd.SYSTEM_UNITS / name for name in _UNITS),
         *(_WANTS / name for name in _ENABLED),  # in case `systemctl disable` failed
@@ -151,7 +154,7 @@ def unit_text(home: pathlib.Path, unit: str) -> str:
     """Return the clean-up service, which does nothing if another unit now owns the machine."""
     # The grep pattern matches `"unit": "etcd/0"}` in the owner record. It has dots in place of the
     # characters that systemd or the shell would interpret.
-    record = machine_owner.FILE
+    record = machine_owner.FILE.path
     ours = f"{systemd_unit.shell_test_absent(record)} || grep -q unit....{unit}.}} {record}"
     check = f"sleep {_REMOVAL_DELAY}; {systemd_unit.shell_test_absent(home)} && {{ {ours}; }}"
     condition = processes.with_clean_environment(["/bin/sh", "-c", check])
@@ -219,7 +222,7 @@ def _retain_data(me: machine_owner.Owner) -> pathlib.Path | None:
     target = RETAINED_DIR / f"{now:%Y%m%dT%H%M%SZ}-{me.unit.replace('/', '-')}-{model}"
     try:
         files.ensure_dir(RETAINED_DIR, 0o700)
-        files.write(service.DATA_ROOT / machine_owner.FILE.name, me.to_json(), 0o600)
+        machine_owner.FORMER_OWNER_FILE.inside(service.DATA_ROOT).write(me)
         files.rename(service.DATA_ROOT, target)
     except OSError as error:  # It is a separate file system, or the disk is full.
         log.warning("Cannot move the data, so it stays in %s: %s", service.DATA_ROOT, error)

@@ -218,7 +218,7 @@ def force_raft_snapshot(node: Node, release: str) -> None:
     if not _needs_raft_snapshot(node, release):
         return
     # If this hook is killed, the next one must rewrite the configuration.
-    files.remove(configurator.FINGERPRINT_FILE)
+    configurator.FINGERPRINT_FILE.remove()
     etcd_config.ensure_config(
         structs.replace(EtcdConfigurator(node).config_for(), snapshot_count=1)
     )

@@ -457,7 +457,7 @@ class Executor:
             elif record.keep:
                 self._node.root.move_retained(kept, pathlib.Path(record.keep))
         shutil.rmtree(self._node.download_dir, ignore_errors=True)
-        files.write(self._node.root.current / observe.FINISHED_FILE, f"{record.number}\n")
+        observe.FINISHED_FILE.inside(self._node.root.current).write(record.number)
 
 
 def _try_promotion(client: Client, peer_url: str) -> bool:

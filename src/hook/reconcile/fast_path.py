@@ -25,7 +25,8 @@ from hook.reconcile import observe
 from keeper import reporting
 from keeper.backups import root_access
 from keeper.maintenance import store as maintenance_store
-from machine import codec, files
+from machine import codec, files, state_file
+from machine.state_file import StateFile
 from relations import liveness
 from tls import pem_files, renewal
 
@@ -33,7 +34,6 @@ if TYPE_CHECKING:
     from cluster.model.view import Disk, Etcd
     from hook.context.unit import Node, ObservedNode
 
-FILE = files.MEMORY / "idle.json"
 MAX_AGE = 3600.0  # seconds between full reconciles
 
 
@@ -75,6 +75,14 @@ class _IdleState(msgspec.Struct, frozen=True):
 
 
 _CODEC = codec.Codec(_IdleState, {"looks": codec.Form(any_text=True, max_length=1 << 20)})
+FILE = StateFile(
+    files.MEMORY / "idle.json",
+    state_file.record(_CODEC),
+    about="What the last full reconcile of an idle unit observed.",
+    if_lost="The next `update-status` runs a full reconcile.",
+    default=None,
+    folder_mode=0o755,
+)
 
 
 def record_idle_state(node: ObservedNode, message: str, relations: tuple[int, ...] = ()) -> None:
@@ -94,16 +102,15 @@ def record_idle_state(node: ObservedNode, message: str, relations: tuple[int, ..
         now, min(now + MAX_AGE, due), message, place, _summarize(*node.seen), node.unit, relations
     )
     try:
-        FILE.parent.mkdir(parents=True, exist_ok=True)
-        files.write(FILE, _CODEC.to_json(idle))
+        FILE.write(idle)
     except OSError:
         invalidate()
 
 
 def invalidate() -> None:
     """Make the next `update-status` run a full reconcile."""
-    FILE.unlink(missing_ok=True)
-    keeper_files.SNAPSHOTS_CHANGED.unlink(missing_ok=True)
+    FILE.remove()
+    keeper_files.SNAPSHOTS_CHANGED.remove()
 
 
 def reconcile_soon(node: Node) -> None:
@@ -118,8 +125,8 @@ def status_if_unchanged() -> str:
         flags = (keeper_files.AUTH_CHANGED, keeper_files.SNAPSHOTS_CHANGED)
         if any(flag.exists() for flag in flags) or drain.has_requests():
             return ""
-        idle = _CODEC.read_json(FILE.read_text())
-        report = maintenance_store.read_report()
+        idle = FILE.load()
+        report = maintenance_store.REPORT.read()
         repaired = any(at >= idle.at for at in report.recoveries)
         if repaired or maintenance_messages.needs_operator(report):
             return ""

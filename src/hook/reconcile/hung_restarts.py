@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
-import json
 import time
 
-from machine import files
+from machine import files, state_file
+from machine.state_file import StateFile
 
-FILE = files.MEMORY / "hung-restarts.json"
+FILE = StateFile(
+    files.MEMORY / "hung-restarts.json",
+    state_file.json_value(list[float]),
+    about="The monotonic times at which a hung etcd was restarted.",
+    if_lost="The restarts are counted from zero.",
+    default=list[float](),
+    folder_mode=0o755,
+)
 _WINDOW = 3600.0  # seconds for which a restart counts
 
 
@@ -18,13 +25,8 @@ def count() -> int:
 
 def record() -> None:
     """Count one more restart."""
-    files.ensure_dir(FILE.parent)
-    files.write(FILE, json.dumps([*_recent(), time.monotonic()]))
+    FILE.write([*_recent(), time.monotonic()])
 
 
 def _recent() -> list[float]:
-    try:
-        times = [float(at) for at in json.loads(FILE.read_text())]
-    except (OSError, ValueError, TypeError):
-        return []
-    return [at for at in times if 0 <= time.monotonic() - at < _WINDOW]
+    return [at for at in FILE.read() if 0 <= time.monotonic() - at < _WINDOW]

@@ -19,7 +19,8 @@ from cluster.analysis import queries, routing
 from cluster.analysis.routing import Backend
 from etcd.admin import drain
 from hook.context import client_endpoints
-from machine import files
+from machine import files, state_file
+from machine.state_file import StateFile
 from relations.peer.schema import PeerError
 from values import addresses
 
@@ -38,8 +39,14 @@ _COVERS = "covers"  # see `Backend.covers`
 _DRAINS = "drains"  # see `Backend.drains`
 _ADDRESS = "client-ip"  # only if the client URL has a host name, which haproxy does not accept
 
-_LEAVING_SINCE = "leaving-since"
-"""The file in `files.MEMORY` that holds the monotonic time at which this unit asked to leave."""
+LEAVING_FILE = StateFile(
+    files.MEMORY / "leaving-since",
+    state_file.text(float, str),
+    about="The monotonic time at which this leaving unit asked to be taken out of the load "
+    "balancer.",
+    if_lost="The unit has not asked yet.",
+    default=None,
+)
 
 
 def is_balanced(node: Node) -> bool:
@@ -122,7 +129,7 @@ class LoadBalancer:
         node = self._node
         if not (is_balanced(node) and node.peers.dying and node.peers.planned()):
             return False
-        if (since := _leaving_since()) is not None:
+        if (since := LEAVING_FILE.read()) is not None:
             waited = max(time.monotonic() - since, 0.0)
             time.sleep(max(routing.REMOVAL_DELAY - waited, 0.0))
             return False
@@ -133,7 +140,7 @@ class LoadBalancer:
         if not (departs and node.peers.joined() and node.state.me.started):
             return False
         try:
-            files.write(files.MEMORY / _LEAVING_SINCE, str(time.monotonic()))
+            LEAVING_FILE.write(time.monotonic())
         except OSError:
             # With no record that the removal was postponed, every hook would postpone it again.
             return False
@@ -150,7 +157,7 @@ class LoadBalancer:
         would not trigger one, because a member that has lost its peers still responds to them.
         """
         node = self._node
-        if node.peers.dying and _leaving_since() is not None:
+        if node.peers.dying and LEAVING_FILE.read() is not None:
             return True
         if not (node.state.me.started and is_balanced(node)):
             return False
@@ -208,10 +215,3 @@ class LoadBalancer:
             covers=frozenset(report.get(_COVERS, "").split()),
             drains=frozenset(report.get(_DRAINS, "").split()),
         )
-
-
-def _leaving_since() -> float | None:
-    try:
-        return float((files.MEMORY / _LEAVING_SINCE).read_text())
-    except (OSError, ValueError):
-        return None

@@ -24,6 +24,8 @@ from hook.certificates import clock_skew, trust_state
 from hook.context import repair_log
 from hook.lifecycle.installed_releases import observe_releases
 from hook.reconcile import load_balancer, packet_loss, publish, served_data, transfers
+from machine import state_file
+from machine.state_file import StateFile
 
 if TYPE_CHECKING:
     import contextlib
@@ -41,8 +43,13 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-FINISHED_FILE = "finished"
-"""A file in the current data. It holds the last generation whose post-restore clean-up ran."""
+FINISHED_FILE = StateFile(
+    state_file.DATA_DIR / "current/finished",
+    state_file.text(int, "{}\n".format),
+    about="The last generation whose clean-up after a restore ran on this data.",
+    if_lost="The clean-up runs again.",
+    default=0,
+)
 
 
 class Observer:
@@ -267,7 +274,7 @@ def _local_fault(membership: responses.Membership, local_id: int | None, stall: 
     own = membership.by_id(local_id) if local_id is not None else None
     if stall is not Fault.NONE and (own is None or not own.healthy):
         return stall
-    report = fault_reports.read(fault_reports.DATA)
+    report = fault_reports.DATA.read()
     return report.fault if report.member_id == local_id else Fault.NONE
 
 
@@ -336,13 +343,5 @@ def _observe_disk(node: Node, etcd: Etcd, failure: Failure | None) -> Disk:
     disk = node.root.inspect_disk(broken, facts=etcd.members is None)
     differs = failure.differing_members if failure is not None else 0
     wal_damaged = failure is not None and failure.wal_damaged
-    finished = _finished_generation(node)
+    finished = FINISHED_FILE.inside(node.root.current).read()
     return structs.replace(disk, differs=differs, finished=finished, wal_damaged=wal_damaged)
-
-
-def _finished_generation(node: Node) -> int:
-    """Return the last generation whose post-restore clean-up ran on this data, or 0."""
-    try:
-        return int((node.root.current / FINISHED_FILE).read_text())
-    except (OSError, ValueError):
-        return 0

@@ -73,7 +73,7 @@ def _running_options(node: Node, etcd: Etcd) -> str:
     if (
         etcd.local_id is None
         or etcd.stale
-        or configurator.written_fingerprint() != node.settings.fingerprint
+        or configurator.FINGERPRINT_FILE.read() != node.settings.fingerprint
     ):
         return node.state.me.options
     return node.settings.fingerprint

@@ -35,6 +35,6 @@ def _find_last_served(root: DataRoot) -> Stamp | None:
         if (stamp := root.stamp()) and not root.blocks_clients():
             return stamp
     for kept in root.list_retained():
-        if kept.stamp and not (kept.path / inspection.CLOSED_MARKER).exists():
+        if kept.stamp and not inspection.CLOSED_MARKER.inside(kept.path).exists():
             return kept.stamp
     return None

@@ -17,13 +17,12 @@ import errors
 import records
 from backup import keeper_files
 from backup.catalog.signing import Keys
-from backup.standby import follower
+from backup.standby import credentials
 from backup.standby.credentials import Primary
 from hook.access import passwords
 from hook.access import record as access_record
 from hook.certificates import old_ca, operator_clients
 from hook.context import deployment
-from machine import files
 from relations.peer.schema import PeerError
 from tls import issued, revocation
 from tls.ca import ClusterCAs
@@ -164,7 +163,7 @@ def build(model: ops.Model, node: Node, folder: str) -> Export:
     return Export(
         folder=folder,
         interval=node.settings.archive_interval,
-        keys=peers.ensure_backup_keys(keeper_files.read_keys()),
+        keys=peers.ensure_backup_keys(keeper_files.KEYS.read()),
         client_ca={k: v for k, v in authorities.to_secret().items() if k.startswith("client-")},
         issued=issued.to_text(operator_clients.issued_certificates(node)),
         revoked=peers.revoked(),
@@ -210,8 +209,8 @@ def read(model: ops.Model, node: Node) -> Export:
 
 def followed_folder(peers: Peers) -> str:
     """Return the folder that this standby follows, or "". Earlier revisions kept it in a file."""
-    text = files.read_or_empty(keeper_files.STANDBY)
-    return peers.role_record().primary or (text and follower.PRIMARY.read_json(text).folder)
+    primary = credentials.FILE.read()
+    return peers.role_record().primary or (primary.folder if primary else "")
 
 
 def promoted_cas(peers: Peers, export: Export) -> ClusterCAs:

@@ -8,9 +8,8 @@ from typing import TYPE_CHECKING
 
 import background
 import errors
-from backup import keeper_files
 from backup.remote.error_map import RemoteError
-from backup.standby import documents, follower
+from backup.standby import credentials, documents, follower
 from cluster.modes import promotion
 from errors import BackupError
 from values import juju_run
@@ -52,7 +51,7 @@ def find(backups: Backups, record: RoleRecord) -> tuple[str, str]:
 def give(backups: Backups, own: Promotion, application: str) -> None:
     """On a standby, write its order. Raise `errors.EtcdError` if clients must stay blocked."""
     try:
-        primary = follower.PRIMARY.read_json(keeper_files.STANDBY.read_text())
+        primary = credentials.FILE.load()
         folder = follower.Follower(backups.remote(), primary, backups.workdir).documents
         if not (problem := promotion.describe_late_rival(folder.read_promotion(), own)):
             folder.write_promotion(own.order)

@@ -11,7 +11,6 @@ from backup import keeper_files
 from backup.standby import updates
 from hook.backups.manager import EXPORT_KEY, SEQUENCE_KEY
 from hook.standby import export, merging
-from machine import files
 
 if TYPE_CHECKING:
     import ops
@@ -44,17 +43,16 @@ def write_update(model: ops.Model, node: Node, folder: str) -> None:
     Raises:
         OSError: the file cannot be written.
     """
-    path = keeper_files.STANDBY_UPDATE
+    file = keeper_files.STANDBY_UPDATE
     if not (node.peers.is_leader() and node.peers.state().get(EXPORT_KEY)):
-        path.unlink(missing_ok=True)
+        file.remove()
         return
     current = record_export(model, node, folder)
     if not current.keys:
         return  # Juju cannot find their secret now.
-    written = updates.read(path, current.keys)
+    written = updates.parse(file.read(), current.keys)
     if not written or (written.sequence, written.export) != (
         current.sequence,
         current.fingerprint,
     ):
-        files.ensure_dir(path.parent)
-        files.write(path, merging.to_update(current).to_bytes(), 0o600)
+        file.write(merging.to_update(current).to_bytes())

@@ -5,8 +5,8 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
-from backup import keeper_files
-from backup.standby import follower
+from backup.standby import credentials
+from backup.standby import status as standby_status
 from backup.standby.mirror import Mirror
 from backup.standby.status import Status
 from hook.backups.manager import Problem
@@ -51,8 +51,7 @@ def _follow_primary(model: ops.Model, node: PreparedNode, backups: Backups) -> s
     _record_role(node.peers, primary.folder)
 
     if export.followed_folder(node.peers):  # No mirror may exist before the role is stored.
-        files.ensure_dir(keeper_files.STANDBY.parent)
-        files.write(keeper_files.STANDBY, follower.PRIMARY.to_json(primary), 0o600)
+        credentials.FILE.write(primary)
     elif disks := [unit.name for unit in node.peers.units() if unit.token]:
         return f"{disks[0]} has the data of a cluster. Remove that unit, or reset {export.OPTION}"
     return backups.refusal
@@ -77,8 +76,8 @@ def _serves_restored_cluster(node: Node) -> bool:
 
 
 def _remove_standby_files(backups: Backups) -> None:
-    keeper_files.STANDBY.unlink(missing_ok=True)
-    keeper_files.STANDBY_STATUS.unlink(missing_ok=True)
+    credentials.FILE.remove()
+    standby_status.FILE.remove()
     files.remove(Mirror(backups.workdir).path)
 
 

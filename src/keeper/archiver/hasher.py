@@ -11,7 +11,7 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
-from backup import keeper_files, worker
+from backup import worker
 from etcd.faults import check_reports
 from keeper.backups import shared_checks
 
@@ -42,7 +42,7 @@ class Hasher:
 
     def step(self) -> float:
         """Record a new hash if there is one, or if one is due. Return the seconds to wait."""
-        for found in (shared_checks.read(keeper_files.STATUS).agreed, check_reports.read().agreed):
+        for found in (shared_checks.FILE.read().agreed, check_reports.FILE.read().agreed):
             if found and found.cluster_id == self._cluster_id and self._add(found.hash):
                 age = abs(time.time() - found.at)
                 self._due_at = time.monotonic() - age + INTERVAL + _GRACE

@@ -99,7 +99,7 @@ class Archiver:
         self._remote = archive.Archive(config.root(), config.folder)
         uploader = RecordingUploader(
             Uploader(self._remote.remote),
-            folder.with_name(journal.FILE),
+            journal.FILE.beside(folder).path,
             self._keys if config.export_fingerprint else None,
         )
         self._spool = Spool(folder, uploader)
@@ -507,10 +507,10 @@ def main() -> int:
     started: list[Archiver] = []
     closed = background.Task("archive-drain")
     closed.start(lambda: _exit_with_keeper(started), _exit_after_error)
-    status = pathlib.Path(settings["status"])
+    status = archiver_status.FILE.at(pathlib.Path(settings["status"]))
 
     def publish(current: archiver_status.Status) -> None:
-        keeper_files.write(status, current.to_json())
+        status.write(current)
 
     config = keeper_files.Config.from_json(settings["config"])
     try:

@@ -33,14 +33,14 @@ _STABLE_AFTER = 120.0  # seconds that a restarted archiver must run before it co
 class ArchiverSupervisor:
     """Runs one archiver process while this unit is elected to take backups."""
 
-    def __init__(self, status: pathlib.Path = keeper_files.ARCHIVE_STATUS) -> None:
+    def __init__(self, status: pathlib.Path = archiver_status.FILE.path) -> None:
         """Create the supervisor. The archiver is started by `ensure`.
 
         Args:
             status: the archiver's status file. The same path without the file extension is the
                 directory in which segments wait to be uploaded.
         """
-        self._status = status
+        self._status = archiver_status.FILE.at(status)
         self._process: subprocess.Popen[bytes] | None = None
         self._watch: SuccessorWatch | None = None
         self._config: keeper_files.Config | None = None  # that of the running archiver
@@ -48,14 +48,14 @@ class ArchiverSupervisor:
         self._started_at = 0.0  # the monotonic time at which the current process started
         self._wanted_since = 0.0  # the Unix time since which this unit should have been archiving
         self._spool = status.with_suffix("")
-        self._journal = status.with_name(journal.FILE)
+        self._journal = journal.FILE.beside(status).path
         journal.discard(self._journal)
         self._outbox = outbox.Outbox(status.with_name(keeper_files.OUTBOX.name))
 
     @property
     def status(self) -> archiver_status.Status | None:
         """The status of this unit's archiver, or None if it should not be running."""
-        return archiver_status.Status.read(self._status) if self._process else None
+        return self._status.read() if self._process else None
 
     def ensure(self, config: keeper_files.Config, base: Manifest | None) -> bool:
         """Start, restart or stop the archiver. Return whether it was started.
@@ -104,7 +104,7 @@ class ArchiverSupervisor:
         """
         why = "the archiver process exited"
         self._task.record_failure(why)
-        before = archiver_status.Status.read(self._status)
+        before = self._status.read()
         if before.at < self._wanted_since:
             # The lag and the error are those of an earlier archiver, perhaps of another cluster.
             before = archiver_status.Status(at=self._wanted_since, wanted=before.wanted)
@@ -116,7 +116,7 @@ class ArchiverSupervisor:
             or f"{why}. Run `journalctl -u etcd-keeper` on this unit to see why",
         )
         with contextlib.suppress(OSError):  # the disk may be full, which must not stop backups
-            keeper_files.write(self._status, status.to_json())
+            self._status.write(status)
 
     def _start(self, config: keeper_files.Config, base: Manifest) -> None:
         self._process = processes.start(
@@ -146,7 +146,7 @@ class ArchiverSupervisor:
 
     def clear_status(self) -> None:
         """Delete a stopped archiver's status, which says that the archive has every change."""
-        self._status.unlink(missing_ok=True)
+        self._status.remove()
 
     def _stop_process(self) -> None:
         process = self._process
@@ -161,7 +161,7 @@ class ArchiverSupervisor:
 
     def status_message(self, now: float) -> str:
         """Return the archive's problem for `juju status`, or "" if there is none."""
-        return archiver_status.Status.read(self._status).problem_message(now)
+        return self._status.read().problem_message(now)
 
 
 def _end(process: subprocess.Popen[bytes]) -> None:

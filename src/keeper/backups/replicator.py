@@ -69,7 +69,7 @@ class Replicator:
 
         The archiver's journal is next to that directory.
         """
-        self._segments = SegmentCopier(cache.with_name(journal.FILE))
+        self._segments = SegmentCopier(journal.FILE.beside(cache).path)
         self._sync_at = 0.0  # the monotonic time until which a round copies only new segments
         self._cache = cache
         self._task = background.Task("secondary-copy")

@@ -19,7 +19,7 @@ from msgspec import structs
 
 import background
 import errors
-from backup import create, keeper_files, schedule, worker
+from backup import archiver_status, create, keeper_files, keeper_status, schedule, worker
 from backup.catalog.manifest import Manifest
 from backup.keeper_status import LocalStatus
 from backup.pitr import auth_history, journal
@@ -100,8 +100,8 @@ class BackupScheduler:
     def __init__(
         self,
         trigger_hook: Callable[[], object],
-        config: pathlib.Path = keeper_files.CONFIG,
-        status: pathlib.Path = keeper_files.STATUS,
+        config: pathlib.Path = keeper_files.CONFIG.path,
+        status: pathlib.Path = keeper_status.FILE.path,
         cache: pathlib.Path = keeper_files.MANIFEST_CACHE,
         lock: pathlib.Path = create.LOCK,
         closed: Callable[[], bool] = service.blocks_clients,
@@ -126,10 +126,10 @@ class BackupScheduler:
 
         self._writer = StatusWriter(status)
         self._election = BackupElection()
-        self._archiver = ArchiverSupervisor(status.with_name(keeper_files.ARCHIVE_STATUS.name))
-        self._pruner = ArchivePruner(status.with_name(journal.FILE))
+        self._archiver = ArchiverSupervisor(archiver_status.FILE.beside(status).path)
+        self._pruner = ArchivePruner(journal.FILE.beside(status).path)
         self._replicator = Replicator(cache.with_name("copies"))
-        self._verifier = Verifier(status.with_name(journal.FILE))
+        self._verifier = Verifier(journal.FILE.beside(status).path)
         self._first_data = changes.FirstData()
         self._root_watch = root_access.RootWatch(trigger_hook)
 
@@ -139,7 +139,7 @@ class BackupScheduler:
         self._reported: tuple[object, ...] = (None,)  # the inputs of `_report_folder`
         self._timers = Timers()
         self._clock_offset = time.time() - time.monotonic()
-        self.status = structs.replace(keeper_files.Status.read(status), listed_at=0.0)
+        self.status = structs.replace(keeper_status.FILE.at(status).read(), listed_at=0.0)
 
     def step(self) -> float:
         """Do whatever is due, and return the seconds until the next step."""
@@ -183,7 +183,7 @@ class BackupScheduler:
             self._verifier.close()
             self._election.disconnect()
             return self._pause(pauses.CLOSED)
-        if fault_reports.read(fault_reports.DATA).fault is Fault.DIVERGED:
+        if fault_reports.DATA.read().fault is Fault.DIVERGED:
             self.close()
             return self._pause(pauses.DIVERGED)
         if pauses.awaits_keys(config, abs(now - self._started_at)):
@@ -212,7 +212,7 @@ class BackupScheduler:
 
     def _read_config(self) -> keeper_files.Config | None:
         try:
-            config = keeper_files.Config.from_json(self._config_file.read_text())
+            config = keeper_files.CONFIG.at(self._config_file).load()
         except FileNotFoundError:
             return None
         before = self._config

@@ -10,18 +10,16 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from backup import keeper_files
 from etcd.faults import check_reports
 from etcd.faults.check_reports import AgreedHash
-from machine import codec, files
+from machine import codec, state_file
+from machine.state_file import Durability, StateFile
 
 if TYPE_CHECKING:
     import pathlib
     from collections.abc import Iterable
 
     from backup.catalog.manifest import Manifest
-
-_FILE = "compared.json"  # next to the keeper's status file
 
 
 class SharedChecks(msgspec.Struct, frozen=True):
@@ -38,12 +36,15 @@ class SharedChecks(msgspec.Struct, frozen=True):
     agreed: AgreedHash | None = None
 
 
-_CHECKS = codec.Codec(SharedChecks, check_reports.FORMS)
-
-
-def read(status: pathlib.Path) -> SharedChecks:
-    """Return what `write` stored next to the status file, or an empty record."""
-    return _CHECKS.read_file(status.with_name(_FILE))
+FILE = StateFile(
+    state_file.KEEPER_DIR / "compared.json",
+    state_file.record(codec.Codec(SharedChecks, check_reports.FORMS)),
+    about="What the comparisons during backups have found about each member.",
+    if_lost="The watchdog and the archiver do their own checks.",
+    default=SharedChecks(),
+    durability=Durability.ATOMIC,
+    folder_mode=0o755,
+)
 
 
 def write(status: pathlib.Path, backups: Iterable[tuple[Manifest, float]]) -> None:
@@ -56,8 +57,8 @@ def write(status: pathlib.Path, backups: Iterable[tuple[Manifest, float]]) -> No
         differing |= dict.fromkeys(manifest.differing_members, at)
         if manifest.cluster_hash and manifest.confirmed_members:
             agreed = AgreedHash(manifest.cluster_id, manifest.cluster_hash, at + manifest.duration)
-    path = status.with_name(_FILE)
-    text = _CHECKS.to_json(SharedChecks(confirmed, differing, agreed))
+    file = FILE.beside(status)
+    checks = SharedChecks(confirmed, differing, agreed)
     with contextlib.suppress(OSError):  # The readers then do their own checks.
-        if files.read_or_empty(path) != text:
-            keeper_files.write(path, text)
+        if not file.contains(checks):
+            file.write(checks)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from msgspec import structs
 
-from backup import keeper_files
+from backup import keeper_status
 
 if TYPE_CHECKING:
     import pathlib
@@ -25,10 +25,10 @@ class StatusWriter:
     """Remembers what the status file holds."""
 
     def __init__(self, path: pathlib.Path) -> None:
-        self._path = path
+        self._file = keeper_status.FILE.at(path)
         self._written_at = 0.0
         self._written: Status | None = None  # without the fields that change on every poll
-        self._problems = False, keeper_files.Status.read(path).local_stuck
+        self._problems = False, self._file.read().local_stuck
 
     def write(self, status: Status, archive_problem: str) -> bool:
         """Write the status if needed. Return whether a problem has appeared or cleared."""
@@ -42,7 +42,7 @@ class StatusWriter:
             self._written_at = status.at
             self._written = stable
             try:
-                keeper_files.write(self._path, status.to_json())
+                self._file.write(status)
             except OSError as error:  # this disk may be full while backups use another
-                log.warning("Cannot write %s: %s", self._path, error.strerror)
+                log.warning("Cannot write %s: %s", self._file, error.strerror)
         return changed

@@ -45,9 +45,8 @@ class DiskSpace:
 
     def poll(self) -> None:
         """Trigger a hook if the unit's status must change, and release the WAL if that is due."""
-        try:
-            config = keeper_files.Config.read(self._paths.config)
-        except ValueError:  # The charm has not configured the keeper yet.
+        config = keeper_files.CONFIG.at(self._paths.config).read()
+        if config is None:  # The charm has not configured the keeper yet.
             return
         room = _measure(config)
         findings = (room.needs_warning, bool(disks.describe_full(config.data_root)))
@@ -56,7 +55,7 @@ class DiskSpace:
             self._trigger_hook()
         if not room.needs_raft_snapshot():
             return
-        instructions = store.read_instructions(self._paths.instructions)
+        instructions = store.INSTRUCTIONS.at(self._paths.instructions).read()
         if instructions and policy.may_free_space(instructions.options, instructions.hold):
             try:
                 _release_wal(config)

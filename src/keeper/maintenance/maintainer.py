@@ -16,7 +16,7 @@ import msgspec
 from msgspec import structs
 
 import errors
-from backup import create, keeper_files
+from backup import create, keeper_files, keeper_status
 from cluster.maintenance import blocking, messages, policy, retention
 from cluster.maintenance.model import (
     Compact,
@@ -71,11 +71,11 @@ class Paths(msgspec.Struct, frozen=True):
     `lock` is the lock file that prevents a snapshot and a defragmentation from overlapping.
     """
 
-    config: pathlib.Path = keeper_files.CONFIG
-    status: pathlib.Path = keeper_files.STATUS
-    instructions: pathlib.Path = keeper_files.MAINTENANCE_INSTRUCTIONS
-    report: pathlib.Path = keeper_files.MAINTENANCE_REPORT
-    timeline: pathlib.Path = keeper_files.TIMELINE
+    config: pathlib.Path = keeper_files.CONFIG.path
+    status: pathlib.Path = keeper_status.FILE.path
+    instructions: pathlib.Path = store.INSTRUCTIONS.path
+    report: pathlib.Path = store.REPORT.path
+    timeline: pathlib.Path = store.TIMELINE.path
     lock: pathlib.Path = create.LOCK
 
 
@@ -111,8 +111,8 @@ class Maintainer:
         self._trigger_hook = trigger_hook
         self._drained = drained
         self._paths = paths
-        self.report = store.read_report(paths.report)
-        self._timeline = store.read_timeline(paths.timeline)
+        self.report = store.REPORT.at(paths.report).read()
+        self._timeline = store.TIMELINE.at(paths.timeline).read()
         self._last: survey.Survey | None = None
         self._excess = excess_history.ExcessHistory()
         self._measured: tuple[float, int] | None = None  # a monotonic time, and the bytes in use
@@ -129,12 +129,11 @@ class Maintainer:
 
     def poll(self) -> float:
         """Take at most one step, and return the seconds until the next poll."""
-        instructions = store.read_instructions(self._paths.instructions)
+        instructions = store.INSTRUCTIONS.at(self._paths.instructions).read()
         if instructions is None or service.blocks_clients():
             return _INTERVAL
-        try:
-            config = keeper_files.Config.read(self._paths.config)
-        except ValueError:
+        config = keeper_files.CONFIG.at(self._paths.config).read()
+        if config is None:
             return _INTERVAL
         try:
             if self._first_poll:
@@ -268,7 +267,7 @@ class Maintainer:
         self._timeline = self._timeline.advance(now - self._sampled_at, cluster_id, revision)
         self._sampled_at = now
         if now - self._saved_at >= _SAVE_INTERVAL:
-            store.write_timeline(self._timeline, self._paths.timeline)
+            store.try_write(store.TIMELINE.at(self._paths.timeline), self._timeline)
             self._saved_at = now
 
     def _observe(
@@ -388,7 +387,8 @@ class Maintainer:
             elif stack.enter_context(create.member_lock(self._paths.lock)):
                 if planned:
                     stack.enter_context(self._drained(before.own.name))
-                if (instructions := store.read_instructions(self._paths.instructions)) is None:
+                instructions = store.INSTRUCTIONS.at(self._paths.instructions).read()
+                if instructions is None:
                     return
                 now = self._observe(client, config, instructions, client.status(config.local))
                 # Do not wait again for the database size to settle. A busy cluster may have been
@@ -464,4 +464,4 @@ class Maintainer:
 
     def _save(self, **changes: Any) -> None:
         self.report = structs.replace(self.report, **changes)
-        store.write_report(self.report, self._paths.report)
+        store.try_write(store.REPORT.at(self._paths.report), self.report)

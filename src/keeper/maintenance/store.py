@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-import contextlib
 import logging
-import pathlib
+from typing import TypeVar
 
 import msgspec
 
-from backup import keeper_files
 from cluster.maintenance.model import Hold, Options, Report
 from cluster.maintenance.retention import Timeline
-from machine import codec, files
+from machine import codec, state_file
+from machine.state_file import StateFile
 
 log = logging.getLogger("etcd-keeper")
+_Record = TypeVar("_Record")
 
 
 class Instructions(msgspec.Struct, frozen=True):
@@ -29,46 +29,35 @@ class Instructions(msgspec.Struct, frozen=True):
     paused: bool = False
 
 
-_INSTRUCTIONS = codec.Codec(Instructions)
-_REPORT = codec.Codec(Report, {"error": codec.Form(sanitize=True)})
-_TIMELINE = codec.Codec(Timeline, {"samples": codec.Form(max_items=10_000)})
+INSTRUCTIONS = StateFile(
+    state_file.CONFIG_DIR / "maintenance.json",
+    state_file.record(codec.Codec(Instructions), indent=1),
+    about="The settings for automatic maintenance, and any operation that it must wait for. They "
+    "are not in `keeper.json`, because a change there restarts the archiver.",
+    if_lost="Maintenance does nothing.",
+    default=None,
+)
+REPORT = StateFile(
+    state_file.KEEPER_DIR / "maintenance.json",
+    state_file.record(codec.Codec(Report, {"error": codec.Form(sanitize=True)}), indent=1),
+    about="What automatic maintenance has done and found. It can name key prefixes.",
+    if_lost="Maintenance starts again with no history.",
+    default=Report(),
+    mode=0o600,
+)
+TIMELINE = StateFile(
+    state_file.KEEPER_DIR / "revisions.json",
+    state_file.record(codec.Codec(Timeline, {"samples": codec.Form(max_items=10_000)})),
+    about="When the cluster reached each sampled revision.",
+    if_lost="Compaction by age waits for new samples.",
+    default=Timeline(),
+    mode=0o600,
+)
 
 
-def write_instructions(instructions: Instructions, path: pathlib.Path) -> None:
-    """Write the instructions, if they have changed."""
-    files.write(path, _INSTRUCTIONS.to_json(instructions, indent=1))
-
-
-def read_instructions(path: pathlib.Path) -> Instructions | None:
-    """Return the instructions, or None if there are none. Maintenance then does nothing."""
-    with contextlib.suppress(OSError, ValueError):
-        return _INSTRUCTIONS.read_json(path.read_text())
-    return None
-
-
-def write_report(report: Report, path: pathlib.Path) -> None:
-    """Write the keeper's report. Only root may read it, because it can name key prefixes."""
-    _write(path, _REPORT.to_json(report, indent=1))
-
-
-def read_report(path: pathlib.Path = keeper_files.MAINTENANCE_REPORT) -> Report:
-    """Return the keeper's report, or an empty report if there is none."""
-    return _REPORT.read_file(path)
-
-
-def write_timeline(timeline: Timeline, path: pathlib.Path) -> None:
-    """Write the timeline, which records when the cluster reached each sampled revision."""
-    _write(path, _TIMELINE.to_json(timeline))
-
-
-def read_timeline(path: pathlib.Path) -> Timeline:
-    """Return the timeline of revisions, or an empty timeline if there is none."""
-    return _TIMELINE.read_file(path)
-
-
-def _write(path: pathlib.Path, text: str) -> None:
+def try_write(file: StateFile[_Record, _Record], record: _Record) -> None:
     """Write a file if possible. A full root disk must not stop the keeper from freeing space."""
     try:
-        files.write(path, text, 0o600)
+        file.write(record)
     except OSError as error:
-        log.warning("Cannot write %s: %s", path, error.strerror)
+        log.warning("Cannot write %s: %s", file, error.strerror)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 import errors
-from backup import archiver_status, keeper_files
+from backup import archiver_status, keeper_files, keeper_status
 from cluster.analysis import absence
 from cluster.maintenance.model import Database
 from cluster.model.view import Alarm, Member
@@ -123,9 +123,9 @@ def archived_revision(
     """
     if config.off or not config.archive_interval:
         return None
-    archiver = archiver_status.Status.read(status.with_name(keeper_files.ARCHIVE_STATUS.name))
+    archiver = archiver_status.FILE.beside(status).read()
     # If the archiver has skipped revisions, it asks for a backup, which contains the skipped
     # history. Until that backup is taken, the remote does not have every change.
-    backups = keeper_files.Status.read(status)
+    backups = keeper_status.FILE.at(status).read()
     gap = archiver.awaits_backup(backups.newest_revision, backups.newest_at)
     return archiver.stored if archiver.cluster_id == cluster_id and not gap else 0

@@ -12,11 +12,12 @@ import math
 import time
 from typing import TYPE_CHECKING
 
-from backup import keeper_files
+from backup import keeper_files, keeper_status
 from backup.remote.error_map import RemoteError
 from backup.standby import documents, renewal
 from keeper import mode_file
-from machine import files
+from machine import state_file
+from machine.state_file import StateFile
 
 if TYPE_CHECKING:
     import pathlib
@@ -27,6 +28,14 @@ if TYPE_CHECKING:
 log = logging.getLogger("etcd-keeper")
 
 _INTERVAL = 600.0  # seconds between two readings of the order
+SAVED_ORDER = StateFile(
+    state_file.KEEPER_DIR / "order-{place}.json",
+    state_file.Format[bytes]("JSON", bytes, bytes),
+    about="After a promotion: a copy of the signed order that stops the former primary.",
+    if_lost="The order cannot be put back if it disappears from the remote.",
+    default=b"",
+    mode=0o600,
+)
 
 
 class OrderRenewer:
@@ -43,7 +52,7 @@ class OrderRenewer:
             return
         self._checked_at = time.monotonic()
         try:
-            config = keeper_files.Config.read(self._config)
+            config = keeper_files.CONFIG.at(self._config).load()
             if config.remote:
                 _renew(config.root(), record.primary, record.promotion.order)
         except (RemoteError, OSError, ValueError) as error:
@@ -53,12 +62,12 @@ class OrderRenewer:
 def _renew(remote: Remote, primary: str, own: Order) -> None:
     folder = remote.child(primary).child(documents.FOLDER)
     place = hashlib.sha256(folder.location.encode()).hexdigest()[:16]
-    saved = keeper_files.STATUS.with_name(f"order-{place}.json")
+    saved = SAVED_ORDER.inside(keeper_status.FILE.path.parent, place=place)
     found = documents.download_order(remote, primary)
     if documents.parse_unverified_order(found) == own:
-        files.write(saved, found, 0o600)
+        saved.write(found)
         renewal.renew(folder, documents.ORDER_FILE, found)
     elif not found and saved.exists():
         remote.check_visible()
         if not folder.find(documents.ORDER_FILE):  # Never replace another standby's order.
-            folder.put_bytes(documents.ORDER_FILE, saved.read_bytes())
+            folder.put_bytes(documents.ORDER_FILE, saved.load())

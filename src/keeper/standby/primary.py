@@ -45,7 +45,7 @@ class PrimaryLink:
     def __init__(
         self,
         trigger_hook: Callable[[], object],
-        config: pathlib.Path = keeper_files.CONFIG,
+        config: pathlib.Path = keeper_files.CONFIG.path,
         stop_etcd: Callable[[], object] = service.force_stop,
         *,
         copy: bool = False,
@@ -60,9 +60,8 @@ class PrimaryLink:
 
     def check(self) -> None:
         """Read the remote if that is due. After a promotion, fence any data on this unit."""
-        try:
-            config = keeper_files.Config.read(self._config)
-        except ValueError:
+        config = keeper_files.CONFIG.at(self._config).read()
+        if config is None:
             return
         if not (config.export_fingerprint and config.remote):
             return

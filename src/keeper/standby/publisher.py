@@ -26,7 +26,7 @@ _RECHECK = 3600.0  # seconds between checks that a remote still has the update
 class UpdatePublisher:
     """Copies the file that the charm has written to both remotes."""
 
-    def __init__(self, config: pathlib.Path = keeper_files.CONFIG) -> None:
+    def __init__(self, config: pathlib.Path = keeper_files.CONFIG.path) -> None:
         self._config = config
         self._order = OrderRenewer(config)
         self._sent: dict[str, tuple[bytes, float]] = {}  # by location: content, and the next check
@@ -39,9 +39,11 @@ class UpdatePublisher:
                 scheduler reports a remote that fails for other reasons.
         """
         self._order.check()
+        config = keeper_files.CONFIG.at(self._config).read()
+        if config is None:
+            return
         try:
-            data = self._config.with_name(keeper_files.STANDBY_UPDATE.name).read_bytes()
-            config = keeper_files.Config.read(self._config)
+            data = keeper_files.STANDBY_UPDATE.beside(self._config).load()
             remotes = (config.root(), config.copy_root())
             keys = config.signing_keys()
         except (FileNotFoundError, ValueError, RemoteError):

@@ -18,10 +18,9 @@ import errors
 from backup import keeper_files, verify
 from backup.remote.error_map import RemoteError
 from backup.standby import credentials
-from backup.standby import follower as followers
+from backup.standby import status as standby_status
 from backup.standby import status as statuses
 from backup.standby.follower import Follower
-from backup.standby.status import Status
 from backup.standby.tracker import SegmentTracker
 from keeper import mode_file
 from machine.waiting import Backoff
@@ -38,17 +37,17 @@ _ERRORS = (RemoteError, errors.EtcdError, OSError)
 
 
 class StandbyTasks:
-    """Follows the primary that `keeper_files.STANDBY` names, and writes the standby's status."""
+    """Follows the primary that `credentials.FILE` names, and writes the standby's status."""
 
     def __init__(
         self,
         trigger_hook: Callable[[], object],
-        config: pathlib.Path = keeper_files.CONFIG,
-        status: pathlib.Path = keeper_files.STANDBY_STATUS,
+        config: pathlib.Path = keeper_files.CONFIG.path,
+        status: pathlib.Path = standby_status.FILE.path,
     ) -> None:
         self._trigger_hook = trigger_hook
         self._config = config
-        self._status_file = status
+        self._status_file = standby_status.FILE.at(status)
         self._lock = threading.Lock()
         self._survey: Survey | None = None
         self._tracker = SegmentTracker()
@@ -57,15 +56,14 @@ class StandbyTasks:
         self._damaged: set[str] = set()
         self._shortfall = ""
         self._reported: object = None
-        self.status = Status.read(status)
+        self.status = self._status_file.read()
 
     def _follower(self) -> Follower | None:
         """Return a follower for the current configuration, or None if this is no standby."""
         with contextlib.suppress(ValueError, FileNotFoundError, RemoteError):
-            text = self._config.with_name(keeper_files.STANDBY.name).read_text()
-            config = keeper_files.Config.read(self._config)
-            primary = followers.PRIMARY.read_json(text)
-            return Follower(config.root(), primary, pathlib.Path(config.workdir))
+            primary = credentials.FILE.beside(self._config).load()
+            if config := keeper_files.CONFIG.at(self._config).read():
+                return Follower(config.root(), primary, pathlib.Path(config.workdir))
         return None
 
     def follow_archive(self) -> float:
@@ -80,7 +78,7 @@ class StandbyTasks:
         if self._shortfall or self.status.remote_error:
             self._tracker.doubt()
         try:
-            cache = self._status_file.with_name(keeper_files.MANIFEST_CACHE.name)
+            cache = self._status_file.path.with_name(keeper_files.MANIFEST_CACHE.name)
             self._survey = survey = follower.survey(
                 None if in_full else earlier, cache, self._tracker
             )
@@ -106,7 +104,7 @@ class StandbyTasks:
             shortfall = f"the folder {primary.folder} has no backup signed by the primary"
         if primary.lacks_update(notice):
             shortfall = shortfall or credentials.MISSING_UPDATE
-        config = keeper_files.Config.read(self._config)
+        config = keeper_files.CONFIG.at(self._config).load()
         record = mode_file.read(self._config).record
         rival = survey.describe_rival(record.promotion, config.application, config.model)
         # Segments can arrive out of order, so one poll is not enough to report a gap.
@@ -174,7 +172,7 @@ class StandbyTasks:
         """Write the status, and trigger a hook if the unit's Juju status must change."""
         with self._lock:
             self.status = status = structs.replace(self.status, **changes)
-            keeper_files.write(self._status_file, status.to_json())
+            self._status_file.write(status)
             # Compare only the first word, because the rest can contain a changing number.
             kind = status.problem(time.time()).partition(" ")[0]
             state = (kind, bool(status.backup), bool(status.proven_at), status.export_outdated)

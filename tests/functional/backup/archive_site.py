@@ -119,7 +119,7 @@ class Site:
         self, check: Callable[[archiver_status.Status], object]
     ) -> archiver_status.Status:
         deadline = time.monotonic() + waiting.TIMEOUT
-        while not check(status := archiver_status.Status.read(self.status_file)):
+        while not check(status := archiver_status.FILE.at(self.status_file).read()):
             assert time.monotonic() < deadline, status
             time.sleep(0.1)
         return status

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
-from backup import keeper_files
+from backup import keeper_files, keeper_status
 from keeper.backups.scheduler import BackupScheduler
 from support import keeper_config, waiting
 from support.any_record import replace
@@ -51,12 +51,12 @@ class Unit:
 
     def list_again(self) -> None:
         """Have the next step list the remote, as a change of the configuration does."""
-        config = keeper_files.Config.read(self.folder / "keeper.json")
+        config = keeper_files.CONFIG.at(self.folder / "keeper.json").load()
         self.write(replace(config, is_leader=not config.is_leader))
 
     def step(self) -> keeper_files.Status:
         self.keeper.step()
-        return keeper_files.Status.read(self.folder / "status.json")
+        return keeper_status.FILE.at(self.folder / "status.json").read()
 
     def until(self, what) -> keeper_files.Status:
         deadline = time.monotonic() + waiting.TIMEOUT

@@ -103,7 +103,7 @@ class Unit:
 
     def until(self, what: Callable[[archiver_status.Status], bool]) -> archiver_status.Status:
         deadline = time.monotonic() + waiting.TIMEOUT
-        while not what(status := archiver_status.Status.read(self.status)):
+        while not what(status := archiver_status.FILE.at(self.status).read()):
             assert time.monotonic() < deadline, status
             time.sleep(0.1)
         return status

@@ -55,7 +55,7 @@ class Keeper:
         self.maintainer = Maintainer(self._wake, self._drained, self.paths)
 
     def _wake(self) -> None:
-        self.hooks.append(store.read_report(self.paths.report).state)
+        self.hooks.append(store.REPORT.at(self.paths.report).read().state)
 
     @contextlib.contextmanager
     def _drained(self, member: str) -> Iterator[None]:
@@ -93,7 +93,9 @@ class Site:
 
     def instruct(self, options: Options, hold: Hold = Hold.NONE) -> None:
         for keeper in self.keepers:
-            store.write_instructions(store.Instructions(options, hold), keeper.paths.instructions)
+            store.INSTRUCTIONS.at(keeper.paths.instructions).write(
+                store.Instructions(options, hold)
+            )
 
     def until(self, check: Callable[[], object]) -> None:
         poll_until(self.keepers, check)
@@ -340,7 +342,7 @@ def test_compaction_waits_for_the_archive(tmp_path, authority, local, monkeypatc
     monkeypatch.setattr(parts, "cluster", lambda *a, **k: cluster(*a, quota_bytes=QUOTA, **k))
     with contextlib.closing(archive_site.Site(tmp_path, authority, local)) as site:
         keeper = Keeper(site.config, tmp_path, [])
-        store.write_instructions(store.Instructions(Options()), keeper.paths.instructions)
+        store.INSTRUCTIONS.at(keeper.paths.instructions).write(store.Instructions(Options()))
         site.online.put("first", "1")
         base = site.back_up()
         last = fill(site.online)
@@ -399,7 +401,7 @@ def test_member_that_cannot_hide_blocks_clients_only_if_allowed(start, monkeypat
         site.until(lambda: max(site.sizes()) < MIB)
     else:
         reports = [each.paths.report for each in site.keepers]
-        site.until(lambda: any(hiding.PACKAGE in store.read_report(r).error for r in reports))
+        site.until(lambda: any(hiding.PACKAGE in store.REPORT.at(r).read().error for r in reports))
         assert min(site.sizes()) > 4 * MIB
 
 

@@ -6,7 +6,7 @@ import pathlib
 
 import pytest
 
-from backup import keeper_files
+from backup import keeper_files, keeper_status
 from backup.catalog.signing import Keys
 from backup.remote import rclone, selection
 from backup.remote import settings as remote_settings
@@ -16,7 +16,8 @@ from cluster.model.view import Unit
 from hook.backups import manager as backup_manager
 from hook.backups.manager import Backups, Problem
 from keeper import systemd_unit
-from support import fake_unit
+from keeper.fencing import KNOWN_PEERS_FILE
+from support import fake_unit, state_files
 from support.any_record import replace
 
 
@@ -43,6 +44,10 @@ class FakeUnit:
         copy: Settings | None = None,
     ) -> bool:
         self.config, self.remote, self.chosen, self.copy = config, remote, chosen, copy
+        if remote:
+            keeper_files.REMOTE.write(remote)
+        else:
+            keeper_files.REMOTE.remove()
         return True
 
     def configure(self, chosen: Choice) -> Problem | None:
@@ -52,11 +57,11 @@ class FakeUnit:
 @pytest.fixture
 def unit(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> FakeUnit:
     made = FakeUnit(tmp_path)
-    monkeypatch.setattr(keeper_files, "FENCE", tmp_path / "fence.json")
-    monkeypatch.setattr(backup_manager, "CHECKED", tmp_path / "checked")
+    monkeypatch.setattr(KNOWN_PEERS_FILE, "path", tmp_path / "fence.json")
+    monkeypatch.setattr(backup_manager.CHECKED, "path", tmp_path / "checked")
     monkeypatch.setattr(systemd_unit, "ensure", made.ensure)
-    monkeypatch.setattr(systemd_unit, "configured_remote", lambda: made.remote)
-    monkeypatch.setattr(keeper_files, "STATUS", tmp_path / "status.json")
+    state_files.redirect(monkeypatch, tmp_path, keeper_files.REMOTE)
+    monkeypatch.setattr(keeper_status.FILE, "path", tmp_path / "status.json")
     return made
 
 

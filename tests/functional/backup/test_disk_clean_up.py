@@ -41,7 +41,7 @@ class Unit:
         self.instruct(Options())
 
     def instruct(self, options: Options, hold: Hold = Hold.NONE) -> None:
-        store.write_instructions(store.Instructions(options, hold), self.paths.instructions)
+        store.INSTRUCTIONS.at(self.paths.instructions).write(store.Instructions(options, hold))
 
     def start_keeper(self) -> Maintainer:
         keeper = Maintainer(lambda: None, pytest.fail, self.paths)

@@ -51,7 +51,7 @@ class Unit:
         self.paths.config.write_text(self.config.to_json())
 
     def hold(self, hold: Hold) -> None:
-        store.write_instructions(store.Instructions(Options(), hold), self.paths.instructions)
+        store.INSTRUCTIONS.at(self.paths.instructions).write(store.Instructions(Options(), hold))
 
     def fill(self, count: int, taken_at: float = LONG_AGO) -> list[LocalSnapshot]:
         return [local_store.add(self.folder, taken_at) for _ in range(count)][::-1]

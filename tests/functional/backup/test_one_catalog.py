@@ -149,7 +149,7 @@ class Leader:
 
 @pytest.fixture
 def leader(history, tmp_path, s3_server, bucket, monkeypatch) -> Leader:
-    monkeypatch.setattr(fast_path, "FILE", tmp_path / "idle.json")
+    monkeypatch.setattr(fast_path.FILE, "path", tmp_path / "idle.json")
     monkeypatch.setattr(keeper_files, "FOLDERS", tmp_path / "folders")
     monkeypatch.setattr(create, "snapshot_lock", lambda *_: contextlib.nullcontext())
     monkeypatch.setattr(actions.progress_status, "reporting", lambda *_: contextlib.nullcontext())

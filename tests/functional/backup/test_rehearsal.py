@@ -10,7 +10,7 @@ import archive_site
 import pytest
 
 import errors
-from backup import keeper_files, verify
+from backup import keeper_files, keeper_status, verify
 from backup.catalog import owner
 from backup.catalog.signing import Keys
 from backup.continuity.assessment import Stored, assess
@@ -22,6 +22,7 @@ from hook.backups.sources import RestoreSources
 from hook.context.settings import Settings
 from keeper import systemd_unit
 from keeper.backups.scheduler import BackupScheduler
+from keeper.fencing import KNOWN_PEERS_FILE
 from support import fake_unit
 
 pytestmark = pytest.mark.slow
@@ -42,9 +43,9 @@ def production(tmp_path, authority, local):
 def configured(tmp_path, monkeypatch) -> list[keeper_files.Config]:
     """Return the configurations that the second application gives to its keeper."""
     configs: list[keeper_files.Config] = []
-    monkeypatch.setattr(keeper_files, "FENCE", tmp_path / "fence.json")
-    monkeypatch.setattr(manager, "CHECKED", tmp_path / "checked")
-    monkeypatch.setattr(keeper_files, "STATUS", tmp_path / "status.json")
+    monkeypatch.setattr(KNOWN_PEERS_FILE, "path", tmp_path / "fence.json")
+    monkeypatch.setattr(manager.CHECKED, "path", tmp_path / "checked")
+    monkeypatch.setattr(keeper_status.FILE, "path", tmp_path / "status.json")
     monkeypatch.setattr(systemd_unit, "ensure", lambda _, config, *__: configs.append(config))
     return configs
 

@@ -46,7 +46,7 @@ class Sites:
 
     def give(self, export: exports.Export) -> None:
         self.export = export
-        (self.far / "standby.json").write_text(followers.PRIMARY.to_json(export.primary))
+        credentials.FILE.inside(self.far).write(export.primary)
 
     def publish(self) -> None:
         """Do what a hook and the keeper do on the primary's leader."""
@@ -74,7 +74,7 @@ class Sites:
 
 @pytest.fixture
 def sites(tmp_path, authority, local, monkeypatch):
-    monkeypatch.setattr(keeper_files, "STANDBY_UPDATE", tmp_path / "standby-update.bin")
+    monkeypatch.setattr(keeper_files.STANDBY_UPDATE, "path", tmp_path / "standby-update.bin")
     site = archive_site.Site(tmp_path, authority, local)
     site.online.put("/first", "x")
     yield Sites(site)
@@ -111,7 +111,7 @@ def test_old_update_is_reported_and_undoes_nothing(sites):
 
     stored.write_bytes(new[:-1])
     UpdatePublisher(sites.site.folder / "keeper.json").publish()
-    keeper_files.STANDBY_UPDATE.write_bytes(old)  # as on a former leader
+    keeper_files.STANDBY_UPDATE.path.write_bytes(old)  # as on a former leader
     sites.publisher.publish()
     assert sites.follow().problem(time.time()) == ""
     stored.write_bytes(old)

@@ -11,11 +11,12 @@ import time
 import archive_site
 import pytest
 
-from backup import keeper_files
+from backup import keeper_status
 from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
 from backup.remote import rclone
 from backup.remote import settings as remote_settings
+from backup.standby import credentials
 from backup.standby import follower as followers
 from backup.standby.documents import Documents, Notice
 from cluster.model.mode import Mode
@@ -30,7 +31,7 @@ from keeper import mode_file
 from keeper.standby import primary as primary_link
 from keeper.standby import tasks
 from keeper.standby.publisher import UpdatePublisher
-from support import fake_unit, keeper_config
+from support import fake_unit, keeper_config, state_files
 from support.any_record import replace
 
 
@@ -42,7 +43,7 @@ class Standby:
         self.folder.mkdir()
         shutil.copy(site.folder / "remote.json", self.folder)
         primary = followers.Primary(archive_site.FOLDER, keys, 1.0, "export")
-        (self.folder / "standby.json").write_text(followers.PRIMARY.to_json(primary))
+        credentials.FILE.inside(self.folder).write(primary)
         (self.folder / "keeper.json").write_text(keeper_config.build(folder=self.folder).to_json())
         self.follower = followers.Follower(site.remote, primary, self.folder / "work")
         self.tasks = tasks.StandbyTasks(
@@ -215,7 +216,7 @@ def test_primary_obeys_only_a_signed_promotion(site, standby, monkeypatch):
     monkeypatch.setattr(primary_link, "POLL_INTERVAL", 0.0)
     root = DataRoot(site.folder / "root", owner=None)
     root.current.mkdir(parents=True)
-    (root.current / STAMP_FILE).write_text(Stamp("token", 1, None).to_json())
+    STAMP_FILE.inside(root.current).write(Stamp("token", 1, None))
     config = replace(
         site.config, export_fingerprint="newer", is_leader=True, workdir=str(root.path / "backup")
     )
@@ -241,7 +242,7 @@ def test_primary_obeys_only_a_signed_promotion(site, standby, monkeypatch):
 def test_order_is_found_in_an_earlier_folder_of_the_second_remote(site, standby, monkeypatch):
     root = DataRoot(site.folder / "root", owner=None)
     root.current.mkdir(parents=True)
-    (root.current / STAMP_FILE).write_text(Stamp("token", 1, None).to_json())
+    STAMP_FILE.inside(root.current).write(Stamp("token", 1, None))
     hanging = site.folder / "hanging.json"
     os.mkfifo(hanging)  # Any use of the first remote would block.
     changes = {"folder": "renamed", "remote": str(hanging), "copy": site.config.remote}
@@ -249,7 +250,7 @@ def test_order_is_found_in_an_earlier_folder_of_the_second_remote(site, standby,
         site.config, export_fingerprint="x", workdir=str(root.path / "backup"), **changes
     )
     (site.folder / "keeper.json").write_text(config.to_json())
-    monkeypatch.setattr(keeper_files, "MODE", site.folder / keeper_files.MODE.name)
+    state_files.redirect(monkeypatch, site.folder, mode_file.FILE)
     order, record = Order("standby", "far", 1.0), RoleRecord(folders=(archive_site.FOLDER,))
     standby.follower.documents.write_promotion(order)
     for known, fenced in ((record.reinstate([label(order)]), False), (record, True)):
@@ -271,8 +272,8 @@ def test_standby_follows_the_index_without_listing(site, standby, monkeypatch):
 
 @pytest.mark.slow
 def test_promoted_application_renews_only_its_own_order(site, standby, monkeypatch):
-    monkeypatch.setattr(keeper_files, "MODE", standby.folder / keeper_files.MODE.name)
-    monkeypatch.setattr(keeper_files, "STATUS", standby.folder / "status.json")
+    state_files.redirect(monkeypatch, standby.folder, mode_file.FILE)
+    monkeypatch.setattr(keeper_status.FILE, "path", standby.folder / "status.json")
     own, documents = Order("standby", "far", 1.0), standby.follower.documents
     mode_file.write(Mode(), RoleRecord(archive_site.FOLDER, Promotion(own, required=True)))
 

@@ -45,7 +45,7 @@ class Held(Restored):
         )
         current = self.cluster.folder / "current"
         current.mkdir(exist_ok=True)
-        (current / inspection.CLOSED_MARKER).touch()
+        inspection.CLOSED_MARKER.inside(current).path.touch()
         hold.request()
         shutil.copy(start_script.prepare_start(current.parent), held)
         with (self.cluster.folder / f"{node.name}.log").open("wb") as log:

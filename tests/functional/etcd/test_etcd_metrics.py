@@ -94,7 +94,7 @@ def serve(cluster, folder) -> Exporter:
 
 
 def port_of(exporter: Exporter) -> int:
-    return keeper_files.Config.read(exporter._config).metrics_port
+    return keeper_files.CONFIG.at(exporter._config).load().metrics_port
 
 
 def scrape(exporter: Exporter, path: str = "/metrics", ca: str | None = None):
@@ -134,7 +134,7 @@ def test_minimum_tls_version_is_enforced(cluster, three):
             return spoken.version()
 
     assert speak() == "TLSv1.2"
-    config = keeper_files.Config.read(three._config)
+    config = keeper_files.CONFIG.at(three._config).load()
     strict = replace(config, tls_min_version="TLS1.3")
     three._config.write_text(strict.to_json())
     with pytest.raises(ssl.SSLError, match="version"):

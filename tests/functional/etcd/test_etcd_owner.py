@@ -126,7 +126,7 @@ def former(at: pathlib.Path) -> DataRoot:
         (path / folder / "file").write_text("data")
         (path / folder).parent.joinpath("stamp.json").write_text(ONE.to_json())
     for mark in (inspection.CLOSED_MARKER, stamp.FENCE_FILE):  # empty, as on a full disk
-        (path / "current" / mark).touch()
+        mark.inside(path / "current").path.touch()
     (path / "prepared" / TWO.token / "etcd").mkdir(parents=True)
     (path / "prepared" / TWO.token / "stamp.json").write_text(TWO.to_json())
     for folder, folders, names in os.walk(path):
@@ -145,11 +145,11 @@ def test_root_takes_ownership_of_old_data_root_without_changing_data(at):
         ".": (0, 0o710),
         "etcd": (other_user.UID, 0o700),
         "stamp.json": (0, 0o600),
-        inspection.CLOSED_MARKER: (0, 0o600),
-        stamp.FENCE_FILE: (0, 0o600),
+        inspection.CLOSED_MARKER.path.name: (0, 0o600),
+        stamp.FENCE_FILE.path.name: (0, 0o600),
     }
     assert root.stamp() == ONE and root.prepared_tokens() == (TWO.token,)
-    assert root.blocks_clients() and (root.current / stamp.FENCE_FILE).read_text() == ""
+    assert root.blocks_clients() and (root.current / stamp.FENCE_FILE.path.name).read_text() == ""
     (kept,) = root.list_retained()
     assert kept.stamp == ONE and (kept.path / "etcd" / "file").read_text() == "data"
     assert other_user.run("cat", root.etcd_dir / "file") == "data"

@@ -126,7 +126,7 @@ def test_ports_of_running_etcd_are_accepted_even_if_not_recorded(cluster, tmp_pa
 def test_check_gives_etcd_user_access_to_data_root(config, tmp_path, monkeypatch, exists):
     """The distribution's package gives the group no access to the data root."""
     monkeypatch.setattr(etcd_config, "CONFIG", tmp_path / "etcd.conf.yaml")
-    monkeypatch.setattr(config_validation, "VALIDATED_FILE", tmp_path / "tried")
+    monkeypatch.setattr(config_validation.VALIDATED_FILE, "path", tmp_path / "tried")
     root = DataRoot(tmp_path / "root", owner=None)
     if exists:
         root.path.mkdir(mode=0o700)

@@ -122,7 +122,7 @@ def probe(watched):
 
 
 def config_of(watched: ClusterMonitor) -> keeper_files.Config:
-    return keeper_files.Config.read(watched._config)
+    return keeper_files.CONFIG.at(watched._config).load()
 
 
 def test_missing_local_member_triggers_no_hook(cluster, tmp_path):

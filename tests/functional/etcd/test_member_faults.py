@@ -23,16 +23,16 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(autouse=True)
 def _reports(tmp_path, monkeypatch):
-    monkeypatch.setattr(fault_reports, "STALL", tmp_path / "stall.json")
-    monkeypatch.setattr(fault_reports, "DATA", tmp_path / "divergence.json")
-    monkeypatch.setattr(check_reports, "FILE", tmp_path / "data-check.json")
+    monkeypatch.setattr(fault_reports.STALL, "path", tmp_path / "stall.json")
+    monkeypatch.setattr(fault_reports.DATA, "path", tmp_path / "divergence.json")
+    monkeypatch.setattr(check_reports.FILE, "path", tmp_path / "data-check.json")
 
 
 def check_data(cluster, node) -> Fault:
     """Run the data watchdog of a node once, and return what it reports."""
     status = cluster.folder / "status.json"
     watchdog.DataWatchdog(lambda: None, keeper_file(cluster, node), status).check()
-    return fault_reports.read(fault_reports.DATA).fault
+    return fault_reports.DATA.read().fault
 
 
 def back_up(cluster, node):

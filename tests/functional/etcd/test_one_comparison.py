@@ -34,8 +34,8 @@ IN_CHECK = "import os, time; from etcd.faults import consistency as c; c.judge =
 
 @pytest.fixture(autouse=True)
 def _reports(tmp_path, monkeypatch):
-    monkeypatch.setattr(fault_reports, "DATA", tmp_path / "divergence.json")
-    monkeypatch.setattr(check_reports, "FILE", tmp_path / "data-check.json")
+    monkeypatch.setattr(fault_reports.DATA, "path", tmp_path / "divergence.json")
+    monkeypatch.setattr(check_reports.FILE, "path", tmp_path / "data-check.json")
 
 
 def count_reads(client) -> float:
@@ -88,7 +88,7 @@ class Unit:
         )
 
     def check_after_a_day(self) -> None:
-        record = self.status.with_name(keeper_files.DATA_CONFIRMED.name)
+        record = keeper_files.DATA_CONFIRMED.beside(self.status).path
         record.touch()
         os.utime(record, (time.time() - 86400,) * 2)
         watchdog.DataWatchdog(lambda: None, self.config, self.status).check()
@@ -118,7 +118,7 @@ def test_backup_counts_as_the_check_of_both_members(cluster):
         shared_checks.write(unit.status, [(manifest, manifest.taken_at)])
         unit.check_after_a_day()
         assert count_reads(client) - before == (0 if unit.id in manifest.confirmed_members else 2)
-        assert not check_reports.read().overdue(time.time())
+        assert not check_reports.FILE.read().overdue(time.time())
     assert count_reads(client) == 4
 
 
@@ -181,7 +181,7 @@ def test_check_that_never_concludes_is_reported_until_it_does(cluster, monkeypat
     assert "/var/tmp has" in health_command.describe_overdue_checks(
         client, found, node.name, time.time()
     )
-    check_reports.FILE.unlink()  # as on another unit
+    check_reports.FILE.remove()  # as on another unit
     assert node.name in health_command.describe_overdue_checks(client, found, "other", time.time())
 
     unit.check_after_a_day()

@@ -65,8 +65,8 @@ class Follower:
 
 @pytest.fixture
 def follower(cluster, tmp_path, monkeypatch) -> Follower:
-    monkeypatch.setattr(fault_reports, "DATA", tmp_path / "divergence.json")
-    monkeypatch.setattr(check_reports, "FILE", tmp_path / "data-check.json")
+    monkeypatch.setattr(fault_reports.DATA, "path", tmp_path / "divergence.json")
+    monkeypatch.setattr(check_reports.FILE, "path", tmp_path / "data-check.json")
     return Follower(cluster)
 
 

@@ -49,7 +49,7 @@ class Site:
         patch.setattr(staging, "folder", PROGRAMS.get)
         patch.setattr(staging, "switch", self.install)
         patch.setattr(create, "snapshot_lock", contextlib.nullcontext)
-        patch.setattr(configurator, "FINGERPRINT_FILE", cluster.folder / "configured")
+        patch.setattr(configurator.FINGERPRINT_FILE, "path", cluster.folder / "configured")
         patch.setattr(config_validation, "record_valid", lambda _: None)
         patch.setattr(config_rollout, "revert_if_failed", lambda *_: None)
 

@@ -60,7 +60,7 @@ class Archiver:
             pending=len(waiting),
             error=error,
         )
-        disk[keeper_files.ARCHIVE_STATUS.name] = self._status
+        disk[archiver_status.FILE.path.name] = self._status
 
     def _spool_changes(self) -> None:
         world, now, keys = self._world, time.time(), self._config.signing_keys()
@@ -95,7 +95,8 @@ def upload(config: keeper_files.Config, disk: dict, queue: str) -> None:
     while waiting := disk.get(queue):
         remote.put_bytes(waiting[0].name, b"changes")
         if queue == SPOOL:
-            disk[journal.FILE] = f"{disk.get(journal.FILE, '')}{waiting[0].name} 7\n"
+            name = journal.FILE.path.name
+            disk[name] = f"{disk.get(name, '')}{waiting[0].name} 7\n"
         disk[queue] = waiting[1:]
 
 

@@ -7,7 +7,7 @@ import json
 import time
 from typing import TYPE_CHECKING
 
-from backup import keeper_files
+from backup import archiver_status
 from backup.admin import current_status, latest
 from backup.remote.error_map import RemoteError
 from errors import BackupError
@@ -129,7 +129,7 @@ def check_health(world: World) -> None:
 def check_archive_claim(world: World) -> None:
     """Check that an archive that claims to have every change restores the cluster's data."""
     machine = world.machine
-    archived = machine.disk.get(keeper_files.ARCHIVE_STATUS.name)
+    archived = machine.disk.get(archiver_status.FILE.path.name)
     if machine.archiver is None or archived is None or archived.error:
         return
     if "has every change" in archived.summary(time.time(), machine.keeper.status):

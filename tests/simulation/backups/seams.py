@@ -12,12 +12,11 @@ import time
 import types
 from typing import TYPE_CHECKING, Any
 
-import msgspec
 import pytest
 
 import background
 import errors
-from backup import archiver_status, create, keeper_files, verify, worker
+from backup import create, keeper_files, keeper_status, verify, worker
 from backup.admin.operations import Operations
 from backup.catalog import listing
 from backup.catalog import manifest as backup_manifest
@@ -32,11 +31,11 @@ from backup.remote import lsjson
 from backup.remote.error_map import Kind, RemoteError
 from backup.remote.settings import Settings
 from backup.restore import fetch
-from cluster.model.view import Fault, Member
+from cluster.model.view import Member
 from etcd.changelog import last_write
 from etcd.client.comparison import Comparison, HashKV, Pair
 from etcd.client.responses import KeyValue
-from etcd.faults import consistency, fault_reports
+from etcd.faults import consistency
 from keeper.archiver.outbox import Outbox
 from keeper.backups import (
     archiver_supervisor,
@@ -49,6 +48,7 @@ from keeper.backups import (
     verifier,
 )
 from machine import codec, files, processes, writeback
+from machine.state_file import StateFile
 from simulation.backups import archiver
 from simulation.backups.world import (
     File,
@@ -153,7 +153,7 @@ class LocalSnapshots:
 def start_keeper() -> scheduler.BackupScheduler:
     """Return a new scheduler for the running machine."""
     paths = (
-        File(world, name) for name in ("config", keeper_files.STATUS.name, "manifests", "lock")
+        File(world, name) for name in ("config", keeper_status.FILE.path.name, "manifests", "lock")
     )
     return scheduler.BackupScheduler(lambda: None, *paths, closed=bool, down=bool)
 
@@ -335,14 +335,16 @@ def _sleep(seconds: float) -> None:
     world.now += seconds
 
 
-def _read_file(read: Callable) -> Callable:
-    """Let a file hold a status itself, which saves most of the time of a history."""
+def _load(file: StateFile) -> Any:
+    """A simulated disk holds values instead of bytes, which saves most of a history's time."""
+    try:
+        return world.machine.disk[file.path.name]
+    except KeyError:
+        raise FileNotFoundError(file.path.name) from None
 
-    def read_file(record: codec.Codec, path: File) -> Any:
-        found = world.machine.disk.get(path.name)
-        return found if isinstance(found, msgspec.Struct) else read(record, File(world, path.name))
 
-    return read_file
+def _write(file: StateFile, value: Any) -> None:
+    world.machine.disk[file.path.name] = value
 
 
 def _nothing(*_: object, **__: object) -> None:
@@ -364,7 +366,6 @@ class _Folders:
 def installed() -> Generator[None]:
     """Replace the charm's I/O while the block runs. Set `world` before any of its code runs."""
     config, remember = keeper_files.Config, functools.lru_cache(512)
-    no_fault = types.SimpleNamespace(fault=Fault.NONE)
     replacements = (
         # The clock, chance and threads.
         (time, "time", lambda: world.now + world.machine.skew),
@@ -378,12 +379,9 @@ def installed() -> Generator[None]:
         (background.Task, "record_failure", _record_failure),
         (verify.concurrent.futures, "ThreadPoolExecutor", _Pool),
         # The machine.
-        (keeper_files, "write", File.write_text),
+        (StateFile, "load", _load),
+        (StateFile, "write", _write),
         (keeper_files, "FOLDERS", _Folders()),
-        (keeper_files.Status, "to_json", lambda status: status),
-        (archiver_status.Status, "to_json", lambda status: status),
-        (codec.Codec, "read_file", _read_file(codec.Codec.read_file)),
-        (config, "from_json", staticmethod(lambda stored: stored)),
         (config, "to_json", lambda _: ""),
         (config, "signing_keys", lambda each: keys_of(int(each.keys))),
         (config, "data_root", _WORK),
@@ -395,11 +393,9 @@ def installed() -> Generator[None]:
         (verifier, "remove_work_files", _nothing),
         (shutil, "rmtree", _nothing),
         (files, "space_problem", _nothing),
-        (files, "read_or_empty", lambda path: world.machine.disk.get(path.name, "")),
         (shared_checks, "write", _nothing),
         (root_access, "describe_problem", lambda _: ""),
         (retention, "restore_in_progress", lambda _: False),
-        (fault_reports, "read", lambda _: no_fault),
         # etcd.
         (scheduler, "BackupElection", Etcd),
         (worker.Cluster, "client", lambda _: Etcd()),

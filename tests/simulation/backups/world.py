@@ -250,14 +250,5 @@ class File:
     def exists(self) -> bool:
         return self.name in self._world.machine.disk
 
-    def read_text(self, **_: object) -> Any:
-        try:
-            return self._world.machine.disk[self.name]
-        except KeyError:
-            raise FileNotFoundError(self.name) from None
-
-    def write_text(self, content: Any) -> None:
-        self._world.machine.disk[self.name] = content
-
     def unlink(self, **_: object) -> None:
         self._world.machine.disk.pop(self.name, None)

@@ -15,7 +15,8 @@ import pytest
 import yaml
 from ops import testing
 
-from backup import keeper_files
+from backup import archiver_status, keeper_files, keeper_status
+from backup.standby import credentials
 from cluster import plan
 from cluster.access.accounts import Change, Operation
 from cluster.access.model import ROLE_PREFIX, AuthStore
@@ -24,26 +25,48 @@ from cluster.model import generation, steps, view
 from etcd.admin import drain
 from etcd.client import auth
 from etcd.datadir.root import DataRoot
+from etcd.faults import crashes
 from etcd.offline import trust_check
 from etcd.server import listeners, service
-from hook import run
+from hook import run, unit_status
 from hook.certificates import trust_state
 from hook.context import config_rollout, local_state
 from hook.context.hook_state import HookState
 from hook.context.unit import Node, with_observation, with_readiness
 from hook.lifecycle import installed_releases
 from hook.reconcile import fast_path
-from machine import files
+from keeper import mode_file, reporting
+from keeper.maintenance import store as maintenance_store
+from machine.state_file import StateFile
 from relations import certificates, cos, db, etcd_client, haproxy
 from relations.peer import goal_state, network, schema
 from relations.peer.relation import Peers
 from simulation.long_term.member import LockedOutError, Member, verify
-from support import fake_unit
+from support import fake_unit, state_files
+from tls import deadline
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
 _META = yaml.safe_load((pathlib.Path(__file__).parents[3] / "metadata.yaml").read_text())
+_CHARM_FILES = (
+    *(each for each in vars(keeper_files).values() if isinstance(each, StateFile)),
+    credentials.FILE,
+    deadline.FILE,
+    fast_path.FILE,
+    local_state.DATA_CHECK_FILE,
+    local_state.JOINS_FILE,
+    local_state.TIMERS_FILE,
+    mode_file.FILE,
+    unit_status.FILE,
+)
+_KEEPER_FILES = (
+    archiver_status.FILE,
+    crashes.FILE,
+    keeper_status.FILE,
+    maintenance_store.REPORT,
+    reporting.TASKS_FILE,
+)
 _ENDPOINTS = {key: _META[key] for key in ("name", "peers", "provides", "requires")}
 _VERSION = (3, 6, 18)
 
@@ -149,8 +172,8 @@ class Application:
             planned, seen = self._run_planner(member, node)
             node = with_observation(node, seen.etcd, seen.disk)
             clients = run.serve_clients(charm, node, certs, steady=not planned.steps)
-            keys = node.peers.ensure_backup_keys(keeper_files.read_keys(keeper_files.KEYS))
-            files.write(keeper_files.KEYS, keys.to_json(), 0o600)
+            keys = node.peers.ensure_backup_keys(keeper_files.KEYS.read())
+            keeper_files.KEYS.write(keys)
             status = run.report_status(node, planned, certs.status, clients, clients.problem)
             member.status = status.render(member.unit)
             member.advisories = [each.message for each in status.advisories]
@@ -242,10 +265,9 @@ class Application:
         with pytest.MonkeyPatch.context() as patch:
             for fake in fakes:
                 patch.setattr(*fake)
-            for module in (keeper_files, local_state, fast_path):
-                for name, value in vars(module).items():
-                    if isinstance(value, pathlib.Path):
-                        patch.setattr(module, name, member.folder / name)
+            patch.setattr(local_state, "STATE_DIR", member.folder / "state")
+            state_files.redirect(patch, member.folder, *_CHARM_FILES)
+            state_files.redirect(patch, member.folder / "keeper", *_KEEPER_FILES)
             yield
 
     def _run_planner(self, member: Member, node: Node) -> tuple[plan.Plan, view.View]:

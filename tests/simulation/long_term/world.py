@@ -129,7 +129,7 @@ class World:
         """Return the text of each alert. Each must also be an advisory of its unit."""
         found: list[str] = []
         for member in (member for app in self.applications for member in app.running):
-            stored = deadline.read(member.folder / "DEADLINES")
+            stored = deadline.FILE.inside(member.folder).read()
             page = metrics.render(None, keeper_files.Status(), None, self.now, deadlines=stored)
             alerts = [(subject, fix.replace('\\"', '"')) for subject, fix in _ALERT.findall(page)]
             for subject, fix in alerts:
@@ -144,5 +144,5 @@ class World:
         for each in self.participants:
             yield from each.dates()
         for member in (member for app in self.applications for member in app.running):
-            for each in deadline.read(member.folder / "DEADLINES"):
+            for each in deadline.FILE.inside(member.folder).read():
                 yield from (each.at - each.notice + 3600, each.at - 1800)

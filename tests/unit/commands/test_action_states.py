@@ -32,10 +32,10 @@ from hook.backups import fencing
 from hook.context.unit import Node
 from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import AdminConfig
-from keeper.fencing import KnownPeers
+from keeper.fencing import KNOWN_PEERS_FILE, KnownPeers
 from machine import juju_exec, latency
 from relations.peer import goal_state, schema
-from support import fake_host
+from support import fake_host, state_files
 from support.any_record import replace
 from unit.commands.fake_etcd import MEMBERS, RECORD, URLS, Etcd, Situation
 
@@ -137,7 +137,7 @@ def enter(monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path):
         )
         named = {url: m.name or "a new member" for m in found.members for url in m.peer_urls}
         known = KnownPeers("/", "/", named, {})
-        monkeypatch.setattr(KnownPeers, "read", lambda *_: known)
+        state_files.store(monkeypatch, tmp_path, KNOWN_PEERS_FILE, known)
         monkeypatch.setattr(
             fencing, "query_generations", lambda *_: dict.fromkeys(list(named)[:1])
         )
@@ -253,11 +253,11 @@ def run_admin(words: str) -> member_list.CommandResult:
 
 @pytest.mark.parametrize("found", [*SITUATIONS[S.HEALTHY], *SITUATIONS[S.DEGRADED]], ids=str)
 def test_etcd_admin_and_action_return_the_same_result(
-    found: Situation, enter: Any, monkeypatch: pytest.MonkeyPatch
+    tmp_path, found: Situation, enter: Any, monkeypatch: pytest.MonkeyPatch
 ):
     enter(found)
     archived = archiver_status.Status(at=time.time())
-    monkeypatch.setattr(archiver_status.Status, "read", lambda *_: archived)
+    state_files.store(monkeypatch, tmp_path, archiver_status.FILE, archived)
     context = charm_context.context()
     living = AdminConfig(URLS, units=(Unit("etcd/0"),))
     monkeypatch.setattr(AdminConfig, "read", lambda: living)

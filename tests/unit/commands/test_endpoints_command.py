@@ -8,7 +8,9 @@ import pytest
 
 from commands import etcd_admin
 from etcd.admin.endpoint_formats import Endpoints
+from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import AdminConfig
+from support import state_files
 
 MEMBERS = {"etcd-1": "https://[2001:db8::1]:2379", "etcd-0": "https://10.0.0.10:2379"}
 BOTH = "https://10.0.0.10:2379,https://[2001:db8::1]:2379"
@@ -18,8 +20,8 @@ STABLE = "https://lb.example.com:443"
 @pytest.fixture
 def run(monkeypatch, tmp_path, capsys):
     """Return a function that runs the command on a stored configuration."""
-    read, path = AdminConfig.read, tmp_path / "admin.json"
-    monkeypatch.setattr(AdminConfig, "read", lambda: read(path))
+    path = tmp_path / "admin.json"
+    state_files.redirect(monkeypatch, tmp_path, admin_command.CONFIG_FILE)
 
     def run(words: str, stable: tuple[str, ...] = (), members=MEMBERS, code: int = 0) -> str:
         path.write_text(AdminConfig((), published=Endpoints(stable, members)).to_json())

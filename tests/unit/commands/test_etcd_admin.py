@@ -26,7 +26,7 @@ from hook.backups.manager import Backups
 from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import AdminConfig
 from machine import juju_exec
-from support import fake_unit
+from support import fake_unit, state_files
 from support.any_record import replace
 from tls import store
 
@@ -94,7 +94,7 @@ def test_config_round_trips(tmp_path):
     units = (Unit("etcd/0", peer_url="https://a:2380", member_id=(1 << 63) + 1),)
     place = AdminConfig(("https://127.0.0.1:2379",), 5, "etcd-0", units)
     (tmp_path / "admin.json").write_text(place.to_json())
-    assert AdminConfig.read(tmp_path / "admin.json") == place
+    assert admin_command.CONFIG_FILE.inside(tmp_path).load() == place
 
 
 def test_closed_pipe_is_not_an_error(monkeypatch: pytest.MonkeyPatch, capsys):
@@ -155,13 +155,14 @@ def test_missing_remote_gives_the_same_error_as_the_action(
         ("{}", None),
     ],
 )
-def test_config_reads_old_format_and_rejects_malformed_file(tmp_path, text, member):
+def test_config_reads_old_format_and_rejects_malformed_file(monkeypatch, tmp_path, text, member):
+    state_files.redirect(monkeypatch, tmp_path, admin_command.CONFIG_FILE)
     (tmp_path / "admin.json").write_text(text)
     if member is not None:
-        assert AdminConfig.read(tmp_path / "admin.json").member == member
+        assert AdminConfig.read().member == member
         return
     with pytest.raises(errors.EtcdError, match="as root"):
-        AdminConfig.read(tmp_path / "admin.json")
+        AdminConfig.read()
 
 
 @pytest.mark.parametrize("prefix", ["/app/", "/it's app #2"])

@@ -20,7 +20,7 @@ from etcd.release import staging
 from etcd.server import host
 from hook.lifecycle.admin_command import AdminConfig
 from hook.unit_status import UnitStatus
-from support import fake_host, keeper_config
+from support import fake_host, keeper_config, state_files
 from support.any_record import replace
 
 
@@ -65,8 +65,8 @@ NO_QUORUM = replace(HEALTHY, problem="no quorum", quorum=False)
 def check(monkeypatch, tmp_path):
     """Return a function that runs `health` on a default deployment, given etcd's findings."""
     config = keeper_config.build(folder=tmp_path, remote="", local_snapshot_interval=3600.0)
-    monkeypatch.setattr(keeper_files.Config, "read", lambda *_: config)
-    monkeypatch.setattr(keeper_files, "CRASHES", tmp_path / "crashes")
+    state_files.store(monkeypatch, tmp_path, keeper_files.CONFIG, config)
+    monkeypatch.setattr(crashes.FILE, "path", tmp_path / "crashes")
     monkeypatch.setattr(host, "measure_memory", lambda: Memory(1 << 30, 20480))
     monkeypatch.setattr(health_command, "describe_overdue_checks", lambda *_: "")
     unit = fake_host.create(config=AdminConfig((), member="db-0"), mode=Mode(Stage.OWN_CLUSTER))
@@ -91,7 +91,7 @@ def test_healthy_summary_is_short_and_keeps_its_keys(check):
 def test_every_advisory_is_listed_in_order_with_its_remedy(check):
     saved = (Advisory(Topic.TWO_MEMBERS, "two", "Add one"), Advisory(Topic.EXPIRY, "expired"))
     UnitStatus("healthy", "active", "Healthy", saved).save()
-    keeper_files.CRASHES.write_text(crashes.to_json([crashes.Crash(time.time(), "why", True)]))
+    crashes.FILE.write((crashes.Crash(time.time(), "why", True),))
     found = check(HEALTHY)
     first, second, third = found.data["advisories"].splitlines()
     assert (first, third) == ("expired", "two. Add one")

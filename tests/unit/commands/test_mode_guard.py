@@ -9,7 +9,6 @@ import charm_context
 import pytest
 from ops import testing
 
-from backup import keeper_files
 from cluster.model.actions import ACTIONS
 from cluster.model.generation import Generation, Source
 from cluster.model.mode import Mode, Operation, Stage
@@ -144,8 +143,8 @@ def test_etcd_admin_shows_the_warning():
 
 
 def test_mode_file_suits_this_keeper_and_the_released_one(monkeypatch, tmp_path):
-    path, config = tmp_path / keeper_files.MODE.name, tmp_path / "keeper.json"
-    monkeypatch.setattr(keeper_files, "MODE", path)
+    path, config = tmp_path / mode_file.FILE.path.name, tmp_path / "keeper.json"
+    monkeypatch.setattr(mode_file.FILE, "path", path)
     mode = Mode(operations=tuple(Operation))
     mode_file.write(mode, RoleRecord())
     assert mode_file.read(config).mode == mode

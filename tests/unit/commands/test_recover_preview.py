@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-
 import pytest
 
 from cluster.model import generation
@@ -12,13 +10,13 @@ from cluster.model.view import DiskFacts, Service, Unit
 from commands.recovery import recover_preview
 from etcd.server import service
 from hook.backups import fencing
-from keeper.fencing import KnownPeers
-from support import fake_unit
+from keeper.fencing import KNOWN_PEERS_FILE, KnownPeers
+from support import fake_unit, state_files
 
 
 def test_new_leader_lists_members_from_databags(tmp_path, monkeypatch):
     """The unit never read etcd's member list, but a majority of the members may still run."""
-    monkeypatch.setattr(KnownPeers, "read", lambda: None)
+    state_files.redirect(monkeypatch, tmp_path, KNOWN_PEERS_FILE)
     monkeypatch.setattr(
         fencing, "query_generations", lambda _, urls: {"https://b:2380": None, "": urls}
     )
@@ -41,7 +39,7 @@ def test_new_leader_lists_members_from_databags(tmp_path, monkeypatch):
 
 def test_advice_never_switches_off_the_chosen_unit(tmp_path, monkeypatch):
     members = {"https://b:2380": "etcd/1", "https://c:2380": "etcd/2"}
-    monkeypatch.setattr(KnownPeers, "read", lambda: SimpleNamespace(members=members))
+    state_files.store(monkeypatch, tmp_path, KNOWN_PEERS_FILE, KnownPeers("/", "/", members, {}))
     monkeypatch.setattr(fencing, "query_generations", lambda *_: {})
     node = fake_unit.create(tmp_path, fake_unit.Peers(published=Unit("etcd/0")))
     states, advice = recover_preview.check_other_members(node, "etcd/1")

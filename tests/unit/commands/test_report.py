@@ -16,6 +16,7 @@ from cluster.maintenance.model import Contents, Prefix, Report
 from cluster.model import generation, upgrade_record, view
 from commands.diagnostics import juju_sections, redaction, report, report_sections
 from keeper.maintenance import store
+from support import state_files
 
 PREFIX = "2026-01-02T03:04:05+00:00 etcd[9]: "
 
@@ -86,10 +87,10 @@ def test_message_keeps_hook_names():
 
 
 def test_report_omits_the_largest_prefixes(monkeypatch, tmp_path):
-    monkeypatch.setattr(keeper_files, "MAINTENANCE_REPORT", tmp_path / "maintenance.json")
+    monkeypatch.setattr(store.REPORT, "path", tmp_path / "maintenance.json")
     full = Report(full=True, contents=Contents(prefixes=(Prefix("/PLANTED/", 9),)))
-    store.write_report(full, keeper_files.MAINTENANCE_REPORT)
-    assert "PLANTED" in keeper_files.MAINTENANCE_REPORT.read_text()
+    store.REPORT.write(full)
+    assert "PLANTED" in store.REPORT.path.read_text()
     text = report_sections.for_unit("etcd/0", 1)["status/maintenance.json"]()
     assert json.loads(text)["full"] and "PLANTED" not in text
 
@@ -102,9 +103,8 @@ def test_option_omits_inline_credentials():
 def test_report_removes_secrets_from_every_file(no_unit_sections, monkeypatch, tmp_path):
     keys = Keys().rotated(0)
     remote = Settings("[s]\ntype = s3\nenv_auth = false\nsecret_access_key = PLANTED-1\n", "s:b")
-    for name, text in (("KEYS", keys.to_json()), ("REMOTE", remote.to_json())):
-        monkeypatch.setattr(keeper_files, name, tmp_path / name)
-        (tmp_path / name).write_text(text)
+    state_files.store(monkeypatch, tmp_path, keeper_files.KEYS, keys)
+    state_files.store(monkeypatch, tmp_path, keeper_files.REMOTE, remote)
     leaks = (
         f"false PLANTED-1 {keys.keys[0].value} http://user:PLANTED@proxy https://s/o?sig=PLANTED\n"
         "-----BEGIN EC PRIVATE KEY-----\nPLANTED\n-----END EC PRIVATE KEY-----"

@@ -77,7 +77,7 @@ def charm(tmp_path, monkeypatch):
     made.file = tmp_path / "given.db"
     made.file.write_bytes(SNAPSHOT)
     monkeypatch.setattr(install, "fetch_resource", lambda *_: made.file)
-    monkeypatch.setattr(fast_path, "FILE", tmp_path / "idle.json")
+    monkeypatch.setattr(fast_path.FILE, "path", tmp_path / "idle.json")
     monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
     monkeypatch.setattr(snapshot, "_status", lambda _: {})
     return made
@@ -340,7 +340,7 @@ def test_rollback_reason_is_read_back_from_admin_config_file(charm, tmp_path):
     place = AdminConfig((), progress=Progress.from_node(charm.build_node()))
     (tmp_path / "admin.json").write_text(place.to_json())
     with pytest.raises(restore_wait.NotRestoredError, match="etcd/1"):
-        restore_wait.is_confirmed(AdminConfig.read(tmp_path / "admin.json").progress, 2)
+        restore_wait.is_confirmed(admin_command.CONFIG_FILE.inside(tmp_path).load().progress, 2)
 
 
 @pytest.mark.parametrize(

@@ -12,6 +12,7 @@ from ops import testing
 
 from backup.catalog import signing
 from machine.codec import Codec
+from machine.state_file import StateFile
 from support.any_record import replace
 
 SAMPLES = pathlib.Path(__file__).parent / "samples"
@@ -57,6 +58,11 @@ def recode(module: Any, text: str) -> str:
     """Decode and encode `text` with the module's only codec, for records that are private."""
     (codec,) = (value for value in vars(module).values() if isinstance(value, Codec))
     return codec.to_json(codec.read_json(text))
+
+
+def rewrite(file: StateFile, sample: pathlib.Path) -> str:
+    """Read a sample as a state file, and return the text that would be written back."""
+    return file.format.encode(file.at(sample).load()).decode()
 
 
 def keys_beside(path: pathlib.Path) -> signing.Keys:

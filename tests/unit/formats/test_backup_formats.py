@@ -18,7 +18,7 @@ from etcd.faults import check_reports
 from keeper.backups import shared_checks
 from relations.peer import schema
 from support.any_record import replace
-from unit.formats.stored_samples import assert_kept, keys_beside, load, recode, samples
+from unit.formats.stored_samples import assert_kept, keys_beside, load, rewrite, samples
 
 
 def backup_beside(path) -> Manifest:
@@ -60,17 +60,17 @@ def test_published_local_snapshot_is_listed(path):
 
 @samples("compared.json")
 def test_stored_comparisons_are_read_back(path):
-    assert_kept(path.read_text(), recode(shared_checks, path.read_text()))
+    assert_kept(path.read_text(), rewrite(shared_checks.FILE, path))
     backup = backup_beside(path)
-    assert shared_checks.read(path.with_name("status.json")).agreed.hash == backup.cluster_hash
+    assert shared_checks.FILE.at(path).read().agreed.hash == backup.cluster_hash
 
 
 @samples("data-check.json")
 def test_stored_data_check_is_read_back(path, tmp_path, monkeypatch):
-    assert check_reports.FILE.name == path.name
-    monkeypatch.setattr(check_reports, "FILE", path)
-    report = check_reports.read()
-    monkeypatch.setattr(check_reports, "FILE", tmp_path / path.name)
+    assert check_reports.FILE.path.name == path.name
+    monkeypatch.setattr(check_reports.FILE, "path", path)
+    report = check_reports.FILE.read()
+    monkeypatch.setattr(check_reports.FILE, "path", tmp_path / path.name)
     check_reports.write(report)
     assert_kept(load(path), load(tmp_path / path.name))
 

@@ -7,18 +7,25 @@ import types
 from msgspec import structs
 from ops import testing
 
-from backup import keeper_files
 from hook.context import repair_log
 from keeper import disk_watch, reporting
+from keeper.maintenance import store as maintenance_store
 from relations.peer import goal_state
 from relations.peer.relation import Peers
 from tls import scrapers
-from unit.formats.stored_samples import SAMPLES, assert_kept, load, recode, run_hook, samples
+from unit.formats.stored_samples import (
+    SAMPLES,
+    assert_kept,
+    load,
+    rewrite,
+    run_hook,
+    samples,
+)
 
 
 @samples("repairs.json")
 def test_stored_repair_log_is_read_back(path, monkeypatch):
-    monkeypatch.setattr(repair_log, "FILE", path)
+    monkeypatch.setattr(repair_log.FILE, "path", path)
     assert_kept(load(path)["repairs"], [structs.asdict(each) for each in repair_log.read()])
 
 
@@ -30,7 +37,7 @@ def test_published_repair_log_is_read_back(path, tmp_path, monkeypatch):
         return repair_log.update(types.SimpleNamespace(peers=Peers(charm), unit="etcd/0"))
 
     monkeypatch.setattr(goal_state, "goal_state", lambda: {"etcd/0": "active"})
-    monkeypatch.setattr(keeper_files, "MAINTENANCE_REPORT", tmp_path / "missing")
+    monkeypatch.setattr(maintenance_store.REPORT, "path", tmp_path / "missing")
     unit = load(path.with_name("databag-cluster-unit.json"))
     state = testing.State(relations=[testing.PeerRelation("cluster", local_unit_data=unit)])
     merged, _ = run_hook(state, merge)
@@ -39,8 +46,8 @@ def test_published_repair_log_is_read_back(path, tmp_path, monkeypatch):
 
 @samples("keeper-tasks.json")
 def test_stored_failing_tasks_are_read_back(path, monkeypatch):
-    assert_kept(path.read_text(), recode(reporting, path.read_text()))
-    monkeypatch.setattr(keeper_files, "TASKS", path)
+    assert_kept(path.read_text(), rewrite(reporting.TASKS_FILE, path))
+    monkeypatch.setattr(reporting.TASKS_FILE, "path", path)
     assert load(path)["failing"]["backups"] in reporting.task_problem()
 
 

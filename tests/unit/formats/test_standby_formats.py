@@ -13,37 +13,36 @@ import types
 import msgspec
 from ops import testing
 
-from backup import keeper_files
-from backup.standby import follower, updates
+from backup.standby import credentials, updates
+from backup.standby import status as standby_status
 from backup.standby.documents import Documents
 from backup.standby.mirror import Mirror, is_needed
-from backup.standby.status import Status
 from cluster.model.mode import Stage
 from hook.standby import export, merging, publishing
 from keeper import mode_file
 from relations.peer.relation import Peers
 from support import memory_store
 from support.any_record import replace
-from unit.formats.stored_samples import assert_kept, keys_beside, load, run_hook, samples
+from unit.formats.stored_samples import assert_kept, keys_beside, load, rewrite, run_hook, samples
 
 EXPORT = pathlib.Path(__file__).parents[1] / "hook" / "standby_samples" / "export.txt"
 
 
 @samples("standby-status.json")
 def test_stored_standby_status_is_read_back(path):
-    assert_kept(path.read_text(), Status.read(path).to_json())
+    assert_kept(path.read_text(), standby_status.FILE.at(path).load().to_json())
 
 
 @samples("standby-primary.json")
 def test_stored_primary_is_read_back(path):
-    primary = follower.PRIMARY.read_json(path.read_text())
-    assert_kept(path.read_text(), follower.PRIMARY.to_json(primary))
+    primary = credentials.FILE.at(path).load()
+    assert_kept(path.read_text(), rewrite(credentials.FILE, path))
     assert primary.keys == keys_beside(path)
 
 
 @samples("standby-primary.json")
 def test_standby_without_role_record_keeps_its_primary(path, monkeypatch):
-    monkeypatch.setattr(keeper_files, "STANDBY", path)
+    monkeypatch.setattr(credentials.FILE, "path", path)
     state = testing.State(relations=[testing.PeerRelation("cluster")])
     folder, _ = run_hook(state, lambda c: export.followed_folder(Peers(c)))
     assert folder == load(path)["folder"]
@@ -101,7 +100,7 @@ def test_primary_keeps_the_folder_of_its_stored_export(path, monkeypatch):
 @samples("update.bin")
 def test_stored_update_applies_to_stored_export(path):
     first = export.Export.from_text(path.with_name("export.txt").read_text())
-    update = updates.read(path.with_name(updates.FILE), first.keys)
+    update = updates.parse(updates.MIRRORED_FILE.beside(path).load(), first.keys)
     merged = merging.apply(first, update)
     found = msgspec.to_builtins({"export": first, "update": update, "merged": merged})
     assert_kept(load(path.with_name("update.json")), found)

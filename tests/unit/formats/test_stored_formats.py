@@ -26,10 +26,9 @@ from cryptography import fernet
 from msgspec import structs
 from ops import testing
 
-from backup import archiver_status, keeper_files
+from backup import archiver_status, keeper_files, keeper_status
 from backup.catalog import manifest, owner, pins, signing
 from backup.pitr import archive, index, journal
-from backup.remote import settings
 from cluster.access.model import Refusal, Rejection
 from cluster.analysis.routing import Pool
 from cluster.maintenance.model import Hold, State
@@ -65,6 +64,7 @@ from relations.etcd_client_schema import Answer
 from relations.haproxy import Haproxy
 from relations.peer import external_cas, goal_state, schema
 from relations.peer.relation import BUNDLED, PACKAGE, Peers
+from support import state_files
 from tls import ca, certificate, csr, deadline, issued, revocation, store
 from unit.formats.stored_samples import (
     SAMPLES,
@@ -72,6 +72,7 @@ from unit.formats.stored_samples import (
     keys_beside,
     load,
     recode,
+    rewrite,
     run_hook,
     samples,
 )
@@ -92,17 +93,17 @@ def test_comparison_detects_a_loss(written):
 # Files on a unit, and objects on a remote.
 
 READERS = {
-    "archive.json": archiver_status.Status.read,
-    "backup-keys.json": lambda path: signing.Keys.from_json(path.read_text()),
-    "fence.json": fencing.KnownPeers.read,
-    "fenced.json": lambda path: stamp.Fence.from_json(path.read_text()),
+    "archive.json": lambda path: archiver_status.FILE.at(path).load(),
+    "backup-keys.json": lambda path: keeper_files.KEYS.at(path).load(),
+    "fence.json": lambda path: fencing.KNOWN_PEERS_FILE.at(path).load(),
+    "fenced.json": lambda path: stamp.FENCE_FILE.at(path).load(),
     "heartbeat.json": lambda path: owner.Heartbeat.from_json(path.read_text(), 0.0),
-    "keeper.json": keeper_files.Config.read,
+    "keeper.json": lambda path: keeper_files.CONFIG.at(path).load(),
     "owner.json": lambda path: owner.Owner.from_json(path.read_text()),
     "pin.json": lambda path: pins.Pin.from_json(path.read_text()),
-    "remote.json": lambda path: settings.Settings.from_json(path.read_text()),
-    "stamp.json": lambda path: stamp.Stamp.from_json(path.read_text()),
-    "status.json": keeper_files.Status.read,
+    "remote.json": lambda path: keeper_files.REMOTE.at(path).load(),
+    "stamp.json": lambda path: stamp.STAMP_FILE.at(path).load(),
+    "status.json": lambda path: keeper_status.FILE.at(path).load(),
 }
 
 
@@ -118,12 +119,12 @@ def test_stored_admin_config_round_trips(path):
     for unit in stored.get("units", ()):
         for key in unit.keys() - used:
             del unit[key]
-    assert_kept(json.dumps(stored), admin_command.AdminConfig.read(path).to_json())
+    assert_kept(json.dumps(stored), admin_command.CONFIG_FILE.at(path).load().to_json())
 
 
 @samples("machine-owner.json")
 def test_stored_machine_owner_is_read_back(path):
-    assert_kept(path.read_text(), recode(machine_owner, path.read_text()))
+    assert_kept(path.read_text(), rewrite(machine_owner.FILE, path))
 
 
 @samples("idle.json")
@@ -131,7 +132,7 @@ def test_stored_fast_path_cache_is_read_back(path):
     stored = load(path)
     for constant in ("ready", "storage"):  # always true and null in efea249
         stored["place"].pop(constant, None)
-    assert_kept(json.dumps(stored), recode(fast_path, path.read_text()))
+    assert_kept(json.dumps(stored), rewrite(fast_path.FILE, path))
 
 
 @samples("kept.json")
@@ -182,7 +183,7 @@ def test_stored_archive_index_and_journal_are_read_back(path):
     remote = types.SimpleNamespace(peek=lambda name, _: path.with_name(name).read_bytes())
     indexed = index.read(types.SimpleNamespace(remote=remote), keys_beside(path))
     name = path.with_name("segment-name.txt").read_text()
-    for found in (indexed, journal.read(path.with_name(journal.FILE))):
+    for found in (indexed, journal.read(journal.FILE.beside(path).path)):
         assert [(each.name, each.size) for each in found] == [(name, 321)]
 
 
@@ -196,7 +197,7 @@ def test_stored_mode_file_is_read_back(path):
 
 @samples("deadlines.json")
 def test_stored_deadlines_are_read_back(path, tmp_path):
-    deadline.write(tmp_path / path.name, deadline.read(path))
+    deadline.FILE.inside(tmp_path).write(deadline.FILE.at(path).load())
     assert_kept(load(path), load(tmp_path / path.name))
 
 
@@ -231,35 +232,35 @@ def test_stored_timers_are_read_back(path, monkeypatch):
     stored = load(path)
     boot_time = time.time() - time.monotonic()
     clock_change = boot_time - stored.pop("began", boot_time)
-    monkeypatch.setattr(local_state, "TIMERS_FILE", path)
+    monkeypatch.setattr(local_state.TIMERS_FILE, "path", path)
     timers = local_state.LocalState("etcd/0").read_timers()
     assert timers == pytest.approx({k: at + clock_change for k, at in stored.items()}, abs=5)
 
 
 @samples("joins.json")
 def test_stored_join_attempts_are_read_back(path, monkeypatch):
-    monkeypatch.setattr(local_state, "JOINS_FILE", path)
+    monkeypatch.setattr(local_state.JOINS_FILE, "path", path)
     monkeypatch.setattr(time, "time", lambda: load(path)[0] + 1)
     assert local_state.LocalState("etcd/0").count_joins() == 1
 
 
 @samples("hung-restarts.json")
 def test_stored_hung_restarts_are_read_back(path, monkeypatch):
-    monkeypatch.setattr(hung_restarts, "FILE", path)
+    monkeypatch.setattr(hung_restarts.FILE, "path", path)
     monkeypatch.setattr(time, "monotonic", lambda: load(path)[0] + 1)
     assert hung_restarts.count() == 1
 
 
 @samples("progress.json")
 def test_stored_progress_report_is_read_back(path):
-    assert_kept(path.read_text(), recode(progress_file, path.read_text()))
+    assert_kept(path.read_text(), rewrite(progress_file.FILE, path))
 
 
 @samples("maintenance-instructions.json", "maintenance-report.json", "revisions.json")
 def test_stored_maintenance_file_is_read_back(path, tmp_path):
     kind = path.stem.removeprefix("maintenance-").replace("revisions", "timeline")
-    read, write = (getattr(maintenance_store, f"{verb}_{kind}") for verb in ("read", "write"))
-    write(read(path), tmp_path / path.name)
+    file = getattr(maintenance_store, kind.upper())
+    file.at(tmp_path / path.name).write(file.at(path).load())
     assert_kept(load(path), load(tmp_path / path.name))
 
 
@@ -273,7 +274,7 @@ def test_stored_pause_is_read_back(path, tmp_path):
 
 @samples("fault.json")
 def test_stored_fault_report_is_read_back(path, tmp_path):
-    fault_reports.write(tmp_path / path.name, fault_reports.read(path))
+    fault_reports.DATA.at(tmp_path / path.name).write(fault_reports.DATA.at(path).load())
     assert_kept(load(path), load(tmp_path / path.name))
 
 
@@ -294,6 +295,7 @@ def test_stored_size_history_is_read_back(path):
 def test_stored_drain_request_and_answer_are_read_back(path, tmp_path, monkeypatch):
     """A process of the earlier revision can be waiting for its answer during a refresh."""
     monkeypatch.setattr(files, "MEMORY", tmp_path)
+    state_files.redirect(monkeypatch, tmp_path, drain.ANSWER_FILE)
     stored = load(path)
     drain.record_answer(["etcd-1", "etcd-2"])
     (answer,) = tmp_path.iterdir()

@@ -15,7 +15,7 @@ from cluster.model.mode import Stage
 from cluster.model.takeover_record import Phase, Takeover
 from commands.framework.admin_host import AdminHost
 from hook.certificates import old_ca
-from hook.lifecycle.admin_command import AdminConfig
+from hook.lifecycle import admin_command
 from keeper import mode_file
 from relations.peer import schema
 from relations.peer.relation import Peers
@@ -67,7 +67,7 @@ def read_stage(folder: pathlib.Path, monkeypatch, *, old_members: bool) -> Stage
     monkeypatch.setattr(
         mode_file, "read", functools.partial(mode_file.read, folder / "keeper.json")
     )
-    return AdminHost(AdminConfig.read(SAMPLES / "d2d8de25/admin.json")).mode.stage
+    return AdminHost(admin_command.CONFIG_FILE.inside(SAMPLES / "d2d8de25").load()).mode.stage
 
 
 def test_stored_files_show_a_running_takeover(tmp_path, monkeypatch):

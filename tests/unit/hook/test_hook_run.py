@@ -89,7 +89,7 @@ def test_leadership_is_kept_while_remote_is_slow(wait, leader, monkeypatch):
 @pytest.mark.parametrize("served", [False, True])
 def test_cos_waits_for_cluster_and_keeper(leader, monkeypatch, tmp_path, bootstrapped, served):
     config = tmp_path / "keeper.json"
-    monkeypatch.setattr(keeper_files, "CONFIG", config)
+    monkeypatch.setattr(keeper_files.CONFIG, "path", config)
     if served:
         config.touch()
     published = []

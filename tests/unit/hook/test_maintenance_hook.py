@@ -10,7 +10,6 @@ import types
 import pytest
 import yaml
 
-from backup import keeper_files
 from cluster.maintenance import holds, messages
 from cluster.maintenance.model import Contents, Hold, Options, Prefix, Report, State
 from cluster.model.generation import Generation, Source
@@ -43,12 +42,12 @@ MEMBER = Unit("etcd/0", token="t", released_lock=1)
 
 @pytest.fixture
 def amend(tmp_path, monkeypatch):
-    monkeypatch.setattr(keeper_files, "MAINTENANCE_REPORT", tmp_path / "report")
+    monkeypatch.setattr(store.REPORT, "path", tmp_path / "report")
 
     def run(
         report: Report, status: UnitStatus, alarms=("NOSPACE",), units=(), members=(), **options
     ) -> UnitStatus:
-        store.write_report(report, keeper_files.MAINTENANCE_REPORT)
+        store.REPORT.write(report)
         seen = Etcd(members=members, alarms=tuple(Alarm(1, kind) for kind in alarms)), Disk()
         node = types.SimpleNamespace(
             unit="db/1", settings=Settings(**options), seen=seen and Observation(*seen)
@@ -149,24 +148,24 @@ def test_stored_files_stay_readable(tmp_path):
     path = tmp_path / "file"
     path.write_text('{"hold": "upgrade", "options": {"window": "Sat", "keep_seconds": 60.0}}')
     options = Options(window="Sat", keep_seconds=60.0)
-    assert store.read_instructions(path) == store.Instructions(options, Hold.UPGRADE)
+    assert store.INSTRUCTIONS.at(path).read() == store.Instructions(options, Hold.UPGRADE)
     path.write_text(
         '{"state": "full", "full": true, "recoveries": [1.5], '
         '"contents": {"prefixes": [{"name": "/a/", "size": 2}], "history": false}}'
     )
     contents = Contents((Prefix("/a/", 2),))
-    assert store.read_report(path) == Report(
+    assert store.REPORT.at(path).read() == Report(
         State.FULL, True, contents=contents, recoveries=(1.5,)
     )
     path.write_text('{"cluster_id": 7, "clock": 9.0, "samples": [{"at": 1.0, "revision": 4}]}')
-    assert store.read_timeline(path).revision_before(8) == 4
+    assert store.TIMELINE.at(path).read().revision_before(8) == 4
 
 
 @pytest.mark.parametrize("text", ["", "{}", '{"options": {"keep_seconds": "x"}}'])
 def test_invalid_instructions_stop_maintenance(tmp_path, text):
     """Defaults would discard the history that the operator has chosen to keep."""
     (tmp_path / "file").write_text(text)
-    assert store.read_instructions(tmp_path / "file") is None
+    assert store.INSTRUCTIONS.at(tmp_path / "file").read() is None
 
 
 def parse_options(changes: dict[str, object]) -> Options:

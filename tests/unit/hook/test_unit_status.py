@@ -48,12 +48,12 @@ def test_most_serious_problem_wins(plan, trust, problem, reason, status, sentenc
 
 def test_reason_key_is_saved_unless_machine_has_foreign_etcd():
     unit_status.choose_status(LOST, TRUST, None).save()
-    assert keeper_files.read_reason() == "quorum-lost"
+    assert keeper_files.REASON.read() == "quorum-lost"
     unit_status.from_error(ForeignEtcdError("another's")).save()
     UnitStatus("", "maintenance", "removed").save()
-    assert keeper_files.read_reason() == "quorum-lost"
+    assert keeper_files.REASON.read() == "quorum-lost"
     unit_status.from_error(errors.ToolError("no room")).save()
-    assert keeper_files.read_reason() == "machine-tool"
+    assert keeper_files.REASON.read() == "machine-tool"
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from backup import keeper_files
+from backup import keeper_files, keeper_status
 from backup.catalog.signing import Keys
 from backup.continuity.assessment import Stored, assess
 from backup.pitr import archive, index
@@ -60,8 +60,8 @@ def bucket(request, monkeypatch, tmp_path) -> Bucket:
         monkeypatch.setattr(time, clock, lambda: made.now)
     monkeypatch.setattr(keeper_files.Config, "root", lambda _: made)
     monkeypatch.setattr(keeper_files.Config, "signing_keys", lambda _: KEYS)
-    monkeypatch.setattr(keeper_files, "MODE", tmp_path / keeper_files.MODE.name)
-    monkeypatch.setattr(keeper_files, "STATUS", tmp_path / "status.json")
+    monkeypatch.setattr(mode_file.FILE, "path", tmp_path / mode_file.FILE.path.name)
+    monkeypatch.setattr(keeper_status.FILE, "path", tmp_path / "status.json")
     return made
 
 
@@ -92,7 +92,7 @@ def test_order_outlives_the_rule(bucket, config):
 
 def test_update_outlives_the_rule(bucket, config):
     update = updates.Update(1, "export", KEYS, 10.0, "", (), b"")
-    config.with_name(keeper_files.STANDBY_UPDATE.name).write_bytes(update.to_bytes())
+    keeper_files.STANDBY_UPDATE.beside(config).path.write_bytes(update.to_bytes())
     folder = bucket.child("here")
     assert_kept(bucket, UpdatePublisher(config).publish, lambda: updates.download(folder, KEYS))
 
@@ -104,7 +104,7 @@ def test_notice_outlives_the_rule(bucket, config):
 
 @pytest.mark.parametrize("retention", [7, 90])
 def test_archive_stays_usable_while_its_segments_expire(bucket, config, tmp_path, retention):
-    settings = replace(keeper_files.Config.read(config), archive_retention=retention * DAY)
+    settings = replace(keeper_files.CONFIG.at(config).load(), archive_retention=retention * DAY)
     recorded, pruner = archive.Archive(bucket, "here"), ArchivePruner(tmp_path / "uploads")
     uploader = RecordingUploader(recorded.remote, tmp_path / "uploads", KEYS)
     tracker, primary = SegmentTracker(), Primary("here", KEYS, 10.0, "export")

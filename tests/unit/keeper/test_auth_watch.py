@@ -17,7 +17,7 @@ from cluster.model.generation import (
 from hook.backups.manager import Backups, record_auth
 from hook.backups.sources import RestoreSources
 from keeper import auth_watch
-from support import fake_unit, keeper_config, memory_store
+from support import fake_unit, keeper_config, memory_store, state_files
 
 
 @dataclasses.dataclass
@@ -38,8 +38,9 @@ def leader(tmp_path, monkeypatch):
     """A leader whose keeper triggers a hook that runs at once."""
     etcd = Etcd()
     monkeypatch.setattr(worker, "cluster_from_config", lambda _: etcd)
-    for name in ("AUTH_CHANGED", "AUTH_RECORDED"):
-        monkeypatch.setattr(keeper_files, name, tmp_path / name)
+    state_files.redirect(
+        monkeypatch, tmp_path, keeper_files.AUTH_CHANGED, keeper_files.AUTH_RECORDED
+    )
     (config := tmp_path / "keeper.json").write_text(keeper_config.build(is_leader=True).to_json())
     seen = types.SimpleNamespace(etcd=types.SimpleNamespace(members=()))
     node = fake_unit.create(tmp_path, fake_unit.Peers(leader=True), online=etcd, seen=seen)

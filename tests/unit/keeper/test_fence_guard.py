@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING
 import pytest
 
 import errors
-from backup import keeper_files
 from cluster.model import generation, rotation_record, view
 from cluster.model.generation import Generation, InitialMember
 from cluster.model.view import Fenced, Member
@@ -27,7 +26,7 @@ from etcd.datadir.stamp import Fence, Stamp
 from hook.backups import fencing
 from keeper import fencing as keeper_fencing
 from keeper import systemd_unit
-from keeper.fencing import FenceGuard, KnownPeers
+from keeper.fencing import KNOWN_PEERS_FILE, FenceGuard, KnownPeers
 from support import keeper_config
 from support.any_record import replace
 from tls import ca, generation_uri, store
@@ -403,7 +402,7 @@ def test_fence_is_reported_until_next_start(unit):
 
 def test_empty_fence_file_still_fences(unit):
     began(unit.root)
-    (unit.root.current / stamp.FENCE_FILE).touch()
+    stamp.FENCE_FILE.inside(unit.root.current).path.touch()
     assert unit.root.inspect_disk().fenced == Fenced(8, "")
 
 
@@ -446,12 +445,12 @@ class Node:
 
 
 def test_former_members_are_remembered(tmp_path, monkeypatch):
-    monkeypatch.setattr(keeper_files, "FENCE", tmp_path / "fence.json")
+    monkeypatch.setattr(KNOWN_PEERS_FILE, "path", tmp_path / "fence.json")
     node = Node(tmp_path)
     node.sees(("etcd-0", "https://a:2380"), ("etcd-1", "https://b:2380"), ("", "https://d:2380"))
     assert fencing.write_fence_config(node)
     assert not fencing.write_fence_config(node)
-    known = KnownPeers.read()
+    known = KNOWN_PEERS_FILE.read()
     assert known is not None
     assert known.members == {"https://b:2380": "etcd/1", "https://d:2380": "a new member"}
     assert known.former == {"https://c:2380": "etcd/2"}
@@ -459,7 +458,7 @@ def test_former_members_are_remembered(tmp_path, monkeypatch):
     fencing.write_fence_config(node)
     node.members = None  # without quorum, the last member list stays
     assert not fencing.write_fence_config(node)
-    known = KnownPeers.read()
+    known = KNOWN_PEERS_FILE.read()
     assert known is not None
     assert not known.members
     assert set(known.peers) == {"https://b:2380", "https://c:2380", "https://d:2380"}
@@ -467,43 +466,45 @@ def test_former_members_are_remembered(tmp_path, monkeypatch):
 
 def test_read_error_keeps_former_members(tmp_path, monkeypatch):
     """Former members may still run, and a restored cluster accepts clients only after all stop."""
-    monkeypatch.setattr(keeper_files, "FENCE", tmp_path / "fence.json")
+    monkeypatch.setattr(KNOWN_PEERS_FILE, "path", tmp_path / "fence.json")
     before = KnownPeers("/home", "/root", {}, {"https://z:2380": "etcd/9"})
-    keeper_files.FENCE.write_text(before.to_json())
-    read = pathlib.Path.read_text
+    KNOWN_PEERS_FILE.path.write_text(before.to_json())
+    read = pathlib.Path.read_bytes
 
-    def stumbles(path: pathlib.Path, *given: str) -> str:
-        if path == keeper_files.FENCE:
+    def stumbles(
+        path: pathlib.Path,
+    ) -> bytes:
+        if path == KNOWN_PEERS_FILE.path:
             raise OSError(errno.EIO, os.strerror(errno.EIO), str(path))
-        return read(path, *given)
+        return read(path)
 
-    monkeypatch.setattr(pathlib.Path, "read_text", stumbles)
+    monkeypatch.setattr(pathlib.Path, "read_bytes", stumbles)
     for poll in (fencing.write_fence_config, fencing.old_members_still_serving):
         with contextlib.suppress(errors.UnreadableError):
             assert poll(Node(tmp_path)) is None, "a read error must not count as an empty list"
-    monkeypatch.setattr(pathlib.Path, "read_text", read)
-    assert KnownPeers.read() == before
+    monkeypatch.setattr(pathlib.Path, "read_bytes", read)
+    assert KNOWN_PEERS_FILE.read() == before
 
 
 def test_newest_former_members_are_kept(tmp_path, monkeypatch):
-    monkeypatch.setattr(keeper_files, "FENCE", tmp_path / "fence.json")
+    monkeypatch.setattr(KNOWN_PEERS_FILE, "path", tmp_path / "fence.json")
     node = Node(tmp_path)
     node.sees(("etcd-0", "https://a:2380"))
     for number in range(1, 60):
         node.others = (view.Unit(f"etcd/{number}", peer_url=f"https://n{number}:2380"),)
         fencing.write_fence_config(node)
-    known = KnownPeers.read()
+    known = KNOWN_PEERS_FILE.read()
     assert known is not None
     assert "https://n59:2380" in known.former
     assert len(known.former) <= 24
 
 
 def test_old_member_is_reported_until_it_stops(tmp_path, peers, monkeypatch):
-    monkeypatch.setattr(keeper_files, "FENCE", tmp_path / "fence.json")
+    monkeypatch.setattr(KNOWN_PEERS_FILE, "path", tmp_path / "fence.json")
     old, new = serving(peers, tmp_path, 7, TOKEN), serving(peers, tmp_path, 8, LATER)
     unknown = serving(peers, tmp_path, 0, "")
     known = KnownPeers("/home", "/root", {}, dict.fromkeys([old.url, new.url, unknown.url], "o/1"))
-    keeper_files.FENCE.write_text(known.to_json())
+    KNOWN_PEERS_FILE.path.write_text(known.to_json())
     node = Node(tmp_path)
     node.certificates = store.Store(tmp_path / "own", owner=None)
     certificate(tmp_path / "own")
@@ -518,9 +519,9 @@ def test_old_member_is_reported_until_it_stops(tmp_path, peers, monkeypatch):
 
 
 def test_probe_without_certificate_finds_no_member(tmp_path, monkeypatch):
-    monkeypatch.setattr(keeper_files, "FENCE", tmp_path / "fence.json")
+    monkeypatch.setattr(KNOWN_PEERS_FILE, "path", tmp_path / "fence.json")
     known = KnownPeers("/home", "/root", {"https://127.0.0.1:1": "o/1"}, {})
-    keeper_files.FENCE.write_text(known.to_json())
+    KNOWN_PEERS_FILE.path.write_text(known.to_json())
     node = Node(tmp_path)
     node.certificates = store.Store(tmp_path / "none", owner=None)
     assert fencing.old_members_still_serving(node) == ()
@@ -561,5 +562,5 @@ def test_unusual_member_name_is_accepted(tmp_path):
         KnownPeers("/home", "/root", {}, peers),
     ):
         (tmp_path / "fence.json").write_text(known.to_json())
-        read = KnownPeers.read(tmp_path / "fence.json")
+        read = KNOWN_PEERS_FILE.at(tmp_path / "fence.json").read()
         assert read and read.peers.keys() == peers.keys()

@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from backup import keeper_files, worker
+from backup import keeper_status, worker
 from cluster.model.view import Fault, Member
 from etcd.client.comparison import Comparison, HashKV
 from etcd.datadir.root import DataRoot
@@ -18,7 +18,7 @@ from keeper import watchdog
 from keeper.archiver import hasher
 from keeper.backups import shared_checks
 from machine import procfs
-from support import keeper_config, memory_store
+from support import keeper_config, memory_store, state_files
 from support.any_record import replace
 
 SIZE = 2 << 30
@@ -30,10 +30,11 @@ def now(monkeypatch, tmp_path) -> list[float]:
     clock = [1e9]
     monkeypatch.setattr(time, "time", lambda: clock[0])
     monkeypatch.setattr(time, "monotonic", lambda: clock[0])
-    monkeypatch.setattr(fault_reports, "DATA", tmp_path / "divergence")
+    monkeypatch.setattr(fault_reports.DATA, "path", tmp_path / "divergence")
     monkeypatch.setattr(service, "UNCHECKED_CONFIG", tmp_path / "unchecked")
-    monkeypatch.setattr(check_reports, "FILE", tmp_path / "report")
-    monkeypatch.setattr(keeper_files, "STATUS", tmp_path / "status")
+    monkeypatch.setattr(check_reports.FILE, "path", tmp_path / "report")
+    monkeypatch.setattr(keeper_status.FILE, "path", tmp_path / "status")
+    state_files.redirect(monkeypatch, tmp_path, shared_checks.FILE)
     return clock
 
 
@@ -44,7 +45,7 @@ def start_keeper(tmp_path) -> watchdog.DataWatchdog:
 def share_backup(at: float, revision: int = 5, **changes) -> None:
     found = {"cluster_hash": HashKV(9, -1, revision), "confirmed_members": ("0", "1"), **changes}
     manifest = memory_store.add(memory_store.Store(), 0, revision, cluster_id=7)
-    shared_checks.write(keeper_files.STATUS, [(replace(manifest, **found), at)])
+    shared_checks.write(keeper_status.FILE.path, [(replace(manifest, **found), at)])
 
 
 @pytest.mark.parametrize(("size", "hours"), [(1 << 20, 1 / 6), (1 << 30, 6), (64 << 30, 24)])

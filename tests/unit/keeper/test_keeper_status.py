@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from backup import keeper_files
+from backup import keeper_files, keeper_status
 from backup.remote import settings as remote_settings
 from keeper import systemd_unit
 from support import keeper_config
@@ -55,14 +55,14 @@ def test_problem_message_matches_keeper_status(changes, message):
 def test_status_round_trips(tmp_path):
     status = changed(problems=("x is not a backup's",))
     (tmp_path / "status.json").write_text(status.to_json())
-    assert keeper_files.Status.read(tmp_path / "status.json") == status
+    assert keeper_status.FILE.at(tmp_path / "status.json").read() == status
 
 
 @pytest.mark.parametrize("text", [None, "", "{", "[]", '{"problems": 5}'])
 def test_unreadable_status_is_empty(tmp_path, text):
     if text is not None:
         (tmp_path / "status.json").write_text(text)
-    assert keeper_files.Status.read(tmp_path / "status.json") == keeper_files.Status()
+    assert keeper_status.FILE.at(tmp_path / "status.json").read() == keeper_files.Status()
 
 
 @pytest.mark.parametrize(
@@ -78,13 +78,13 @@ def test_unreadable_status_is_empty(tmp_path, text):
 def test_unresponsive_keeper_is_not_reported_as_off(
     tmp_path, monkeypatch, role, interval, later, reported
 ):
-    monkeypatch.setattr(keeper_files, "CONFIG", tmp_path / "keeper.json")
-    monkeypatch.setattr(keeper_files, "STATUS", tmp_path / "status.json")
+    monkeypatch.setattr(keeper_files.CONFIG, "path", tmp_path / "keeper.json")
+    monkeypatch.setattr(keeper_status.FILE, "path", tmp_path / "status.json")
     config = keeper_config.build(interval=interval, remote="/etc/etcd/remote.json")
-    keeper_files.CONFIG.write_text(config.to_json())
+    keeper_files.CONFIG.path.write_text(config.to_json())
     if role:
-        keeper_files.STATUS.write_text(keeper_files.Status(at=1.0, role=role).to_json())
-    message = keeper_files.unresponsive_message(keeper_files.CONFIG.stat().st_mtime + later)
+        keeper_status.FILE.path.write_text(keeper_files.Status(at=1.0, role=role).to_json())
+    message = keeper_files.unresponsive_message(keeper_files.CONFIG.path.stat().st_mtime + later)
     assert message.startswith("Backups are not taken") is reported
 
 
@@ -104,9 +104,8 @@ def test_summary_refers_to_the_elected_member(newest, role):
 def test_config_round_trips_without_secrets(tmp_path):
     config = keeper_config.build(interval=30.0, retention="last=3")
     (tmp_path / "keeper.json").write_text(config.to_json())
-    assert keeper_files.Config.read(tmp_path / "keeper.json") == config
-    with pytest.raises(ValueError, match="no backups are configured"):
-        keeper_files.Config.read(tmp_path / "none")
+    assert keeper_files.CONFIG.at(tmp_path / "keeper.json").load() == config
+    assert keeper_files.CONFIG.at(tmp_path / "none").read() is None
 
 
 def test_unit_runs_keeper_from_charm(tmp_path):

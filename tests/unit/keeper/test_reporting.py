@@ -8,30 +8,29 @@ import pytest
 
 import background
 import errors
-from backup import archiver_status, keeper_files
+from backup import archiver_status, keeper_files, keeper_status
 from keeper import reporting
 from keeper.backups.archiver_supervisor import ArchiverSupervisor
 from machine import juju_exec, processes
-from support import dead_process, keeper_config, memory_store
+from support import dead_process, keeper_config, memory_store, state_files
 from support.any_record import replace
 
 
 @pytest.fixture(autouse=True)
 def _files(tmp_path, monkeypatch):
-    for name in ("CONFIG", "STATUS", "TASKS"):
-        monkeypatch.setattr(keeper_files, name, tmp_path / name)
-    monkeypatch.setattr(keeper_files, "ARCHIVE_STATUS", tmp_path / "archive.json")
+    declared = keeper_files.CONFIG, keeper_status.FILE, archiver_status.FILE, reporting.TASKS_FILE
+    state_files.redirect(monkeypatch, tmp_path, *declared)
     monkeypatch.setattr(background, "_tasks", {})
     monkeypatch.setattr(background, "_MIN_FAILING_TIME", 0.0)
 
 
 def test_failed_trigger_is_retried(tmp_path, monkeypatch):
-    monkeypatch.setattr(juju_exec, "WAKE", tmp_path / "missing" / "wake")
+    monkeypatch.setattr(juju_exec.WAKE, "path", tmp_path / "missing" / "wake")
     hooks = reporting.HookTrigger()
     hooks.request()
     with pytest.raises(errors.ToolError):
         hooks.deliver()
-    juju_exec.WAKE.parent.mkdir()
+    juju_exec.WAKE.path.parent.mkdir()
     hooks.deliver()
     assert juju_exec.WAKE.exists()
 
@@ -50,20 +49,20 @@ def test_status_of_previous_generation_is_ignored():
     now = time.time()
     status = keeper_config.healthy_status(now)
     failing = replace(status, generation=1, error="no quorum", failures=9)
-    keeper_files.STATUS.write_text(failing.to_json())
-    keeper_files.ARCHIVE_STATUS.write_text(
+    keeper_status.FILE.path.write_text(failing.to_json())
+    archiver_status.FILE.path.write_text(
         archiver_status.Status(at=now, waiting_since=1.0).to_json()
     )
-    keeper_files.CONFIG.write_text(keeper_config.build(generation=1).to_json())
+    keeper_files.CONFIG.path.write_text(keeper_config.build(generation=1).to_json())
     assert reporting.backup_problem(now)
-    keeper_files.CONFIG.write_text(keeper_config.build(generation=2).to_json())
+    keeper_files.CONFIG.path.write_text(keeper_config.build(generation=2).to_json())
     assert reporting.backup_problem(now) == ""
     assert reporting.backup_problem(now + 600), "a keeper that is stuck must not look healthy"
 
 
 def crash_archiver(monkeypatch, times: int) -> ArchiverSupervisor:
     monkeypatch.setattr(processes, "start", dead_process.KilledProcess)
-    supervisor = ArchiverSupervisor(keeper_files.ARCHIVE_STATUS)
+    supervisor = ArchiverSupervisor(archiver_status.FILE.path)
     base = memory_store.add(memory_store.Store(), 0, 30)
     for _ in range(times + 1):
         supervisor.ensure(keeper_config.build(archive_interval=10.0), base)
@@ -79,7 +78,7 @@ def test_crashing_archiver_is_reported_until_stopped(monkeypatch):
 
 def test_archiver_exit_does_not_report_outdated_lag(monkeypatch):
     old = archiver_status.Status(at=time.time() - 3600, waiting_since=1.0, error="no quorum")
-    keeper_files.ARCHIVE_STATUS.write_text(old.to_json())
+    archiver_status.FILE.path.write_text(old.to_json())
     supervisor = crash_archiver(monkeypatch, 1)
     assert supervisor.status_message(time.time()) == ""
-    assert "no quorum" not in archiver_status.Status.read(keeper_files.ARCHIVE_STATUS).error
+    assert "no quorum" not in archiver_status.FILE.read().error

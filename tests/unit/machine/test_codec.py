@@ -175,13 +175,3 @@ def test_fields_can_be_renamed_or_left_out():
     assert holder.read({**stored, "owner": "other"}, owner="me") == Holder((Point(7),), "me")
     with pytest.raises(InputError, match="field old is invalid"):
         holder.read({"old": 7}, owner="me")
-
-
-@pytest.mark.parametrize("text", [None, "", "[]", '{"x": "wide"}'])
-def test_unreadable_file_gives_defaults(tmp_path, text):
-    path = tmp_path / "size"
-    if text is not None:
-        path.write_text(text)
-    assert codec.Codec(Size).read_file(path) == Size()
-    path.write_text(codec.Codec(Size).to_json(Size(9)))
-    assert codec.Codec(Size).read_file(path) == Size(9)

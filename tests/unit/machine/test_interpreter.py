@@ -61,7 +61,7 @@ def test_link_to_the_wrong_python_does_not_loop(tmp_path):
     ],
 )
 def test_hook_fails_only_if_it_must_be_repeated(tmp_path, monkeypatch, hook, departing, code):
-    calls, idle = [], tmp_path / fast_path.FILE.name
+    calls, idle = [], tmp_path / fast_path.FILE.path.name
     idle.touch()
     variables = {"JUJU_UNIT_NAME": "etcd/0", "JUJU_DEPARTING_UNIT": departing}
     monkeypatch.setattr(os, "environ", {**variables, "JUJU_DISPATCH_PATH": f"hooks/{hook}"})

@@ -44,8 +44,9 @@ def test_failure_of_juju_exec_names_the_controller(tmp_path, monkeypatch):
 @pytest.mark.skipif(not shutil.which("flock"), reason="flock is not installed")
 @pytest.mark.parametrize(("request_name", "served"), [("WAKE", 0), ("DUE", 0), ("DUE", 1)])
 def test_request_waits_for_a_hook_that_may_serve_it(tmp_path, monkeypatch, request_name, served):
-    for module, name in ((juju_exec, "WAKE"), (juju_exec, "DUE"), (hook_lock, "FILE")):
-        monkeypatch.setattr(module, name, tmp_path / name)
+    for name in ("WAKE", "DUE"):
+        monkeypatch.setattr(getattr(juju_exec, name), "path", tmp_path / name)
+    monkeypatch.setattr(hook_lock, "FILE", tmp_path / "lock")
     monkeypatch.setattr(hook_lock, "_GAP", 0)
     (tmp_path / request_name).touch()
     with open(hook_lock.FILE, "w") as lock:

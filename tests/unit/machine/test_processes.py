@@ -141,7 +141,7 @@ def test_etcd_admin_ignores_caller_modules(trap_marker, tmp_path, monkeypatch):
         (charm / name).symlink_to(ROOT / target)
     (charm / "venv").symlink_to(pathlib.Path(sys.prefix))
     monkeypatch.setattr(admin_command, "COMMAND", tmp_path / "etcd-admin")
-    monkeypatch.setattr(admin_command, "CONFIG_FILE", tmp_path / "etc" / "admin.json")
+    monkeypatch.setattr(admin_command.CONFIG_FILE, "path", tmp_path / "etc" / "admin.json")
     admin_command.ensure(charm, AdminConfig(()))
     done = subprocess.run(
         [str(tmp_path / "etcd-admin"), "backup", "list"],
@@ -161,7 +161,7 @@ def test_etcd_admin_inherits_only_sudo_user(tmp_path, monkeypatch, sudo_env):
     python.write_text("#!/bin/sh\nexec /usr/bin/env\n")
     python.chmod(0o755)
     monkeypatch.setattr(admin_command, "COMMAND", tmp_path / "etcd-admin")
-    monkeypatch.setattr(admin_command, "CONFIG_FILE", tmp_path / "etc" / "admin.json")
+    monkeypatch.setattr(admin_command.CONFIG_FILE, "path", tmp_path / "etc" / "admin.json")
     admin_command.ensure(tmp_path, AdminConfig(()))
     given = {"HTTPS_PROXY": "http://a proxy:1/$(touch x)", "NO_PROXY": "", "ETCDCTL_USER": "x"}
     given |= sudo_env  # etcd-admin records this user when it pins a backup.
@@ -198,7 +198,7 @@ def test_systemd_units_clear_their_environment(tmp_path, monkeypatch):
         monkeypatch.setattr(processes, name, lambda command, *_: ran.append(list(command)))
     juju_exec.schedule_hook(1, "etcd/0")
     monkeypatch.setattr(users, "ensure_user", lambda *_: None)
-    monkeypatch.setattr(install, "_BEGUN", tmp_path / "begun")
+    monkeypatch.setattr(install._BEGUN, "path", tmp_path / "begun")
     install.begin_install(None, tmp_path)
     done = subprocess.CompletedProcess([], 0, "", "")
     monkeypatch.setattr(processes, "run", lambda command, *_: ran.append(list(command)) or done)

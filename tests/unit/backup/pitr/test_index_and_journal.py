@@ -40,7 +40,11 @@ class Site:
     """An archiver's uploads, and a standby that follows them."""
 
     def __init__(self, folder, monkeypatch) -> None:
-        self.store, self.journal, self.file = Store(), folder / journal.FILE, folder / "segment"
+        self.store, self.journal, self.file = (
+            Store(),
+            journal.FILE.inside(folder).path,
+            folder / "segment",
+        )
         self.archive, self.tracker = Archive(self.store, "here"), tracker.SegmentTracker()
         self.written: list[Segment] = []
         self.now = 1000.0

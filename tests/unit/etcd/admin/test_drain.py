@@ -10,6 +10,7 @@ import errors
 from cluster.analysis import routing
 from etcd.admin import drain
 from machine import files, juju_exec
+from support import state_files
 
 
 @pytest.fixture(autouse=True)
@@ -22,6 +23,7 @@ def hooks(monkeypatch, tmp_path) -> list[list[str]]:
         drain.record_answer(found[-1])
 
     monkeypatch.setattr(files, "MEMORY", tmp_path)
+    state_files.redirect(monkeypatch, tmp_path, drain.ANSWER_FILE)
     monkeypatch.setattr(juju_exec, "trigger_hook", hook)
     monkeypatch.setattr(routing, "DRAIN_DELAY", 0.05)
     monkeypatch.setattr(drain, "ANSWER_WAIT", 0.05)

@@ -54,7 +54,7 @@ def test_current_data_is_stamped_once(root):
 def test_killed_ownership_change_keeps_stamp(root, monkeypatch):
     """Data without a stamp would never start again. A full disk has the same effect."""
     root.create_current(ONE)
-    write, before = files.write, (root.current / stamp.STAMP_FILE).stat().st_ino
+    write, before = files.write, stamp.STAMP_FILE.inside(root.current).path.stat().st_ino
 
     def killed(*_):
         raise KeyboardInterrupt
@@ -67,7 +67,7 @@ def test_killed_ownership_change_keeps_stamp(root, monkeypatch):
     root.current.chmod(0o700)
     monkeypatch.setattr(files, "write", write)
     assert root.reclaim_ownership() and root.stamp() == ONE
-    details = (root.current / stamp.STAMP_FILE).stat()
+    details = stamp.STAMP_FILE.inside(root.current).path.stat()
     assert details.st_ino != before and details.st_mode & 0o777 == 0o600
 
 

@@ -6,7 +6,6 @@ import time
 
 import pytest
 
-from backup import keeper_files
 from etcd.faults import crashes
 from etcd.faults.crashes import Crash, Entry
 from etcd.server import service
@@ -76,7 +75,7 @@ def test_advisory_counts_the_last_day():
 
 def test_watch_reads_the_journal_only_after_a_restart(tmp_path, monkeypatch):
     now, journal, reads, hooks = time.time(), [], [], []
-    monkeypatch.setattr(keeper_files, "CRASHES", tmp_path / "crashes")
+    monkeypatch.setattr(crashes.FILE, "path", tmp_path / "crashes")
     monkeypatch.setattr(service, "STARTED", tmp_path / "started")
     monkeypatch.setattr(
         crashes, "find", lambda since: reads.append(1) or [c for c in journal if c.at > since]
@@ -92,8 +91,8 @@ def test_watch_reads_the_journal_only_after_a_restart(tmp_path, monkeypatch):
     crash_watch.CrashWatch(lambda: hooks.append(1)).poll()
     journal.clear()  # A reboot may erase the journal.
     crash_watch.CrashWatch(lambda: hooks.append(1)).poll()
-    assert crashes.read(keeper_files.CRASHES) == (Crash(now, "why"),)
+    assert crashes.FILE.read() == (Crash(now, "why"),)
 
     monkeypatch.setattr(time, "time", lambda: now + crashes.PERIOD + 1)
     watch.poll()
-    assert (crashes.read(keeper_files.CRASHES), len(hooks)) == ((), 2)
+    assert (crashes.FILE.read(), len(hooks)) == ((), 2)

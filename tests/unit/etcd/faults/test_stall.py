@@ -58,7 +58,7 @@ def test_sample_reads_metrics(working):
     ],
 )
 def test_outdated_stall_report_is_ignored(tmp_path, monkeypatch, pid, age, in_disk_wait, expected):
-    monkeypatch.setattr(fault_reports, "STALL", tmp_path / "stall.json")
+    monkeypatch.setattr(fault_reports.STALL, "path", tmp_path / "stall.json")
     monkeypatch.setattr(fault_reports, "ready_pid", lambda: 7)
     monkeypatch.setattr(stall, "waits_for_disk", lambda _: in_disk_wait)
     monkeypatch.setattr(time, "monotonic", lambda: 1000.0)

@@ -475,8 +475,8 @@ def commands(tmp_path, monkeypatch):
 
 
 def test_scheduled_reconcile_replaces_previous(commands, monkeypatch):
-    monkeypatch.setattr(juju_exec, "DUE", commands / "due")
-    juju_exec.DUE.touch()
+    monkeypatch.setattr(juju_exec.DUE, "path", commands / "due")
+    juju_exec.DUE.path.touch()
     juju_exec.schedule_hook(2.5, "etcd/0")
     assert not juju_exec.DUE.exists()
     stopped = (commands / "systemctl.calls").read_text().splitlines()
@@ -492,7 +492,7 @@ def test_unprivileged_trigger_uses_path_unit(commands, monkeypatch):
     units, charm = commands / "units", pathlib.Path("/var/lib/juju/agents/unit-etcd-0/charm")
     units.mkdir()
     monkeypatch.setattr(systemd, "SYSTEM_UNITS", units)
-    monkeypatch.setattr(juju_exec, "WAKE", commands / "wake")
+    monkeypatch.setattr(juju_exec.WAKE, "path", commands / "wake")
     assert juju_exec.ensure_trigger_units("etcd/0", charm)
     called = (commands / "systemctl.calls").read_text().splitlines()
     assert called[-2:] == ["restart", "etcd-wake.path"]
@@ -547,7 +547,7 @@ def test_failed_etcd_restarts_without_juju(commands, monkeypatch, result, failed
 
 
 def test_trigger_on_full_disk_raises_etcd_error(tmp_path, monkeypatch):
-    monkeypatch.setattr(juju_exec, "WAKE", tmp_path / "missing" / "wake")
+    monkeypatch.setattr(juju_exec.WAKE, "path", tmp_path / "missing" / "wake")
     with pytest.raises(errors.ToolError, match="cannot be written"):
         juju_exec.trigger_hook()
 
@@ -613,7 +613,7 @@ def test_successful_retry_clears_problem(tmp_path, monkeypatch):
     assert not install.install(None)
     assert install.install_problem() == "no room for etcd"
     assert install.failed_recently()
-    os.utime(install._PROBLEM, (time.time() - 300,) * 2)
+    os.utime(install._PROBLEM.path, (time.time() - 300,) * 2)
     assert not install.failed_recently(), "it is Juju's next tick"
     refuse.sentence = ""
     assert install.install(None)
@@ -638,7 +638,7 @@ def test_failed_install_survives_reboot(tmp_path, monkeypatch):
     monkeypatch.setattr(users, "ensure_user", lambda name, _: made.append(name))
     assert not install.install(None)
     assert service.USER in made
-    install._PROBLEM.unlink()  # as a reboot does
+    install._PROBLEM.remove()  # as a reboot does
     assert "will retry" in install.install_problem()
 
 
@@ -685,8 +685,8 @@ def test_installation_succeeds_without_nftables(tmp_path, monkeypatch):
 
 def test_etcd_installs_without_rclone(machine, monkeypatch):
     """apt installs none of the requested packages if one of them is unknown."""
-    monkeypatch.setattr(install, "_PROBLEM", machine / "run" / "problem")
-    monkeypatch.setattr(install, "_BEGUN", machine / "var" / "installing")
+    monkeypatch.setattr(install._PROBLEM, "path", machine / "run" / "problem")
+    monkeypatch.setattr(install._BEGUN, "path", machine / "var" / "installing")
     monkeypatch.setattr(apt, "is_available", lambda name: name != "rclone")
     monkeypatch.setattr(systemd, "service_active", lambda _: False)
     asked = []
@@ -765,8 +765,8 @@ def _no_systemd(_: object) -> str:
 
 def _packages(tmp_path, monkeypatch) -> _Refusing:
     """A fake installer that fails until its error message is cleared."""
-    monkeypatch.setattr(install, "_PROBLEM", tmp_path / "run" / "problem")
-    monkeypatch.setattr(install, "_BEGUN", tmp_path / "lib" / "installing")
+    monkeypatch.setattr(install._PROBLEM, "path", tmp_path / "run" / "problem")
+    monkeypatch.setattr(install._BEGUN, "path", tmp_path / "lib" / "installing")
     monkeypatch.setattr(apt, "install", lambda *names, **_: True)
     monkeypatch.setattr(users, "ensure_user", lambda *names: True)
     monkeypatch.setattr(install, "install_etcd", refuse := _Refusing())

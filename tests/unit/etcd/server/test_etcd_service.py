@@ -405,7 +405,7 @@ def test_hold_is_active_again_after_release_and_restart(machine):
 
 def test_clients_stay_blocked_after_reboot_during_hold(machine):
     held_root(machine)
-    hold.REQUEST.unlink()
+    hold.REQUEST.remove()
     assert started(machine) == str(etcd_config.CLOSED_CONFIG) and not hold.is_active()
 
 

@@ -279,9 +279,9 @@ def test_unreadable_secret_keeps_secondary_remote(tmp_path, monkeypatch):
     told: list[object] = []
     monkeypatch.setattr(Backups, "_keeper_config", lambda _: None)
     monkeypatch.setattr(systemd_unit, "ensure", lambda *given: told.append(given[-1]))
-    monkeypatch.setattr(keeper_files, "COPY", tmp_path / "remote-copy.json")
+    monkeypatch.setattr(keeper_files.COPY, "path", tmp_path / "remote-copy.json")
     before = remote_settings.from_config("far:etcd", "[far]\ntype = sftp\n")
-    keeper_files.COPY.write_text(before.to_json())
+    keeper_files.COPY.path.write_text(before.to_json())
     first = selection.choose(selection.OFF, "near:etcd", "")
     for path in ("far:etcd", ""):
         second = selection.choose(selection.OFF, path, "")
@@ -305,12 +305,12 @@ def test_previous_remote_is_kept_if_new_one_is_unusable(
 ):
     """Backups continue, and only a transient error is retried every minute."""
     told: list[object] = []
-    monkeypatch.setattr(backup_manager, "CHECKED", tmp_path / "checked")
+    monkeypatch.setattr(backup_manager.CHECKED, "path", tmp_path / "checked")
     monkeypatch.setattr(Backups, "_keeper_config", lambda _: None)
     monkeypatch.setattr(systemd_unit, "ensure", lambda *given: told.append(given[2]))
-    monkeypatch.setattr(keeper_files, "REMOTE", tmp_path / "remote.json")
+    monkeypatch.setattr(keeper_files.REMOTE, "path", tmp_path / "remote.json")
     before = remote_settings.from_config("vault:etcd", "[vault]\ntype = sftp\n")
-    keeper_files.REMOTE.write_text(before.to_json())
+    keeper_files.REMOTE.path.write_text(before.to_json())
     kind = error_map.Kind.TIMEOUT if again else error_map.Kind.CREDENTIALS
 
     def check(_: object) -> None:

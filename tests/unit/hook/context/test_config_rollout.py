@@ -68,7 +68,7 @@ class Application:
 
     def run(self, made: Node) -> None:
         """Simulate the unit's rolling restart."""
-        made.state.update_me(options=configurator.written_fingerprint())
+        made.state.update_me(options=configurator.FINGERPRINT_FILE.read())
 
     @contextlib.contextmanager
     def hook(self, unit: str):
@@ -77,10 +77,10 @@ class Application:
         for name in ("CONFIG", "CLOSED_CONFIG", "LISTENING"):
             self.monkeypatch.setattr(etcd_config, name, at / "etc" / name.lower())
         self.monkeypatch.setattr(files, "MEMORY", at / "run")
-        self.monkeypatch.setattr(local_state, "TIMERS_FILE", at / "run" / "since")
-        self.monkeypatch.setattr(config_rollout, "FAILED", at / "run" / "failed")
-        self.monkeypatch.setattr(config_validation, "VALIDATED_FILE", at / "run" / "tried")
-        self.monkeypatch.setattr(configurator, "FINGERPRINT_FILE", at / "run" / "configured")
+        self.monkeypatch.setattr(local_state.TIMERS_FILE, "path", at / "run" / "since")
+        self.monkeypatch.setattr(config_rollout.FAILED, "path", at / "run" / "failed")
+        self.monkeypatch.setattr(config_validation.VALIDATED_FILE, "path", at / "run" / "tried")
+        self.monkeypatch.setattr(configurator.FINGERPRINT_FILE, "path", at / "run" / "configured")
         told = self.told.get(unit)
         others = tuple(each for name, each in self.told.items() if name != unit)
         juju = fake_unit.Peers(unit, published=told, others=others, app_state=self.state)

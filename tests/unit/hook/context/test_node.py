@@ -83,7 +83,7 @@ def test_unreadable_mount_record_raises(tmp_path, monkeypatch):
 def test_only_first_hook_waits_for_storage(tmp_path, monkeypatch):
     """Each wait blocks the other charms on the machine, and the removal of this unit."""
     monkeypatch.setattr(local_state, "STATE_DIR", tmp_path / "notes")
-    monkeypatch.setattr(local_state, "MISSING_MOUNT_FILE", tmp_path / "missed")
+    monkeypatch.setattr(local_state.MISSING_MOUNT_FILE, "path", tmp_path / "missed")
     slept: list[float] = []
     monkeypatch.setattr(local_state.time, "sleep", slept.append)
     monkeypatch.setattr(local_state.time, "monotonic", lambda: 1000.0 + sum(slept))
@@ -120,7 +120,7 @@ def test_unreadable_counters_are_not_overwritten(tmp_path, monkeypatch):
         raise OSError(errno.EIO, os.strerror(errno.EIO))
 
     with monkeypatch.context() as patched:
-        patched.setattr(pathlib.Path, "read_text", stumbles)
+        patched.setattr(pathlib.Path, "read_bytes", stumbles)
         with pytest.raises(errors.UnreadableError, match="cannot be read now"):
             noted.update_counters(turn_done=1)
     assert noted.read_counters() == {"begun": 2}
@@ -165,7 +165,7 @@ def test_etcd_can_still_start_after_adopt_step_is_killed(tmp_path, monkeypatch, 
 @pytest.mark.parametrize(("process_age", "delay"), [(1.0, 15.0), (15.0, 30.0), (100.0, 60)])
 def test_slow_hook_leaves_time_for_relation_events(tmp_path, monkeypatch, process_age, delay):
     monkeypatch.setattr(procfs, "own_age", lambda: process_age)
-    monkeypatch.setattr(local_state, "TIMERS_FILE", tmp_path / "since.json")
+    monkeypatch.setattr(local_state.TIMERS_FILE, "path", tmp_path / "since.json")
     node, scheduled = fake_unit.create(tmp_path), []
     node.schedule_reconcile_exactly = scheduled.append
     node.schedule_reconcile(15.0)

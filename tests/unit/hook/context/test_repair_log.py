@@ -6,7 +6,6 @@ import json
 
 import pytest
 
-from backup import keeper_files
 from cluster.maintenance.model import Report
 from cluster.model import repair
 from cluster.model.repair import Repair
@@ -27,7 +26,7 @@ STORED = (
 
 @pytest.fixture
 def node(tmp_path, monkeypatch: pytest.MonkeyPatch) -> fake_unit.Unit:
-    monkeypatch.setattr(keeper_files, "MAINTENANCE_REPORT", tmp_path / "maintenance.json")
+    monkeypatch.setattr(store.REPORT, "path", tmp_path / "maintenance.json")
     peers = fake_unit.Peers(published=Unit("etcd/0"), others=(Unit("etcd/1"),))
     return fake_unit.create(tmp_path, peers)
 
@@ -54,7 +53,7 @@ def test_record_survives_discarded_databag(node):
 
 def test_record_survives_unwritable_disk(node, tmp_path, monkeypatch):
     (tmp_path / "file").touch()
-    monkeypatch.setattr(repair_log, "FILE", tmp_path / "file" / "repairs.json")
+    monkeypatch.setattr(repair_log.FILE, "path", tmp_path / "file" / "repairs.json")
     repair_log.update(node, REPLACED)
     assert repair_log.update(node) == (REPLACED,)
 
@@ -65,7 +64,7 @@ def test_frequent_repairs_do_not_push_rare_ones_out_of_the_log(node):
     *newest, oldest = repair_log.update(node)
     assert oldest == REPLACED
     assert [r.at for r in newest] == [r.at for r in restarts[::-1][: repair.KEPT_PER_KIND]]
-    assert len(repair_log.FILE.read_text()) < 3000
+    assert len(repair_log.FILE.path.read_text()) < 3000
 
 
 @pytest.mark.parametrize(
@@ -77,7 +76,7 @@ def test_malformed_peer_log_is_ignored(node, text: str):
 
 
 def test_nospace_repair_is_recorded_once(node):
-    store.write_report(Report(recoveries=(1234.5,)), keeper_files.MAINTENANCE_REPORT)
+    store.REPORT.write(Report(recoveries=(1234.5,)))
     repair_log.update(node)
     assert [(r.at, r.kind) for r in repair_log.update(node)] == [(1234, "nospace")]
 

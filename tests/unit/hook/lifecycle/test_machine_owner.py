@@ -17,7 +17,6 @@ import pytest
 from ops import testing
 
 import charm
-from backup import keeper_files
 from commands.framework import action_base
 from etcd.release import install
 from etcd.server import config as etcd_config
@@ -81,7 +80,7 @@ def machine(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     monkeypatch.setattr(machine_owner, "check", CHECK)
     monkeypatch.setattr(machine_owner, "AGENTS", made.agents)
     monkeypatch.setattr(machine_owner, "STATE_DIR", made.record.parent)
-    monkeypatch.setattr(machine_owner, "FILE", made.record)
+    monkeypatch.setattr(machine_owner.FILE, "path", made.record)
     monkeypatch.setattr(machine_owner, "ASIDE", tmp_path / "aside")
     monkeypatch.setattr(machine_owner, "_CONFIGS", (made.etc / "etcd.conf.yaml",))
     monkeypatch.setattr(etcd_config, "TLS", made.etc / "tls")
@@ -92,7 +91,7 @@ def machine(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     monkeypatch.setattr(systemd, "service_active", lambda name: name == service.UNIT and made.runs)
     monkeypatch.setattr(etcd_config, "CONFIG", made.etc / "etcd.conf.yaml")
     monkeypatch.setattr(service, "UNIT_FILE", tmp_path / "etcd.service")
-    monkeypatch.setattr(fast_path, "FILE", made.memory / "idle.json")
+    monkeypatch.setattr(fast_path.FILE, "path", made.memory / "idle.json")
     return made
 
 
@@ -113,7 +112,7 @@ def refusal(who: machine_owner.Owner, began=new) -> str:
 def test_claim_of_empty_machine_is_idempotent(machine: Machine):
     machine.place(FIRST)
     assert machine_owner.claim(FIRST, new)
-    assert machine_owner.read() == FIRST
+    assert machine_owner.FILE.read() == FIRST
     assert not machine_owner.claim(FIRST, new)
     machine_owner.check(FIRST, new)
 
@@ -173,7 +172,7 @@ def test_refreshed_unit_owns_existing_etcd(machine: Machine):
     machine.runs = True
     kept = machine.keep("db")
     assert not machine_owner.claim(FIRST, lambda: True)
-    assert machine_owner.read() == FIRST
+    assert machine_owner.FILE.read() == FIRST
     assert kept.exists()
 
 
@@ -350,7 +349,7 @@ def test_early_storage_event_installs_nothing(machine: Machine):
     context = charm_context.context()
     storage = testing.Storage("data")
     context.run(context.on.storage_attached(storage), testing.State(storages={storage}))
-    assert machine_owner.read() is None
+    assert machine_owner.FILE.read() is None
 
 
 # Removal
@@ -456,6 +455,8 @@ def test_removal_covers_every_path():
         "/home/ubuntu": "a person's",
         "/usr/local/lib": "programs stay",
         "/usr/local/lib/etcd": "programs stay",
+        "/usr/local/lib/etcd-{release}": "programs stay",
+        "/var/lib/etcd-removed/{name}/owner.json": "the data",
         "/var/lib": "etcd's directories in it are named",
         "/var/lib/etcd": "the data",
         "/var/lib/etcd-before": "an operator's",
@@ -479,7 +480,7 @@ def test_removal_covers_every_path():
         for word in source.read_text().split('"')[1::2]:
             if word.startswith(("/etc/", "/var/", "/run/etcd", "/usr/local/", "/home/")):
                 found.add(word.rstrip("/"))
-    assert {str(keeper_files.CONFIG), str(etcd_config.TLS)} <= found
+    assert {str(etcd_config.CONFIG), str(etcd_config.TLS)} <= found
     left = {
         word
         for word in found
@@ -510,7 +511,7 @@ def test_cleanup_is_skipped_if_unit_is_back(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ):
     monkeypatch.setattr(removal, "_REMOVAL_DELAY", 0)
-    monkeypatch.setattr(machine_owner, "FILE", tmp_path / "owner.json")
+    monkeypatch.setattr(machine_owner.FILE, "path", tmp_path / "owner.json")
     text = removal.unit_text(tmp_path / "unit-etcd-0", "etcd/0")
     lines = text.splitlines()
     assert f"ConditionPathExists=!{tmp_path}/unit-etcd-0" in lines
@@ -518,10 +519,10 @@ def test_cleanup_is_skipped_if_unit_is_back(
     records = (None, FIRST, replace(FIRST, unit="etcd/01"), SECOND)
     for record, cleans in zip(records, (True, True, False, False), strict=True):
         if record:
-            machine_owner.FILE.write_text(record.to_json())
+            machine_owner.FILE.path.write_text(record.to_json())
         done = subprocess.run(shlex.split(condition), check=False, timeout=20)
         assert (done.returncode == 0) == cleans, record
-    machine_owner.FILE.unlink()
+    machine_owner.FILE.remove()
     (tmp_path / "unit-etcd-0").mkdir()
     assert subprocess.run(shlex.split(condition), check=False, timeout=20).returncode
     (tmp_path / "loop").symlink_to("loop")  # an error that says nothing of the unit

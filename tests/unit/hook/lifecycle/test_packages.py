@@ -22,8 +22,9 @@ from hook.lifecycle import removal
 from hook.reconcile import fast_path
 from hook.unit_status import UnitStatus
 from keeper import systemd_unit
-from machine import apt, files, juju_exec, procfs, systemd
+from machine import apt, juju_exec, procfs, systemd
 from relations.peer.relation import Peers
+from support import state_files
 from support.any_record import replace
 
 BUNDLED = "etcd-3.6.16-0123456789ab.tar.gz"
@@ -60,14 +61,14 @@ def machine(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     made = Machine()
     (tmp_path / BUNDLED).touch()
     monkeypatch.setattr(staging, "BUNDLED", tmp_path)
-    monkeypatch.setattr(lifecycle_install, "_SOURCE_FILE", tmp_path / "source")
+    monkeypatch.setattr(lifecycle_install._SOURCE_FILE, "path", tmp_path / "source")
     monkeypatch.setattr(install, "begin_install", made.begin_install)
     monkeypatch.setattr(install, "record_failure", made.put_off)
     monkeypatch.setattr(install, "await_install", lambda: None)
     monkeypatch.setattr(install, "is_installing", lambda: made.busy)
     monkeypatch.setattr(systemd_unit, "install", lambda _: None)
     monkeypatch.setattr(removal, "ensure_services", lambda *_: None)
-    monkeypatch.setattr(fast_path, "FILE", tmp_path / "idle.json")
+    monkeypatch.setattr(fast_path.FILE, "path", tmp_path / "idle.json")
     monkeypatch.setattr(install, "install_problem", lambda: made.problem)
     monkeypatch.setattr(install, "install", made.install)
     monkeypatch.setattr(install, "failed_recently", lambda: made.lately)
@@ -209,7 +210,9 @@ def test_rejected_release_stays_in_status(
     refused = "the etcd resource is not a release"
     monkeypatch.setattr(install, "install", lambda _: setattr(machine, "problem", refused))
     monkeypatch.setattr(Peers, "related", True)
-    monkeypatch.setattr(charm.EtcdCharm, "_reconcile", lambda *_: fast_path.FILE.write_text("{}"))
+    monkeypatch.setattr(
+        charm.EtcdCharm, "_reconcile", lambda *_: fast_path.FILE.path.write_text("{}")
+    )
     after = context.run(context.on.upgrade_charm(), before)
     assert after.unit_status == testing.BlockedStatus(refused)
     assert not fast_path.FILE.exists()
@@ -323,7 +326,7 @@ def test_only_unit_is_detected(tmp_path: pathlib.Path, others: tuple[str, ...], 
 
 def test_workload_version_follows_upgrade_and_rollback(context, machine, tmp_path, monkeypatch):
     """The release is switched in the middle of a reconcile, not in an installation hook."""
-    monkeypatch.setattr(files, "MEMORY", tmp_path)
+    state_files.redirect(monkeypatch, tmp_path, lifecycle_install._REPORTED_RELEASE)
     monkeypatch.setattr(charm.EtcdCharm, "_reconcile", lambda self, _: self.reconcile(None))
     monkeypatch.setattr(run, "run", lambda *_, **__: None)
     state = testing.State(relations={testing.PeerRelation("cluster")})
@@ -348,7 +351,7 @@ def test_keeper_restarts_after_library_update(
     context, machine, tmp_path, monkeypatch, replaced, dpkg_runs, restarts
 ):
     restarted: list[str] = []
-    monkeypatch.setattr(keeper_files, "CONFIG", tmp_path)
+    monkeypatch.setattr(keeper_files.CONFIG, "path", tmp_path)
     monkeypatch.setattr(fast_path, "status_if_unchanged", lambda: "Healthy")
     monkeypatch.setattr(systemd, "service_pids", lambda _: [1234])
     monkeypatch.setattr(systemd, "restart_service", restarted.append)

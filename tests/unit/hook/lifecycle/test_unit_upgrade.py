@@ -146,8 +146,8 @@ def test_killed_log_rewrite_forces_reconfigure(
 ) -> None:
     """Otherwise etcd would keep writing a raft snapshot after every write."""
     node = fake_unit.create(tmp_path)
-    monkeypatch.setattr(configurator, "FINGERPRINT_FILE", tmp_path / "configured")
-    configurator.FINGERPRINT_FILE.write_text(node.settings.fingerprint)
+    monkeypatch.setattr(configurator.FINGERPRINT_FILE, "path", tmp_path / "configured")
+    configurator.FINGERPRINT_FILE.path.write_text(node.settings.fingerprint)
     monkeypatch.setattr(service, "version", lambda _=None: (3, 6, 16))
     monkeypatch.setattr(upgrade.etcd_config, "ensure_config", lambda _: True)
 
@@ -157,7 +157,7 @@ def test_killed_log_rewrite_forces_reconfigure(
     monkeypatch.setattr(service, "restart", killed)
     with pytest.raises(KeyboardInterrupt):
         upgrade.force_raft_snapshot(node, "3.7.3-c")
-    assert configurator.written_fingerprint() != node.settings.fingerprint
+    assert configurator.FINGERPRINT_FILE.read() != node.settings.fingerprint
 
 
 def test_killed_dry_run_is_cleaned_up(

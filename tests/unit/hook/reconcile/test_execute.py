@@ -55,7 +55,7 @@ class FakeEtcd:
 
 @pytest.fixture(autouse=True)
 def _counted_here(monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path) -> None:
-    monkeypatch.setattr(local_state, "JOINS_FILE", tmp_path / "joins.json")
+    monkeypatch.setattr(local_state.JOINS_FILE, "path", tmp_path / "joins.json")
 
 
 def unit(etcd: FakeEtcd) -> fake_unit.Unit:

@@ -12,7 +12,7 @@ import pytest
 from ops import testing
 
 import errors
-from backup import archiver_status, keeper_files
+from backup import archiver_status, keeper_files, keeper_status
 from cluster.maintenance.model import Report
 from cluster.model.advisory import Advisory, Topic
 from cluster.model.view import Alarm, Etcd, Member, Service
@@ -21,7 +21,10 @@ from etcd.release import install, staging
 from hook.context.unit import Observation
 from hook.reconcile import fast_path, observe
 from hook.unit_status import UnitStatus
+from keeper import reporting
+from keeper.maintenance import store as maintenance_store
 from machine import apt
+from support import state_files
 from support.any_record import replace
 from tls import certificate, pem_files
 
@@ -64,7 +67,7 @@ class Unit:
 @pytest.fixture
 def unit(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Unit:
     made = Unit(tmp_path)
-    monkeypatch.setattr(fast_path, "FILE", tmp_path / "run" / "idle.json")
+    monkeypatch.setattr(fast_path.FILE, "path", tmp_path / "run" / "idle.json")
     monkeypatch.setattr(observe, "observe_etcd", made.look)
     monkeypatch.setattr(staging, "PACKAGED", tmp_path)
     fast_path.record_idle_state(made.node, MESSAGE)
@@ -120,11 +123,11 @@ def test_new_package_needs_reconcile(unit, monkeypatch):
     assert fast_path.status_if_unchanged() == ""
 
 
-def test_lagging_archive_needs_reconcile(unit, monkeypatch):
+def test_lagging_archive_needs_reconcile(unit, monkeypatch, tmp_path):
     """Otherwise the status would stay active for up to an hour."""
     now = time.time()
     behind = archiver_status.Status(at=now, interval=10.0, waiting_since=now - 900)
-    monkeypatch.setattr(archiver_status.Status, "read", lambda *_: behind)
+    state_files.store(monkeypatch, tmp_path, archiver_status.FILE, behind)
     assert fast_path.status_if_unchanged() == ""
 
 
@@ -154,26 +157,26 @@ def test_due_certificate_needs_reconcile(unit, monkeypatch, began, ends, later, 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", "{}", '{"place": {"root": 1}}', "7"])
 def test_malformed_idle_record_needs_reconcile(unit, text):
-    fast_path.FILE.write_text(text)
+    fast_path.FILE.path.write_text(text)
     assert fast_path.status_if_unchanged() == ""
 
 
-def test_failing_backups_need_reconcile(unit, monkeypatch):
+def test_failing_backups_need_reconcile(unit, monkeypatch, tmp_path):
     status = keeper_files.Status(role="worker", interval=30, error="no room", failures=3)
-    monkeypatch.setattr(keeper_files.Status, "read", lambda *_: status)
+    state_files.store(monkeypatch, tmp_path, keeper_status.FILE, status)
     assert fast_path.status_if_unchanged() == ""
 
 
 def test_changed_local_snapshots_need_one_reconcile(unit, monkeypatch, tmp_path):
-    monkeypatch.setattr(keeper_files, "SNAPSHOTS_CHANGED", tmp_path / "changed")
-    keeper_files.SNAPSHOTS_CHANGED.touch()
+    monkeypatch.setattr(keeper_files.SNAPSHOTS_CHANGED, "path", tmp_path / "changed")
+    keeper_files.SNAPSHOTS_CHANGED.path.touch()
     assert fast_path.status_if_unchanged() == ""
     fast_path.invalidate()
     fast_path.record_idle_state(unit.node, MESSAGE)
     assert fast_path.status_if_unchanged() == MESSAGE
 
 
-def test_idle_status_shows_current_and_saved_advisories(unit, monkeypatch):
+def test_idle_status_shows_current_and_saved_advisories(unit, monkeypatch, tmp_path):
     def run_hook():
         context = charm_context.context()
         return context.run(context.on.update_status(), testing.State()).unit_status.message
@@ -181,9 +184,9 @@ def test_idle_status_shows_current_and_saved_advisories(unit, monkeypatch):
     saved = (Advisory(Topic.SLIP, "a slip"),)
     UnitStatus("healthy", "active", MESSAGE, saved).save()
     status = keeper_files.Status(local_error="no room", local_stuck=True)
-    monkeypatch.setattr(keeper_files.Status, "read", lambda *_: status)
+    state_files.store(monkeypatch, tmp_path, keeper_status.FILE, status)
     assert run_hook().endswith("no room; for 1 more, run `juju run etcd/0 health`")
-    status = keeper_files.Status()
+    keeper_status.FILE.remove()
     assert run_hook() == f"{MESSAGE}; a slip"
 
 
@@ -199,12 +202,12 @@ def test_idle_update_status_ends_early(unit, monkeypatch):
     context = charm_context.context()
     after = context.run(context.on.update_status(), testing.State())
     assert after.unit_status == testing.ActiveStatus(MESSAGE)
-    assert json.loads(fast_path.FILE.read_text())["message"] == MESSAGE
+    assert json.loads(fast_path.FILE.path.read_text())["message"] == MESSAGE
 
 
 def test_failing_keeper_task_needs_reconcile(unit, monkeypatch, tmp_path):
-    monkeypatch.setattr(keeper_files, "TASKS", tmp_path / "tasks.json")
-    keeper_files.TASKS.write_text(json.dumps({"failing": {"fencing": "it is broken"}}))
+    monkeypatch.setattr(reporting.TASKS_FILE, "path", tmp_path / "tasks.json")
+    reporting.TASKS_FILE.path.write_text(json.dumps({"failing": {"fencing": "it is broken"}}))
     assert fast_path.status_if_unchanged() == ""
 
 
@@ -215,10 +218,10 @@ def test_other_event_invalidates_idle_record(unit, monkeypatch):
     assert not fast_path.FILE.exists()
 
 
-def test_nospace_repair_needs_reconcile(unit, monkeypatch):
+def test_nospace_repair_needs_reconcile(unit, monkeypatch, tmp_path):
     """The alarm can come and go between two hooks, and the repair must still be recorded."""
     report = Report(recoveries=(time.time() + 1,))
-    monkeypatch.setattr(fast_path.maintenance_store, "read_report", lambda: report)
+    state_files.store(monkeypatch, tmp_path, maintenance_store.REPORT, report)
     assert fast_path.status_if_unchanged() == ""
 
 

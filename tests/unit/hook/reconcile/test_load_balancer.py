@@ -20,11 +20,12 @@ from etcd.admin import drain
 from hook.context import client_endpoints
 from hook.context.settings import Settings
 from hook.context.unit import Observation
+from hook.reconcile import load_balancer
 from hook.reconcile.load_balancer import LoadBalancer
 from machine import files
 from relations import haproxy
 from relations.peer import goal_state, schema
-from support import fake_unit
+from support import fake_unit, state_files
 from support.any_record import replace
 
 if TYPE_CHECKING:
@@ -66,6 +67,7 @@ def goals(monkeypatch) -> dict[str, str]:
 def start(monkeypatch, tmp_path, goals) -> Iterator[Any]:
     """Return a function that starts a hook."""
     monkeypatch.setattr(files, "MEMORY", tmp_path)
+    state_files.redirect(monkeypatch, tmp_path, drain.ANSWER_FILE, load_balancer.LEAVING_FILE)
     monkeypatch.setattr(charm.EtcdCharm, "_on_event", lambda self, event: None)
 
     def start(

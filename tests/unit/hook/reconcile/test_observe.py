@@ -33,8 +33,8 @@ MEMBERS = (Member(1, "etcd-0", ("https://a:2380",), ("https://a:2379",), healthy
 @pytest.fixture
 def unit(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> fake_unit.Unit:
     monkeypatch.setattr(local_state, "STATE_DIR", tmp_path / "notes")
-    monkeypatch.setattr(local_state, "TIMERS_FILE", tmp_path / "since.json")
-    monkeypatch.setattr(local_state, "JOINS_FILE", tmp_path / "joins.json")
+    monkeypatch.setattr(local_state.TIMERS_FILE, "path", tmp_path / "since.json")
+    monkeypatch.setattr(local_state.JOINS_FILE, "path", tmp_path / "joins.json")
     told = Unit("etcd/0", known_token="one", no_quorum=True)
     return fake_unit.create(tmp_path, fake_unit.Peers(record=RECORD, published=told))
 
@@ -107,7 +107,7 @@ def test_clock_jump_does_not_advance_timers(unit, monkeypatch, ahead):
 
 def test_failed_data_check_is_not_cached(unit, monkeypatch, tmp_path):
     """The data counts as neither intact nor damaged, so it is left alone."""
-    monkeypatch.setattr(local_state, "DATA_CHECK_FILE", tmp_path / "examined")
+    monkeypatch.setattr(local_state.DATA_CHECK_FILE, "path", tmp_path / "examined")
     corrupt = Failure(FailureKind.CORRUPT, "its database is corrupt")
 
     def hindered(*_: object) -> bool:
@@ -125,7 +125,7 @@ def test_old_data_check_cache_is_ignored(unit, monkeypatch, tmp_path):
     """An earlier revision may only have lacked the memory to read the data."""
     corrupt = Failure(FailureKind.CORRUPT, "its database is corrupt")
     monkeypatch.setattr(
-        local_state, "DATA_CHECK_FILE", tmp_path / local_state.DATA_CHECK_FILE.name
+        local_state.DATA_CHECK_FILE, "path", tmp_path / local_state.DATA_CHECK_FILE.path.name
     )
     fingerprint = integrity.data_fingerprint(unit.root.etcd_dir)
     looked = f"{corrupt} {[member.id for member in MEMBERS]} {fingerprint}"

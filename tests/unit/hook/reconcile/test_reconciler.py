@@ -54,7 +54,7 @@ class Hook:
 @pytest.fixture
 def hook(tmp_path, monkeypatch: pytest.MonkeyPatch) -> Hook:
     monkeypatch.setattr(local_state, "STATE_DIR", tmp_path / "state")
-    monkeypatch.setattr(local_state, "TIMERS_FILE", tmp_path / "since.json")
+    monkeypatch.setattr(local_state.TIMERS_FILE, "path", tmp_path / "since.json")
     monkeypatch.setattr(driver.install, "await_install", lambda: None)
     monkeypatch.setattr(driver.systemd, "service_has_cgroup", lambda _: False)
     monkeypatch.setattr(loop, "LEAVE_WAIT", 0.05)

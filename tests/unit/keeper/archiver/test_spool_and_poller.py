@@ -184,7 +184,7 @@ def test_crashing_archiver_is_reported(tmp_path, monkeypatch):
     for later in range(0, 600, 5):
         monkeypatch.setattr(time, "time", lambda later=later: now + later)
         followed.ensure(keeper_config.build(archive_interval=1.0), base)
-    reported = archiver_status.Status.read(status)
+    reported = archiver_status.FILE.at(status).read()
     assert "behind: the archiver process exited" in reported.problem_message(time.time())
 
 

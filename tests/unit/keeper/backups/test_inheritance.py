@@ -17,7 +17,7 @@ PRODUCTION = Owner("etcd", "prod", "7654", "abc", "theirs")
 
 def deploy(tmp_path, monkeypatch, **changes) -> Unit:
     unit = Unit(tmp_path, monkeypatch)
-    config = keeper_files.Config.read(tmp_path / "config")
+    config = keeper_files.CONFIG.at(tmp_path / "config").load()
     changes = {**IDENTITY, "owner_wrote_at": int(unit.now), **changes}
     (tmp_path / "config").write_text(replace(config, **changes).to_json())
     return unit

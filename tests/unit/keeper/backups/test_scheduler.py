@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 import errors
-from backup import archiver_status, create, keeper_files
+from backup import archiver_status, create, keeper_files, keeper_status
 from backup.catalog.signing import Keys
 from backup.keeper_status import LocalStatus
 from backup.remote import error_map
@@ -19,6 +19,7 @@ from backup.verify import InconclusiveError, VerificationError
 from keeper.backups import scheduler
 from keeper.backups.scheduler import BackupScheduler
 from machine import processes
+from machine.state_file import StateFile
 from support import dead_process, keeper_config, memory_store
 from support.any_record import replace
 from support.scheduled_unit import HOUR, Unit
@@ -181,13 +182,13 @@ def test_backups_continue_when_status_disk_is_full(unit, monkeypatch, archived):
     monkeypatch.setattr(processes, "start", dead_process.KilledProcess)
     with monkeypatch.context() as full:
         unit.advance(60)
-        full.setattr(keeper_files, "write", refuse)
+        full.setattr(StateFile, "write", refuse)
         full.setattr(memory_store.Store, "mirror", refuse_copies)
         unit.etcd.written += 1
         unit.advance(7 * HOUR)
         assert sum(name.endswith(".db") for name in unit.store.objects) == 2
     unit.advance(60)
-    assert keeper_files.Status.read(unit.folder / "status").newest == unit.backups[0].id
+    assert keeper_status.FILE.at(unit.folder / "status").read().newest == unit.backups[0].id
 
 
 def test_backups_start_when_cache_disk_is_full(unit, monkeypatch):
@@ -255,7 +256,7 @@ def test_status_is_written_before_first_listing(tmp_path, monkeypatch):
     mirror = memory_store.Store.mirror
 
     def read(*given: object) -> None:
-        reported.append(keeper_files.Status.read(tmp_path / "status").role)
+        reported.append(keeper_status.FILE.at(tmp_path / "status").read().role)
         mirror(*given)  # type: ignore[arg-type]
 
     unit.take()
@@ -295,7 +296,7 @@ def test_archive_lag_triggers_hook_at_start_and_end(unit):
     for behind in (False, True, True, False, False):
         since = unit.now - 900 if behind else 0.0
         status = archiver_status.Status(at=unit.now, interval=10.0, waiting_since=since)
-        (unit.folder / keeper_files.ARCHIVE_STATUS.name).write_text(status.to_json())
+        (unit.folder / archiver_status.FILE.path.name).write_text(status.to_json())
         unit.advance(1)
     assert len(unit.hooks) == 2
 
@@ -304,7 +305,7 @@ def test_status_shows_new_backup_at_once(unit):
     unit.etcd.written += 1
     while len(unit.backups) < 2:
         unit.advance(1, every=600)
-    assert keeper_files.Status.read(unit.folder / "status").newest == unit.backups[0].id
+    assert keeper_status.FILE.at(unit.folder / "status").read().newest == unit.backups[0].id
 
 
 @pytest.mark.parametrize("cause", ["no quorum", "member down", "clients blocked"])
@@ -316,7 +317,7 @@ def test_cluster_outage_is_not_reported_as_backup_failure(unit, cause):
     unit.closed = cause == "clients blocked"
     status = unit.advance(13 * HOUR, every=HOUR)
     unit.advance(1, every=5)
-    written = keeper_files.Status.read(unit.folder / "status")
+    written = keeper_status.FILE.at(unit.folder / "status").read()
     assert status.error and written.failures == 0
     assert written.problem_message(unit.now, "The archive of changes is 13 h behind") == ""
     assert written.problem_message(unit.now + 600), "the keeper must catch up soon"
@@ -413,13 +414,13 @@ def test_health_says_if_a_backup_was_only_restored(unit, compared):
 
 
 def test_lasting_failure_of_local_snapshots_triggers_a_hook_and_a_note(tmp_path, monkeypatch):
-    monkeypatch.setattr(keeper_files, "STATUS", tmp_path / "status")
+    monkeypatch.setattr(keeper_status.FILE, "path", tmp_path / "status")
     (tmp_path / "config").write_text(keeper_config.build(folder=tmp_path, remote="").to_json())
     notes, stuck = [], False
     keeper = BackupScheduler(
-        lambda: notes.append(keeper_files.Status.read(keeper_files.STATUS).local_stuck),
+        lambda: notes.append(keeper_status.FILE.read().local_stuck),
         tmp_path / "config",
-        keeper_files.STATUS,
+        keeper_status.FILE.path,
         local_status=lambda: LocalStatus("no space", stuck),
     )
     for each in (False, True, True, False):

@@ -70,7 +70,7 @@ def test_archiver_gets_one_extra_backup(unit, request_):
     memory_store.add(unit.store, 0.001, 10)
     unit.reconfigure(archive_interval=10.0, retention="")
     status = archiver_status.Status(**request_ | {"wanted": unit.now * request_.get("wanted", 0)})
-    (unit.folder / keeper_files.ARCHIVE_STATUS.name).write_text(status.to_json())
+    (unit.folder / archiver_status.FILE.path.name).write_text(status.to_json())
     unit.advance(600)
     assert [each.revision for each in unit.backups] == [100, 10]
 
@@ -106,7 +106,7 @@ def test_health_shows_what_another_unit_has_just_stored(unit, monkeypatch):
 def test_status_is_readable_after_pruning(unit):
     memory_store.add(unit.store, 1, 10)
     newest = unit.prune().newest
-    status = keeper_files.Status.read(unit.folder / "status")
+    status = keeper_status.FILE.at(unit.folder / "status").read()
     assert (status.role, status.newest, status.count) == ("holder", newest, 1)
 
 
