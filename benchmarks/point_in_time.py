@@ -117,7 +117,7 @@ def _write_segments(
     prefix = os.urandom(_VALUE_SIZE // 2 - 4).hex().encode()
     end = after + 1 + revisions
     for first in range(after + 1, end, _SEGMENT_REVISIONS):
-        writer = segment.Writer(folder / f"{first}", cluster_id, first - 1)
+        writer = segment.SegmentWriter(folder / f"{first}", cluster_id, first - 1)
         for revision in range(first, min(first + _SEGMENT_REVISIONS, end)):
             value = prefix + b"%08x" % revision
             event = watch_messages.put(revision, b"/registry/%08d" % revision, value)

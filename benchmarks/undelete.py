@@ -108,7 +108,7 @@ def _delete_all(site: Any) -> int:
 def _undelete(site: Any, case: str, **point: Any) -> Figure:
     where = Site(site.member.client, lambda: site.operations, site.folder / "work")
     with stopwatch() as seconds:
-        undelete.run(where, undelete.Request(_PREFIX.decode(), confirm=True, **point))
+        undelete.run(where, undelete.UndeleteRequest(_PREFIX.decode(), confirm=True, **point))
     figure = Figure(f"Undeleting 200,000 keys {case}", seconds(), _GOAL, 1, against="a minute")
     assert site.online.count() == _KEYS
     return figure

@@ -149,7 +149,8 @@ def backups() -> Rows:
         ),
         (
             "Memory of a verification",
-            f"{size(verify.Limits().memory)} for the temporary etcd, which the kernel kills first",
+            f"{size(verify.VerificationLimits().memory)} for the temporary etcd, "
+            "which the kernel kills first",
         ),
         (
             "Segments kept in the archive",
@@ -183,7 +184,7 @@ def backups() -> Rows:
 def timeouts() -> Rows:
     """Return how long the charm waits for each event."""
     disk = queries.DISK_READ_RATE
-    verification = verify.Limits.of(0).seconds
+    verification = verify.VerificationLimits.of(0).seconds
     return [
         (
             "For all units, before a bootstrap without the rest",

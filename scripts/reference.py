@@ -312,7 +312,7 @@ def _command_parsers(parser: argparse.ArgumentParser) -> list[argparse.ArgumentP
 def metrics() -> Iterator[str]:
     """Yield a table of the charm's metrics, rendered from a sample state that has all of them."""
     from backup import archiver_status, keeper_files
-    from backup.standby.status import Status as StandbyStatus
+    from backup.standby.status import StandbyStatus
     from keeper import metrics
     from keeper.monitor import Reachability
     from tls.deadline import Deadline
@@ -322,7 +322,7 @@ def metrics() -> Iterator[str]:
     seen = metrics.EtcdMetrics('etcd_server_version{server_version="3.6.0"} 1', 1, 0, {})
     sight = Reachability({"": True}, (), 1, 1)
     status = keeper_files.Status(error="x", window_since=1.0)
-    archived = archiver_status.Status(at=1.0)
+    archived = archiver_status.ArchiverStatus(at=1.0)
     text = metrics.render(
         config,
         status,

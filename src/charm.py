@@ -286,8 +286,10 @@ class EtcdCharm(ops.CharmBase):
         s3 = self.s3.choice(node.settings.s3_encryption, node.settings.s3_kms_key)
         return Backups.from_charm(self, node, s3)
 
-    def _identity(self) -> machine_owner.Owner:
-        return machine_owner.Owner(self.model.uuid, self.model.name, self.app.name, self.unit.name)
+    def _identity(self) -> machine_owner.MachineOwner:
+        return machine_owner.MachineOwner(
+            self.model.uuid, self.model.name, self.app.name, self.unit.name
+        )
 
 
 if __name__ == "__main__":

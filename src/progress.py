@@ -36,7 +36,7 @@ _RATE_WINDOW = 30.0  # seconds of recent progress from which the time left is es
 _MIN_WINDOW = 1.0  # seconds of progress before the first estimate
 
 
-class Report(msgspec.Struct, frozen=True):
+class PhaseReport(msgspec.Struct, frozen=True):
     """The state of a phase at one time.
 
     Attributes:
@@ -115,7 +115,7 @@ class Phase:
             self._done = done
             yield item
 
-    def report(self) -> Report:
+    def report(self) -> PhaseReport:
         """Return the current state."""
         now = self._clock()
         if self._measure:
@@ -123,7 +123,7 @@ class Phase:
                 self._done = self._measure()
         done = self._done
         left = None if done is None else self._estimate(now, done)
-        return Report(self._name, done, self._total, self._unit, now - self._began, left)
+        return PhaseReport(self._name, done, self._total, self._unit, now - self._began, left)
 
     def _estimate(self, now: float, done: int) -> float | None:
         """Return the seconds left at the recent rate, or None if nothing has been done lately."""
@@ -137,7 +137,7 @@ class Phase:
         return (self._total - done) * (now - then) / (done - before)
 
 
-_sources: list[Callable[[], Report | None]] = []  # the open phases, the innermost last
+_sources: list[Callable[[], PhaseReport | None]] = []  # the open phases, the innermost last
 # Held during a report, so that no report is delivered after its phase has ended.
 _sources_lock = threading.Lock()
 _reporter_lock = threading.Lock()  # held by the outermost `reporting`
@@ -169,7 +169,7 @@ def file_phase(
 
 
 @contextlib.contextmanager
-def relay(source: Callable[[], Report | None]) -> Generator[None]:
+def relay(source: Callable[[], PhaseReport | None]) -> Generator[None]:
     """Report the progress that `source` returns, until the block exits.
 
     This can pass on another process's progress. While `source` returns None, the outer phase is
@@ -185,7 +185,7 @@ def relay(source: Callable[[], Report | None]) -> Generator[None]:
 
 
 @contextlib.contextmanager
-def reporting(show: Callable[[Report], None], interval: float) -> Generator[None]:
+def reporting(show: Callable[[PhaseReport], None], interval: float) -> Generator[None]:
     """Call `show` from another thread every `interval` seconds, whenever a phase is open.
 
     This does nothing within another `reporting` block. An error in `show` ends the reports, but
@@ -201,13 +201,13 @@ def reporting(show: Callable[[Report], None], interval: float) -> Generator[None
         _reporter_lock.release()
 
 
-def _poll(show: Callable[[Report], None]) -> None:
+def _poll(show: Callable[[PhaseReport], None]) -> None:
     with _sources_lock:
         if report := next(filter(None, (each() for each in reversed(_sources))), None):
             show(report)
 
 
-def throttle(show: Callable[[Report], None], seconds: float) -> Callable[[Report], None]:
+def throttle(show: Callable[[PhaseReport], None], seconds: float) -> Callable[[PhaseReport], None]:
     """Return a wrapper of `show` that limits how often a phase is reported.
 
     It passes on the first report of each phase, and then at most one report every `seconds`.
@@ -215,7 +215,7 @@ def throttle(show: Callable[[Report], None], seconds: float) -> Callable[[Report
     name = ""
     due = 0.0
 
-    def throttled(report: Report) -> None:
+    def throttled(report: PhaseReport) -> None:
         nonlocal name, due
         if report.phase != name or time.monotonic() >= due:
             name = report.phase

@@ -40,7 +40,9 @@ class Store(http.server.ThreadingHTTPServer):
         self.totals = collections.Counter[str]()
         self.lock = threading.Lock()
         endpoint = f"http://127.0.0.1:{self.server_address[1]}"
-        s3 = settings.S3(bucket="backups", access_key="any", secret_key="any", endpoint=endpoint)
+        s3 = settings.S3Settings(
+            bucket="backups", access_key="any", secret_key="any", endpoint=endpoint
+        )
         self.remote = rclone.Remote(settings.from_s3(s3))
 
     def list_page(self, query: dict[str, str]) -> bytes:

@@ -34,7 +34,7 @@ verifier.verify_backup(config, config.catalog(config.root()), manifest)
 _LOCAL_SNAPSHOT = """\
 import pathlib, shutil, time
 from keeper import local_snapshots
-paths = local_snapshots.Paths(config=pathlib.Path("/run/no-remote.json"))
+paths = local_snapshots.SnapshotPaths(config=pathlib.Path("/run/no-remote.json"))
 paths.config.write_text(structs.replace(config, remote="").to_json())
 task, store = local_snapshots.LocalSnapshots(paths), local_snapshots.LocalStore(config.data_root)
 shutil.rmtree(store.path, ignore_errors=True)

@@ -13,7 +13,7 @@ _STALE_AFTER = 60.0  # seconds after which a status is out of date
 _MAX_LAG = 300.0  # seconds of unarchived changes that count as a fault
 
 
-class Status(msgspec.Struct, frozen=True):
+class ArchiverStatus(msgspec.Struct, frozen=True):
     """The archiver's progress. Times are in seconds since the epoch, with 0 for never.
 
     Attributes:
@@ -104,13 +104,13 @@ class Status(msgspec.Struct, frozen=True):
         return text
 
 
-_STATUS = codec.Codec(Status, dict.fromkeys(("gap", "error"), codec.Form(sanitize=True)))
+_STATUS = codec.Codec(ArchiverStatus, dict.fromkeys(("gap", "error"), codec.Form(sanitize=True)))
 FILE = StateFile(
     state_file.KEEPER_DIR / "archive.json",
-    state_file.json_text(_STATUS.read_json, Status.to_json),
+    state_file.json_text(_STATUS.read_json, ArchiverStatus.to_json),
     about="The archiver's progress.",
     if_lost="This unit does not archive.",
-    default=Status(),
+    default=ArchiverStatus(),
     durability=Durability.ATOMIC,
     folder_mode=0o755,
 )

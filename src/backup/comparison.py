@@ -15,7 +15,7 @@ from msgspec import structs
 import background
 from backup import worker
 from cluster.model.view import Fault
-from etcd.faults.consistency import Verdict
+from etcd.faults.consistency import MemberVerdict
 from machine import waiting
 
 if TYPE_CHECKING:
@@ -88,7 +88,7 @@ class _Run:
     """A child process that compares, and the thread that waits for its verdict."""
 
     def __init__(self, cluster: worker.Cluster, folder: pathlib.Path, pace: float) -> None:
-        self.verdict = Verdict(problem="the comparison did not finish in time")
+        self.verdict = MemberVerdict(problem="the comparison did not finish in time")
         self.task = background.Task("backup-comparison")
         self._child: subprocess.Popen[bytes] | None = None
         self._cancelled = False
@@ -111,4 +111,4 @@ class _Run:
             child.kill()
 
     def _record_crash(self, message: str) -> None:
-        self.verdict = Verdict(problem=message)
+        self.verdict = MemberVerdict(problem=message)

@@ -19,21 +19,21 @@ from backup.catalog.write_access import Claimant
 from backup.keeper_status import Status
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
-from backup.remote.settings import Settings
+from backup.remote.settings import RemoteSettings
 from machine import codec, files, state_file, untrusted
 from machine.state_file import Durability, StateFile
 from machine.untrusted import InputError
 from tls import pem_files
 
 
-def _parse_settings(text: str) -> Settings:
+def _parse_settings(text: str) -> RemoteSettings:
     try:
-        return Settings.from_json(text)
+        return RemoteSettings.from_json(text)
     except RemoteError as error:
         raise ValueError(str(error)) from error
 
 
-_SETTINGS = state_file.json_text(_parse_settings, Settings.to_json)
+_SETTINGS = state_file.json_text(_parse_settings, RemoteSettings.to_json)
 
 # Written by the charm. `CONFIG` is at the end of this module.
 REMOTE = StateFile(

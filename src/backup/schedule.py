@@ -53,7 +53,7 @@ class ScheduleError(InvalidValueError):
     """`backup-retention` cannot be parsed."""
 
 
-class Progress(msgspec.Struct, frozen=True):
+class ScheduleProgress(msgspec.Struct, frozen=True):
     """The events that decide when the next backup is due. A time of 0 means never.
 
     Attributes:
@@ -103,7 +103,7 @@ class Schedule(msgspec.Struct, frozen=True):
             raise InvalidValueError(f"Use at least {MIN_INTERVAL:.0f}s, or off")
         return cls(seconds)
 
-    def due_at(self, progress: Progress, seed: str, now: float) -> float:
+    def due_at(self, progress: ScheduleProgress, seed: str, now: float) -> float:
         """Return when to attempt the next backup, or infinity if backups are off.
 
         Times in the future are ignored, so a clock that was set back stops nothing. `seed`
@@ -212,7 +212,7 @@ def is_verification_due(every_nth: int, since: int, any_verified: bool) -> bool:
     return every_nth > 0 and (not any_verified or since >= every_nth)
 
 
-class Point(msgspec.Struct, frozen=True):
+class RetentionFacts(msgspec.Struct, frozen=True):
     """The facts about a backup that retention needs. A test restore makes it `verified`."""
 
     id: str
@@ -284,7 +284,7 @@ class Retention(msgspec.Struct, frozen=True):
             if 0 < self.age < (count - 1) * _PERIODS.get(name, interval)
         )
 
-    def select_expired(self, points: Iterable[Point], now: float) -> frozenset[str]:
+    def select_expired(self, points: Iterable[RetentionFacts], now: float) -> frozenset[str]:
         """Return the IDs to delete. The newest backup and the newest verified backup always stay.
 
         `points` are all backups in the folder, newest first. The caller orders them without
@@ -292,7 +292,7 @@ class Retention(msgspec.Struct, frozen=True):
         """
         newest_first = tuple(points)
         keep: set[str] = set()
-        rules: tuple[tuple[int, Callable[[Point], Hashable]], ...] = (
+        rules: tuple[tuple[int, Callable[[RetentionFacts], Hashable]], ...] = (
             (self.last, lambda point: point.id),
             (self.hourly, lambda point: int(point.at // 3600)),
             (self.daily, lambda point: int(point.at // 86400)),
@@ -333,5 +333,5 @@ def _parse_age(text: str) -> float:
         raise ScheduleError(f"Cannot read the age. {error}") from error
 
 
-def _utc(point: Point) -> datetime.datetime:
+def _utc(point: RetentionFacts) -> datetime.datetime:
     return datetime.datetime.fromtimestamp(point.at, tz=datetime.timezone.utc)

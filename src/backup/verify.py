@@ -43,7 +43,7 @@ _POLL_TIMEOUT = 5.0  # seconds
 _PASSES = 8  # times that a verification reads or writes the whole snapshot; used for the timeout
 
 
-class Limits(msgspec.Struct, frozen=True):
+class VerificationLimits(msgspec.Struct, frozen=True):
     """Resource limits for a verification.
 
     Attributes:
@@ -56,7 +56,7 @@ class Limits(msgspec.Struct, frozen=True):
     seconds: float = 1800.0
 
     @classmethod
-    def of(cls, size: int, memory: int = memory) -> Limits:
+    def of(cls, size: int, memory: int = memory) -> VerificationLimits:
         """Return limits that suit a snapshot of `size` bytes on a slow disk."""
         return cls(memory, cls().seconds + _PASSES * size / snapshot.SLOW_DISK)
 
@@ -121,7 +121,7 @@ def verify_backup(
     directory: pathlib.Path,
     manifest: Manifest,
     cluster: Callable[[int], responses.HashKV | None],
-    limits: Limits | None = None,
+    limits: VerificationLimits | None = None,
 ) -> Verification:
     """Download a backup and verify it. See `verify_snapshot` for the arguments and errors.
 
@@ -156,7 +156,7 @@ def verify_snapshot(
     directory: pathlib.Path,
     manifest: Manifest | None = None,
     cluster: Callable[[int], responses.HashKV | None] | None = None,
-    limits: Limits | None = None,
+    limits: VerificationLimits | None = None,
     *,
     trailer_checked: bool = False,
 ) -> Verification:
@@ -174,7 +174,7 @@ def verify_snapshot(
             newer etcd.
         errors.EtcdError: the file is not a snapshot.
     """
-    limits = limits or Limits.of(path.stat().st_size)
+    limits = limits or VerificationLimits.of(path.stat().st_size)
     started = time.monotonic()
     with _temporary_etcd(path, directory, limits, started, trailer_checked) as (
         client,
@@ -244,7 +244,7 @@ def serve_snapshot(path: pathlib.Path, directory: pathlib.Path) -> Generator[Cli
     Raises:
         errors.EtcdError: the snapshot cannot be restored, or etcd does not start.
     """
-    limits = Limits.of(path.stat().st_size)
+    limits = VerificationLimits.of(path.stat().st_size)
     with _temporary_etcd(path, directory, limits, time.monotonic()) as (client, _):
         yield client
 
@@ -277,7 +277,9 @@ def remove_directory(directory: pathlib.Path) -> None:
 class _LimitMonitor:
     """Checks a process's memory use and run time against its limits."""
 
-    def __init__(self, process: subprocess.Popen[bytes], limits: Limits, started: float) -> None:
+    def __init__(
+        self, process: subprocess.Popen[bytes], limits: VerificationLimits, started: float
+    ) -> None:
         self._process = process
         self._limits = limits
         self._began = started
@@ -309,7 +311,7 @@ class _LimitMonitor:
 def _temporary_etcd(
     path: pathlib.Path,
     directory: pathlib.Path,
-    limits: Limits,
+    limits: VerificationLimits,
     started: float,
     trailer_checked: bool = False,
 ) -> Generator[tuple[Client, _LimitMonitor]]:

@@ -29,13 +29,13 @@ from backup.catalog.manifest import Manifest
 from backup.pitr import archive
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch
-from backup.verify import InconclusiveError, Limits, Verification, VerificationError
+from backup.verify import InconclusiveError, Verification, VerificationError, VerificationLimits
 from cluster.model.view import Member
 from etcd.changelog import kv_hash
 from etcd.client import responses, snapshot_pace
 from etcd.client.api import Client
 from etcd.faults import check_reports, consistency, copy_hashes
-from etcd.faults.consistency import Verdict
+from etcd.faults.consistency import MemberVerdict
 from machine import codec, processes
 from tls import pem_files
 
@@ -53,7 +53,7 @@ _NICE = 9  # added to the keeper's niceness for background verifications
 # The result key which marks an error after which the backup may still be good. It must not
 # change: during a refresh, a keeper of the earlier charm revision can start the new worker.
 _INCONCLUSIVE = "hindered"
-_VERDICT = codec.Codec(Verdict, check_reports.FORMS)
+_VERDICT = codec.Codec(MemberVerdict, check_reports.FORMS)
 
 
 class Cluster(msgspec.Struct, frozen=True):
@@ -129,7 +129,7 @@ def check_member(
     started: Started | None = None,
     *,
     with_all: bool = False,
-) -> Verdict:
+) -> MemberVerdict:
     """Compare `cluster.local` with a majority in a child process, for at most `seconds`.
 
     `staged` is where a snapshot of that member will appear, which has already begun at `pace`. The
@@ -141,8 +141,8 @@ def check_member(
     try:
         result = _child(request, cluster, seconds, started=started)
     except (OSError, ValueError) as error:
-        return Verdict(problem=str(error))
-    return Verdict(problem=result["error"]) if "error" in result else _VERDICT.read(result)
+        return MemberVerdict(problem=str(error))
+    return MemberVerdict(problem=result["error"]) if "error" in result else _VERDICT.read(result)
 
 
 def hash_member(cluster: Cluster, cluster_id: int) -> responses.HashKV:
@@ -171,7 +171,7 @@ def verify_backup(
         VerificationError: the backup is bad.
         InconclusiveError: the verification could not finish. The backup may be good.
     """
-    limits = Limits.of(manifest.size, config.memory)
+    limits = VerificationLimits.of(manifest.size, config.memory)
     request = {
         "work": "prove",
         "path": str(fetched),
@@ -212,7 +212,7 @@ def verify_archive(
         "segments": {each.name: each.size for each in segments},
         "manifest": target.to_json(),
     }
-    seconds = Limits().seconds + cost / _MIN_DOWNLOAD_RATE
+    seconds = VerificationLimits().seconds + cost / _MIN_DOWNLOAD_RATE
     _checked(_child(request, cluster_from_config(config), seconds, started=started))
 
 
@@ -300,7 +300,7 @@ def _work(request: dict[str, Any], send: Callable[[dict[str, Any]], None]) -> di
         pathlib.Path(request["directory"]),
         manifest,
         functools.partial(cluster.majority_hash, manifest.cluster_id),
-        Limits(**request["limits"]),
+        VerificationLimits(**request["limits"]),
     )
     return structs.asdict(found)
 

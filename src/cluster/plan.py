@@ -14,13 +14,13 @@ import msgspec
 
 from cluster import pause
 from cluster.analysis import data_gate, queries
-from cluster.analysis.data_gate import Verdict
+from cluster.analysis.data_gate import DataVerdict
 from cluster.ca import rotation
 from cluster.model import generation
 from cluster.model.advisory import Advisory
 from cluster.model.mode import Mode, Stage
 from cluster.model.steps import ScheduleReconcile, Steps, TakeLastBackup
-from cluster.model.takeover_record import Phase
+from cluster.model.takeover_record import TakeoverPhase
 from cluster.model.view import View
 from cluster.modes import promotion
 from cluster.modes.table import (
@@ -296,9 +296,9 @@ def depends_on_order(view: View) -> bool:
 
 def _rules(view: View) -> tuple[Rule, ...]:
     """Return the rules that this unit tries, in order."""
-    if data_gate.judge(view) is Verdict.RECORD_OUTDATED:
+    if data_gate.judge(view) is DataVerdict.RECORD_OUTDATED:
         return outdated_record.RULES
-    leaving = view.dying or queries.takeover_phase(view) is Phase.CANCELLING
+    leaving = view.dying or queries.takeover_phase(view) is TakeoverPhase.CANCELLING
     paused = view.mode.paused
     exempt = pause.STARTS if paused and queries.is_first_start(view) else ()
     return _select(view.mode.stage, paused, (view.leader, leaving), exempt)

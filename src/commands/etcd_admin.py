@@ -138,7 +138,7 @@ def _undelete(host: AdminHost, time: str = "", **params: Any) -> CommandResult:
     Without `--confirm`, the keys are only listed. The output then includes the command that
     restores exactly those keys.
     """
-    request = undelete.Request(time_text=time, **params)
+    request = undelete.UndeleteRequest(time_text=time, **params)
     result = undelete.run(undelete.site_of(host), request)
     if request.confirm:
         return result

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from backup import keeper_files
 from cluster.maintenance import holds, messages
-from cluster.maintenance.model import State
+from cluster.maintenance.model import MaintenanceState
 from hook.unit_status import UnitStatus
 from keeper import mode_file
 from keeper.maintenance import store
@@ -38,7 +38,7 @@ def instruct_keeper(node: Node) -> None:
 def list_withheld(settings: Settings) -> tuple[str, ...]:
     """Return what automatic maintenance would do on this unit if the charm were not paused."""
     report = store.REPORT.read()
-    if report.state is not State.DISABLED:
+    if report.state is not MaintenanceState.DISABLED:
         return ()
     if report.full:
         return ("free space in the database",) if settings.recover_nospace else ()
@@ -54,7 +54,7 @@ def amend_status(node: ObservedNode, status: UnitStatus) -> UnitStatus:
     if status.reason != "degraded" or not any(alarm.kind == "NOSPACE" for alarm in etcd.alarms):
         return status
     down = [member.name for member in etcd.members or () if member.name and not member.healthy]
-    disk_full = report.state is State.NO_DISK_SPACE
+    disk_full = report.state is MaintenanceState.NO_DISK_SPACE
     if not (down or disk_full) and any(unit.stale for unit in node.peers.units()):
         return status  # The members are restarting, probably with the higher quota.
     settings = node.settings

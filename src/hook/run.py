@@ -45,7 +45,7 @@ from hook.access import manager as access_manager
 from hook.access import record as access_record
 from hook.backups import fencing
 from hook.backups import manager as backup_manager
-from hook.backups.manager import Backups, Problem
+from hook.backups.manager import BackupProblem, Backups
 from hook.certificates import ca_migration, db_clients, deadlines, old_ca, operator_clients
 from hook.certificates import manager as certificate_manager
 from hook.certificates.manager import CertificateStatus, Keyring
@@ -124,7 +124,7 @@ def run(charm: Charm, node: Node, recover: str | None = None) -> UnitStatus:
     return describe_pause(node, plan, status) if node.runs("describe_pause") else status
 
 
-def observe(charm: Charm, node: Node) -> tuple[PreparedNode, View, Certificates]:
+def observe(charm: Charm, node: Node) -> tuple[PreparedNode, View, CertificateUpdate]:
     """Run the phases before the planner, and return what it would see. No step is executed."""
     fast_path.invalidate()
     certs = update_certificates(charm, node)
@@ -133,7 +133,7 @@ def observe(charm: Charm, node: Node) -> tuple[PreparedNode, View, Certificates]
     return node, observer.build_view(leader=node.peers.is_leader()), certs
 
 
-class Certificates(msgspec.Struct, frozen=True):
+class CertificateUpdate(msgspec.Struct, frozen=True):
     """The result of `update_certificates`.
 
     Attributes:
@@ -149,7 +149,7 @@ class Certificates(msgspec.Struct, frozen=True):
     pins_version: int
 
 
-def update_certificates(charm: Charm, node: Node) -> Certificates:
+def update_certificates(charm: Charm, node: Node) -> CertificateUpdate:
     """Write this unit's certificates, trusted CAs and CRL to disk. etcd is not restarted."""
     pins = access_record.read_record(node.peers).trust
     keyring = _build_keyring(charm, node, pins.bundle)
@@ -157,10 +157,12 @@ def update_certificates(charm: Charm, node: Node) -> Certificates:
     status = keyring.update_crl() if unchanged else keyring.ensure()
     if status.recheck_in is not None:
         node.schedule_reconcile(status.recheck_in)
-    return Certificates(keyring, status, unchanged, pins.version)
+    return CertificateUpdate(keyring, status, unchanged, pins.version)
 
 
-def configure_etcd(node: Node, certs: Certificates) -> tuple[PreparedNode, Problem | None]:
+def configure_etcd(
+    node: Node, certs: CertificateUpdate
+) -> tuple[PreparedNode, BackupProblem | None]:
     """Test and write the configuration for etcd's next start. etcd is not restarted.
 
     Returns:
@@ -177,7 +179,9 @@ def configure_etcd(node: Node, certs: Certificates) -> tuple[PreparedNode, Probl
             node.root.check_fits_in(DataRoot(node.move_to))
     except errors.TargetError as error:
         # Cancel the move. Otherwise etcd would be stopped again and again for a move that fails.
-        return structs.replace(node, storage=None), Problem(str(error), reason="configuration")
+        return structs.replace(node, storage=None), BackupProblem(
+            str(error), reason="configuration"
+        )
     return node, None
 
 
@@ -223,7 +227,7 @@ class Clients(msgspec.Struct, frozen=True):
         endpoints: the names of the endpoints that have a relation.
     """
 
-    problem: Problem | None
+    problem: BackupProblem | None
     notice: str
     busy: bool
     expiries: tuple[Advisory, ...] = ()
@@ -232,7 +236,7 @@ class Clients(msgspec.Struct, frozen=True):
 
 
 def serve_clients(
-    charm: Charm, node: ObservedNode, certs: Certificates, *, steady: bool
+    charm: Charm, node: ObservedNode, certs: CertificateUpdate, *, steady: bool
 ) -> Clients:
     """Update the load balancer, the client relations, the revocations and etcd's users.
 
@@ -270,7 +274,7 @@ def serve_clients(
     return Clients(access.problem, notice, busy, expiries, live, endpoints)
 
 
-def configure_tools(charm: Charm, node: ObservedNode) -> Problem | None:
+def configure_tools(charm: Charm, node: ObservedNode) -> BackupProblem | None:
     """Configure the keeper, `etcd-admin` and `cos-agent`. Return any problem to report."""
     problem = None
     try:
@@ -286,10 +290,10 @@ def configure_tools(charm: Charm, node: ObservedNode) -> Problem | None:
         maintenance.instruct_keeper(node)
         admin_command.ensure(node.charm_dir, AdminConfig.from_node(node, node.members))
         if node.settings.problem:
-            problem = Problem(node.settings.problem, reason="configuration")
+            problem = BackupProblem(node.settings.problem, reason="configuration")
     except OSError as error:
         log.warning("Cannot update the configuration of etcd-keeper and etcd-admin: %s", error)
-        problem = Problem.from_write_error(error)
+        problem = BackupProblem.from_write_error(error)
     # Publishing before a cluster exists would raise alerts for units that only wait to start.
     if charm.cos.related and node.runs("publish_monitoring"):
         port = node.settings.metrics_port
@@ -303,7 +307,7 @@ def report_status(
     plan: Plan,
     certs: CertificateStatus,
     clients: Clients,
-    problem: Problem | None,
+    problem: BackupProblem | None,
 ) -> UnitStatus:
     """Choose the unit's status. If nothing is left to do, let `update-status` end early."""
     if problem and problem.transient and plan.status == "active":

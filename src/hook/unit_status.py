@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from cluster.plan import Plan
-    from hook.backups.manager import Problem
+    from hook.backups.manager import BackupProblem
     from hook.certificates.manager import CertificateStatus
 
 ERROR_REASONS: dict[type[Exception], str] = {
@@ -88,7 +88,9 @@ def from_error(error: Exception) -> UnitStatus:
     return UnitStatus(reason, "blocked", str(error))
 
 
-def choose_status(plan: Plan, trusted: CertificateStatus, problem: Problem | None) -> UnitStatus:
+def choose_status(
+    plan: Plan, trusted: CertificateStatus, problem: BackupProblem | None
+) -> UnitStatus:
     """Return the status of a completed hook, without its advisories.
 
     Certificate problems come first, because they stop etcd from serving. Backup and option

@@ -26,7 +26,7 @@ import errors
 from backup import keeper_files
 from etcd.admin import connected
 from etcd.datadir.root import DataRoot
-from etcd.datadir.stamp import Fence, Stamp
+from etcd.datadir.stamp import FenceRecord, Stamp
 from etcd.server import config as etcd_config
 from etcd.server import service
 from machine import codec, files, state_file, systemd
@@ -202,7 +202,7 @@ class FenceGuard:
         """
         now = datetime.datetime.now(datetime.timezone.utc).isoformat(timespec="seconds")
         try:
-            if stamp and not root.fence(stamp.token, Fence(number, where, now)):
+            if stamp and not root.fence(stamp.token, FenceRecord(number, where, now)):
                 return  # another generation's data has been installed since the check
         except FileNotFoundError:
             return  # the charm has stopped etcd and is installing another generation's data

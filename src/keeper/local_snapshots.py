@@ -54,7 +54,7 @@ class _CancelledError(Exception):
     """A snapshot in progress gives way to a restore, a restart or an upgrade."""
 
 
-class Paths(msgspec.Struct, frozen=True):
+class SnapshotPaths(msgspec.Struct, frozen=True):
     """The files that the task shares with the charm and the other tasks."""
 
     config: pathlib.Path = keeper_files.CONFIG.path
@@ -72,11 +72,13 @@ class LocalSnapshots:
             None until there is a result, so that a restart of the keeper clears no error.
     """
 
-    def __init__(self, paths: Paths, trigger_hook: Callable[[], object] = lambda: None) -> None:
+    def __init__(
+        self, paths: SnapshotPaths, trigger_hook: Callable[[], object] = lambda: None
+    ) -> None:
         self._paths = paths
         self._trigger_hook = trigger_hook
         self._database_size = 0  # bytes, or 0 if this unit's member is not serving
-        self._progress = schedule.Progress()
+        self._progress = schedule.ScheduleProgress()
         self._first_data = changes.FirstData()
         self._announced: set[str] = set()
         # These times are on the monotonic clock.
@@ -106,7 +108,7 @@ class LocalSnapshots:
         self._announce(store)
 
     def _succeed(self, unchanged_at: float = 0.0) -> None:
-        self._progress = schedule.Progress(unchanged_at=unchanged_at)
+        self._progress = schedule.ScheduleProgress(unchanged_at=unchanged_at)
         self._due_since = math.inf
         self.status = LocalStatus()
 
@@ -114,7 +116,7 @@ class LocalSnapshots:
         if str(error) != before.local_error:
             log.warning("Local snapshots are failing: %s", error)
         failures = self._progress.failures + 1
-        self._progress = schedule.Progress(failed_at=time.time(), failures=failures)
+        self._progress = schedule.ScheduleProgress(failed_at=time.time(), failures=failures)
         stuck = before.local_stuck or failures >= _LASTING or isinstance(error, errors.TargetError)
         self.status = LocalStatus(str(error), stuck)
 

@@ -14,9 +14,9 @@ from msgspec import structs
 import errors
 from backup import archiver_status, keeper_files, schedule
 from backup.continuity import missing, reverted
-from backup.standby.status import Status as StandbyStatus
+from backup.standby.status import StandbyStatus
 from cluster.maintenance import policy
-from cluster.maintenance.model import Report
+from cluster.maintenance.model import MaintenanceReport
 from cluster.model import versions
 from cluster.model.view import Fault
 from etcd.client.api import Client
@@ -75,15 +75,15 @@ def render(
     closed: bool = False,
     sight: Reachability | None = None,
     reason: str = "",
-    archived: archiver_status.Status | None = None,
+    archived: archiver_status.ArchiverStatus | None = None,
     free: int | None = None,
     faults: Collection[Fault] = (),
-    maintenance: Report | None = None,
+    maintenance: MaintenanceReport | None = None,
     tasks: Mapping[str, str] = types.MappingProxyType({}),
     paused: bool = False,
     standby: StandbyStatus | None = None,
     deadlines: Iterable[deadline.Deadline] = (),
-    check: check_reports.Report | None = None,
+    check: check_reports.CheckReport | None = None,
     crashed: Iterable[crashes.Crash] = (),
 ) -> str:
     """Return the metrics page: the keeper's metrics, followed by etcd's.
@@ -142,7 +142,7 @@ def render(
         samples = (({"subject": s, "remedy": r}, left) for (s, r), left in days.items())
         families.append(_family("etcd_charm_deadline_days", text, samples))
     if seen is not None:
-        families += _data_check(check or check_reports.Report(), now)
+        families += _data_check(check or check_reports.CheckReport(), now)
     if sight is not None:
         families += _reachability(sight)
     if standby is not None:
@@ -151,11 +151,11 @@ def render(
     text = "Configured time between backups, or 0 if backups are off."
     families.append(_gauge("etcd_backup_interval_seconds", text, interval))
     if config:
-        families += [*_unit(config, now), *_maintenance(maintenance or Report(), now)]
+        families += [*_unit(config, now), *_maintenance(maintenance or MaintenanceReport(), now)]
         if interval:
             families += _backups(config, status, now)
         if interval and config.archive_interval:
-            families += _archive(config, status, archived or archiver_status.Status(), now)
+            families += _archive(config, status, archived or archiver_status.ArchiverStatus(), now)
     return "".join([*families, *(_cluster(seen) if seen else ())])
 
 
@@ -196,7 +196,7 @@ def _crashes(recent: Sequence[crashes.Crash]) -> Iterator[str]:
     yield _labelled("etcd_charm_last_crash_timestamp_seconds", text, "cause", last)
 
 
-def _data_check(report: check_reports.Report, now: float) -> Iterator[str]:
+def _data_check(report: check_reports.CheckReport, now: float) -> Iterator[str]:
     text = "Time by which the comparison of this member's data with the others' is overdue, or 0."
     yield _gauge("etcd_charm_data_check_overdue_seconds", text, report.overdue(now))
     text = "Why that comparison is overdue. Absent if it is not."
@@ -233,7 +233,7 @@ def _standby(status: StandbyStatus, now: float) -> Iterator[str]:
     yield _gauge("etcd_standby_export_outdated", text, outdated)
 
 
-def _maintenance(report: Report, now: float) -> Iterator[str]:
+def _maintenance(report: MaintenanceReport, now: float) -> Iterator[str]:
     text = "What automatic maintenance is doing on this unit, or why it is waiting."
     yield _labelled("etcd_charm_maintenance", text, "state", {report.state.value: 1})
     text = "Time since this member was last defragmented automatically. +Inf if it never was."
@@ -286,7 +286,7 @@ def _backups(
 def _archive(
     config: keeper_files.Config,
     backups: keeper_files.Status,
-    status: archiver_status.Status,
+    status: archiver_status.ArchiverStatus,
     now: float,
 ) -> Iterator[str]:
     """Yield the archive's metrics. Only the unit that runs the archiver reports its progress."""

@@ -46,7 +46,7 @@ from keeper.backups.scheduler import BackupScheduler
 from keeper.exporter import Exporter
 from keeper.fencing import FenceGuard
 from keeper.maintenance import disk_space
-from keeper.maintenance.maintainer import Maintainer, Paths
+from keeper.maintenance.maintainer import Maintainer, MaintenancePaths
 from keeper.monitor import ClusterMonitor
 from keeper.standby.primary import PrimaryLink
 from keeper.standby.publisher import UpdatePublisher
@@ -103,8 +103,13 @@ def _start_tasks(
         ("fencing", guard.check, 2.0, 2.0),
         ("stall-watchdog", watchdog.StallWatchdog(trigger).check, 4.0, 15.0),
         ("data-watchdog", watchdog.DataWatchdog(trigger).check, 4.0, 15.0),
-        ("maintenance", Maintainer(trigger, drain.drained, Paths()).poll, 2.0, 60.0),
-        ("disk-space", disk_space.DiskSpace(trigger, Paths()).poll, disk_space.INTERVAL, 10.0),
+        ("maintenance", Maintainer(trigger, drain.drained, MaintenancePaths()).poll, 2.0, 60.0),
+        (
+            "disk-space",
+            disk_space.DiskSpace(trigger, MaintenancePaths()).poll,
+            disk_space.INTERVAL,
+            10.0,
+        ),
         ("auth-watch", AuthWatch(trigger).poll, 5.0, 5.0),
         ("size-recorder", size_recorder.record_size, trend.INTERVAL, 60.0),
         ("metrics-port", exporter.apply_config, 5.0, 5.0),
@@ -136,7 +141,7 @@ def main() -> int:
     os.environ.setdefault("PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION", "python")
     hooks = reporting.HookTrigger()
     started_with = _code_ctime()
-    snapshots = local_snapshots.LocalSnapshots(local_snapshots.Paths(), hooks.request)
+    snapshots = local_snapshots.LocalSnapshots(local_snapshots.SnapshotPaths(), hooks.request)
     scheduler = BackupScheduler(hooks.request, local_status=lambda: snapshots.status)
 
     def step() -> float:

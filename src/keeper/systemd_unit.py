@@ -9,7 +9,7 @@ from msgspec import structs
 
 from backup import keeper_files, keeper_status
 from backup.catalog.signing import Keys
-from backup.remote.settings import Settings
+from backup.remote.settings import RemoteSettings
 from etcd.server import service
 from machine import files, processes, sandbox, state_file, systemd
 from machine.state_file import StateFile
@@ -47,10 +47,10 @@ def install(charm_dir: pathlib.Path) -> None:
 def ensure(
     charm_dir: pathlib.Path,
     config: keeper_files.Config,
-    settings: Settings | None,
-    chosen: Settings | None,
+    settings: RemoteSettings | None,
+    chosen: RemoteSettings | None,
     keys: Keys,
-    copy: Settings | None = None,
+    copy: RemoteSettings | None = None,
 ) -> None:
     """Write the keeper's configuration and make sure that it runs.
 
@@ -98,7 +98,9 @@ def ensure(
         systemd.restart_service(UNIT)
 
 
-def _write_settings(file: StateFile[Settings, None], settings: Settings | None) -> None:
+def _write_settings(
+    file: StateFile[RemoteSettings, None], settings: RemoteSettings | None
+) -> None:
     """Write a remote's settings, or remove the file."""
     if settings is None:
         file.remove()
@@ -118,7 +120,7 @@ def unit_text(
     charm_dir: pathlib.Path,
     memory: int,
     workdir: str,
-    *remotes: Settings | None,
+    *remotes: RemoteSettings | None,
     metrics_port: int = 0,
     has_standby: bool = False,
 ) -> str:
@@ -191,7 +193,7 @@ WantedBy=multi-user.target
 """
 
 
-def _sandbox(workdir: str, remotes: list[Settings], metrics_port: int) -> str:
+def _sandbox(workdir: str, remotes: list[RemoteSettings], metrics_port: int) -> str:
     """Return the systemd settings that sandbox the keeper.
 
     The keeper gets extra access only if a remote is a local folder or needs local files, or if the

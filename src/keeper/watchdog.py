@@ -86,7 +86,7 @@ class StallWatchdog:
     ) -> None:
         self._notifier = _Notifier(trigger_hook)
         self._config = config
-        self._samples: collections.deque[stall.Sample] = collections.deque()
+        self._samples: collections.deque[stall.StallSample] = collections.deque()
         self._pid = 0
         self._began = 0.0
         self._size = 0  # of the database, when the member last reported it
@@ -101,12 +101,12 @@ class StallWatchdog:
             self._pid = pid
             self._began = time.monotonic()
         fault = self._diagnose(sample) if sample and pid else Fault.NONE
-        report = fault_reports.Report(fault, pid=pid, at=time.monotonic())
+        report = fault_reports.FaultReport(fault, pid=pid, at=time.monotonic())
         fault_reports.write(fault_reports.STALL, report)
         self._notifier.update(fault)
         return _STALLED_INTERVAL if pid else _INTERVAL
 
-    def _diagnose(self, sample: stall.Sample) -> Fault:
+    def _diagnose(self, sample: stall.StallSample) -> Fault:
         samples = self._samples
         samples.append(sample)
         while len(samples) > 2 and sample.at - samples[0].at > _WINDOW:
@@ -115,7 +115,7 @@ class StallWatchdog:
             return Fault.NONE
         return stall.diagnose(samples[0], sample, sample.at - self._began)
 
-    def _sample_if_stalled(self, config: keeper_files.Config) -> stall.Sample | None:
+    def _sample_if_stalled(self, config: keeper_files.Config) -> stall.StallSample | None:
         """Return a sample if a request to this unit's member times out, otherwise None.
 
         A learner and a member without a leader never serve reads, so they are not stalled.
@@ -195,7 +195,9 @@ class DataWatchdog:
             try:
                 self._compare(config)
             except errors.EtcdError as error:  # Keep the previous fault report.
-                check_reports.write(check_reports.Report(self._deadline, str(error), self._agreed))
+                check_reports.write(
+                    check_reports.CheckReport(self._deadline, str(error), self._agreed)
+                )
         self._notifier.update(fault_reports.DATA.read().fault)
         return _REVISION_INTERVAL
 
@@ -206,7 +208,7 @@ class DataWatchdog:
         with Client([config.local], config.tls) as online:
             here = online.status(config.local)
             if fault_reports.DATA.read().member_id != here.member_id:
-                fault_reports.write(fault_reports.DATA, fault_reports.Report())
+                fault_reports.write(fault_reports.DATA, fault_reports.FaultReport())
             self._copy.notice_transfer(root, online.metrics(config.local))
             found = online.observe(here)
             self._give_way_to_defrag(found.members, was_serving)
@@ -227,7 +229,9 @@ class DataWatchdog:
         elif self._hash_due(comparison, here.member_id):
             fault = self._compare_hashes(config, comparison, here.cluster_id)
         if fault is not None:
-            fault_reports.write(fault_reports.DATA, fault_reports.Report(fault, here.member_id))
+            fault_reports.write(
+                fault_reports.DATA, fault_reports.FaultReport(fault, here.member_id)
+            )
         self._report(config, comparison, here)
 
     def _give_way_to_defrag(self, members: Iterable[Member], was_serving: bool) -> None:
@@ -315,7 +319,7 @@ class DataWatchdog:
         if len(comparison.voters) > 1 and not fault_reports.DATA.exists():
             grace = max(_GRACE, _interval_of(comparison) / 10)
             self._deadline = self._due_at(comparison, here.member_id) + grace
-        report = check_reports.Report(self._deadline, self._problem, self._agreed)
+        report = check_reports.CheckReport(self._deadline, self._problem, self._agreed)
         check_reports.write(report)
         overdue = bool(report.overdue(time.time()))
         if (overdue or self._announced) and not config.takeover:

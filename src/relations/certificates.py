@@ -40,7 +40,7 @@ _NOT_AVAILABLE = 201
 """The interface's code for a temporary error: the provider cannot reach its CA server."""
 
 
-class State(enum.Enum):
+class RequestState(enum.Enum):
     """The state of this unit's certificate request."""
 
     NOT_RELATED = "not-related"
@@ -63,7 +63,7 @@ class Response(records.Redacted, frozen=True):
 
     REDACTED = ("key",)
 
-    state: State
+    state: RequestState
     message: str = ""
     remedy: str = ""
     remove_command: str = ""
@@ -119,7 +119,7 @@ class Certificates:
         return relation.data[relation.app].get(key, "") if relation and relation.app else ""
 
     def request(
-        self, common_name: str, sans: Iterable[str], request: csr.Request | None = None
+        self, common_name: str, sans: Iterable[str], request: csr.SigningRequest | None = None
     ) -> bool:
         """Request a server certificate, and return whether the request changed.
 
@@ -149,7 +149,7 @@ class Certificates:
         return changed
 
     def response(
-        self, common_name: str, sans: Iterable[str], request: csr.Request | None = None
+        self, common_name: str, sans: Iterable[str], request: csr.SigningRequest | None = None
     ) -> Response:
         """Return the CA's response to this unit's certificate request.
 
@@ -158,27 +158,29 @@ class Certificates:
         """
         relation = self._relation
         if relation is None:
-            return Response(State.NOT_RELATED)
+            return Response(RequestState.NOT_RELATED)
         requested = relation.data[self._charm.unit]
         names = _sans((*sans, _marker(requested)))
         if (requested.get("common_name"), requested.get("sans")) != (common_name, names):
             return Response(
-                State.WAITING, f"No certificate has been requested from {self.provider} yet"
+                RequestState.WAITING, f"No certificate has been requested from {self.provider} yet"
             )
         found: Response | None = None
         if request is not None and (signed := self._remote_value("certificates")):
             found = self._signed_response(signed, request)
         found = found or self._older_response(relation)
-        if request is not None and (found is None or found.state is State.WAITING):
+        if request is not None and (found is None or found.state is RequestState.WAITING):
             found = (
                 self._error_response(self._remote_value("request_errors"), request, sans) or found
             )
-        return found or Response(State.WAITING, f"Waiting for a certificate from {self.provider}")
+        return found or Response(
+            RequestState.WAITING, f"Waiting for a certificate from {self.provider}"
+        )
 
-    def has_signed(self, request: csr.Request) -> bool:
+    def has_signed(self, request: csr.SigningRequest) -> bool:
         """Return whether the CA has published a certificate for this signing request."""
         response = self._signed_response(self._remote_value("certificates"), request)
-        return response is not None and response.state is State.READY
+        return response is not None and response.state is RequestState.READY
 
     def client_ca(self) -> bytes:
         """Return the PEM of every CA that the provider sent to any unit; b"" if there is none."""
@@ -212,14 +214,14 @@ class Certificates:
         """Return a FAILED response that says why a certificate is unusable, and what to do."""
         remote = self.provider
         return Response(
-            State.FAILED,
+            RequestState.FAILED,
             f"{remote} issued a certificate that cannot be used: {error}",
             remedy=f"fix {remote}",
             remove_command=f"`juju remove-relation {self._charm.app.name} {remote}`",
         )
 
     def _error_response(
-        self, text: str, request: csr.Request, sans: Iterable[str]
+        self, text: str, request: csr.SigningRequest, sans: Iterable[str]
     ) -> Response | None:
         """Return the CA's error for this signing request, or None if it published no error."""
         csr = request.csr.decode().split()
@@ -236,10 +238,10 @@ class Certificates:
         reason = untrusted.printable(reason, _MAX_REASON_LENGTH)
         if details.get("code") == _NOT_AVAILABLE:
             return Response(
-                State.WAITING, f"Waiting for {remote}, which cannot sign now: {reason}"
+                RequestState.WAITING, f"Waiting for {remote}, which cannot sign now: {reason}"
             )
         return Response(
-            State.FAILED,
+            RequestState.FAILED,
             f"{remote} denied this unit's request for a certificate: {reason}",
             remedy=f"configure {remote} to sign for {', '.join(certificate.normalize_sans(sans))}",
         )
@@ -248,7 +250,7 @@ class Certificates:
         """Return the best response in the older protocol from any provider unit, or None."""
         units = sorted(relation.units, key=lambda unit: unit.name)
         responses = [each for unit in units if (each := self._unit_response(relation.data[unit]))]
-        if ready := [each for each in responses if each.state is State.READY]:
+        if ready := [each for each in responses if each.state is RequestState.READY]:
             return _newest(ready)
         return next(iter(responses), None)
 
@@ -270,9 +272,9 @@ class Certificates:
         for what, pem in (("certificate", cert), ("private key", key), ("CA certificate", ca)):
             if not pem:
                 return self.rejection(certificate.CertificateError(f"the {what} is not PEM"))
-        return Response(State.READY, cert=cert, key=key, ca=ca)
+        return Response(RequestState.READY, cert=cert, key=key, ca=ca)
 
-    def _signed_response(self, text: str, request: csr.Request) -> Response | None:
+    def _signed_response(self, text: str, request: csr.SigningRequest) -> Response | None:
         """Return the response to this signing request, or None if there is none yet."""
         csr = request.csr.decode().split()
         revoked = False
@@ -289,7 +291,7 @@ class Certificates:
             return self._ready(cert, request.key, ca)
         remote = self.provider
         message = f"Waiting for a new certificate from {remote}, which revoked the previous one"
-        return Response(State.WAITING, message) if revoked else None
+        return Response(RequestState.WAITING, message) if revoked else None
 
 
 def _newest(responses: list[Response]) -> Response:

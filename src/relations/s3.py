@@ -19,7 +19,7 @@ from msgspec import structs
 from backup.remote import selection
 from backup.remote import settings as remote_settings
 from backup.remote.error_map import RemoteError
-from backup.remote.selection import Choice, State
+from backup.remote.selection import Choice, RemoteState
 from machine import untrusted
 from machine.untrusted import InputError
 from relations import liveness, s3_attributes
@@ -86,16 +86,20 @@ class S3:
         self._requirer = self._requirer or self._create_requirer()
         if len(relations) > 1:
             return Choice(
-                State.INVALID, message="Two s3-credentials relations exist. Remove one of them"
+                RemoteState.INVALID,
+                message="Two s3-credentials relations exist. Remove one of them",
             )
         relation = relations[0]
         try:
             given = self._requirer.fetch_relation_data([relation.id])[relation.id]
         except ops.ModelError:
-            return Choice(State.WAITING, message="Waiting for the S3 credentials to be granted")
+            return Choice(
+                RemoteState.WAITING, message="Waiting for the S3 credentials to be granted"
+            )
         except ValueError:
             return Choice(
-                State.INVALID, message="The data of the s3-credentials relation cannot be read"
+                RemoteState.INVALID,
+                message="The data of the s3-credentials relation cannot be read",
             )
         if not given.get("access-key") and self._charm.unit.is_leader():
             self._request_credentials(relation, given)
@@ -137,15 +141,17 @@ def read(given: dict[str, str], provider: str) -> Choice:
     `given` has raw strings, with secrets resolved. `provider` is the application's name.
     """
     if not given.get("access-key") or not given.get("secret-key"):
-        return Choice(State.WAITING, message=f"Waiting for {provider} to provide S3 credentials")
+        return Choice(
+            RemoteState.WAITING, message=f"Waiting for {provider} to provide S3 credentials"
+        )
     if not given.get("bucket"):
         return Choice(
-            State.INVALID, message=f"{provider} provides no bucket. Set its bucket option"
+            RemoteState.INVALID, message=f"{provider} provides no bucket. Set its bucket option"
         )
     attributes = s3_attributes.parse(given.get("attributes", ""))
     try:
         settings = remote_settings.from_s3(
-            remote_settings.S3(
+            remote_settings.S3Settings(
                 bucket=given["bucket"],
                 access_key=given["access-key"],
                 secret_key=given["secret-key"],
@@ -165,9 +171,9 @@ def read(given: dict[str, str], provider: str) -> Choice:
         )
     except (RemoteError, ValueError) as error:
         return Choice(
-            State.INVALID, message=f"The S3 settings from {provider} are invalid: {error}"
+            RemoteState.INVALID, message=f"The S3 settings from {provider} are invalid: {error}"
         )
-    return Choice(State.READY, settings)
+    return Choice(RemoteState.READY, settings)
 
 
 def _signature_version(given: Mapping[str, str]) -> str:

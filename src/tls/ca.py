@@ -35,7 +35,7 @@ from msgspec import structs
 
 import records
 from cluster.model import rotation_record
-from cluster.model.rotation_record import Rotation, Stage, short_fingerprint
+from cluster.model.rotation_record import Rotation, RotationStage, short_fingerprint
 from machine import codec, untrusted
 from tls import certificate
 
@@ -165,14 +165,20 @@ class CA(records.Redacted, frozen=True):
         During a rotation, this is the new CA as soon as every member trusts the new CA.
         """
         clients_migrating = (
-            self.rotation is not None and self.rotation.stage is Stage.MIGRATE_CLIENTS
+            self.rotation is not None and self.rotation.stage is RotationStage.MIGRATE_CLIENTS
         )
         if self.successor is None or not clients_migrating:
             return self
         return CA(self.successor.cert, self.successor.key)
 
     def rotated(
-        self, domain: str, done: Stage | None, common_name: str, now: float, *, again: bool = False
+        self,
+        domain: str,
+        done: RotationStage | None,
+        common_name: str,
+        now: float,
+        *,
+        again: bool = False,
     ) -> CA:
         """Return this CA with its rotation started or advanced by one stage.
 
@@ -198,11 +204,11 @@ class CA(records.Redacted, frozen=True):
         after = self.rotation.next_stage(now)
         if after is None:
             return CA(self.cert, self.key, links=self.links)
-        if after.stage is Stage.PRESENT and self.successor is not None:
+        if after.stage is RotationStage.PRESENT and self.successor is not None:
             links = self._links_to(self.successor.cert) if domain == rotation_record.PEER else b""
             successor = self.successor
             return CA(successor.cert, successor.key, self.cert, after, None, links, self.earlier)
-        if after.stage is Stage.FORGET:
+        if after.stage is RotationStage.FORGET:
             return structs.replace(self, trust=b"", earlier=b"", rotation=after)
         return structs.replace(self, rotation=after)
 
@@ -336,7 +342,13 @@ class ClusterCAs(msgspec.Struct, frozen=True):
         return tuple(each.rotation for each in (self.peer, self.client) if each.rotation)
 
     def rotated(
-        self, domain: str, done: Stage | None, application: str, now: float, *, again: bool = False
+        self,
+        domain: str,
+        done: RotationStage | None,
+        application: str,
+        now: float,
+        *,
+        again: bool = False,
     ) -> ClusterCAs:
         """Return both CAs after starting or advancing the rotation of one of them.
 

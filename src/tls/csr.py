@@ -21,7 +21,7 @@ etcd signs with this key in every client handshake, and larger keys are several 
 """
 
 
-class Request(records.Redacted, frozen=True):
+class SigningRequest(records.Redacted, frozen=True):
     """A PEM signing request and its PEM private key."""
 
     REDACTED = ("key",)
@@ -53,8 +53,8 @@ class Requests:
         sans: Iterable[str],
         spent: bytes = b"",
         key_type: KeyType = KeyType.RSA,
-        is_signed: Callable[[Request], bool] = lambda _: False,
-    ) -> Request:
+        is_signed: Callable[[SigningRequest], bool] = lambda _: False,
+    ) -> SigningRequest:
         """Return the stored request. Create a new request if the names or the key type changed.
 
         Args:
@@ -84,20 +84,20 @@ class Requests:
         )
         return request
 
-    def _read(self) -> tuple[object, Request | None, str]:
+    def _read(self) -> tuple[object, SigningRequest | None, str]:
         """Return the stored names, request and key type.
 
         The key type is "" in a file from an earlier charm revision, which always used `ec`.
         """
         try:
             raw = self._file.load()
-            request = Request(raw["csr"].encode(), raw["key"].encode())
+            request = SigningRequest(raw["csr"].encode(), raw["key"].encode())
             return raw["for"], request, str(raw.get("key_type", ""))
         except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):
             return None, None, ""
 
 
-def make(common_name: str, sans: Iterable[str], key_type: KeyType = KeyType.RSA) -> Request:
+def make(common_name: str, sans: Iterable[str], key_type: KeyType = KeyType.RSA) -> SigningRequest:
     """Generate a key and a signing request for it."""
     from cryptography import x509
     from cryptography.hazmat.primitives import hashes, serialization
@@ -108,4 +108,4 @@ def make(common_name: str, sans: Iterable[str], key_type: KeyType = KeyType.RSA)
     if names:
         builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
     csr = builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
-    return Request(csr, ca.key_pem(key))
+    return SigningRequest(csr, ca.key_pem(key))

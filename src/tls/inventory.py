@@ -93,7 +93,7 @@ def _usages(cert: x509.Certificate) -> tuple[str, ...]:
     return tuple(usages)
 
 
-class Entry(msgspec.Struct, frozen=True):
+class InventoryEntry(msgspec.Struct, frozen=True):
     """One certificate or CA in the listing.
 
     Attributes:
@@ -112,13 +112,13 @@ class Entry(msgspec.Struct, frozen=True):
         return int((self.details.not_after - now) // certificate.DAY)
 
 
-def read(certificates: store.Store) -> list[Entry]:
+def read(certificates: store.Store) -> list[InventoryEntry]:
     """Return the unit's certificates, followed by each distinct CA that they use or trust.
 
     Raises:
         CertificateError: a certificate is malformed.
     """
-    found: list[Entry] = []
+    found: list[InventoryEntry] = []
     verifies: dict[str, list[str]] = {}
     known: dict[str, Details] = {}
     for name in NAMES:
@@ -127,7 +127,7 @@ def read(certificates: store.Store) -> list[Entry]:
         if published is None or facts is None:
             continue
         own, *chain = details(published[0])
-        found.append(Entry(name, own, _NEEDED_BY[name], renewal.due_at(facts)))
+        found.append(InventoryEntry(name, own, _NEEDED_BY[name], renewal.due_at(facts)))
         if name == "peer":
             # The peer chain holds only link certificates, in which an old CA signs its successor.
             # Skip them, because only machines that still trust a retired CA use them.
@@ -139,12 +139,14 @@ def read(certificates: store.Store) -> list[Entry]:
             names = verifies.setdefault(authority.fingerprint, [])
             names += [name] if name not in names else []
     return found + [
-        Entry("authority", each, f"users of the CA bundle of {', '.join(verifies[fingerprint])}")
+        InventoryEntry(
+            "authority", each, f"users of the CA bundle of {', '.join(verifies[fingerprint])}"
+        )
         for fingerprint, each in known.items()
     ]
 
 
-def records(entries: Iterable[Entry], now: float) -> list[dict[str, Any]]:
+def records(entries: Iterable[InventoryEntry], now: float) -> list[dict[str, Any]]:
     """Return the entries as objects for JSON output. `now` is in Unix seconds."""
     return [
         {
@@ -168,7 +170,7 @@ def records(entries: Iterable[Entry], now: float) -> list[dict[str, Any]]:
 COLUMNS = ("NAME", "SUBJECT", "ISSUER", "USAGES", "EXPIRES", "DAYS")
 
 
-def rows(entries: Iterable[Entry], now: float) -> list[list[str]]:
+def rows(entries: Iterable[InventoryEntry], now: float) -> list[list[str]]:
     """Return the entries as table rows, in the order of `COLUMNS`. `records` has all fields."""
     return [
         [

@@ -20,7 +20,7 @@ FOLDER = pathlib.Path(__file__).parents[2] / "contrib" / "kube-bench"
 CLIENT, PEER = "client-transport-security", "peer-transport-security"
 COMPLIANT = {f"2.{number}": "PASS" for number in range(1, 7)} | {"2.7": "WARN"}
 RENDERED = etcd_config.render(
-    etcd_config.Config(
+    etcd_config.EtcdConfig(
         name="etcd-0",
         data_dir=pathlib.Path("/var/lib/etcd/current/etcd"),
         version=(3, 6, 18),

@@ -24,10 +24,10 @@ from backup.catalog.write_access import Claimant
 from backup.remote import error_map, rclone
 from backup.remote import settings as remote_settings
 from backup.remote.error_map import RemoteError
-from backup.remote.settings import Settings
+from backup.remote.settings import RemoteSettings
 from backup.restore import unpacker
 from etcd.changelog import segment
-from etcd.changelog.segment import Writer
+from etcd.changelog.segment import SegmentWriter
 from etcd.client import metrics as etcd_metrics
 from etcd.datadir import inspection
 from etcd.datadir.root import DataRoot
@@ -79,15 +79,15 @@ def _owners() -> list[bytes]:
 
 
 def _read_owner(raw: bytes, _: pathlib.Path) -> None:
-    owner.Owner.from_json(_text(raw))
+    owner.FolderOwner.from_json(_text(raw))
 
 
 def _pins() -> list[bytes]:
-    return [pins.Pin("before the upgrade", "etcd/0", 1_795_000_000.0).to_json().encode()]
+    return [pins.BackupPin("before the upgrade", "etcd/0", 1_795_000_000.0).to_json().encode()]
 
 
 def _read_pin(raw: bytes, _: pathlib.Path) -> None:
-    found = pins.Pin.from_json(_text(raw))
+    found = pins.BackupPin.from_json(_text(raw))
     assert found.description.isprintable() and found.to_result()
 
 
@@ -132,7 +132,7 @@ def _listings() -> list[bytes]:
 
 class _FixedOutput(rclone.Remote):
     def __init__(self, output: bytes) -> None:
-        super().__init__(Settings(config="[x]\ntype = local\n", path="x:y"))
+        super().__init__(RemoteSettings(config="[x]\ntype = local\n", path="x:y"))
         self._output = output
 
     def _run(self, *_: object, **__: object) -> bytes:
@@ -354,7 +354,7 @@ def _segment() -> bytes:
     rows = [watch_messages.put(2, b"a", b"x" * 50, lease=9), watch_messages.deletion(2, b"b")]
     with tempfile.TemporaryDirectory() as folder:
         path = pathlib.Path(folder) / "segment"
-        writer = Writer(path, 7, 1)
+        writer = SegmentWriter(path, 7, 1)
         writer.add(5, watch_messages.response(*rows))
         writer.add(6, watch_messages.response(watch_messages.put(3, b"a")))
         writer.finish(segment.Header(7, 1, "3.5.16", 2, "t", leases={"9": 60}))
@@ -454,12 +454,12 @@ def _read_status(raw: bytes, folder: pathlib.Path) -> None:
 
 
 def _settings() -> list[bytes]:
-    made = Settings(config="[x]\ntype = local\n", path="x:y", environment=(("AWS_X", "b"),))
+    made = RemoteSettings(config="[x]\ntype = local\n", path="x:y", environment=(("AWS_X", "b"),))
     return [made.to_json().encode()]
 
 
 def _read_settings(raw: bytes, _: pathlib.Path) -> None:
-    Settings.from_json(_text(raw))
+    RemoteSettings.from_json(_text(raw))
 
 
 def _stamps() -> list[bytes]:
@@ -495,7 +495,7 @@ def _archives() -> list[bytes]:
 
 
 def _read_archive(raw: bytes, folder: pathlib.Path) -> None:
-    limits = unpacker.Limits(room=8 << 20, database=4 << 20)
+    limits = unpacker.UnpackLimits(room=8 << 20, database=4 << 20)
     with tempfile.TemporaryFile() as file, tempfile.TemporaryDirectory(dir=folder) as name:
         file.write(raw)
         file.seek(0)

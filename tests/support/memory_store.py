@@ -13,7 +13,7 @@ from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
 from backup.remote import error_map, lsjson
 from backup.remote.error_map import RemoteError
-from backup.remote.settings import Settings
+from backup.remote.settings import RemoteSettings
 
 if TYPE_CHECKING:
     import pathlib
@@ -34,7 +34,7 @@ class Store:
     """
 
     location = "store"
-    settings = Settings(config="", path="/store")
+    settings = RemoteSettings(config="", path="/store")
 
     def __init__(self) -> None:
         self.objects: dict[str, bytes] = {}
@@ -57,10 +57,10 @@ class Store:
     def check_visible(self) -> None:
         """Do nothing, because this store is always visible."""
 
-    def list(self, prefix: str = "") -> tuple[lsjson.Entry, ...]:
+    def list(self, prefix: str = "") -> tuple[lsjson.RemoteObject, ...]:
         place = self._place + prefix
         return tuple(
-            lsjson.Entry(
+            lsjson.RemoteObject(
                 name.removeprefix(place).lstrip("/"), len(data), self.times.get(name, time.time())
             )
             for name, data in sorted(self.objects.items())
@@ -70,10 +70,10 @@ class Store:
     def list_folders(self, *_: object, **__: object) -> tuple[str, ...]:
         return tuple(sorted({entry.name.rpartition("/")[0] for entry in self.list()}))
 
-    def find(self, name: str) -> lsjson.Entry | None:
+    def find(self, name: str) -> lsjson.RemoteObject | None:
         return next((entry for entry in self.list() if entry.name == name), None)
 
-    def scan(self, prefix: str, on_entry: Callable[[lsjson.Entry], object]) -> None:
+    def scan(self, prefix: str, on_entry: Callable[[lsjson.RemoteObject], object]) -> None:
         for entry in self.list(prefix):
             on_entry(entry)
 

@@ -92,7 +92,7 @@ class Application:
             related=False,
             relation_id=None,
             client_ca=lambda: b"",
-            response=lambda *_: certificates.Response(certificates.State.NOT_RELATED),
+            response=lambda *_: certificates.Response(certificates.RequestState.NOT_RELATED),
         )
         node, old = self.node, old_ca.read(self.model, self.node)
         keyring = Keyring(

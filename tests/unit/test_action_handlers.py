@@ -76,7 +76,7 @@ def test_suggested_command_stays_on_one_line(length: int):
 @pytest.mark.parametrize("results", [{"history": "x" * 131_072}, {"a": {"history": "é" * 65_536}}])
 def test_oversized_result_fails_with_its_size(results):
     """`action-set` takes results as arguments, and would fail with `Argument list too long`."""
-    with pytest.raises(action_base.RefusedError, match="The result history is 128 KiB"):
+    with pytest.raises(action_base.ActionError, match="The result history is 128 KiB"):
         action_base.format_results(results)
 
 
@@ -143,7 +143,7 @@ def test_restore_sets_maintenance_status_at_once(
     initial_members = (InitialMember("etcd/0", "https://198.18.0.10:2380"),)
     proposal = Generation(2, "two", generation.Source.BACKUP, initial_members, detail)
     monkeypatch.setattr(
-        restore_source, "_stored_source", lambda *_: restore_source.Source(detail, ())
+        restore_source, "_stored_source", lambda *_: restore_source.RestoreSource(detail, ())
     )
     monkeypatch.setattr(propose, "build_proposal", lambda *_, **__: proposal)
     monkeypatch.setattr(sharing, "start_share", lambda *_: None)

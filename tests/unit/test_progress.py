@@ -16,7 +16,7 @@ import progress
 from commands.framework import progress_bar
 from hook.context import progress_file, progress_status
 from hook.reconcile import join_progress
-from progress import Report
+from progress import PhaseReport
 
 MIB = 1 << 20
 
@@ -65,7 +65,7 @@ def test_reporting_shows_the_innermost_phase():
 def test_display_error_does_not_fail_operation(caplog):
     called = queue.Queue()
 
-    def show(report: Report) -> None:
+    def show(report: PhaseReport) -> None:
         called.put(report)
         raise OSError("closed")
 
@@ -78,13 +78,13 @@ def test_throttle_reports_each_new_phase():
     seen = []
     show = progress.throttle(seen.append, 3600)
     for name in "aabb":
-        show(Report(name))
+        show(PhaseReport(name))
     assert [each.phase for each in seen] == ["a", "b"]
 
 
 @pytest.mark.parametrize("columns", [20, 60, 80, 200])
 def test_bar_fits_the_terminal(columns):
-    line = progress_bar.format_bar(Report("Saving", 5 * MIB, 10 * MIB, left=3), columns)
+    line = progress_bar.format_bar(PhaseReport("Saving", 5 * MIB, 10 * MIB, left=3), columns)
     assert len(line) < columns and "Saving" in line
     assert abs(line.count("#") - line.count(".")) <= 1
     assert "#" in line or columns == 20
@@ -127,7 +127,7 @@ def test_status_is_restored_after_action(monkeypatch, tmp_path, own):
 
 def test_progress_file_expires(monkeypatch, tmp_path):
     monkeypatch.setattr(progress_file.FILE, "path", tmp_path / "progress.json")
-    report = Report("Downloading", 3 << 30, 8 << 30, elapsed=1.5, left=2.5)
+    report = PhaseReport("Downloading", 3 << 30, 8 << 30, elapsed=1.5, left=2.5)
     progress_file.write(report)
     assert progress_file.read() == report
     os.utime(progress_file.FILE.path, (0, 0))
@@ -137,7 +137,7 @@ def test_progress_file_expires(monkeypatch, tmp_path):
 def test_relay_without_report_shows_outer_phase():
     seen = queue.Queue()
     with (
-        progress.relay(lambda: Report("Outer")),
+        progress.relay(lambda: PhaseReport("Outer")),
         progress.relay(lambda: None),
         progress.reporting(seen.put, 0.001),
     ):
@@ -159,4 +159,4 @@ def test_learner_progress_is_read_from_disk(tmp_path):
 
 
 def test_small_total_is_shown_in_kib():
-    assert progress.Report("Copying", 10_240, 20_480).figures.startswith("10 of 20 KiB (50%)")
+    assert progress.PhaseReport("Copying", 10_240, 20_480).figures.startswith("10 of 20 KiB (50%)")

@@ -438,10 +438,10 @@ class Operations(msgspec.Struct, frozen=True):
         own.delete()
         return manifest
 
-    def pin(self, wanted: str, label: str, by: str) -> tuple[Manifest, pins.Pin]:
+    def pin(self, wanted: str, label: str, by: str) -> tuple[Manifest, pins.BackupPin]:
         """Keep a backup until it is unpinned, regardless of `backup-retention`.
 
-        `wanted` is as for `select`. `label` and `by` are as in `pins.Pin`.
+        `wanted` is as for `select`. `label` and `by` are as in `pins.BackupPin`.
 
         Raises:
             BackupError: there is no such backup, or the label is invalid.

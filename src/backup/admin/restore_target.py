@@ -15,7 +15,7 @@ from backup.catalog import manifest
 from backup.catalog.signing import Keys
 from backup.pitr import auth_history, lease_check
 from backup.pitr import history as pitr_history
-from backup.pitr.history import Change, HistoryReader, RecoveryPoint
+from backup.pitr.history import ArchivedChange, HistoryReader, RecoveryPoint
 from backup.pitr.recovery_points import RebuildPlan, RecoveryPointError, RecoveryPoints
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch
@@ -224,7 +224,7 @@ def preview(
     time_text: str,
     count: int,
     cluster_name: str = "",
-) -> tuple[int, tuple[Change, ...]]:
+) -> tuple[int, tuple[ArchivedChange, ...]]:
     """Return the revision that a restore would go back to, and the key changes around it.
 
     The changes are the last `count` up to that revision, and the first `count` after it.
@@ -243,7 +243,7 @@ def preview(
 
 def history(
     backups: operations.Operations, prefix: str, since: str, count: int, cluster_name: str = ""
-) -> tuple[Change, ...]:
+) -> tuple[ArchivedChange, ...]:
     """Return the last `count` changes to keys that start with `prefix`.
 
     `since` is a time as the operator typed it; earlier changes are ignored. The other arguments

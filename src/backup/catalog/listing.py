@@ -20,7 +20,7 @@ from backup.catalog import pins as catalog_pins
 from backup.catalog import signing
 from backup.catalog.manifest import Manifest
 from backup.catalog.owner import Heartbeat
-from backup.catalog.pins import Pin
+from backup.catalog.pins import BackupPin
 from backup.catalog.signing import Keys
 from backup.remote import lsjson
 from machine import files, untrusted
@@ -88,9 +88,9 @@ class Listing(records.PartlyCompared, frozen=True, dict=True):
     times: Mapping[str, float] = msgspec.field(default_factory=dict[str, float])
     authentic: frozenset[str] = frozenset()
     store_time: float = 0.0
-    owner: catalog_owner.Owner | None = None
+    owner: catalog_owner.FolderOwner | None = None
     has_owner_file: bool = False
-    pins: Mapping[str, Pin] = msgspec.field(default_factory=dict[str, Pin])
+    pins: Mapping[str, BackupPin] = msgspec.field(default_factory=dict[str, BackupPin])
     archive_bases: frozenset[str] = frozenset()
     copied: frozenset[str] | None = None
     secondary_only: frozenset[str] = frozenset()
@@ -168,7 +168,9 @@ class Listing(records.PartlyCompared, frozen=True, dict=True):
 
         def select(backups: Iterable[Manifest]) -> frozenset[str]:
             unpinned = (m for m in backups if m.id not in self.pins)
-            points = (schedule.Point(m.id, self.time_of(m), m is guarded) for m in unpinned)
+            points = (
+                schedule.RetentionFacts(m.id, self.time_of(m), m is guarded) for m in unpinned
+            )
             return retention.select_expired(points, now)
 
         # A backup that may be damaged expires as usual, but never takes a sound one's place.
@@ -319,7 +321,10 @@ def select_sound(listing: Listing, candidates: Sequence[Manifest]) -> Manifest:
 
 
 def build_listing(
-    entries: Iterable[lsjson.Entry], texts: Mapping[str, str], now: float, keys: Keys | None = None
+    entries: Iterable[lsjson.RemoteObject],
+    texts: Mapping[str, str],
+    now: float,
+    keys: Keys | None = None,
 ) -> Listing:
     """Build a `Listing` from a folder's objects and the manifests downloaded from it.
 
@@ -337,13 +342,13 @@ def build_listing(
     found: list[Manifest] = []
     problems: list[str] = []
     unread: list[str] = []
-    owner: catalog_owner.Owner | None = None
+    owner: catalog_owner.FolderOwner | None = None
     written_at = {name: entry.modified for name, entry in objects.items()}
     pins = catalog_pins.pop_pins(objects, texts)
     reverted = _pop_reverted(objects)
     if claimed:
         try:
-            owner = catalog_owner.Owner.from_json(texts.get(catalog_owner.FILE, ""))
+            owner = catalog_owner.FolderOwner.from_json(texts.get(catalog_owner.FILE, ""))
         except ValueError as error:
             problems.append(
                 f"{catalog_owner.FILE}, which names the folder's owner, is invalid: {error}"
@@ -417,7 +422,7 @@ def build_listing(
     )
 
 
-def _pop_reverted(objects: dict[str, lsjson.Entry]) -> frozenset[int]:
+def _pop_reverted(objects: dict[str, lsjson.RemoteObject]) -> frozenset[int]:
     """Remove the `REVERTED` objects from `objects`, and return their cluster IDs."""
     matches = [match for match in map(_REVERTED.fullmatch, objects) if match]
     for match in matches:
@@ -503,7 +508,7 @@ class _UnreadableError(ValueError):
 
 
 def _complete_manifest(
-    name: str, objects: Mapping[str, lsjson.Entry], texts: Mapping[str, str]
+    name: str, objects: Mapping[str, lsjson.RemoteObject], texts: Mapping[str, str]
 ) -> Manifest:
     """Return the manifest with this object name, if its backup is complete.
 

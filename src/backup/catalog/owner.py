@@ -13,7 +13,7 @@ FILE = "owner.json"
 HEARTBEAT_FILE = "heartbeat.json"
 
 
-class Owner(msgspec.Struct, frozen=True):
+class FolderOwner(msgspec.Struct, frozen=True):
     """The application that may write to a folder.
 
     `cluster_id` is hexadecimal, and `token` is the cluster's `--initial-cluster-token`.
@@ -33,7 +33,7 @@ class Owner(msgspec.Struct, frozen=True):
         return manifest.dump_document(_OWNER.to_object(self))
 
     @classmethod
-    def from_json(cls, text: str) -> Owner:
+    def from_json(cls, text: str) -> FolderOwner:
         """Parse the document. Raise `ValueError` if it is malformed or has an unknown format."""
         return _OWNER.read(manifest.load_document(text))
 
@@ -68,4 +68,4 @@ class Heartbeat(msgspec.Struct, frozen=True):
 
 
 _HEARTBEAT = codec.Codec(Heartbeat, otherwise=codec.Form(maximum=manifest.MAX_TIMESTAMP))
-_OWNER = codec.Codec(Owner, otherwise=codec.Form(max_length=256, max_items=10_000))
+_OWNER = codec.Codec(FolderOwner, otherwise=codec.Form(max_length=256, max_items=10_000))

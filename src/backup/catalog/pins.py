@@ -22,7 +22,7 @@ SUFFIX = ".pin.json"
 MAX_LABEL = 200  # characters
 
 
-class Pin(msgspec.Struct, frozen=True):
+class BackupPin(msgspec.Struct, frozen=True):
     """Who pinned a backup to protect it from deletion, and why.
 
     Attributes:
@@ -50,15 +50,15 @@ class Pin(msgspec.Struct, frozen=True):
         return manifest.dump_document({**_PIN.to_object(self), "pinned": pinned})
 
     @classmethod
-    def from_json(cls, text: str) -> Pin:
+    def from_json(cls, text: str) -> BackupPin:
         """Parse a pin. Raise `ValueError` if it is malformed or has an unknown format."""
         return _PIN.read(manifest.load_document(text))
 
 
-_PIN = codec.Codec(Pin, {"at": codec.Form(maximum=manifest.MAX_TIMESTAMP)})
+_PIN = codec.Codec(BackupPin, {"at": codec.Form(maximum=manifest.MAX_TIMESTAMP)})
 
 
-def new_pin(label: str, by: str, at: float) -> Pin:
+def new_pin(label: str, by: str, at: float) -> BackupPin:
     """Return a pin with the operator's label.
 
     Raises:
@@ -70,24 +70,24 @@ def new_pin(label: str, by: str, at: float) -> Pin:
             f"the label must be one line of 1 to {MAX_LABEL} characters that says why the backup "
             "is kept. Nothing was pinned"
         )
-    return Pin(label, by, float(int(at)))
+    return BackupPin(label, by, float(int(at)))
 
 
 def pop_pins(
-    objects: MutableMapping[str, lsjson.Entry], texts: Mapping[str, str]
-) -> dict[str, Pin]:
+    objects: MutableMapping[str, lsjson.RemoteObject], texts: Mapping[str, str]
+) -> dict[str, BackupPin]:
     """Remove the pins from `objects`, and return them by backup ID.
 
     A pin that cannot be read still protects its backup. Both mappings are by object name. `texts`
     has the contents that could be read.
     """
-    found: dict[str, Pin] = {}
+    found: dict[str, BackupPin] = {}
     for name in [name for name in objects if name.endswith(SUFFIX)]:
         backup_id = name.removesuffix(SUFFIX)
         if manifest.ID.fullmatch(backup_id):
             del objects[name]
             try:
-                found[backup_id] = Pin.from_json(texts.get(name, ""))
+                found[backup_id] = BackupPin.from_json(texts.get(name, ""))
             except ValueError:
-                found[backup_id] = Pin()
+                found[backup_id] = BackupPin()
     return found

@@ -156,14 +156,14 @@ class Catalog:
         text = manifest.to_json(self._keys if sign else None, time.time())
         self._snapshots.put_bytes(f"{manifest.id}.json", text.encode())
 
-    def read_owner(self) -> catalog_owner.Owner | None:
+    def read_owner(self) -> catalog_owner.FolderOwner | None:
         """Return the folder's owner, or None if `owner.json` cannot be read for any reason."""
         with contextlib.suppress(RemoteError, ValueError):
             text = self._snapshots.get_bytes(catalog_owner.FILE).decode()
-            return catalog_owner.Owner.from_json(text)
+            return catalog_owner.FolderOwner.from_json(text)
         return None
 
-    def write_owner(self, owner: catalog_owner.Owner) -> None:
+    def write_owner(self, owner: catalog_owner.FolderOwner) -> None:
         """Record which application owns this folder."""
         self._snapshots.put_bytes(catalog_owner.FILE, owner.to_json().encode())
 
@@ -176,7 +176,7 @@ class Catalog:
         text = b"This cluster went back in time, so it stores no more backups here.\n"
         self._snapshots.put_bytes(listing.REVERTED.format(cluster_id), text)
 
-    def pin(self, backup_id: str, pin: pins.Pin) -> None:
+    def pin(self, backup_id: str, pin: pins.BackupPin) -> None:
         """Pin a backup, so that it is not deleted."""
         self._snapshots.put_bytes(f"{backup_id}{pins.SUFFIX}", pin.to_json().encode())
 

@@ -22,7 +22,7 @@ import msgspec
 
 from backup.catalog import manifest
 from backup.catalog.listing import Listing
-from backup.catalog.owner import Owner
+from backup.catalog.owner import FolderOwner
 from values import juju_run
 
 if TYPE_CHECKING:
@@ -57,18 +57,18 @@ class Claimant(msgspec.Struct, frozen=True):
     owner_wrote_at: int = 0
     generation: int = 0
 
-    def to_owner(self, cluster_id: int, clusters: Iterable[int] = ()) -> Owner:
+    def to_owner(self, cluster_id: int, clusters: Iterable[int] = ()) -> FolderOwner:
         """Return the owner record for this application, whose cluster has the given ID."""
         others = tuple(f"{each:x}" for each in sorted(clusters) if each != cluster_id)
         place = self.application, self.model, self.model_uuid
-        return Owner(*place, f"{cluster_id:x}", self.token, others)
+        return FolderOwner(*place, f"{cluster_id:x}", self.token, others)
 
-    def has_name_of(self, owner: Owner) -> bool:
+    def has_name_of(self, owner: FolderOwner) -> bool:
         """Return whether an owner record names this application, or an earlier namesake."""
         return (owner.model_uuid, owner.application) == (self.model_uuid, self.application)
 
 
-class Access(msgspec.Struct, frozen=True):
+class FolderAccess(msgspec.Struct, frozen=True):
     """An application's rights in a folder.
 
     Attributes:
@@ -89,30 +89,30 @@ def find_access(
     known: Collection[int] = (),
     *,
     secondary: bool = False,
-) -> Access:
+) -> FolderAccess:
     """Return an application's rights in a folder.
 
     `cluster_id` is the ID of its cluster, or 0 if that is unknown. `known` has the IDs of further
     clusters that are its own. `secondary` says that the folder is on the secondary remote.
     """
     if not claimant.application:
-        return Access(frozenset({cluster_id, *listing.cluster_ids}))
+        return FolderAccess(frozenset({cluster_id, *listing.cluster_ids}))
     named = _is_named_after(claimant, listing, folder)
     made = (m.cluster_id for m in listing.manifests if _is_made_by(claimant, listing, m, named))
     own = frozenset({cluster_id, *made, *known})
     source = find_family(listing, _parse_id(claimant.continues))
     if _is_owner(claimant, listing, own, certain={cluster_id, *known}):
-        return Access(own | source | _recorded_clusters(listing.owner))
+        return FolderAccess(own | source | _recorded_clusters(listing.owner))
     new_folder = name_new_folder(claimant.application, folder, cluster_id)
     restored_here = _owner_cluster(listing) in source or (named and source & listing.cluster_ids)
     if claimant.continues and restored_here:
         # A model has one application of each name, so a namesake has been removed.
         denial = "" if named else _describe_living_owner(claimant, listing, folder, new_folder)
-        return Access(own if denial else own | source, denial)
+        return FolderAccess(own if denial else own | source, denial)
     # Advise a restore only if `latest` would choose the namesake's data, and not our own.
     if named and listing.manifests and not listing.signed and not secondary:
-        return Access(own, _describe_namesake(claimant.application, new_folder))
-    return Access(own, _describe_foreign(claimant, _name_owner(listing, folder), new_folder))
+        return FolderAccess(own, _describe_namesake(claimant.application, new_folder))
+    return FolderAccess(own, _describe_foreign(claimant, _name_owner(listing, folder), new_folder))
 
 
 def find_family(listing: Listing, cluster_id: int) -> frozenset[int]:
@@ -206,7 +206,7 @@ def _owner_cluster(listing: Listing) -> int:
     return listing.newest.cluster_id if listing.newest and not listing.has_owner_file else 0
 
 
-def _recorded_clusters(owner: Owner | None) -> frozenset[int]:
+def _recorded_clusters(owner: FolderOwner | None) -> frozenset[int]:
     return frozenset(map(_parse_id, (owner.cluster_id, *owner.clusters) if owner else ()))
 
 

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Sequence
 
     from backup.catalog.manifest import Manifest
-    from backup.catalog.owner import Owner
+    from backup.catalog.owner import FolderOwner
 
 
 class Stored(msgspec.Struct, frozen=True):
@@ -142,7 +142,7 @@ class Assessment(msgspec.Struct, frozen=True, dict=True):
         return max((each.ended for each in segments if each.last == reach), default=0.0)
 
     @property
-    def owner_record(self) -> Owner:
+    def owner_record(self) -> FolderOwner:
         """The owner record that names this application and its clusters."""
         clusters = self.own_clusters & self.listing.cluster_ids
         return self.claimant.to_owner(self.cluster_id, clusters)

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     import pathlib
 
     from backup.catalog.listing import Listing
-    from backup.remote.settings import Settings
+    from backup.remote.settings import RemoteSettings
 
 CAUSE = "missing"
 # The lines of an rclone configuration that say where a store is, rather than how to log in.
@@ -102,7 +102,7 @@ class FolderMemory:
         name: identifies the store and the folder. New credentials do not change it.
     """
 
-    def __init__(self, directory: pathlib.Path, remote: Settings, folder: str) -> None:
+    def __init__(self, directory: pathlib.Path, remote: RemoteSettings, folder: str) -> None:
         store = [] if remote.path.startswith("/") else _ADDRESS.findall(remote.config)
         self.name = hashlib.sha256(repr((remote.path, folder, store)).encode()).hexdigest()[:16]
         self._file = _SEEN.inside(directory, digest=self.name)

@@ -69,7 +69,7 @@ def read_archive_tips(
     reached = 0
     newest = list[Segment]()
 
-    def consider(entry: lsjson.Entry) -> None:
+    def consider(entry: lsjson.RemoteObject) -> None:
         nonlocal reached
         segment = Segment.parse(f"{cluster_id:x}/{entry.name}", entry.size)
         known = newest[0].last if newest else 0

@@ -394,7 +394,7 @@ class _BoundedListing:
         self._store_clock = 0.0
         self.skipped = 0
 
-    def add(self, entry: lsjson.Entry) -> None:
+    def add(self, entry: lsjson.RemoteObject) -> None:
         """Add an object from the listing. Ignore oversized segments, which could fill the disk."""
         name = self._prefix + entry.name
         self._store_clock = max(self._store_clock, entry.modified)

@@ -47,7 +47,7 @@ class RecoveryPoint(msgspec.Struct, frozen=True):
     uncertainty: float = 0.0
 
 
-class Change(msgspec.Struct, frozen=True):
+class ArchivedChange(msgspec.Struct, frozen=True):
     """A change to one key.
 
     Attributes:
@@ -79,7 +79,7 @@ class SegmentChanges(NamedTuple):
     """A segment, and some of its changes in order."""
 
     segment: archive.Segment
-    changes: list[events.Change]
+    changes: list[events.KeyChange]
 
 
 def parse_time(text: str, now: float) -> float:
@@ -172,14 +172,14 @@ class HistoryReader:
         left = tuple(segment for segment in self.points.segments if segment not in damaged)
         self.points = structs.replace(self.points, segments=left)
 
-    def changes_around(self, point: RecoveryPoint, count: int) -> tuple[Change, ...]:
+    def changes_around(self, point: RecoveryPoint, count: int) -> tuple[ArchivedChange, ...]:
         """Return the last `count` key changes up to a recovery point, and `count` after it.
 
         Raises:
             RecoveryPointError: the archive does not cover the recovery point.
         """
-        before: collections.deque[Change] = collections.deque(maxlen=count)
-        after: list[Change] = []
+        before: collections.deque[ArchivedChange] = collections.deque(maxlen=count)
+        after: list[ArchivedChange] = []
         chosen = self.points.segments_around(point.revision, count, point.cluster_id)
         for change in self._changes(chosen):
             if change.revision <= point.revision:
@@ -190,7 +190,9 @@ class HistoryReader:
                 break
         return (*before, *after)
 
-    def recent_changes(self, prefix: bytes, since: float, count: int) -> tuple[Change, ...]:
+    def recent_changes(
+        self, prefix: bytes, since: float, count: int
+    ) -> tuple[ArchivedChange, ...]:
         """Return the last `count` changes under `prefix` since a Unix time, oldest first."""
         chosen = [s for own in self.points.timelines.values() for s in own if s.ended >= since]
         changes = (
@@ -239,7 +241,7 @@ class HistoryReader:
                 until = min(until, each.first - 1)
                 yield SegmentChanges(each, changes)
 
-    def _changes(self, chosen: Iterable[archive.Segment]) -> Iterator[Change]:
+    def _changes(self, chosen: Iterable[archive.Segment]) -> Iterator[ArchivedChange]:
         """Yield each change once, although segments may overlap. Download them in batches."""
         for _, own in itertools.groupby(chosen, key=lambda segment: segment.cluster_id):
             last = 0
@@ -249,6 +251,8 @@ class HistoryReader:
                         at = record.at / 1e9
                         for change in record.changes:
                             if change.revision > last:
-                                yield Change(change.revision, at, change.deleted, change.key)
+                                yield ArchivedChange(
+                                    change.revision, at, change.deleted, change.key
+                                )
                         last = max([last, *(change.revision for change in record.changes[-1:])])
                     path.unlink()

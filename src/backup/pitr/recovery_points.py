@@ -69,7 +69,7 @@ class RebuildPlan(msgspec.Struct, frozen=True):
         return self.base.size + _REPLAY_COST * sum(segment.size for segment in self.segments)
 
 
-class Window(msgspec.Struct, frozen=True):
+class RecoveryWindow(msgspec.Struct, frozen=True):
     """A range of revisions of one cluster ID that can all be restored.
 
     The cluster ID changes with every restore. `began` and `ended` are the earliest and the latest
@@ -101,10 +101,10 @@ class RecoveryPoints(msgspec.Struct, frozen=True, dict=True):
         return dict(sorted(found.items(), key=lambda item: item[1][0].began))
 
     @functools.cached_property
-    def windows(self) -> tuple[Window, ...]:
+    def windows(self) -> tuple[RecoveryWindow, ...]:
         """All restorable ranges of revisions, oldest first."""
         parts = sorted(map(self._window_of, self.listing.sound), key=lambda w: w.first)
-        found: dict[int, list[Window]] = {}
+        found: dict[int, list[RecoveryWindow]] = {}
         for part in parts:
             own = found.setdefault(part.cluster_id, [])
             if own and part.first <= own[-1].last + 1:
@@ -119,7 +119,7 @@ class RecoveryPoints(msgspec.Struct, frozen=True, dict=True):
         every = (window for own in found.values() for window in own)
         return tuple(sorted(every, key=lambda w: (w.ended, w.last)))
 
-    def _window_of(self, base: Manifest) -> Window:
+    def _window_of(self, base: Manifest) -> RecoveryWindow:
         """Return the range of revisions that can be rebuilt from one backup."""
         own = self.timelines.get(base.cluster_id, [])
         at = self.listing.time_of(base)
@@ -134,7 +134,9 @@ class RecoveryPoints(msgspec.Struct, frozen=True, dict=True):
             if segment.last >= last:
                 last = segment.last
                 ended = max(ended, segment.ended)
-        return Window(base.cluster_id, base.oldest_revision, last, min(at, next(held, at)), ended)
+        return RecoveryWindow(
+            base.cluster_id, base.oldest_revision, last, min(at, next(held, at)), ended
+        )
 
     def plan_rebuild(
         self,
@@ -509,7 +511,7 @@ def _split_at_gaps(segments: Iterable[archive.Segment]) -> list[list[archive.Seg
     return found
 
 
-def _describe_gap(before: Window, after: Window) -> str:
+def _describe_gap(before: RecoveryWindow, after: RecoveryWindow) -> str:
     since = manifest.format_time(before.ended)
     until = manifest.format_time(math.ceil(after.began))
     if before.cluster_id != after.cluster_id:

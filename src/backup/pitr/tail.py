@@ -221,7 +221,7 @@ def _write(
                 newest,
             )
             return
-        writer = segment.Writer(folder / "next", header.cluster_id, last)
+        writer = segment.SegmentWriter(folder / "next", header.cluster_id, last)
         try:
             used = [*unrecorded, *_fill(writer, responses, at)]
             known = {lease: ttls.get(lease, 0) for lease in used[: segment.MAX_LEASES]}
@@ -240,7 +240,7 @@ def _write(
         total = total + done.size
 
 
-def _fill(writer: segment.Writer, responses: Iterator[bytes], at: int) -> list[int]:
+def _fill(writer: segment.SegmentWriter, responses: Iterator[bytes], at: int) -> list[int]:
     """Add watch responses to a segment until it is full.
 
     Return the IDs of the leases that the added keys are attached to.

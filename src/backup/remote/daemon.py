@@ -20,7 +20,7 @@ from backup.remote import error_map, rclone
 from backup.remote import process as remote_process
 from backup.remote.error_map import RemoteError
 from backup.remote.process import Process
-from backup.remote.settings import Settings
+from backup.remote.settings import RemoteSettings
 from etcd.server import temporary
 from machine import files, processes, waiting
 from tls.ca import CA
@@ -40,7 +40,7 @@ _JSON = {"Content-Type": "application/json"}
 class Daemon(Process):
     """An `rclone rcd` process that uploads files from one directory."""
 
-    def __init__(self, settings: Settings, folder: pathlib.Path) -> None:
+    def __init__(self, settings: RemoteSettings, folder: pathlib.Path) -> None:
         """Start the daemon and wait until it responds.
 
         `folder`, the source directory, is made world-readable, so its parent must be private.

@@ -16,7 +16,7 @@ _ARCHIVE_CLASSES = ("GLACIER", "DEEP_ARCHIVE", "Archive")
 _Time = Annotated[datetime.datetime, msgspec.Meta(tz=True)]
 
 
-class Entry(msgspec.Struct, frozen=True):
+class RemoteObject(msgspec.Struct, frozen=True):
     """One object on the remote.
 
     Attributes:
@@ -34,7 +34,7 @@ class Entry(msgspec.Struct, frozen=True):
     archive_class: str = ""
 
 
-def read(raw: bytes, largest: int) -> tuple[Entry, ...]:
+def read(raw: bytes, largest: int) -> tuple[RemoteObject, ...]:
     """Return the objects in a listing of at most `largest` bytes, sorted by name.
 
     Raises:
@@ -44,7 +44,7 @@ def read(raw: bytes, largest: int) -> tuple[Entry, ...]:
     return tuple(sorted(found, key=lambda entry: entry.name))
 
 
-def read_line(line: bytes) -> Entry | None:
+def read_line(line: bytes) -> RemoteObject | None:
     """Return the object on one line of a listing, or None for a line without one.
 
     Raises:
@@ -54,7 +54,7 @@ def read_line(line: bytes) -> Entry | None:
     return _entry(untrusted.json_value(text)) if text else None
 
 
-def _entry(raw: Any) -> Entry | None:
+def _entry(raw: Any) -> RemoteObject | None:
     """Return the entry for one item of a listing, or None if the item is malformed."""
     if not isinstance(raw, dict):
         return None
@@ -65,7 +65,7 @@ def _entry(raw: Any) -> Entry | None:
         return None
     tier = str(found.get("Tier", ""))
     modified = _seconds(found.get("ModTime"))
-    return Entry(name, size, modified, tier if tier in _ARCHIVE_CLASSES else "")
+    return RemoteObject(name, size, modified, tier if tier in _ARCHIVE_CLASSES else "")
 
 
 def _seconds(stamp: object) -> float:

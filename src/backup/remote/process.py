@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from backup.remote import cloud_roles, defaults, error_map
 from backup.remote.error_map import RemoteError
-from backup.remote.settings import Settings
+from backup.remote.settings import RemoteSettings
 from machine import processes
 
 if TYPE_CHECKING:
@@ -48,7 +48,7 @@ class Process:
 
     def __init__(
         self,
-        settings: Settings,
+        settings: RemoteSettings,
         binary: pathlib.Path | None = None,
         client: tuple[pathlib.Path, pathlib.Path] | None = None,
     ) -> None:
@@ -319,10 +319,10 @@ def kill_process(process: subprocess.Popen[bytes]) -> None:
             stream.close()
 
 
-def _environment(settings: Settings) -> dict[str, str]:
+def _environment(settings: RemoteSettings) -> dict[str, str]:
     """Return rclone's environment: credential variables, proxies and memory limits."""
     environment = {"GOMEMLIMIT": "64MiB", "GOGC": "50", **dict(settings.environment)}
-    # rclone 1.60 rejects every S3 remote if this is set. `Settings.ca` serves the same purpose.
+    # rclone 1.60 rejects every S3 remote if this is set. `RemoteSettings.ca` replaces it.
     environment.pop("AWS_CA_BUNDLE", None)
     environment.update((k, v) for k, v in settings.proxies if k in processes.PROXIES)
     if settings.proxies:

@@ -321,14 +321,14 @@ class Remote(Process):
         """
         return self._run(["cat", "--no-traverse", "--count", str(limit), self._path(name)])
 
-    def list(self, prefix: str = "") -> tuple[lsjson.Entry, ...]:
+    def list(self, prefix: str = "") -> tuple[lsjson.RemoteObject, ...]:
         """Return all objects below a folder, sorted by name. An absent folder is empty.
 
         To learn whether a single object exists, use `find`.
         """
         return self._list(["--recursive", self._path(prefix)])
 
-    def find(self, name: str) -> lsjson.Entry | None:
+    def find(self, name: str) -> lsjson.RemoteObject | None:
         """Return an object's entry from a listing of its folder, or None if it is not listed.
 
         A HEAD request would be faster, but rclone reports any failure of it as "no such object".
@@ -338,7 +338,7 @@ class Remote(Process):
         """
         return next(iter(self._list(self._select(name))), None)
 
-    def scan(self, prefix: str, on_entry: Callable[[lsjson.Entry], object]) -> None:
+    def scan(self, prefix: str, on_entry: Callable[[lsjson.RemoteObject], object]) -> None:
         """Call `on_entry` for each object below a folder, in any order. An absent folder is empty.
 
         Unlike `list`, this does not hold the listing in memory, and accepts one of any size.
@@ -379,7 +379,7 @@ class Remote(Process):
         listed = self._run([*command, "--exclude", f"{skipped}/**", self._path("")])
         return tuple(line.rstrip("/") for line in listed.decode(errors="replace").splitlines())
 
-    def _list(self, source: Sequence[str]) -> tuple[lsjson.Entry, ...]:
+    def _list(self, source: Sequence[str]) -> tuple[lsjson.RemoteObject, ...]:
         try:
             raw = self._run(
                 [*_LIST, *source], timeout=remote_process.REQUEST_TIMEOUT * 4, limit=_MAX_LISTING

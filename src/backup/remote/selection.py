@@ -9,10 +9,10 @@ from msgspec import structs
 
 from backup.remote import settings as remote_settings
 from backup.remote.error_map import RemoteError
-from backup.remote.settings import Settings
+from backup.remote.settings import RemoteSettings
 
 
-class State(enum.Enum):
+class RemoteState(enum.Enum):
     """Whether a remote is configured and its settings are usable."""
 
     OFF = "off"  # neither related nor configured
@@ -29,12 +29,12 @@ class Choice(msgspec.Struct, frozen=True):
     WAITING, UNREADABLE or INVALID.
     """
 
-    state: State
-    settings: Settings | None = None
+    state: RemoteState
+    settings: RemoteSettings | None = None
     message: str = ""
 
 
-OFF = Choice(State.OFF)
+OFF = Choice(RemoteState.OFF)
 
 
 def choose(
@@ -54,7 +54,7 @@ def choose(
             the secret cannot be read.
         bandwidth: KiB per second, or 0 for no limit.
         environment: the secret's `environment` field, as lines of `NAME=value`.
-        proxies: the model's proxies, as in `Settings.proxies`.
+        proxies: the model's proxies, as in `RemoteSettings.proxies`.
     """
     chosen = _select(related, path, config, bandwidth, environment)
     if chosen.settings is None or not proxies:
@@ -68,7 +68,7 @@ def choose_copy(first: Choice, second: Choice) -> Choice:
 
     `first` is the primary remote, and `second` the result of `choose` for `backup-copy-remote`.
     """
-    if second.state is State.OFF:
+    if second.state is RemoteState.OFF:
         return OFF
     sentence = f"{second.message[:1].lower()}{second.message[1:]}"
     sentence = sentence.replace("backup-remote", "backup-copy-remote")
@@ -76,14 +76,14 @@ def choose_copy(first: Choice, second: Choice) -> Choice:
         sentence = (
             "backup-copy-remote is the same as the primary remote. Set it to a different remote"
         )
-    if first.state is State.OFF:
+    if first.state is RemoteState.OFF:
         sentence = (
             "no primary remote is configured. Set backup-remote, or integrate s3-credentials"
         )
     if not sentence:
         return second
-    unread = second.state is State.UNREADABLE and first.state is not State.OFF
-    state = State.UNREADABLE if unread else State.INVALID
+    unread = second.state is RemoteState.UNREADABLE and first.state is not RemoteState.OFF
+    state = RemoteState.UNREADABLE if unread else RemoteState.INVALID
     return Choice(state, message=f"Backups are not copied: {sentence}")
 
 
@@ -97,21 +97,21 @@ def _select(
             limited = structs.replace(related.settings, bandwidth=limit)
             return structs.replace(related, settings=limited)
         return related
-    if related.state is not State.OFF:
+    if related.state is not RemoteState.OFF:
         return Choice(
-            State.INVALID,
+            RemoteState.INVALID,
             message="Backups have two conflicting destinations: reset backup-remote, or remove "
             "the s3-credentials relation",
         )
     if config == "":
         return Choice(
-            State.UNREADABLE,
+            RemoteState.UNREADABLE,
             message="The secret rclone-config cannot be read: grant it to this application, and "
             "check that it has the field rclone-conf",
         )
     try:
         return Choice(
-            State.READY, remote_settings.from_config(path, config or "", limit, environment)
+            RemoteState.READY, remote_settings.from_config(path, config or "", limit, environment)
         )
     except RemoteError as error:
-        return Choice(State.INVALID, message=f"{str(error)[:1].upper()}{str(error)[1:]}")
+        return Choice(RemoteState.INVALID, message=f"{str(error)[:1].upper()}{str(error)[1:]}")

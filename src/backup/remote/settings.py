@@ -29,7 +29,7 @@ The value alone is not enough to tell, because a secret key may also start with 
 """
 
 
-class Settings(records.Redacted, frozen=True):
+class RemoteSettings(records.Redacted, frozen=True):
     """Everything needed to reach a remote. It holds credentials: store it only in 0600 files.
 
     Attributes:
@@ -136,7 +136,7 @@ class Settings(records.Redacted, frozen=True):
         return _SETTINGS.to_json(self)
 
     @classmethod
-    def from_json(cls, text: str) -> Settings:
+    def from_json(cls, text: str) -> RemoteSettings:
         """Parse the output of `to_json`.
 
         Raises:
@@ -151,11 +151,11 @@ class Settings(records.Redacted, frozen=True):
 
 
 _SETTINGS = codec.Codec(
-    Settings, otherwise=codec.Form(any_text=True, max_length=untrusted.MAX_BYTES)
+    RemoteSettings, otherwise=codec.Form(any_text=True, max_length=untrusted.MAX_BYTES)
 )
 
 
-class S3(records.Redacted, frozen=True):
+class S3Settings(records.Redacted, frozen=True):
     """The settings that the `s3` interface provides.
 
     Attributes:
@@ -170,8 +170,8 @@ class S3(records.Redacted, frozen=True):
         ca_chain: PEM certificates of the endpoint's CA. If empty, the system's CAs are used.
         signature_v2: sign requests with version 2 of the signature instead of version 4.
         acl: the canned ACL of new objects, "" for rclone's default.
-        upload_headers: as in `Settings`.
-        warnings: as in `Settings`.
+        upload_headers: as in `RemoteSettings`.
+        warnings: as in `RemoteSettings`.
     """
 
     REDACTED = ("access_key", "secret_key", "ca_chain")
@@ -193,7 +193,7 @@ class S3(records.Redacted, frozen=True):
     warnings: tuple[str, ...] = ()
 
 
-def from_s3(s3: S3) -> Settings:
+def from_s3(s3: S3Settings) -> RemoteSettings:
     """Return the settings for a bucket that the s3 relation provides.
 
     Raises:
@@ -251,7 +251,7 @@ def from_s3(s3: S3) -> Settings:
         if value:
             lines.append(f"{key} = {value}")
     folder = s3.path.strip("/")
-    return Settings(
+    return RemoteSettings(
         config="\n".join(lines) + "\n",
         path=f"s3:{s3.bucket}" + (f"/{folder}" if folder else ""),
         ca="\n".join(part.strip() for part in s3.ca_chain if part.strip()),
@@ -278,7 +278,9 @@ def encryption_problem(encryption: str, kms_key: str) -> str:
     return ""
 
 
-def with_encryption(settings: Settings, encryption: str, kms_key: str = "") -> Settings:
+def with_encryption(
+    settings: RemoteSettings, encryption: str, kms_key: str = ""
+) -> RemoteSettings:
     """Return settings from `from_s3` with another server-side encryption.
 
     Validate the arguments with `encryption_problem` first.
@@ -290,17 +292,19 @@ def with_encryption(settings: Settings, encryption: str, kms_key: str = "") -> S
     return structs.replace(settings, config="\n".join(lines) + "\n")
 
 
-def from_config(path: str, config: str, bandwidth: str = "", environment: str = "") -> Settings:
+def from_config(
+    path: str, config: str, bandwidth: str = "", environment: str = ""
+) -> RemoteSettings:
     """Return the settings for any rclone remote.
 
     `path` is the `backup-remote` option, and `config` comes from the `rclone-config` secret.
-    For `environment`, see `variables`. For `bandwidth`, see `Settings`.
+    For `environment`, see `variables`. For `bandwidth`, see `RemoteSettings`.
 
     Raises:
         RemoteError: of kind CONFIG.
     """
     config = re.sub(r"\r\n?", "\n", config.removeprefix("\ufeff"))
-    settings = Settings(
+    settings = RemoteSettings(
         config=config_text.correct(config) if len(config) <= _MAX_CONFIG else config,
         path=path.strip(),
         bandwidth=bandwidth.strip(),
@@ -312,7 +316,7 @@ def from_config(path: str, config: str, bandwidth: str = "", environment: str = 
     return settings
 
 
-def _problem(settings: Settings) -> str:
+def _problem(settings: RemoteSettings) -> str:
     """Return why the settings are invalid, or "" if they are valid."""
     path = settings.path
     config = settings.config

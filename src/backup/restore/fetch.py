@@ -34,7 +34,7 @@ class ReplayError(RemoteError):
     """The archived changes cannot be replayed onto the backup."""
 
 
-class File(msgspec.Struct, frozen=True):
+class FileSource(msgspec.Struct, frozen=True):
     """A snapshot file on this unit, such as an action's `path` or the Juju resource.
 
     Other users or processes may change the file at any time.
@@ -51,7 +51,7 @@ class File(msgspec.Struct, frozen=True):
     hashed_later: bool = False
 
 
-Source = File | SharedFile | RemoteBackup
+Source = FileSource | SharedFile | RemoteBackup
 TLS = tuple[pathlib.Path, pathlib.Path, pathlib.Path]
 """The paths of a certificate, its key and the CA."""
 
@@ -120,7 +120,7 @@ def fetch(
     """
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        if isinstance(source, File):
+        if isinstance(source, FileSource):
             return _fetch_file(source, directory)
         if isinstance(source, UnitSnapshot):
             return _fetch_unit_snapshot(source, directory, tls)
@@ -136,7 +136,7 @@ def fetch(
         ) from error
 
 
-def _fetch_file(source: File, directory: pathlib.Path) -> Fetched:
+def _fetch_file(source: FileSource, directory: pathlib.Path) -> Fetched:
     """Copy a local file and check the copy, because the original may change at any time."""
     path = pathlib.Path(source.path)
     target = directory / _FILE

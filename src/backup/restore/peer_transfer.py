@@ -21,7 +21,7 @@ import msgspec
 import progress
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
-from backup.remote.settings import Settings
+from backup.remote.settings import RemoteSettings
 from etcd.server import config as etcd_config
 from machine import processes, sandbox
 
@@ -176,7 +176,9 @@ def fetch(
         raise RemoteError(
             error_map.Kind.CONFIG, f"{ca} cannot be read: {error.strerror}"
         ) from error
-    settings = Settings(config=f"[peer]\ntype = http\nurl = {base}/\n", path="peer:", ca=trusted)
+    settings = RemoteSettings(
+        config=f"[peer]\ntype = http\nurl = {base}/\n", path="peer:", ca=trusted
+    )
     peer = rclone.Remote(settings, client=(cert, key))
     try:
         with progress.file_phase("Downloading from another unit", f"{local}.part", size):

@@ -27,12 +27,12 @@ import errors
 import progress
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch, unpacker, wrong_file
-from backup.restore.unpacker import Reason, UnpackError
+from backup.restore.unpacker import UnpackError, UnpackReason
 from cluster.analysis import queries
 from etcd.offline import salvage, snapshot
 from etcd.offline.snapshot import SnapshotInfo
 from etcd.storage import bbolt, snapshot_hash
-from etcd.storage.wal_tail import Problem, Tail
+from etcd.storage.wal_tail import LogProblem, Tail
 from machine import files, processes, untrusted
 from machine.untrusted import InputError
 from values import unit_paths
@@ -162,9 +162,9 @@ def _describe_loss(tail: Tail, revision: int) -> str:
         return ""
     counted = f" (at least {tail.lost} log entries)" if tail.lost else ""
     advice = {
-        Problem.MISSING: "Add the member's *.wal files, in a folder wal/ next to snap/",
-        Problem.GAP: "Copy the whole data directory again while etcd is stopped",
-        Problem.BROKEN: "A crash can tear the last entry, which was then never acknowledged",
+        LogProblem.MISSING: "Add the member's *.wal files, in a folder wal/ next to snap/",
+        LogProblem.GAP: "Copy the whole data directory again while etcd is stopped",
+        LogProblem.BROKEN: "A crash can tear the last entry, which was then never acknowledged",
     }[tail.problem]
     return (
         f"WARNING: {tail.problem.value}, so any writes after revision {revision} are "
@@ -225,7 +225,7 @@ def copy_database(
     try:
         if is_packed(path):
             return _unpack(path, directory, max_size)
-        source = fetch.File(str(path.absolute()), hashed_later=True)
+        source = fetch.FileSource(str(path.absolute()), hashed_later=True)
         return Copy(fetch.fetch(source, directory).path)
     except RemoteError as error:
         raise errors.SnapshotError(f"{error}. Nothing was changed") from error
@@ -246,7 +246,7 @@ def _unpack(path: pathlib.Path, directory: pathlib.Path, max_size: int) -> Copy:
         files.remove(leftover)
     output.mkdir(mode=0o700)
     room = max(files.free_bytes(directory) - files.SPACE_MARGIN, 0)
-    limits = unpacker.Limits(room, min(room, max_size or room))
+    limits = unpacker.UnpackLimits(room, min(room, max_size or room))
     with contextlib.ExitStack() as stack:
         stack.callback(files.remove, output)
         inputs = _Inputs(path, stack)
@@ -265,17 +265,17 @@ def _unpack(path: pathlib.Path, directory: pathlib.Path, max_size: int) -> Copy:
     return Copy(target, unpacked=True, archived=bool(result["archived"]), name=name)
 
 
-def _error_of(result: dict[str, Any], limits: unpacker.Limits) -> UnpackError:
-    reason = Reason(result["reason"])
+def _error_of(result: dict[str, Any], limits: unpacker.UnpackLimits) -> UnpackError:
+    reason = UnpackReason(result["reason"])
     size = int(result["size"])
     message = untrusted.printable(str(result["message"]))
-    if reason is Reason.TOO_LARGE and size > limits.room:
+    if reason is UnpackReason.TOO_LARGE and size > limits.room:
         message += f", but only {limits.room >> 20} MiB are available on etcd's data disk"
     return UnpackError(reason, message, size)
 
 
 def _run_unpacker(
-    path: pathlib.Path, inputs: _Inputs, directory: int, limits: unpacker.Limits
+    path: pathlib.Path, inputs: _Inputs, directory: int, limits: unpacker.UnpackLimits
 ) -> dict[str, Any]:
     descriptors = [descriptor for _, descriptor in inputs.files]
     worker = processes.worker_user()
@@ -302,7 +302,7 @@ def _run_unpacker(
             printed, _ = process.communicate(json.dumps(request).encode(), timeout)
         except subprocess.TimeoutExpired as error:
             raise UnpackError(
-                Reason.LIMIT, f"{path} was not unpacked within {timeout:.0f} s"
+                UnpackReason.LIMIT, f"{path} was not unpacked within {timeout:.0f} s"
             ) from error
         finally:
             processes.kill_session(process, grace=0)
@@ -310,7 +310,7 @@ def _run_unpacker(
         return untrusted.json_object(printed)
     except InputError as error:
         raise UnpackError(
-            Reason.FAILED,
+            UnpackReason.FAILED,
             f"{path} was not unpacked: the unpacking process exited with code "
             f"{process.returncode}",
         ) from error
@@ -357,7 +357,7 @@ class _Inputs:
             if len(self._candidates) > _MAX_CANDIDATES:
                 names = unpacker.list_names(self._candidates)
                 raise UnpackError(
-                    Reason.SEVERAL,
+                    UnpackReason.SEVERAL,
                     f"{self._path} holds too many databases or archives to search: {names}. Give "
                     "the path of the file that you want",
                 )
@@ -369,7 +369,7 @@ class _Inputs:
                 self._entries += 1
                 if self._entries > unpacker.MAX_ENTRIES or depth > _MAX_FOLDER_DEPTH:
                     raise UnpackError(
-                        Reason.LIMIT,
+                        UnpackReason.LIMIT,
                         f"{self._path} is too large to search: it has more than "
                         f"{unpacker.MAX_ENTRIES} entries or {_MAX_FOLDER_DEPTH} levels of "
                         "folders. Give the path of the snapshot file",

@@ -102,7 +102,7 @@ _MALFORMED = (
 )  # fmt: skip
 
 
-class Reason(enum.Enum):
+class UnpackReason(enum.Enum):
     """Why no database was extracted."""
 
     DAMAGED = "damaged"
@@ -119,16 +119,16 @@ class Reason(enum.Enum):
 class UnpackError(errors.SnapshotError):
     """No database was extracted.
 
-    For `Reason.TOO_LARGE`, `size` is the bytes that the database declares.
+    For `UnpackReason.TOO_LARGE`, `size` is the bytes that the database declares.
     """
 
-    def __init__(self, reason: Reason, message: str, size: int = 0) -> None:
+    def __init__(self, reason: UnpackReason, message: str, size: int = 0) -> None:
         super().__init__(message)
         self.reason = reason
         self.size = size
 
 
-class Limits(msgspec.Struct, frozen=True):
+class UnpackLimits(msgspec.Struct, frozen=True):
     """Bounds for one extraction, in bytes.
 
     Attributes:
@@ -140,7 +140,7 @@ class Limits(msgspec.Struct, frozen=True):
     database: int
 
 
-class Found(msgspec.Struct, frozen=True):
+class ExtractedDatabase(msgspec.Struct, frozen=True):
     """The database that was extracted.
 
     Attributes:
@@ -171,7 +171,7 @@ def list_names(names: Sequence[str]) -> str:
 def etcd2_error(label: str) -> UnpackError:
     """Return the error for a data directory without v3 keys."""
     return UnpackError(
-        Reason.ETCD2,
+        UnpackReason.ETCD2,
         f"{label} holds only etcd 2 data: it has a write-ahead log, but no v3 database with keys. "
         "Only v3 data can be restored. On the classic charm, run "
         f"{juju_run.quoted('UNIT', 'snapshot keys-version=v3')}",
@@ -182,8 +182,8 @@ def extract(
     label: str,
     sources: Sequence[tuple[str, int]],
     directory: pathlib.Path,
-    limits: Limits,
-) -> Found:
+    limits: UnpackLimits,
+) -> ExtractedDatabase:
     """Write the only etcd database in `sources` to `directory / DATABASE`.
 
     `label` is what the operator calls the input. `sources` has the name and descriptor of each
@@ -262,7 +262,9 @@ class _Search:
         databases: names of the etcd databases seen so far. Only the first is kept on disk.
     """
 
-    def __init__(self, label: str, directory: pathlib.Path, limits: Limits, budget: int) -> None:
+    def __init__(
+        self, label: str, directory: pathlib.Path, limits: UnpackLimits, budget: int
+    ) -> None:
         self._label = label
         self._directory = directory
         self._limits = limits
@@ -283,7 +285,7 @@ class _Search:
         with _ZipSource(io.FileIO(descriptor, closefd=False)) as file:
             self._scan(file, name, 0)
 
-    def result(self) -> Found:
+    def result(self) -> ExtractedDatabase:
         """Return the database that the search found.
 
         If it did not find exactly one usable database, raise an `UnpackError` that describes what
@@ -291,7 +293,7 @@ class _Search:
         """
         if len(self.databases) > 1:
             raise UnpackError(
-                Reason.SEVERAL,
+                UnpackReason.SEVERAL,
                 f"{self._label} holds several etcd databases: {list_names(self.databases)}. Give "
                 "the path of the database that you want. If it is in an archive, extract it first",
             )
@@ -302,7 +304,7 @@ class _Search:
             seen = f". It holds only {list_names(names)}" if names else ""
             links = " (links are not followed)" if self._skipped_links else ""
             raise UnpackError(
-                Reason.NO_DATABASE,
+                UnpackReason.NO_DATABASE,
                 f"{self._label} holds no etcd database{seen}{links}{self._explanation}",
             )
         for member, folder in self._logs.items():
@@ -310,7 +312,9 @@ class _Search:
                 folder.rename(self._directory / LOGS)
             else:
                 shutil.rmtree(folder)
-        return Found(untrusted.printable(self.databases[0][-200:], 200), self._archived)
+        return ExtractedDatabase(
+            untrusted.printable(self.databases[0][-200:], 200), self._archived
+        )
 
     def _scan(self, source: IO[bytes], name: str, depth: int) -> None:
         """Search one stream, whatever its format."""
@@ -374,7 +378,8 @@ class _Search:
         if encrypted or member.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED):
             what = "is encrypted" if encrypted else "uses a zip compression other than deflate"
             raise UnpackError(
-                Reason.UNSUPPORTED, f"{self._label} {what}. Extract the snapshot yourself first"
+                UnpackReason.UNSUPPORTED,
+                f"{self._label} {what}. Extract the snapshot yourself first",
             )
 
     def _scan_nested_zip(self, reader: _Reader, name: str, depth: int) -> None:
@@ -395,7 +400,7 @@ class _Search:
         size = page_size * pages
         if size > self._limits.database:
             message = f"{self._describe(name)} declares a database size of {size >> 20} MiB"
-            raise UnpackError(Reason.TOO_LARGE, message, size)
+            raise UnpackError(UnpackReason.TOO_LARGE, message, size)
         # Raise the budget of bytes that may be unpacked. The database's bytes count against it
         # once for the database itself, and again for each archive or compression layer around it.
         credit = size * (depth + 1)
@@ -468,7 +473,7 @@ class _Search:
 
     def _over_limit(self, why: str) -> UnpackError:
         return UnpackError(
-            Reason.LIMIT,
+            UnpackReason.LIMIT,
             f"{self._label} was not unpacked: {why}. If you trust the file, extract the snapshot "
             "yourself first",
         )
@@ -485,7 +490,7 @@ class _Search:
         except _MALFORMED as error:
             why = untrusted.printable(str(error) or type(error).__name__, 200)
             raise UnpackError(
-                Reason.DAMAGED,
+                UnpackReason.DAMAGED,
                 f"{self._describe(name)} is damaged or incomplete ({why}). Copy it again",
             ) from error
 
@@ -495,7 +500,7 @@ class _Search:
             yield
         except OSError as error:
             raise UnpackError(
-                Reason.NO_ROOM,
+                UnpackReason.NO_ROOM,
                 f"{self._label} cannot be unpacked on etcd's data disk: {error.strerror}. Free "
                 "some space and try again",
             ) from error
@@ -527,7 +532,7 @@ class _Zstd:
         program = processes.which("zstd")
         if program is None:
             raise UnpackError(
-                Reason.UNSUPPORTED,
+                UnpackReason.UNSUPPORTED,
                 "zstd is not installed on this unit. Run `sudo apt install zstd` there",
             )
         self._process = processes.start(
@@ -585,7 +590,7 @@ def _confine(room: int, user: Sequence[int] | None) -> None:
 def main() -> int:
     """Serve the JSON request on standard input, and print the result as JSON."""
     request = json.load(sys.stdin)
-    limits = Limits(**request["limits"])
+    limits = UnpackLimits(**request["limits"])
     processes.PATH = os.environ["PATH"]
     os.fchdir(request["directory"])
     _confine(limits.room, request["user"])

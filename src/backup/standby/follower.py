@@ -16,7 +16,7 @@ from backup.standby import updates
 from backup.standby.credentials import Primary
 from backup.standby.documents import Documents
 from backup.standby.mirror import Mirror, is_needed
-from backup.standby.survey import Survey
+from backup.standby.survey import PrimarySurvey
 from backup.standby.tracker import SegmentTracker
 from machine import files
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
     from backup.catalog.manifest import Manifest
     from backup.remote import rclone
-    from backup.standby.mirror import Point
+    from backup.standby.mirror import MirrorPoint
 
 
 class Follower:
@@ -61,10 +61,10 @@ class Follower:
 
     def survey(
         self,
-        earlier: Survey | None = None,
+        earlier: PrimarySurvey | None = None,
         cache: pathlib.Path | None = None,
         tracker: SegmentTracker | None = None,
-    ) -> Survey:
+    ) -> PrimarySurvey:
         """Read the folder. With `earlier`, read only the archive again.
 
         Without the `tracker` of earlier calls, the whole archive is listed.
@@ -74,7 +74,9 @@ class Follower:
         if found is None:
             notice = self.documents.read_notice()  # first, so that the update is at least as new
             self.fetch_update()
-            found = Survey(Catalog(self._remote, folder, cache, self.primary.keys).read(), notice)
+            found = PrimarySurvey(
+                Catalog(self._remote, folder, cache, self.primary.keys).read(), notice
+            )
             found = structs.replace(found, order=self.documents.read_promotion())
         if not (newest := surveys.newest_backups(found.listing)):
             return found
@@ -85,7 +87,7 @@ class Follower:
         )
         return structs.replace(found, segments=segments)
 
-    def fetch_changes(self, survey: Survey) -> None:
+    def fetch_changes(self, survey: PrimarySurvey) -> None:
         """Download the signed segments that follow the mirror's backup. Skip damaged segments."""
         point = self.mirror.point()
         held = set(self.mirror.segments())
@@ -122,7 +124,7 @@ class Follower:
             fetched.path.chmod(0o600)
             self.mirror.replace_backup(manifest, fetched.path)
 
-    def prove(self) -> Point:
+    def prove(self) -> MirrorPoint:
         """Rebuild the newest state and start a temporary etcd on it. Return that state."""
         with create.work_directory(self._workdir) as folder:
             point = self.mirror.build(folder / "snapshot.db")

@@ -49,7 +49,7 @@ def is_needed(segment: Segment, base: Manifest) -> bool:
     return (segment.last, segment.ended) >= (base.revision, base.taken_at - _CLOCK_MARGIN)
 
 
-class Point(msgspec.Struct, frozen=True):
+class MirrorPoint(msgspec.Struct, frozen=True):
     """The newest state that the mirror can rebuild.
 
     Attributes:
@@ -86,7 +86,7 @@ class Mirror:
         names = (f"{path.parent.name}/{path.name}" for path in self.path.glob("*/*.seg"))
         return [each for name in names if (each := Segment.parse(name))]
 
-    def point(self) -> Point | None:
+    def point(self) -> MirrorPoint | None:
         """Return the newest state, or None if there is no backup yet."""
         found: list[Manifest] = []
         for path in self.path.glob("*.json"):
@@ -96,7 +96,7 @@ class Mirror:
             return None
         base = max(found, key=lambda each: (each.revision, each.id))
         own = [each for each in self.segments() if each.cluster_id == base.cluster_id]
-        point = Point(base, recovery_points.segment_chain(own, base.revision, sys.maxsize))
+        point = MirrorPoint(base, recovery_points.segment_chain(own, base.revision, sys.maxsize))
         latest = sorted((s for s in own if s.last == point.revision), key=lambda s: s.ended)
         return structs.replace(point, latest=tuple(latest))
 
@@ -122,14 +122,14 @@ class Mirror:
                 if not is_needed(each, manifest):
                     (self.path / each.name).unlink()
 
-    def auth_state(self, point: Point) -> tuple[bool, bool]:
+    def auth_state(self, point: MirrorPoint) -> tuple[bool, bool]:
         """Return whether authentication is on at a point, and whether users changed before it."""
         headers = [segment_file.read_header_at(self.path / s.name) for s in point.latest[-2:]]
         revisions = (reading.auth_revision for each in headers for reading in each.auth)
         changed = 0 < point.base.auth_revision < max(revisions, default=0)
         return auth_history.last_enabled([point.base], headers), changed
 
-    def check_leases(self, point: Point) -> str:
+    def check_leases(self, point: MirrorPoint) -> str:
         """Return a warning about the keys whose TTL would be guessed at a point, or ""."""
         plan = recovery_points.RebuildPlan(point.revision, point.base, point.chain)
         paths = [self.path / each.name for each in point.chain]
@@ -141,7 +141,7 @@ class Mirror:
         except lease_check.ERRORS as error:
             return lease_check.describe_failure(error)
 
-    def build(self, target: pathlib.Path) -> Point:
+    def build(self, target: pathlib.Path) -> MirrorPoint:
         """Write a snapshot of the newest state to `target`, and return that state.
 
         Raises:

@@ -18,7 +18,7 @@ An idle primary uploads only once a minute, and a copy on a second remote is lat
 """
 
 
-class Status(msgspec.Struct, frozen=True):
+class StandbyStatus(msgspec.Struct, frozen=True):
     """The keeper's last findings. Times are Unix times, with 0 for never.
 
     Attributes:
@@ -29,7 +29,7 @@ class Status(msgspec.Struct, frozen=True):
         proven_at: when it last rebuilt its newest state and started etcd on it.
         primary_seen_at: when it last saw a new write by the primary, by this machine's clock.
         remote_error: why the remote cannot be read, or "".
-        shortfall: see `Survey.shortfall` and `Primary.lacks_update`.
+        shortfall: see `PrimarySurvey.shortfall` and `Primary.lacks_update`.
         backup_error: why the primary's newest backup is not on this unit's disk, or "".
         proof_error: why the last proof failed, or "".
         export_outdated: see `Primary.needs_export`.
@@ -83,13 +83,13 @@ class Status(msgspec.Struct, frozen=True):
 
 
 _MESSAGES = ("remote_error", "shortfall", "backup_error", "proof_error")
-_STATUS = codec.Codec(Status, dict.fromkeys(_MESSAGES, codec.Form(sanitize=True)))
+_STATUS = codec.Codec(StandbyStatus, dict.fromkeys(_MESSAGES, codec.Form(sanitize=True)))
 FILE = StateFile(
     state_file.KEEPER_DIR / "standby.json",
-    state_file.json_text(_STATUS.read_json, Status.to_json),
+    state_file.json_text(_STATUS.read_json, StandbyStatus.to_json),
     about="On a standby: what the mirror can restore, and its problems.",
     if_lost="The standby is not ready until the keeper writes it again.",
-    default=Status(),
+    default=StandbyStatus(),
     durability=Durability.ATOMIC,
     folder_mode=0o755,
 )

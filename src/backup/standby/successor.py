@@ -16,7 +16,7 @@ from backup.catalog.repository import Catalog
 from backup.standby import documents
 
 if TYPE_CHECKING:
-    from backup.remote.lsjson import Entry
+    from backup.remote.lsjson import RemoteObject
     from backup.remote.rclone import Remote
     from cluster.model.role_record import Order
 
@@ -25,7 +25,7 @@ FIRST_WRITE = 300.0
 _OWNER_FILE = f"/{listing.SNAPSHOTS}/{owner.FILE}"
 
 
-class Activity(msgspec.Struct, frozen=True):
+class SuccessorActivity(msgspec.Struct, frozen=True):
     """What one folder shows of the promoted application. Times are Unix seconds.
 
     Attributes:
@@ -41,7 +41,9 @@ class Activity(msgspec.Struct, frozen=True):
     replaced_by: Order | None
 
 
-def find_activity(remote: Remote, order: Order, own: write_access.Claimant) -> list[Activity]:
+def find_activity(
+    remote: Remote, order: Order, own: write_access.Claimant
+) -> list[SuccessorActivity]:
     """Return the activity since the order in each folder that belongs to the order's author.
 
     `own` is the primary, which may have the same names on another controller.
@@ -49,10 +51,10 @@ def find_activity(remote: Remote, order: Order, own: write_access.Claimant) -> l
     Raises:
         RemoteError: the remote cannot be read.
     """
-    found: list[Activity] = []
+    found: list[SuccessorActivity] = []
     for folder in _list_folders(remote):
         try:
-            who = owner.Owner.from_json(remote.get_bytes(folder + _OWNER_FILE).decode())
+            who = owner.FolderOwner.from_json(remote.get_bytes(folder + _OWNER_FILE).decode())
         except ValueError:
             continue
         named = (who.application, who.model) == (order.application, order.model)
@@ -64,7 +66,7 @@ def find_activity(remote: Remote, order: Order, own: write_access.Claimant) -> l
 def _list_folders(remote: Remote) -> list[str]:
     folders: list[str] = []
 
-    def collect(entry: Entry) -> None:
+    def collect(entry: RemoteObject) -> None:
         if entry.name.endswith(_OWNER_FILE):
             folders.append(entry.name.removesuffix(_OWNER_FILE))
 
@@ -72,7 +74,7 @@ def _list_folders(remote: Remote) -> list[str]:
     return folders
 
 
-def _read_activity(remote: Remote, folder: str) -> Activity:
+def _read_activity(remote: Remote, folder: str) -> SuccessorActivity:
     backups = Catalog(remote, folder).read()
     # Count every object, because a copy has no heartbeat, and some stores never overwrite one.
     times = [float(backups.last_written)]
@@ -81,4 +83,4 @@ def _read_activity(remote: Remote, folder: str) -> Activity:
     last = owner.Heartbeat(max(times), period or write_access.HEARTBEAT)
     gone_at = write_access.gone_at(structs.replace(backups, heartbeat=last))
     order = documents.parse_unverified_order(documents.download_order(remote, folder))
-    return Activity(last.at, gone_at, regular=bool(period), replaced_by=order)
+    return SuccessorActivity(last.at, gone_at, regular=bool(period), replaced_by=order)

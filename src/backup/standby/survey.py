@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from backup.catalog.manifest import Manifest
     from backup.pitr.archive import Segment
     from backup.standby.documents import Notice
-    from backup.standby.mirror import Point
+    from backup.standby.mirror import MirrorPoint
     from cluster.model.role_record import Order, Promotion
 
 
@@ -30,7 +30,7 @@ def newest_backups(listing: Listing) -> list[Manifest]:
     return [each for each in signed if each.cluster_id == signed[0].cluster_id]
 
 
-class Survey(msgspec.Struct, frozen=True):
+class PrimarySurvey(msgspec.Struct, frozen=True):
     """One reading of the primary's folder.
 
     Attributes:
@@ -59,7 +59,7 @@ class Survey(msgspec.Struct, frozen=True):
         return max((self.listing.last_written, *(each.ended for each in self.segments)))
 
     def wanted_backup(
-        self, point: Point | None, damaged: Collection[str], *, only_needed: bool = False
+        self, point: MirrorPoint | None, damaged: Collection[str], *, only_needed: bool = False
     ) -> Manifest | None:
         """Return the backup to download next, or None if the mirror has the best one.
 
@@ -78,7 +78,7 @@ class Survey(msgspec.Struct, frozen=True):
                 return each
         return None
 
-    def shortfall(self, point: Point) -> str:
+    def shortfall(self, point: MirrorPoint) -> str:
         """Return why `point` is not the newest state that the remote shows, or ""."""
         listing = self.listing
         newest = next(iter(newest_backups(self.listing)), point.base)

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from cluster.access.model import AccessRecord, AccessView, AuthStore, OperatorClient
 
 
-class Operation(enum.Enum):
+class AuthOperation(enum.Enum):
     """A request to etcd's Auth service."""
 
     ADD_ROLE = "add role"
@@ -34,10 +34,10 @@ class Operation(enum.Enum):
     DISABLE = "disable authentication"
 
 
-class Change(NamedTuple):
+class AuthChange(NamedTuple):
     """One change to etcd's users and roles. It never contains a password."""
 
-    operation: Operation
+    operation: AuthOperation
     user: str = ""
     role: str = ""
     permission: Permission | None = None
@@ -144,7 +144,7 @@ def plan_changes(
     accounts: Mapping[str, Account],
     stale_passwords: Iterable[str] = (),
     inherited: Iterable[str] = (),
-) -> list[Change]:
+) -> list[AuthChange]:
     """Return the changes that make the charm's users and roles match `accounts`.
 
     Users and roles that the charm did not create are never changed. The sequence can be
@@ -152,14 +152,14 @@ def plan_changes(
     password in etcd may differ from the charm's. The `inherited` users are not deleted.
     """
     stale = set(stale_passwords)
-    changes: list[Change] = []
+    changes: list[AuthChange] = []
     for user in sorted(etcd.permissions.keys() - set(inherited)):
         foreign = etcd.is_foreign(user)
         if user in accounts and not foreign:
             continue
         if user in etcd.users and not foreign and user != ROOT:
-            changes.append(Change(Operation.DELETE_USER, user))
-        changes.append(Change(Operation.DELETE_ROLE, role=ROLE_PREFIX + user))
+            changes.append(AuthChange(AuthOperation.DELETE_USER, user))
+        changes.append(AuthChange(AuthOperation.DELETE_ROLE, role=ROLE_PREFIX + user))
     for user, account in sorted(accounts.items()):
         changes += plan_account(etcd, user, account, reset_password=user in stale)
     return changes
@@ -167,7 +167,7 @@ def plan_changes(
 
 def plan_account(
     etcd: AuthStore, user: str, account: Account, *, reset_password: bool = False
-) -> Iterator[Change]:
+) -> Iterator[AuthChange]:
     """Yield the changes for one user. Old access is revoked before new access is granted."""
     if etcd.is_foreign(user) or not (account.create or user in etcd.permissions):
         return
@@ -175,33 +175,37 @@ def plan_account(
     held = etcd.user_roles.get(user, frozenset())
     granted = etcd.permissions.get(user, frozenset())
     if user not in etcd.permissions:
-        yield Change(Operation.ADD_ROLE, role=role)
+        yield AuthChange(AuthOperation.ADD_ROLE, role=role)
     if user not in etcd.users:
-        add = Operation.ADD_USER_WITH_PASSWORD if account.has_password else Operation.ADD_USER
-        yield Change(add, user)
+        add = (
+            AuthOperation.ADD_USER_WITH_PASSWORD
+            if account.has_password
+            else AuthOperation.ADD_USER
+        )
+        yield AuthChange(add, user)
     elif reset_password:
-        yield Change(Operation.SET_PASSWORD, user)
+        yield AuthChange(AuthOperation.SET_PASSWORD, user)
     if ROOT in held and not account.admin:
-        yield Change(Operation.REVOKE_ROLE, user, ROOT)
+        yield AuthChange(AuthOperation.REVOKE_ROLE, user, ROOT)
     for permission in sorted(granted - account.permissions):
-        yield Change(Operation.REVOKE_PERMISSION, role=role, permission=permission)
+        yield AuthChange(AuthOperation.REVOKE_PERMISSION, role=role, permission=permission)
     for permission in sorted(account.permissions - granted):
-        yield Change(Operation.GRANT_PERMISSION, role=role, permission=permission)
+        yield AuthChange(AuthOperation.GRANT_PERMISSION, role=role, permission=permission)
     if role not in held:
-        yield Change(Operation.GRANT_ROLE, user, role)
+        yield AuthChange(AuthOperation.GRANT_ROLE, user, role)
     if account.admin and ROOT not in held:
-        yield Change(Operation.GRANT_ROLE, user, ROOT)
+        yield AuthChange(AuthOperation.GRANT_ROLE, user, ROOT)
 
 
-def plan_enable(etcd: AuthStore) -> Iterator[Change]:
+def plan_enable(etcd: AuthStore) -> Iterator[AuthChange]:
     """Yield the changes that turn authentication on.
 
     A missing `root` is created without a password, so only a certificate can log in as `root`.
     """
     if ROOT not in etcd.roles:
-        yield Change(Operation.ADD_ROLE, role=ROOT)
+        yield AuthChange(AuthOperation.ADD_ROLE, role=ROOT)
     if ROOT not in etcd.users:
-        yield Change(Operation.ADD_USER, ROOT)
+        yield AuthChange(AuthOperation.ADD_USER, ROOT)
     if ROOT not in etcd.user_roles.get(ROOT, ()):
-        yield Change(Operation.GRANT_ROLE, ROOT, ROOT)
-    yield Change(Operation.ENABLE)
+        yield AuthChange(AuthOperation.GRANT_ROLE, ROOT, ROOT)
+    yield AuthChange(AuthOperation.ENABLE)

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING
 from msgspec import structs
 
 from cluster.access import accounts, trust
-from cluster.access.model import CHARM_PREFIX, DB_USER, Credential, Grant, Refusal, Rejection
+from cluster.access.model import CHARM_PREFIX, DB_USER, AccessGrant, Credential, Refusal, Rejection
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
-    from cluster.access.model import AccessView, ClientCertificate, Request
+    from cluster.access.model import AccessRequest, AccessView, ClientCertificate
 
 MAX_PREFIX_BYTES = 512
 MAX_NAME_BYTES = 48_000
@@ -31,8 +31,8 @@ _OTHER_NAME = "Give the application a certificate with another common name"
 _OTHER_PREFIX = "Configure the application with another prefix"
 
 
-def _continuing_grants(view: AccessView) -> Iterator[Grant]:
-    """Yield each previously accepted request (`Grant`) that its application still makes.
+def _continuing_grants(view: AccessView) -> Iterator[AccessGrant]:
+    """Yield each previously accepted request (`AccessGrant`) that its application still makes.
 
     Some applications renew a certificate by replacing the whole request, which changes its ID. So
     a new request takes over the grant of a withdrawn request with the same relation and prefix.
@@ -47,10 +47,10 @@ def _continuing_grants(view: AccessView) -> Iterator[Grant]:
             yield grant
         elif (successor := new.pop((grant.relation, grant.prefix), None)) is not None:
             previous = trust.replaced_credentials(view, grant)
-            yield Grant(grant.relation, successor, grant.prefix, previous=previous)
+            yield AccessGrant(grant.relation, successor, grant.prefix, previous=previous)
 
 
-def unlisted_shared_prefixes(view: AccessView, grants: Sequence[Grant]) -> list[str]:
+def unlisted_shared_prefixes(view: AccessView, grants: Sequence[AccessGrant]) -> list[str]:
     """Return the prefixes that are still shared, but no longer in the option `shared-prefixes`."""
     found: set[str] = set()
     for grant in grants:
@@ -59,7 +59,7 @@ def unlisted_shared_prefixes(view: AccessView, grants: Sequence[Grant]) -> list[
     return sorted(found)
 
 
-def _other_prefixes(grants: Iterable[Grant], relation: int) -> list[str]:
+def _other_prefixes(grants: Iterable[AccessGrant], relation: int) -> list[str]:
     return [grant.prefix for grant in grants if grant.relation != relation]
 
 
@@ -73,8 +73,8 @@ def _unlisted_overlaps(view: AccessView, prefix: str, others: Iterable[str]) -> 
 class Admission:
     """Accepts or rejects each request in an `AccessView`.
 
-    `grants` and `rejections` are by `Request.key`. `certificates` has the accepted certificates by
-    fingerprint, each with its relation.
+    `grants` and `rejections` are by `AccessRequest.key`. `certificates` has the accepted
+    certificates by fingerprint, each with its relation.
     """
 
     def __init__(self, view: AccessView):
@@ -89,7 +89,7 @@ class Admission:
         for request in sorted(view.requests, key=lambda request: request.key):
             self._judge(request)
 
-    def _without_foreign_users(self, grant: Grant) -> Grant:
+    def _without_foreign_users(self, grant: AccessGrant) -> AccessGrant:
         """Return the grant without the credentials whose etcd user the charm did not create.
 
         A restore can bring back a user that was created by hand and has the same name as a
@@ -106,7 +106,7 @@ class Admission:
         previous = tuple(each for each in grant.previous if not etcd.is_foreign(each.user))
         return structs.replace(grant, current=current, pending=pending, previous=previous)
 
-    def _judge(self, request: Request) -> None:
+    def _judge(self, request: AccessRequest) -> None:
         certificate = request.certificate
         if request.rejection is not None:
             self.rejections[request.key] = request.rejection
@@ -123,8 +123,8 @@ class Admission:
         elif not self._is_name_still_pinned(request, certificate):
             self._accept(request, certificate)
 
-    def _accept(self, request: Request, certificate: ClientCertificate) -> None:
-        grant = self.grants.get(request.key) or Grant(*request.key, request.prefix)
+    def _accept(self, request: AccessRequest, certificate: ClientCertificate) -> None:
+        grant = self.grants.get(request.key) or AccessGrant(*request.key, request.prefix)
         credential = Credential(certificate.user, certificate.fingerprint)
         pending = None if credential == grant.current else credential
         self.grants[request.key] = structs.replace(grant, prefix=request.prefix, pending=pending)
@@ -132,7 +132,7 @@ class Admission:
         self._holders[certificate.user] = request.relation
         self.certificates[certificate.fingerprint] = (certificate, request.relation)
 
-    def _check_authentication(self, request: Request) -> Rejection | None:
+    def _check_authentication(self, request: AccessRequest) -> Rejection | None:
         if self._view.option is not False or request.key in self.grants:
             return None
         return Rejection(
@@ -141,7 +141,9 @@ class Admission:
             f"Run `juju config {self._view.application} authentication=true`",
         )
 
-    def _check_user(self, request: Request, certificate: ClientCertificate) -> Rejection | None:
+    def _check_user(
+        self, request: AccessRequest, certificate: ClientCertificate
+    ) -> Rejection | None:
         user = certificate.user
         view = self._view
         holder = self._holders.get(user)
@@ -159,7 +161,9 @@ class Admission:
             return None
         return Rejection(Refusal.USER_TAKEN, f"the common name {user!r} {reason}", _OTHER_NAME)
 
-    def _check_prefix(self, request: Request, certificate: ClientCertificate) -> Rejection | None:
+    def _check_prefix(
+        self, request: AccessRequest, certificate: ClientCertificate
+    ) -> Rejection | None:
         prefix = request.prefix
         grant = self.grants.get(request.key)
         if grant is not None and grant.prefix == prefix:
@@ -208,7 +212,9 @@ class Admission:
         known = fingerprint in self._view.record.trust.pins or fingerprint in self.certificates
         return 0 if known else certificate.name_bytes
 
-    def _is_name_still_pinned(self, request: Request, certificate: ClientCertificate) -> bool:
+    def _is_name_still_pinned(
+        self, request: AccessRequest, certificate: ClientCertificate
+    ) -> bool:
         """Return whether a member may still trust another relation's certificate for this user.
 
         The request must then wait until the members have restarted without that certificate.

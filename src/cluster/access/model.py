@@ -135,7 +135,7 @@ class ClientCertificate(msgspec.Struct, frozen=True):
     issued_by_operator: bool = False
 
 
-class Request(msgspec.Struct, frozen=True):
+class AccessRequest(msgspec.Struct, frozen=True):
     """One request on the `etcd-client` endpoint.
 
     Attributes:
@@ -169,7 +169,7 @@ class Credential(msgspec.Struct, frozen=True):
     replaced_at: float = 0.0
 
 
-class Grant(msgspec.Struct, frozen=True):
+class AccessGrant(msgspec.Struct, frozen=True):
     """An accepted request. This is a stored record.
 
     Attributes:
@@ -189,7 +189,7 @@ class Grant(msgspec.Struct, frozen=True):
 
     @property
     def key(self) -> tuple[int, str]:
-        """The relation ID and request ID of the accepted request, as in `Request.key`."""
+        """The relation ID and request ID of the accepted request, as in `AccessRequest.key`."""
         return self.relation, self.request
 
     @property
@@ -198,7 +198,7 @@ class Grant(msgspec.Struct, frozen=True):
         return (*filter(None, (self.current, self.pending)), *self.previous)
 
 
-class Pin(msgspec.Struct, frozen=True):
+class CertificatePin(msgspec.Struct, frozen=True):
     """A client certificate that the members trust without its CA. This is a stored record.
 
     Each change to the set of these certificates gets a number, the trust version
@@ -248,7 +248,7 @@ class Trust(msgspec.Struct, frozen=True):
     """
 
     version: int = 0
-    pins: dict[str, Pin] = msgspec.field(default_factory=dict[str, Pin])
+    pins: dict[str, CertificatePin] = msgspec.field(default_factory=dict[str, CertificatePin])
     queued: tuple[str, ...] = ()
     first_queued_at: float = 0.0
     last_queued_at: float = 0.0
@@ -280,7 +280,7 @@ class AccessRecord(msgspec.Struct, frozen=True):
     """
 
     managed_since: float = 0.0
-    grants: tuple[Grant, ...] = ()
+    grants: tuple[AccessGrant, ...] = ()
     trust: Trust = msgspec.field(default_factory=Trust)
     passwords: dict[str, str] = msgspec.field(default_factory=dict[str, str])
     released: dict[str, float] = msgspec.field(default_factory=dict[str, float])
@@ -328,7 +328,7 @@ class AccessView(msgspec.Struct, frozen=True):
     db_related: bool = False
     unrecorded_clients: bool = False
     related: bool = False
-    requests: tuple[Request, ...] = ()
+    requests: tuple[AccessRequest, ...] = ()
     unreadable: frozenset[int] = frozenset()
     loaded_version: int = 0
     overlap: Overlap = msgspec.field(default_factory=Overlap)

@@ -8,7 +8,7 @@ import msgspec
 from msgspec import structs
 
 from cluster.access import accounts, trust
-from cluster.access.accounts import Change, Operation
+from cluster.access.accounts import AuthChange, AuthOperation
 from cluster.access.admission import Admission
 from cluster.access.model import DB_USER
 
@@ -27,12 +27,12 @@ class AccessPlan(msgspec.Struct, frozen=True):
     Attributes:
         changes: the changes to make in etcd, in this order.
         record: the record to store, and to publish answers from, once all changes are made.
-        rejections: the rejected requests, by `Request.key`.
+        rejections: the rejected requests, by `AccessRequest.key`.
         enables_at: when authentication will be turned on, in Unix seconds, if that is still ahead.
         recheck_at: the Unix time at which to plan again without a Juju event, or None.
     """
 
-    changes: tuple[Change, ...]
+    changes: tuple[AuthChange, ...]
     record: AccessRecord
     rejections: Mapping[tuple[int, str], Rejection]
     enables_at: float | None = None
@@ -59,7 +59,7 @@ def plan_access(view: AccessView) -> AccessPlan:
     record = structs.replace(view.record, managed_since=since, grants=tuple(grants), trust=pins)
     record = structs.replace(record, released=_released(view, record))
 
-    changes: list[Change] = []
+    changes: list[AuthChange] = []
     if etcd is not None:
         wanted = accounts.wanted_accounts(view, record)
         passwords = {
@@ -74,7 +74,7 @@ def plan_access(view: AccessView) -> AccessPlan:
         if enable:
             changes += accounts.plan_enable(etcd)
         elif view.option is False and etcd.enabled:
-            changes.append(Change(Operation.DISABLE))
+            changes.append(AuthChange(AuthOperation.DISABLE))
 
     enables_at = None if enable else due
     release_at = trust.release_time(pins, view.loaded_version) if pins.queued else None

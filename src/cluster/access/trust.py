@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from msgspec import structs
 
-from cluster.access.model import Credential, Grant, Pin, Trust
+from cluster.access.model import AccessGrant, CertificatePin, Credential, Trust
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -30,7 +30,7 @@ MAX_UNCONFIRMED = 8
 """The same limit while the application has not confirmed a renewal, and may use any of them."""
 
 
-def expire_previous(view: AccessView, grant: Grant) -> Grant:
+def expire_previous(view: AccessView, grant: AccessGrant) -> AccessGrant:
     """Return the grant without credentials that were replaced and whose overlap has ended.
 
     A replaced credential keeps working for the time in the option `authority-overlap`. It works
@@ -44,14 +44,14 @@ def expire_previous(view: AccessView, grant: Grant) -> Grant:
     return structs.replace(grant, previous=kept)
 
 
-def _may_use_previous(view: AccessView, grant: Grant) -> bool:
+def _may_use_previous(view: AccessView, grant: AccessGrant) -> bool:
     """Return whether the application may not know yet which certificate to switch to."""
     return grant.current is None or grant.relation in view.overlap.unconfirmed
 
 
 def update_pins(
     view: AccessView,
-    grants: Iterable[Grant],
+    grants: Iterable[AccessGrant],
     accepted: Mapping[str, tuple[ClientCertificate, int]],
     *,
     enforced: bool,
@@ -75,7 +75,7 @@ def update_pins(
         if fingerprint in pins:
             pins[fingerprint] = structs.replace(pins[fingerprint], relation=relation)
         elif certificate.trust_pem:
-            pins[fingerprint] = Pin(
+            pins[fingerprint] = CertificatePin(
                 certificate.user, relation, certificate.trust_pem, certificate.name_bytes
             )
     queued = tuple(
@@ -115,10 +115,10 @@ def _release(trust: Trust) -> Trust:
     return Trust(version, pins)
 
 
-def promote(view: AccessView, trust: Trust, grant: Grant) -> Grant:
+def promote(view: AccessView, trust: Trust, grant: AccessGrant) -> AccessGrant:
     """Return the grant with its pending certificate made current, if every member accepts it.
 
-    The certificate that was current until now moves to `Grant.previous`.
+    The certificate that was current until now moves to `AccessGrant.previous`.
     """
     if grant.pending is None:
         return grant
@@ -130,8 +130,8 @@ def promote(view: AccessView, trust: Trust, grant: Grant) -> Grant:
     return structs.replace(grant, current=grant.pending, pending=None, previous=previous)
 
 
-def replaced_credentials(view: AccessView, grant: Grant) -> tuple[Credential, ...]:
-    """Return the new value of `Grant.previous` when the current credential is replaced."""
+def replaced_credentials(view: AccessView, grant: AccessGrant) -> tuple[Credential, ...]:
+    """Return the new value of `AccessGrant.previous` when the current credential is replaced."""
     current = [structs.replace(grant.current, replaced_at=view.now)] if grant.current else []
     limit = MAX_UNCONFIRMED if _may_use_previous(view, grant) else MAX_PREVIOUS
     return (*grant.previous, *current)[-limit:]

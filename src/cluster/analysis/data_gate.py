@@ -38,7 +38,7 @@ Juju gives a new unit its relations one by one, so its first hooks may not know 
 _RESTARTS = (steps.Restart, steps.EndHold, steps.SwitchBack)
 
 
-class Verdict(enum.Enum):
+class DataVerdict(enum.Enum):
     """What may happen to this unit's data."""
 
     SERVE = enum.auto()
@@ -51,33 +51,33 @@ class Verdict(enum.Enum):
     RECORD_OUTDATED = enum.auto()
 
 
-def judge(view: View) -> Verdict:
+def judge(view: View) -> DataVerdict:
     """Compare this unit's disk, Juju's record and any promotion order."""
     record = view.generation
     disk = view.disk
     if view.mode.orders:
-        return Verdict.REPLACED
+        return DataVerdict.REPLACED
     if units_ahead(record, view.units):
-        return Verdict.RECORD_OUTDATED
+        return DataVerdict.RECORD_OUTDATED
     if disk.token is None:
-        return Verdict.NO_DATA
+        return DataVerdict.NO_DATA
     if record is None:
-        return Verdict.UNRECORDED
+        return DataVerdict.UNRECORDED
     if disk.token != record.token:
-        return Verdict.SET_ASIDE
+        return DataVerdict.SET_ASIDE
     if disk.fenced.number >= record.number:
-        return Verdict.FENCED
+        return DataVerdict.FENCED
     if view.order_problem and _is_new_to_data(view) and view.elapsed(ORDER_TIMER) <= ORDER_WAIT:
-        return Verdict.AWAIT_ORDER
-    return Verdict.SERVE
+        return DataVerdict.AWAIT_ORDER
+    return DataVerdict.SERVE
 
 
 def permits(view: View, planned: Steps) -> bool:
     """Return whether the verdict allows these steps to start, open or move this unit's data."""
     if any(step.starts_data or isinstance(step, _RESTARTS) for step in planned):
-        return judge(view) in (Verdict.SERVE, Verdict.NO_DATA)
+        return judge(view) in (DataVerdict.SERVE, DataVerdict.NO_DATA)
     if any(isinstance(step, steps.SetAside | steps.Open | steps.Finish) for step in planned):
-        return judge(view) not in (Verdict.REPLACED, Verdict.RECORD_OUTDATED)
+        return judge(view) not in (DataVerdict.REPLACED, DataVerdict.RECORD_OUTDATED)
     return True
 
 

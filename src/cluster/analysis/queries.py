@@ -13,7 +13,7 @@ from cluster.model import confirmation, steps
 from cluster.model import generation as generation_model
 from cluster.model.generation import Generation, InitialMember
 from cluster.model.mode import Stage
-from cluster.model.takeover_record import Phase
+from cluster.model.takeover_record import TakeoverPhase
 from cluster.model.view import Disk, DiskFacts, KnownVoters, Member, Policy, Service, Unit, View
 
 if TYPE_CHECKING:
@@ -147,7 +147,7 @@ def _is_named_after(member: Member, application: str) -> bool:
     return head == application and tail.isdigit()
 
 
-def takeover_phase(view: View) -> Phase | None:
+def takeover_phase(view: View) -> TakeoverPhase | None:
     """Return the phase of the takeover, or None if none has started or it is finished."""
     record = view.generation
     return record.takeover.phase if record and record.takeover else None

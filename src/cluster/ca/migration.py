@@ -61,7 +61,7 @@ class TrackedCA(msgspec.Struct, frozen=True):
     relation: int | None = None
 
 
-class Unit(msgspec.Struct, frozen=True):
+class PublishingUnit(msgspec.Struct, frozen=True):
     """A unit that publishes a CA bundle to clients, or soon will.
 
     Attributes:
@@ -86,7 +86,7 @@ class Context(msgspec.Struct, frozen=True):
         now: the time in Unix seconds.
     """
 
-    units: tuple[Unit, ...]
+    units: tuple[PublishingUnit, ...]
     applications: bool
     issued_at: tuple[float, ...]
     overlap: Overlap
@@ -178,7 +178,7 @@ def may_present(
     root: str,
     presented: Collection[str] | None,
     known: Mapping[str, TrackedCA],
-    units: Collection[Unit],
+    units: Collection[PublishingUnit],
     *,
     bootstrapped: bool,
 ) -> bool:

@@ -27,7 +27,7 @@ from cluster.model.rotation_record import Rotation
 from cluster.model.steps import Steps
 from cluster.model.view import Unit, View
 
-Stage = rotation_record.Stage
+Stage = rotation_record.RotationStage
 RELATION_DELAY = 30.0
 """The least time in seconds that related applications get to read a stage's changes."""
 MAX_CLOCK_SKEW = 60.0

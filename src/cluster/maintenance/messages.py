@@ -3,23 +3,29 @@
 from __future__ import annotations
 
 from cluster.maintenance import policy
-from cluster.maintenance.model import Options, Report, State
+from cluster.maintenance.model import MaintenanceReport, MaintenanceState, Options
 from cluster.model import generation
 from values import juju_run
 
 _MAX_QUOTA = 64 << 30  # bytes; the limit of `quota-backend-bytes`
-_PROBLEMS = (State.NO_DISK_SPACE, State.FAILED)
-_STOPPED = (*_PROBLEMS, State.STALLED, State.UNARCHIVED, State.REPEATED, State.FULL)
-_WITHOUT_QUOTA_ADVICE = (State.NO_DISK_SPACE, State.STALLED)
+_PROBLEMS = (MaintenanceState.NO_DISK_SPACE, MaintenanceState.FAILED)
+_STOPPED = (
+    *_PROBLEMS,
+    MaintenanceState.STALLED,
+    MaintenanceState.UNARCHIVED,
+    MaintenanceState.REPEATED,
+    MaintenanceState.FULL,
+)
+_WITHOUT_QUOTA_ADVICE = (MaintenanceState.NO_DISK_SPACE, MaintenanceState.STALLED)
 
 
-def needs_operator(report: Report) -> bool:
+def needs_operator(report: MaintenanceReport) -> bool:
     """Return whether maintenance has stopped for a reason that the operator should fix."""
     return report.state in (_STOPPED if report.full else _PROBLEMS)
 
 
 def describe_full(
-    report: Report, unit: str, quota: int, options: Options, *, can_restart: bool
+    report: MaintenanceReport, unit: str, quota: int, options: Options, *, can_restart: bool
 ) -> str:
     """Return why the charm cannot clear NOSPACE, and what to do.
 
@@ -28,11 +34,11 @@ def describe_full(
     """
     application = unit.rpartition("/")[0]
     usage = juju_run.quoted(unit, "usage")
-    if report.state is State.REPEATED:
+    if report.state is MaintenanceState.REPEATED:
         text = (
             f"Database is full again after repeated clean-ups. Find the busiest keys with {usage}"
         )
-    elif report.state is not State.FULL:
+    elif report.state is not MaintenanceState.FULL:
         text = f"Database is full. {_describe_obstacle(report, application)}"
     elif report.contents.history:
         text = (
@@ -54,12 +60,12 @@ def describe_full(
     return f"{text}. Or raise the quota: `juju config {application} quota-backend-bytes={higher}`"
 
 
-def _describe_obstacle(report: Report, application: str) -> str:
-    if report.state is State.NO_DISK_SPACE:
+def _describe_obstacle(report: MaintenanceReport, application: str) -> str:
+    if report.state is MaintenanceState.NO_DISK_SPACE:
         return f"To defragment it, free up {_disk_needed(report)} on this unit's disk"
-    if report.state is State.FAILED:
+    if report.state is MaintenanceState.FAILED:
         return f"Defragmentation failed: {report.error}. Fix the cause"
-    if report.state is State.STALLED:
+    if report.state is MaintenanceState.STALLED:
         # Only that member's own unit can check its free disk space before it defragments.
         return (
             f"Automatic defragmentation is stuck on {report.awaited}. Follow the status of its "
@@ -72,14 +78,14 @@ def _describe_obstacle(report: Report, application: str) -> str:
     )
 
 
-def describe_skipped_defrag(report: Report) -> str:
+def describe_skipped_defrag(report: MaintenanceReport) -> str:
     """Return a note on why a planned defragmentation cannot be done, for a healthy unit."""
-    if report.state is State.NO_DISK_SPACE:
+    if report.state is MaintenanceState.NO_DISK_SPACE:
         return f"defragmentation is postponed until {_disk_needed(report)} of disk space is free"
     return f"defragmentation failed and will be retried: {report.error}"
 
 
-def _disk_needed(report: Report) -> str:
+def _disk_needed(report: MaintenanceReport) -> str:
     return _mebibytes(policy.disk_needed(report.in_use))
 
 

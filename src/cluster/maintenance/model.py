@@ -94,7 +94,7 @@ class History(msgspec.Struct, frozen=True):
         return min(revision, self.expired, revision if self.archived is None else self.archived)
 
 
-class Past(msgspec.Struct, frozen=True):
+class PastMaintenance(msgspec.Struct, frozen=True):
     """What this unit's keeper remembers of its earlier maintenance. Times are in seconds.
 
     Attributes:
@@ -145,7 +145,7 @@ class Situation(msgspec.Struct, frozen=True):
     options: Options = Options()
     hold: Hold = Hold.NONE
     history: History = History()
-    past: Past = Past()
+    past: PastMaintenance = PastMaintenance()
 
     @property
     def members(self) -> tuple[Database, ...]:
@@ -170,14 +170,14 @@ class Defragment(msgspec.Struct, frozen=True):
     hidden: bool = False
 
 
-class Disarm(msgspec.Struct, frozen=True):
+class DisarmNoSpace(msgspec.Struct, frozen=True):
     """Disarm the NOSPACE alarms."""
 
 
-Step: TypeAlias = Compact | Defragment | Disarm
+Step: TypeAlias = Compact | Defragment | DisarmNoSpace
 
 
-class State(enum.Enum):
+class MaintenanceState(enum.Enum):
     """What maintenance is doing on a unit, or why it is not. The values are a metric label."""
 
     IDLE = "idle"
@@ -211,7 +211,7 @@ class Decision(msgspec.Struct, frozen=True):
             QUEUED and STALLED.
     """
 
-    state: State
+    state: MaintenanceState
     step: Step | None = None
     awaited: str = ""
 
@@ -235,7 +235,7 @@ class Contents(msgspec.Struct, frozen=True):
     history: bool = False
 
 
-class Report(msgspec.Struct, frozen=True):
+class MaintenanceReport(msgspec.Struct, frozen=True):
     """What the keeper reports to hooks and metrics. Its field names are storage keys.
 
     Attributes:
@@ -248,11 +248,11 @@ class Report(msgspec.Struct, frozen=True):
         finished_at: when a defragmentation last succeeded, or 0.
         error: why the last defragmentation failed, or "".
         recoveries: the Unix times at which the latest defragmentations under NOSPACE finished.
-        failures: see `Past`.
+        failures: see `PastMaintenance`.
         compacted_at: when history was last compacted to keep a disk from filling, or 0.
     """
 
-    state: State = State.IDLE
+    state: MaintenanceState = MaintenanceState.IDLE
     full: bool = False
     awaited: str = ""
     in_use: int = 0

@@ -34,11 +34,11 @@ from cluster.maintenance.model import (
     Database,
     Decision,
     Defragment,
-    Disarm,
+    DisarmNoSpace,
     Hold,
+    MaintenanceState,
     Options,
     Situation,
-    State,
 )
 from values import windows
 
@@ -119,14 +119,16 @@ def needs_hiding(in_use: int, members: int, *, full: bool) -> bool:
 def decide_requested(now: Situation, *, paused: bool) -> Decision:
     """Return the step for an operator's request to hide and defragment, or why there is none."""
     obstacles = {
-        State.NO_DISK_SPACE: now.free_disk < disk_needed(now.own.in_use),
-        State.DEGRADED: not all(member.ready for member in now.members),
+        MaintenanceState.NO_DISK_SPACE: now.free_disk < disk_needed(now.own.in_use),
+        MaintenanceState.DEGRADED: not all(member.ready for member in now.members),
         # A restart would apply any option, release or CA that is waiting for one.
-        State.HELD: paused or now.hold is not Hold.NONE,
+        MaintenanceState.HELD: paused or now.hold is not Hold.NONE,
     }
     if obstacle := next((state for state, applies in obstacles.items() if applies), None):
         return Decision(obstacle)
-    return Decision(State.DEFRAGMENTING, Defragment(_choose_successor(now, []), hidden=True))
+    return Decision(
+        MaintenanceState.DEFRAGMENTING, Defragment(_choose_successor(now, []), hidden=True)
+    )
 
 
 # Planned defragmentation
@@ -135,30 +137,30 @@ def decide_requested(now: Situation, *, paused: bool) -> Decision:
 def _plan_defrag(now: Situation) -> Decision:
     queue = [m for m in now.members if is_fragmented(m.size, m.in_use, now.options)]
     if now.own not in queue:
-        return Decision(State.IDLE)
+        return Decision(MaintenanceState.IDLE)
     if obstacle := _obstacle_to_planned_defrag(now):
         return Decision(obstacle)
     # A member that cannot be defragmented must not hold up the others for ever.
     if now.past.queued_for < QUEUE_TIMEOUT * queue.index(now.own):
-        return Decision(State.QUEUED, awaited=queue[0].name)
+        return Decision(MaintenanceState.QUEUED, awaited=queue[0].name)
     return _defragment(now, queue)
 
 
-def _obstacle_to_planned_defrag(now: Situation) -> State | None:
+def _obstacle_to_planned_defrag(now: Situation) -> MaintenanceState | None:
     options = now.options
     past = now.past
     hidden = needs_hiding(now.own.in_use, len(now.members), full=False)
     stalls_clients = not now.others or not (hidden or blocking.is_allowed(now.own.in_use))
     obstacles = {
-        State.DISABLED: not options.auto_defrag,
-        State.SINGLE_MEMBER: stalls_clients and not options.single_member,
-        State.HELD: now.hold is not Hold.NONE or now.units != len(now.members),
-        State.DEGRADED: not all(member.ready for member in now.members),
-        State.FAILED: past.failures > 0 and past.since_defrag < DEFRAG_GAP,
-        State.TOO_SOON: past.since_defrag < DEFRAG_GAP,
-        State.NO_DISK_SPACE: now.free_disk < disk_needed(now.own.in_use),
-        State.OUTSIDE_WINDOW: not windows.parse(options.window).is_open(now.now),
-        State.COMPACTING: not now.settled,
+        MaintenanceState.DISABLED: not options.auto_defrag,
+        MaintenanceState.SINGLE_MEMBER: stalls_clients and not options.single_member,
+        MaintenanceState.HELD: now.hold is not Hold.NONE or now.units != len(now.members),
+        MaintenanceState.DEGRADED: not all(member.ready for member in now.members),
+        MaintenanceState.FAILED: past.failures > 0 and past.since_defrag < DEFRAG_GAP,
+        MaintenanceState.TOO_SOON: past.since_defrag < DEFRAG_GAP,
+        MaintenanceState.NO_DISK_SPACE: now.free_disk < disk_needed(now.own.in_use),
+        MaintenanceState.OUTSIDE_WINDOW: not windows.parse(options.window).is_open(now.now),
+        MaintenanceState.COMPACTING: not now.settled,
     }
     return next((state for state, applies in obstacles.items() if applies), None)
 
@@ -166,9 +168,11 @@ def _obstacle_to_planned_defrag(now: Situation) -> State | None:
 def _defragment(now: Situation, queue: list[Database]) -> Decision:
     """Defragment this unit's member. A raft leader first hands leadership to another member."""
     if now.own.snapshotting:
-        return Decision(State.SNAPSHOT)  # etcd would freeze until the snapshot ends
+        return Decision(MaintenanceState.SNAPSHOT)  # etcd would freeze until the snapshot ends
     hidden = needs_hiding(now.own.in_use, len(now.members), full=now.full)
-    return Decision(State.DEFRAGMENTING, Defragment(_choose_successor(now, queue), hidden))
+    return Decision(
+        MaintenanceState.DEFRAGMENTING, Defragment(_choose_successor(now, queue), hidden)
+    )
 
 
 def _choose_successor(now: Situation, queue: list[Database]) -> int:
@@ -209,17 +213,17 @@ def _decide_without_shrinking(now: Situation) -> Decision | None:
     Return None if the recovery should continue with compaction and defragmentation.
     """
     if not now.options.recover_nospace:
-        return Decision(State.DISABLED)
+        return Decision(MaintenanceState.DISABLED)
     if now.hold is Hold.RESTORE:
-        return Decision(State.HELD)
+        return Decision(MaintenanceState.HELD)
     if not all(member.ready for member in now.members):
-        return Decision(State.DEGRADED)
+        return Decision(MaintenanceState.DEGRADED)
     if all(_is_roomy(member, member.size, now.options) for member in now.members):
-        return Decision(State.IDLE, Disarm())
+        return Decision(MaintenanceState.IDLE, DisarmNoSpace())
     if now.hold is Hold.RESTART:  # the restart may be applying a higher quota
-        return Decision(State.HELD)
+        return Decision(MaintenanceState.HELD)
     if now.past.recoveries >= RECOVERY_LIMIT and not _is_roomy(now.own, now.own.size, now.options):
-        return _ask_operator(now, State.REPEATED)
+        return _ask_operator(now, MaintenanceState.REPEATED)
     return None
 
 
@@ -232,19 +236,19 @@ def _compact(now: Situation) -> Decision | None:
     history = now.history
     past = now.past
     if not now.settled:
-        return Decision(State.COMPACTING)
+        return Decision(MaintenanceState.COMPACTING)
     if not _needs_compaction(now):
         return None
     if any(member.snapshotting for member in now.members):
         return Decision(
-            State.SNAPSHOT
+            MaintenanceState.SNAPSHOT
         )  # that member counts no freed pages until the snapshot ends
     partial = _is_compaction_partial(now)
     revision = history.limit(_revision_to_keep(now) if partial else history.expired)
     if revision > history.compacted and (partial or past.since_compaction >= COMPACTION_GAP):
-        return Decision(State.COMPACTING, Compact(revision))
+        return Decision(MaintenanceState.COMPACTING, Compact(revision))
     if _awaits_archive(now) and past.full_for < ARCHIVE_WAIT:
-        return Decision(State.COMPACTING)
+        return Decision(MaintenanceState.COMPACTING)
     return None
 
 
@@ -297,24 +301,28 @@ def _shrink_files(now: Situation) -> Decision:
         m not in queue and m.quota - m.size < _least_room(m.quota, options) for m in now.members
     ):
         if _needs_compaction(now) and now.past.full_for < ARCHIVE_WAIT:
-            return Decision(State.COMPACTING)  # compact again after `COMPACTION_GAP`
-        return _ask_operator(now, State.UNARCHIVED if _awaits_archive(now) else State.FULL)
+            return Decision(MaintenanceState.COMPACTING)  # compact again after `COMPACTION_GAP`
+        return _ask_operator(
+            now, MaintenanceState.UNARCHIVED if _awaits_archive(now) else MaintenanceState.FULL
+        )
     if not queue:
-        return Decision(State.IDLE, Disarm())
+        return Decision(MaintenanceState.IDLE, DisarmNoSpace())
     if now.own in queue and now.free_disk < disk_needed(now.own.in_use):
-        return Decision(State.NO_DISK_SPACE)
+        return Decision(MaintenanceState.NO_DISK_SPACE)
     retry_gap = RETRY_GAPS[min(now.past.failures, len(RETRY_GAPS) - 1)]
     if now.own in queue and now.past.since_defrag < retry_gap:
-        return Decision(State.FAILED)
+        return Decision(MaintenanceState.FAILED)
     if queue[0] != now.own:
         stalled = now.past.queued_for >= QUEUE_TIMEOUT
-        return Decision(State.STALLED if stalled else State.QUEUED, awaited=queue[0].name)
+        return Decision(
+            MaintenanceState.STALLED if stalled else MaintenanceState.QUEUED, awaited=queue[0].name
+        )
     return _defragment(now, queue)
 
 
-def _ask_operator(now: Situation, state: State) -> Decision:
+def _ask_operator(now: Situation, state: MaintenanceState) -> Decision:
     """Stop in `state`, unless the disk is nearly full: no other remedy works until it has room."""
-    return Decision(State.NO_DISK_SPACE if now.free_disk < room.WAL_FILE else state)
+    return Decision(MaintenanceState.NO_DISK_SPACE if now.free_disk < room.WAL_FILE else state)
 
 
 def _least_room(quota: int, options: Options) -> int:

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 _PRECISION = 0.05  # the gap between two samples may be up to this fraction of their age
 
 
-class Sample(msgspec.Struct, frozen=True):
+class RevisionSample(msgspec.Struct, frozen=True):
     """An observation: the cluster had reached `revision` when `Timeline.clock` was `at`."""
 
     at: float
@@ -37,17 +37,17 @@ class Timeline(msgspec.Struct, frozen=True):
 
     cluster_id: int = 0
     clock: float = 0.0
-    samples: tuple[Sample, ...] = ()
+    samples: tuple[RevisionSample, ...] = ()
 
     def advance(self, seconds: float, cluster_id: int, revision: int) -> Timeline:
         """Return the timeline `seconds` later, with a new observation of `revision`."""
         if cluster_id != self.cluster_id:
-            return Timeline(cluster_id, 0.0, (Sample(0.0, revision),))
+            return Timeline(cluster_id, 0.0, (RevisionSample(0.0, revision),))
         clock = self.clock + seconds
         if self.samples and revision <= self.samples[-1].revision:
             return structs.replace(self, clock=clock)
-        kept: list[Sample] = []
-        for sample in (*self.samples, Sample(clock, revision)):
+        kept: list[RevisionSample] = []
+        for sample in (*self.samples, RevisionSample(clock, revision)):
             if len(kept) > 1 and sample.at - kept[-2].at <= _PRECISION * (clock - sample.at):
                 kept.pop()
             kept.append(sample)

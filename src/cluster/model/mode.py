@@ -12,7 +12,7 @@ import msgspec
 
 from cluster.model import rotation_record
 from cluster.model.generation import Source
-from cluster.model.takeover_record import Phase
+from cluster.model.takeover_record import TakeoverPhase
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -176,7 +176,7 @@ def derive(
         found.append(Operation.STALLED_RESTORE if stalled else Operation.RESTORE)
     if upgrade and upgrade.is_running_on(generation):
         found.append(Operation.UPGRADE)
-    waits = {each.stage is rotation_record.Stage.MIGRATE_CLIENTS for each in rotations}
+    waits = {each.stage is rotation_record.RotationStage.MIGRATE_CLIENTS for each in rotations}
     if False in waits:
         found.append(Operation.CA_ROTATION)
     if True in waits:
@@ -200,7 +200,7 @@ def _find_role_changes(stage: Stage, generation: Generation | None) -> Iterator[
         yield Operation.BOOTSTRAP
     if generation and generation.has_old_members:
         yield Operation.TAKEOVER
-    if generation and generation.takeover and generation.takeover.phase is Phase.SWITCHING:
+    if generation and generation.takeover and generation.takeover.phase is TakeoverPhase.SWITCHING:
         yield Operation.TAKEOVER_CLEANUP
     if stage is Stage.PROMOTION:
         yield Operation.PROMOTION
@@ -238,6 +238,6 @@ def _find_stage(
         return Stage.PROMOTION if generation or proposal else Stage.STANDBY
     if generation is None:
         return Stage.NO_CLUSTER if proposal else None
-    if generation.takeover is None or generation.takeover.phase is Phase.SWITCHING:
+    if generation.takeover is None or generation.takeover.phase is TakeoverPhase.SWITCHING:
         return Stage.OWN_CLUSTER
     return Stage.TAKEOVER if generation.has_old_members else Stage.BEFORE_TAKEOVER

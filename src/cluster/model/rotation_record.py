@@ -17,7 +17,7 @@ DOMAINS = (PEER, CLIENT)
 _MARK = 16  # characters
 
 
-class Stage(enum.Enum):
+class RotationStage(enum.Enum):
     """The stage of a rotation. The values are stored."""
 
     TRUST = "trust"  # members restart one by one to trust both CAs
@@ -27,8 +27,13 @@ class Stage(enum.Enum):
 
 
 ORDER = {
-    PEER: (Stage.TRUST, Stage.PRESENT, Stage.FORGET),
-    CLIENT: (Stage.TRUST, Stage.MIGRATE_CLIENTS, Stage.PRESENT, Stage.FORGET),
+    PEER: (RotationStage.TRUST, RotationStage.PRESENT, RotationStage.FORGET),
+    CLIENT: (
+        RotationStage.TRUST,
+        RotationStage.MIGRATE_CLIENTS,
+        RotationStage.PRESENT,
+        RotationStage.FORGET,
+    ),
 }
 """The stages of each domain. The peer CA has no clients to migrate: only members use it."""
 
@@ -43,7 +48,7 @@ class Rotation(msgspec.Struct, frozen=True):
     domain: str
     old: str
     new: str
-    stage: Stage = Stage.TRUST
+    stage: RotationStage = RotationStage.TRUST
     since: float = 0.0
 
     def next_stage(self, now: float) -> Rotation | None:

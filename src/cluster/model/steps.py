@@ -13,7 +13,7 @@ import msgspec
 
 from cluster.model.generation import Generation
 from cluster.model.role_record import Promotion, RoleRecord
-from cluster.model.rotation_record import Stage
+from cluster.model.rotation_record import RotationStage
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import Alarm, ReleaseOffer
 
@@ -317,7 +317,7 @@ class Rotate(Step, frozen=True):
     ends_hook: ClassVar[bool] = True
     needs_etcd: ClassVar[bool] = False
     domain: str
-    done: Stage | None = None
+    done: RotationStage | None = None
     again: bool = False
 
 

@@ -11,7 +11,7 @@ import enum
 import msgspec
 
 
-class Phase(enum.Enum):
+class TakeoverPhase(enum.Enum):
     """The progress of a takeover. The record is dropped after `SWITCHING`."""
 
     JOINING = "joining"  # the units join, and then serve alongside the old members
@@ -23,7 +23,7 @@ class Phase(enum.Enum):
     @property
     def has_old_members(self) -> bool:
         """Whether the units' members, if any, share their cluster with old members."""
-        return self in (Phase.JOINING, Phase.REMOVING, Phase.CANCELLING)
+        return self in (TakeoverPhase.JOINING, TakeoverPhase.REMOVING, TakeoverPhase.CANCELLING)
 
 
 class Takeover(msgspec.Struct, frozen=True):
@@ -37,7 +37,7 @@ class Takeover(msgspec.Struct, frozen=True):
             wrote the record. See `cluster.analysis.identity`.
     """
 
-    phase: Phase
+    phase: TakeoverPhase
     cluster_id: int
     version: str
     endpoints: tuple[str, ...]

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from cluster.model.generation import Generation
 
 
-class Phase(enum.Enum):
+class UpgradePhase(enum.Enum):
     """The phase of an upgrade. The values are stored in the databag."""
 
     CHECKING = "checking"  # every unit dry-runs the release on a copy of its data
@@ -30,7 +30,7 @@ class Phase(enum.Enum):
     @property
     def in_progress(self) -> bool:
         """Whether the upgrade still has work to do."""
-        return self not in (Phase.FINISHED, Phase.FAILED)
+        return self not in (UpgradePhase.FINISHED, UpgradePhase.FAILED)
 
 
 class Upgrade(msgspec.Struct, frozen=True):
@@ -49,7 +49,7 @@ class Upgrade(msgspec.Struct, frozen=True):
     number: int
     previous: str
     to: str
-    phase: Phase = Phase.CHECKING
+    phase: UpgradePhase = UpgradePhase.CHECKING
     reason: str = ""
     paused: bool = False
     generation: int = 0

@@ -46,7 +46,7 @@ class Modes:
         return mode.stage in self.stages and self.paused is not (WAITS if mode.paused else ONLY)
 
 
-class Task(Modes):
+class TaskModes(Modes):
     """A task of the keeper. `job` describes it in the manual. No task stops for a pause."""
 
     def __init__(self, job: str, *stages: Stage) -> None:
@@ -70,36 +70,46 @@ PHASES = {
 
 _WITH_MEMBER = _all_but(STANDBY, REPLACED)
 TASKS = {
-    "backups": Task(
+    "backups": TaskModes(
         "Takes scheduled backups. Starts `verification` and `secondary-copy` for them, and "
         "`archiver` and `archive-outbox` for uploads to the change archive.",
         OWN,
         TAKEOVER,
     ),
-    "local-snapshots": Task("Takes and prunes local snapshots.", OWN, TAKEOVER),
-    "maintenance": Task(
+    "local-snapshots": TaskModes("Takes and prunes local snapshots.", OWN, TAKEOVER),
+    "maintenance": TaskModes(
         "Defragments, and recovers from NOSPACE. During a pause, it only reports what it would "
         "do. Starts `key-scan` to name the largest prefixes.",
         OWN,
     ),
-    "disk-space": Task("Notices a filling disk, and has etcd release its write-ahead log.", OWN),
-    "monitor": Task("Notices alarms and lost members between hooks.", *Stage),
-    "stall-watchdog": Task("Notices a hung member.", *_WITH_MEMBER),
-    "data-watchdog": Task("Notices diverged data.", *_WITH_MEMBER),
-    "auth-watch": Task("Notices that authentication was enabled or disabled.", *_WITH_MEMBER),
-    "size-recorder": Task("Measures the database for the forecast of `usage`.", *_WITH_MEMBER),
-    "disk-watch": Task("Names a slow disk in the status.", *_WITH_MEMBER),
-    "crash-watch": Task("Records the crashes of etcd.", *_WITH_MEMBER),
-    "fencing": Task("Stops this member if the cluster is restored without it.", *Stage),
-    "metrics-port": Task("Starts `metrics`, which serves metrics on this machine.", *Stage),
-    "remote-metrics-port": Task("Starts `remote-metrics`, which serves other machines.", *Stage),
-    "hook-trigger": Task("Triggers a hook when a task has found something.", *Stage),
-    "task-report": Task("Reports failing tasks to the charm.", *Stage),
-    "standby-archive": Task("Downloads the primary's changes.", STANDBY, PROMOTION),
-    "standby-backups": Task("Downloads and verifies the primary's backups.", STANDBY, PROMOTION),
-    "standby-fencing": Task("Stops this member when the standby is promoted.", OWN, REPLACED),
-    "standby-fencing-copy": Task("Looks for a promotion on the second remote.", OWN, REPLACED),
-    "standby-update": Task(
+    "disk-space": TaskModes(
+        "Notices a filling disk, and has etcd release its write-ahead log.", OWN
+    ),
+    "monitor": TaskModes("Notices alarms and lost members between hooks.", *Stage),
+    "stall-watchdog": TaskModes("Notices a hung member.", *_WITH_MEMBER),
+    "data-watchdog": TaskModes("Notices diverged data.", *_WITH_MEMBER),
+    "auth-watch": TaskModes("Notices that authentication was enabled or disabled.", *_WITH_MEMBER),
+    "size-recorder": TaskModes(
+        "Measures the database for the forecast of `usage`.", *_WITH_MEMBER
+    ),
+    "disk-watch": TaskModes("Names a slow disk in the status.", *_WITH_MEMBER),
+    "crash-watch": TaskModes("Records the crashes of etcd.", *_WITH_MEMBER),
+    "fencing": TaskModes("Stops this member if the cluster is restored without it.", *Stage),
+    "metrics-port": TaskModes("Starts `metrics`, which serves metrics on this machine.", *Stage),
+    "remote-metrics-port": TaskModes(
+        "Starts `remote-metrics`, which serves other machines.", *Stage
+    ),
+    "hook-trigger": TaskModes("Triggers a hook when a task has found something.", *Stage),
+    "task-report": TaskModes("Reports failing tasks to the charm.", *Stage),
+    "standby-archive": TaskModes("Downloads the primary's changes.", STANDBY, PROMOTION),
+    "standby-backups": TaskModes(
+        "Downloads and verifies the primary's backups.", STANDBY, PROMOTION
+    ),
+    "standby-fencing": TaskModes("Stops this member when the standby is promoted.", OWN, REPLACED),
+    "standby-fencing-copy": TaskModes(
+        "Looks for a promotion on the second remote.", OWN, REPLACED
+    ),
+    "standby-update": TaskModes(
         "Sends revocations and new signing keys to the standby. The remote must allow overwrites.",
         OWN,
         REPLACED,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cluster.analysis import data_gate, join_limits, queries, quorum_loss
-from cluster.analysis.data_gate import Verdict
+from cluster.analysis.data_gate import DataVerdict
 from cluster.model import generation as generation_model
 from cluster.model import steps
 from cluster.model.generation import Generation
@@ -16,7 +16,7 @@ from cluster.upgrade import direct_switch
 def set_aside_old_data(view: View) -> Steps | None:
     """Stop etcd and move its data aside, if a restore or recovery has replaced that data."""
     generation = view.generation
-    if generation is None or data_gate.judge(view) is not Verdict.SET_ASIDE:
+    if generation is None or data_gate.judge(view) is not DataVerdict.SET_ASIDE:
         return None
     if _must_prepare_again(view, generation):
         return (steps.Prepare(generation),)
@@ -112,7 +112,7 @@ def retry_start(view: View) -> Steps | None:
 
 def _startable(view: View) -> bool:
     return (
-        data_gate.judge(view) is Verdict.SERVE
+        data_gate.judge(view) is DataVerdict.SERVE
         and view.ready
         and not view.disk.broken
         and not quorum_loss.is_choosing_survivor(view)
@@ -131,7 +131,7 @@ def stop_for_recovery(view: View) -> Steps | None:
 
 def stop_without_data(view: View) -> Steps | None:
     """Stop an etcd whose data has disappeared, or whose first restore Juju has forgotten."""
-    forgotten = view.disk.blocks_clients and data_gate.judge(view) is Verdict.UNRECORDED
+    forgotten = view.disk.blocks_clients and data_gate.judge(view) is DataVerdict.UNRECORDED
     if (view.disk.token is None or forgotten) and view.etcd.service is Service.RUNNING:
         return (steps.Stop(),)
     return None

@@ -16,11 +16,11 @@ from cluster.analysis import (
     quorum_loss,
     wording,
 )
-from cluster.analysis.data_gate import Verdict
+from cluster.analysis.data_gate import DataVerdict
 from cluster.model import view as view_model
 from cluster.model.generation import Generation, Source, member_name
 from cluster.model.mode import Operation, Role, Stage
-from cluster.model.takeover_record import Phase
+from cluster.model.takeover_record import TakeoverPhase
 from cluster.model.view import Fault, Service, View
 from cluster.rules import alarms, bootstrap, join, leave, restore, stalls
 from cluster.status import degraded, network, reasons, takeover
@@ -104,7 +104,7 @@ def describe(view: View) -> Status:
 
 def _run_checks(view: View) -> Status:
     """Return the result of the first check that applies."""
-    if data_gate.judge(view) is Verdict.RECORD_OUTDATED:
+    if data_gate.judge(view) is DataVerdict.RECORD_OUTDATED:
         return State.RECORD_OUTDATED, (
             "Juju's records are older than etcd's data. etcd is left as it is. To update the "
             f"records, run {wording.action_command(view, 'recover')}"
@@ -315,12 +315,12 @@ def _check_gate(view: View) -> Status | None:
     """Report why this unit must not start the committed generation's data that it has."""
     verdict = data_gate.judge(view)
     where = view.disk.fenced.where
-    if verdict is Verdict.AWAIT_ORDER:
+    if verdict is DataVerdict.AWAIT_ORDER:
         until = _time_in(view, data_gate.ORDER_WAIT - view.elapsed(data_gate.ORDER_TIMER))
         return State.AWAITING_REMOTE, (
             f"Waiting until {until} to start etcd, because {view.order_problem}"
         )
-    if verdict is not Verdict.FENCED:
+    if verdict is not DataVerdict.FENCED:
         return None
     place = f"at {where.removeprefix('https://')}" if where else "elsewhere"
     return State.FENCED, (
@@ -648,7 +648,7 @@ def _describe_cluster(view: View) -> Status:
         )
     if problems := degraded.list_problems(view):
         return State.DEGRADED, "; ".join(problems)
-    if queries.takeover_phase(view) is Phase.SWITCHING:
+    if queries.takeover_phase(view) is TakeoverPhase.SWITCHING:
         return State.TAKEOVER, takeover.describe_switch(view)
     if progress := rollout.describe_progress(view):
         return State.UPGRADING, progress

@@ -8,7 +8,7 @@ from cluster.analysis import queries, wording
 from cluster.model import steps, takeover_record
 from cluster.model.generation import Generation, RemoteBackup, Source, Survivor
 from cluster.model.repair import Repair, replacement_summary
-from cluster.model.upgrade_record import Phase, version_of
+from cluster.model.upgrade_record import UpgradePhase, version_of
 from cluster.model.view import View
 
 if TYPE_CHECKING:
@@ -16,7 +16,10 @@ if TYPE_CHECKING:
 
 NOTE_PERIOD = 86400.0
 """Seconds for which the status mentions a repair that replaced data."""
-_REQUESTED_REMOVALS = (takeover_record.Phase.REMOVING, takeover_record.Phase.CANCELLING)
+_REQUESTED_REMOVALS = (
+    takeover_record.TakeoverPhase.REMOVING,
+    takeover_record.TakeoverPhase.CANCELLING,
+)
 """The phases of a takeover in which members leave because the operator asked for that."""
 
 
@@ -40,7 +43,7 @@ def from_step(view: View, step: steps.Step) -> Repair | None:
         case steps.SwitchBack():
             found = _describe_release_rollback(view, step.release, step.reason)
         case steps.Restart(release=release) if release:
-            if view.upgrade is not None and view.upgrade.phase is Phase.RETURNING:
+            if view.upgrade is not None and view.upgrade.phase is UpgradePhase.RETURNING:
                 found = _describe_release_rollback(view, release, view.upgrade.reason)
         case steps.Switch() if view.disk.token is not None:
             summary = f"switched {view.me} to etcd {version_of(step.release)}"

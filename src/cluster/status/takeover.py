@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from cluster.analysis import queries, wording
-from cluster.model.takeover_record import Phase
+from cluster.model.takeover_record import TakeoverPhase
 from cluster.takeover import rules
 
 if TYPE_CHECKING:
@@ -20,9 +20,9 @@ def describe(view: View) -> tuple[str, str] | None:
     if view.dying:
         why = _describe_withdrawal_wait(view)
         return "leaving", f"Cannot leave yet: {why}" if why else "Leaving the cluster"
-    if phase in (None, Phase.CANCELLED):
+    if phase in (None, TakeoverPhase.CANCELLED):
         return BLOCKED, _describe_waiting(view)
-    if phase is Phase.CANCELLING:
+    if phase is TakeoverPhase.CANCELLING:
         why = _describe_withdrawal_wait(view) or _waiting_for(view)
         return BUSY, f"Cancelling the takeover: {why}"
     return _describe_own_member(view) or _describe_cluster(view)
@@ -39,7 +39,7 @@ def _waiting_for(view: View) -> str:
 
 def _describe_waiting(view: View) -> str:
     command = wording.action_command(view, "take-over")
-    if queries.takeover_phase(view) is Phase.CANCELLED:
+    if queries.takeover_phase(view) is TakeoverPhase.CANCELLED:
         return f"The takeover was cancelled. Remove this application, or run {command} again"
     if problem := rules.join_problem(view):
         return f"Cannot take over: {problem}"
@@ -93,7 +93,7 @@ def _describe_cluster(view: View) -> tuple[str, str] | None:
     if not old:  # The leader is about to begin the next phase.
         return BUSY, "Finishing the takeover: waiting for the leader"
     names = ", ".join(map(wording.member_label, old))
-    if queries.takeover_phase(view) is Phase.REMOVING:
+    if queries.takeover_phase(view) is TakeoverPhase.REMOVING:
         if rules.units_form_quorum(view):
             return BUSY, f"Finishing the takeover: removing the old members {names}"
         return BLOCKED, (

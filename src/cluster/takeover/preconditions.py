@@ -79,7 +79,7 @@ class Joiner(msgspec.Struct, frozen=True):
     free_bytes: int
 
 
-class Check(NamedTuple):
+class Precondition(NamedTuple):
     """One precondition. If it is not met, `message` gives the reason and the remedy."""
 
     name: str
@@ -87,7 +87,7 @@ class Check(NamedTuple):
     message: str
 
 
-def check_all(old: OldCluster, unit: Joiner) -> list[Check]:
+def check_all(old: OldCluster, unit: Joiner) -> list[Precondition]:
     """Return every precondition, with those first that may be the cause of others."""
     return [
         _check_owner(old, unit),
@@ -103,93 +103,99 @@ def check_all(old: OldCluster, unit: Joiner) -> list[Check]:
     ]
 
 
-def _check_owner(old: OldCluster, unit: Joiner) -> Check:
+def _check_owner(old: OldCluster, unit: Joiner) -> Precondition:
     if old.managed:
         message = f"Another application of this charm manages this cluster. {_BY_SNAPSHOT}"
-        return Check("owner", False, message)
+        return Precondition("owner", False, message)
     ours = re.compile(rf"{re.escape(generation.member_name(unit.application))}-[0-9]+")
     if same := [m.name for m in old.members if ours.fullmatch(m.name)]:
-        return Check(
+        return Precondition(
             "owner",
             False,
             f"The old member {same[0]} has a name that this application uses for its own members. "
             "Deploy the charm under another application name",
         )
-    return Check("owner", True, "No application of this charm manages the cluster")
+    return Precondition("owner", True, "No application of this charm manages the cluster")
 
 
-def _check_members(old: OldCluster) -> Check:
+def _check_members(old: OldCluster) -> Precondition:
     for member in old.members:
         label = wording.member_label(member)
         if member.learner or not member.name:
             message = f"{label} has not finished joining. Let it finish, or remove it"
-            return Check("members", False, message)
+            return Precondition("members", False, message)
         urls = (*member.peer_urls, *member.client_urls[:1])
         if plain := [url for url in urls if not url.startswith("https:")]:
-            return Check("members", False, f"{label} has no TLS at {plain[0]}. {_BY_SNAPSHOT}")
+            return Precondition(
+                "members", False, f"{label} has no TLS at {plain[0]}. {_BY_SNAPSHOT}"
+            )
         if member.diverged or not (member.healthy or member.id in old.client_errors):
             message = f"{label} is unhealthy. Repair it, or remove it from the cluster"
-            return Check("members", False, message)
-    return Check("members", True, "All members are voters, and use TLS")
+            return Precondition("members", False, message)
+    return Precondition("members", True, "All members are voters, and use TLS")
 
 
 def _first_error(old: OldCluster, errors: Mapping[int, str]) -> tuple[str, str]:
     return next(((m.name, errors[m.id]) for m in old.members if m.id in errors), ("", ""))
 
 
-def _check_client_ports(old: OldCluster) -> Check:
+def _check_client_ports(old: OldCluster) -> Precondition:
     name, error = _first_error(old, old.client_errors)
     if error:
-        return Check(
+        return Precondition(
             "client-port",
             False,
             f"Cannot use the client port of {name}: {error}. Start the member, or allow this "
             "unit to reach the URL that it advertises",
         )
-    return Check("client-port", True, _PORT_OK)
+    return Precondition("client-port", True, _PORT_OK)
 
 
-def _check_peer_ports(old: OldCluster) -> Check:
+def _check_peer_ports(old: OldCluster) -> Precondition:
     name, error = _first_error(old, old.peer_errors)
     if error:
-        return Check("peer-port", False, f"Cannot use the peer port of {name}: {error}")
-    return Check("peer-port", True, _PORT_OK)
+        return Precondition("peer-port", False, f"Cannot use the peer port of {name}: {error}")
+    return Precondition("peer-port", True, _PORT_OK)
 
 
-def _check_authentication(old: OldCluster) -> Check:
+def _check_authentication(old: OldCluster) -> Precondition:
     if old.root_error:
-        return Check(
+        return Precondition(
             "authentication",
             False,
             f"The client certificate lacks the role root: {old.root_error}. Supply ca-key, or a "
             "client-cert for the user root. The old members need --client-cert-auth",
         )
-    return Check("authentication", True, "On, with root access" if old.authentication else "Off")
+    return Precondition(
+        "authentication", True, "On, with root access" if old.authentication else "Off"
+    )
 
 
-def _check_alarms(old: OldCluster) -> Check:
+def _check_alarms(old: OldCluster) -> Precondition:
     if kinds := sorted({alarm.kind for alarm in old.alarms}):
-        return Check(
+        return Precondition(
             "alarms",
             False,
             f"The old cluster has a {wording.join_names(kinds)} alarm. Fix its cause, then run "
             "`etcdctl alarm disarm`",
         )
-    return Check("alarms", True, "No alarm is armed")
+    return Precondition("alarms", True, "No alarm is armed")
 
 
-def _check_release(old: OldCluster, unit: Joiner) -> Check:
+def _check_release(old: OldCluster, unit: Joiner) -> Precondition:
     found = [versions.dotted(minor) for minor in old.minors]
     if len(found) != 1:
         running = wording.join_names(found) if found else "no known version"
         message = f"The old members run etcd {running}. Bring them all to one minor version"
-        return Check("release", False, message)
+        return Precondition("release", False, message)
     if old.minors[0] < _OLDEST:
         message = f"etcd {found[0]} has no learners. Upgrade it to 3.4, or restore a snapshot"
-        return Check("release", False, message)
+        return Precondition("release", False, message)
     if release := rules.matching_release(unit.releases, found[0]):
-        return Check("release", True, f"The units join with etcd {release.partition('-')[0]}")
-    return Check(
+        return Precondition(
+            "release", True, f"The units join with etcd {release.partition('-')[0]}"
+        )
+    return Precondition(
         "release",
         False,
         f"The units must join with etcd {found[0]}, which this unit does not have. Attach such a "
@@ -198,9 +204,9 @@ def _check_release(old: OldCluster, unit: Joiner) -> Check:
     )
 
 
-def _check_v2_data(old: OldCluster) -> Check:
+def _check_v2_data(old: OldCluster) -> Precondition:
     if old.v2_keys:
-        return Check(
+        return Precondition(
             "v2-data",
             False,
             f"The old cluster has etcd 2 keys ({', '.join(old.v2_keys[:3])}), which this charm "
@@ -208,25 +214,29 @@ def _check_v2_data(old: OldCluster) -> Check:
             "`ETCDCTL_API=2 etcdctl rm --recursive KEY`",
         )
     hidden = "The etcd 2 API is off. `pre-upgrade-check` finds any keys that it has left behind"
-    return Check("v2-data", True, hidden if old.v2_keys is None else "There are no etcd 2 keys")
+    return Precondition(
+        "v2-data", True, hidden if old.v2_keys is None else "There are no etcd 2 keys"
+    )
 
 
-def _check_quota(old: OldCluster, unit: Joiner) -> Check:
+def _check_quota(old: OldCluster, unit: Joiner) -> Precondition:
     """Require the old quota, because one member's NOSPACE alarm blocks all members' writes."""
     needed = old.quota or math.ceil(old.size * 1.25 / _GIB) * _GIB
     if unit.quota < needed:
-        return Check(
+        return Precondition(
             "quota",
             False,
             f"This application's quota is below the old cluster's {needed // _MIB} MiB. Run "
             f"`juju config {unit.application} quota-backend-bytes={needed}`",
         )
-    return Check("quota", True, f"{old.size // _MIB} MiB of {unit.quota // _MIB} MiB are in use")
+    return Precondition(
+        "quota", True, f"{old.size // _MIB} MiB of {unit.quota // _MIB} MiB are in use"
+    )
 
 
-def _check_disk(old: OldCluster, unit: Joiner) -> Check:
+def _check_disk(old: OldCluster, unit: Joiner) -> Precondition:
     needed = math.ceil(DISK_COPIES * old.size / _MIB) + 256  # The log needs room too.
     if unit.free_bytes < needed * _MIB:
         message = f"The data disk needs {needed} MiB free. Free some space, or attach storage"
-        return Check("disk", False, message)
-    return Check("disk", True, f"The data disk has the {needed} MiB that are needed")
+        return Precondition("disk", False, message)
+    return Precondition("disk", True, f"The data disk has the {needed} MiB that are needed")

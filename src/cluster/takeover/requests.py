@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from cluster.analysis import queries, wording
 from cluster.model.generation import Generation, Source
-from cluster.model.takeover_record import Phase
+from cluster.model.takeover_record import TakeoverPhase
 from cluster.takeover import rules
 
 if TYPE_CHECKING:
@@ -63,10 +63,14 @@ def started(view: View, takeover: Takeover) -> Generation:
 def finish_obstacle(view: View) -> str:
     """Return why the old members cannot be removed now, or ""."""
     phase = queries.takeover_phase(view)
-    if phase in (Phase.REMOVING, Phase.SWITCHING):
+    if phase in (TakeoverPhase.REMOVING, TakeoverPhase.SWITCHING):
         return "The takeover is already being finished. See `juju status`"
-    if phase is not Phase.JOINING:
-        return "The takeover is being cancelled" if phase is Phase.CANCELLING else _NO_TAKEOVER
+    if phase is not TakeoverPhase.JOINING:
+        return (
+            "The takeover is being cancelled"
+            if phase is TakeoverPhase.CANCELLING
+            else _NO_TAKEOVER
+        )
     if view.etcd.members is None:
         return _NO_QUORUM
     late = [
@@ -99,8 +103,8 @@ def tolerance_warning(application: str, old_voters: int, units: int) -> str:
 def cancel_obstacle(view: View) -> str:
     """Return why the takeover cannot be cancelled, or "". A cancellation needs no quorum."""
     phase = queries.takeover_phase(view)
-    if phase in (Phase.REMOVING, Phase.SWITCHING):
+    if phase in (TakeoverPhase.REMOVING, TakeoverPhase.SWITCHING):
         return "The takeover cannot be cancelled once old members are being removed"
-    if phase is Phase.CANCELLING:
+    if phase is TakeoverPhase.CANCELLING:
         return "The takeover is already being cancelled. See `juju status`"
-    return "" if phase is Phase.JOINING else _NO_TAKEOVER
+    return "" if phase is TakeoverPhase.JOINING else _NO_TAKEOVER

@@ -16,7 +16,7 @@ from msgspec import structs
 
 from cluster.analysis import queries
 from cluster.model import steps, versions
-from cluster.model.takeover_record import Phase, Takeover
+from cluster.model.takeover_record import Takeover, TakeoverPhase
 from cluster.model.view import Service
 from cluster.rules import join, local_member, rolling_restart
 from cluster.upgrade import release_transfer
@@ -54,11 +54,11 @@ def join_problem(view: View) -> str:
 def timer_keys(view: View) -> list[str]:
     """Return the key of a timer if this unit may wait for long. Polls slow down as it runs."""
     phase = queries.takeover_phase(view)
-    waits = join_problem(view) or phase in (Phase.SWITCHING, Phase.CANCELLING)
+    waits = join_problem(view) or phase in (TakeoverPhase.SWITCHING, TakeoverPhase.CANCELLING)
     return [f"takeover:{report_key(view.generation)}"] if waits else []
 
 
-def with_phase(record: Generation, phase: Phase | None) -> Generation:
+def with_phase(record: Generation, phase: TakeoverPhase | None) -> Generation:
     """Return the generation with its takeover in another phase, or without it for None."""
     takeover = record.takeover
     changed = structs.replace(takeover, phase=phase) if takeover and phase else None
@@ -67,7 +67,7 @@ def with_phase(record: Generation, phase: Phase | None) -> Generation:
 
 def awaited_units(view: View) -> list[str]:
     """Return the units that must still act before `SWITCHING` or `CANCELLING` can end."""
-    cancelling = queries.takeover_phase(view) is Phase.CANCELLING
+    cancelling = queries.takeover_phase(view) is TakeoverPhase.CANCELLING
     return [
         unit.name
         for unit in view.units
@@ -86,16 +86,16 @@ def advance(view: View) -> Steps | None:
     members = view.etcd.members
     if record is None or phase is None:
         return None
-    if phase is Phase.SWITCHING:
+    if phase is TakeoverPhase.SWITCHING:
         idle = view.proposal is None and not awaited_units(view)
         return (steps.Commit(with_phase(record, None)),) if idle else None
     if members is None:
         return None
     old = queries.old_members(view)
     if not old:
-        return (steps.Commit(with_phase(record, Phase.SWITCHING)),)
-    if phase is Phase.CANCELLING and len(old) == len(members) and not awaited_units(view):
-        return (steps.Commit(with_phase(record, Phase.CANCELLED)),)
+        return (steps.Commit(with_phase(record, TakeoverPhase.SWITCHING)),)
+    if phase is TakeoverPhase.CANCELLING and len(old) == len(members) and not awaited_units(view):
+        return (steps.Commit(with_phase(record, TakeoverPhase.CANCELLED)),)
     return None
 
 
@@ -134,7 +134,7 @@ def join_old_cluster(view: View) -> Steps | None:
     record = view.generation
     if record is None or record.takeover is None:
         return None
-    if record.takeover.phase is Phase.REMOVING and units_form_quorum(view):
+    if record.takeover.phase is TakeoverPhase.REMOVING and units_form_quorum(view):
         return None  # It joins when the old members are gone, unless their removal needs it.
     if view.disk.token is not None or not view.ready or view.etcd.members is None:
         return None
@@ -172,7 +172,7 @@ def remove_stuck_learner(view: View) -> Steps | None:
 
 def grant_lock(view: View) -> Steps | None:
     """Leader: let a unit restart, but not while members are being removed."""
-    joining = queries.takeover_phase(view) is Phase.JOINING
+    joining = queries.takeover_phase(view) is TakeoverPhase.JOINING
     return rolling_restart.grant_lock(view) if joining else None
 
 
@@ -193,7 +193,7 @@ def units_form_quorum(view: View) -> bool:
 def remove_old_member(view: View) -> Steps | None:
     """Leader: remove one old member. Those that are down go first, and the raft leader last."""
     old = queries.old_members(view)
-    if queries.takeover_phase(view) is not Phase.REMOVING or not old:
+    if queries.takeover_phase(view) is not TakeoverPhase.REMOVING or not old:
         return None
     if not units_form_quorum(view) or queries.any_unit_leaving(view):
         return None
@@ -223,7 +223,9 @@ def old_members_form_quorum(view: View) -> bool:
 
 def all_withdraw(view: View) -> bool:
     """Return whether all units are leaving the old cluster."""
-    return queries.takeover_phase(view) is Phase.CANCELLING or not queries.alive_units(view)
+    return queries.takeover_phase(view) is TakeoverPhase.CANCELLING or not queries.alive_units(
+        view
+    )
 
 
 def may_have_member(view: View) -> bool:

@@ -25,7 +25,7 @@ FIRST_DOWNGRADABLE = (3, 6)
 """The first minor version that can convert its data for the previous one."""
 
 
-class Check(msgspec.Struct, frozen=True):
+class UpgradeCheck(msgspec.Struct, frozen=True):
     """The result of one pre-upgrade check.
 
     Attributes:
@@ -67,18 +67,20 @@ def route(view: View) -> tuple[str, ...]:
     return (*(r for r in ahead if versions.minor_of(r) < versions.minor_of(goal)), goal)
 
 
-def run_checks(view: View) -> tuple[Check, ...]:
+def run_checks(view: View) -> tuple[UpgradeCheck, ...]:
     """Return the results of all pre-upgrade checks."""
     return (
-        Check("every unit has received the same new release", _staging_problem(view)),
-        Check("a safe route leads to the new version", _path_problem(view)),
-        Check("all members are healthy voters, and no alarm is armed", _health_problem(view)),
-        Check("no other change to the cluster is in progress", conflicting_change(view)),
+        UpgradeCheck("every unit has received the same new release", _staging_problem(view)),
+        UpgradeCheck("a safe route leads to the new version", _path_problem(view)),
+        UpgradeCheck(
+            "all members are healthy voters, and no alarm is armed", _health_problem(view)
+        ),
+        UpgradeCheck("no other change to the cluster is in progress", conflicting_change(view)),
         *_check_marks(view),
     )
 
 
-def _check_marks(view: View) -> tuple[Check, ...]:
+def _check_marks(view: View) -> tuple[UpgradeCheck, ...]:
     """Return a result if the route needs members to be replaced; see `removal_marks`."""
     marked = removal_marks.marked_members(view, (route(view) or ("",))[-1])
     if not marked:
@@ -86,12 +88,12 @@ def _check_marks(view: View) -> tuple[Check, ...]:
     name = "no member is marked as removed"
     names = wording.join_names([m.name for m in marked])
     if len(queries.voters(view)) > 1:
-        return (Check(name, repair=f"the upgrade first has {names} leave and join again"),)
+        return (UpgradeCheck(name, repair=f"the upgrade first has {names} leave and join again"),)
     problem = (
         f"{names} is marked as removed, and the upgrade cannot replace the only member. "
         f"Run `juju add-unit {view.application}` first"
     )
-    return (Check(name, problem),)
+    return (UpgradeCheck(name, problem),)
 
 
 def upgrade_units(view: View) -> list[Unit]:

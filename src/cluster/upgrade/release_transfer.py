@@ -17,7 +17,11 @@ from cluster.upgrade import preflight, rollout
 def is_known_good(view: View, release: str) -> bool:
     """Return True unless the release is the target of an unfinished or failed upgrade."""
     record = rollout.current_record(view)
-    return record is None or record.phase is upgrade_record.Phase.FINISHED or record.to != release
+    return (
+        record is None
+        or record.phase is upgrade_record.UpgradePhase.FINISHED
+        or record.to != release
+    )
 
 
 def members_release(view: View) -> str:

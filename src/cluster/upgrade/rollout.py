@@ -26,7 +26,7 @@ from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import Service, Unit, View
 from cluster.upgrade import preflight, removal_marks
 
-Phase = upgrade_record.Phase
+Phase = upgrade_record.UpgradePhase
 SETTLE_TIME = 10.0
 """Seconds for which all members must be healthy before the next one switches."""
 START_TIMEOUT = 60.0

@@ -10,7 +10,7 @@ from msgspec import structs
 from backup.admin import backup_table, output
 from backup.catalog import manifest
 from backup.catalog.listing import Listing
-from backup.pitr.recovery_points import RecoveryPoints, Window
+from backup.pitr.recovery_points import RecoveryPoints, RecoveryWindow
 from commands.backups import tables
 from commands.framework import registry
 from commands.framework.host import Host
@@ -69,7 +69,7 @@ def _list_result(host: Host, found: RecoveryPoints, table: str) -> CommandResult
     return CommandResult(table, records, results, "backups")
 
 
-def _window_record(window: Window) -> dict[str, Any]:
+def _window_record(window: RecoveryWindow) -> dict[str, Any]:
     return {
         "cluster-id": f"{window.cluster_id:x}",
         "first-revision": window.first,

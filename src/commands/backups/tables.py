@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from backup.catalog import manifest
-from backup.pitr.history import Change
+from backup.pitr.history import ArchivedChange
 from commands.framework.result import CommandResult
 from etcd.admin import formatting
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def changes_result(
-    changes: Iterable[Change],
+    changes: Iterable[ArchivedChange],
     text: str,
     results: Mapping[str, str],
     summary: Mapping[str, Any],

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from backup.admin.undelete import procedure
-from backup.admin.undelete.plan import Reason
-from backup.admin.undelete.planner import Findings, Terminating
-from backup.admin.undelete.procedure import Outcome, Site
+from backup.admin.undelete.plan import SkipReason
+from backup.admin.undelete.planner import PlanFindings, Terminating
+from backup.admin.undelete.procedure import Site, UndeleteOutcome
 from backup.admin.undelete.selection import Selection
 from backup.catalog import manifest
 from commands.framework import registry
@@ -31,18 +31,18 @@ _MAX_KEY_LENGTH = 500  # characters of a key in a table
 _MAX_NAMESPACES = 5  # the most namespaces that one warning names
 _MAX_OBJECTS = 20  # the most Services or cluster-scoped objects that one warning names
 _EXPLANATIONS = {
-    Reason.EXISTS: "with another value now",
-    Reason.LEASE_EXPIRED: "whose lease has expired",
-    Reason.EXCLUDED: "matching an exclude pattern",
-    Reason.TRANSIENT: "of Kubernetes events or leader elections",
-    Reason.TERMINATING: "that Kubernetes would delete again",
-    Reason.TOO_LARGE: "too large to write. Raise the option max-request-bytes, and try again",
+    SkipReason.EXISTS: "with another value now",
+    SkipReason.LEASE_EXPIRED: "whose lease has expired",
+    SkipReason.EXCLUDED: "matching an exclude pattern",
+    SkipReason.TRANSIENT: "of Kubernetes events or leader elections",
+    SkipReason.TERMINATING: "that Kubernetes would delete again",
+    SkipReason.TOO_LARGE: "too large to write. Raise the option max-request-bytes, and try again",
 }
 
 
 @registry.action("undelete")
 def _undelete(host: ActionHost, time: str = "", **params: Any) -> dict[str, Any]:
-    request = Request(time_text=time, **params)
+    request = UndeleteRequest(time_text=time, **params)
     results = run(site_of(host), request).as_results()
     if not request.confirm:
         selection = " ".join(format_params(request.selection_params()))
@@ -51,7 +51,7 @@ def _undelete(host: ActionHost, time: str = "", **params: Any) -> dict[str, Any]
     return results
 
 
-class Request(msgspec.Struct, frozen=True):
+class UndeleteRequest(msgspec.Struct, frozen=True):
     """The parameters of the command. `actions.yaml` describes them."""
 
     prefix: str = ""
@@ -90,7 +90,7 @@ def site_of(host: Host) -> Site:
     return Site(host.client, host.backups, host.root.path / "backup", host.config.quota)
 
 
-def run(site: Site, request: Request) -> CommandResult:
+def run(site: Site, request: UndeleteRequest) -> CommandResult:
     """Restore deleted keys, or only list them without `confirm`.
 
     The errors are those of `procedure.undelete`.
@@ -141,7 +141,7 @@ def run(site: Site, request: Request) -> CommandResult:
     return CommandResult("\n".join(part for part in parts if part), data, results)
 
 
-def _summary(outcome: Outcome, request: Request, *, truncated: bool) -> str:
+def _summary(outcome: UndeleteOutcome, request: UndeleteRequest, *, truncated: bool) -> str:
     keys = "1 deleted key" if outcome.restored == 1 else f"{outcome.restored} deleted keys"
     verb = ("was" if outcome.restored == 1 else "were") if request.confirm else "would be"
     sentences = [f"{keys} {verb} restored from revision {outcome.revision}"]
@@ -168,7 +168,7 @@ def _summary(outcome: Outcome, request: Request, *, truncated: bool) -> str:
     return ". ".join(sentences)
 
 
-def _warnings(outcome: Outcome, selection: Selection) -> Iterator[str]:
+def _warnings(outcome: UndeleteOutcome, selection: Selection) -> Iterator[str]:
     findings = outcome.findings
     yield from _search_warnings(outcome)
     if not findings.existed:
@@ -203,7 +203,7 @@ def _warnings(outcome: Outcome, selection: Selection) -> Iterator[str]:
         yield outcome.space_problem
 
 
-def _search_warnings(outcome: Outcome) -> Iterator[str]:
+def _search_warnings(outcome: UndeleteOutcome) -> Iterator[str]:
     if outcome.found is None:
         return
     if outcome.found.may_be_stale:
@@ -225,7 +225,7 @@ def _count_keys(count: int) -> str:
     return "1 key" if count == 1 else f"{count} keys"
 
 
-def _side_effect_warnings(findings: Findings) -> Iterator[str]:
+def _side_effect_warnings(findings: PlanFindings) -> Iterator[str]:
     if taken := [f"{c.taken_by} has the {c.address} of {c.service}" for c in findings.conflicts]:
         yield (
             f"Other Services have taken addresses of the Services to restore: {_join(taken)}. "
@@ -250,7 +250,7 @@ def _join(names: Sequence[str]) -> str:
     return ", ".join(map(_shorten, names[:_MAX_OBJECTS])) + more
 
 
-def _first_deletion(findings: Findings, selection: Selection) -> Terminating | None:
+def _first_deletion(findings: PlanFindings, selection: Selection) -> Terminating | None:
     """Return the terminating Kubernetes object to name in a warning, or None if there is none.
 
     Namespaces are preferred. After that, the object whose deletion began earliest is chosen.

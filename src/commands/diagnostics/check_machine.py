@@ -10,7 +10,7 @@ from cluster.analysis.machine_check import Measurements, percentile
 from cluster.model import advisory, generation
 from cluster.model.advisory import Topic
 from commands.framework import registry
-from commands.framework.action_base import ActionHost, RefusedError
+from commands.framework.action_base import ActionError, ActionHost
 from etcd.server import host as etcd_host
 from hook import advisories
 from hook.context.settings import OPTIONS
@@ -91,7 +91,7 @@ def _parse_duration(text: str) -> float:
     except InvalidValueError:
         seconds = 0
     if not 1 <= seconds <= MAX_SECONDS:
-        raise RefusedError(f"duration must be from 1s to {MAX_SECONDS}s. Nothing was measured")
+        raise ActionError(f"duration must be from 1s to {MAX_SECONDS}s. Nothing was measured")
     return seconds
 
 

@@ -111,7 +111,7 @@ def _members() -> str:
 def _endpoints() -> str:
     """Return the status of each endpoint, which needs no quorum."""
     with AdminConfig.read().client() as client:
-        return formatting.Endpoints(client.statuses()).table()
+        return formatting.EndpointStatuses(client.statuses()).table()
 
 
 def _maintenance() -> str:

@@ -39,7 +39,7 @@ class RequestError(errors.Error):
     """A parameter of `usage` is invalid."""
 
 
-class Request(msgspec.Struct, frozen=True):
+class UsageRequest(msgspec.Struct, frozen=True):
     """The parameters of `usage`. `actions.yaml` explains them."""
 
     prefix: str = ""
@@ -76,7 +76,7 @@ class _Database(msgspec.Struct, frozen=True):
 
     found: scan.Scan
     total: PrefixUsage
-    limits: forecast.Limits
+    limits: forecast.SizeLimits
     status: EndpointStatus | None
     growth: trend.Trend | None
     room: Room
@@ -114,13 +114,13 @@ class _Database(msgspec.Struct, frozen=True):
 @registry.shared("usage", "usage PREFIX")
 def _usage(host: Host, **params: Any) -> CommandResult:
     """Show what fills the database, and when it will be full."""
-    return run(host.client, host.root.etcd_dir, Request(**params))
+    return run(host.client, host.root.etcd_dir, UsageRequest(**params))
 
 
 def run(
     connect: Callable[[], contextlib.AbstractContextManager[Client]],
     data_dir: pathlib.Path,
-    request: Request,
+    request: UsageRequest,
 ) -> CommandResult:
     """Describe the database of this unit's member.
 
@@ -141,7 +141,7 @@ def run(
     status = _local_status(connect)
     growth = trend.estimate(status.cluster_id, time.time()) if status else None
     room = space.measure(data_dir, etcd_config.quota())
-    limits = forecast.Limits(room.limit, *etcd_config.auto_compaction())
+    limits = forecast.SizeLimits(room.limit, *etcd_config.auto_compaction())
     database = _Database(found, total, limits, status, growth, room)
 
     rows = [_row(each.label[:_MAX_LABEL], each, database) for each in groups]

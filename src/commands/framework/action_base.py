@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from relations.peer.relation import Peers
 
 
-class RefusedError(errors.Error):
+class ActionError(errors.Error):
     """The request was rejected. The message says why, and what to do."""
 
 
@@ -136,7 +136,7 @@ class ActionHost(msgspec.Struct, dict=True):
         self.log(message)
 
     def require_leader(self) -> None:
-        """Raise RefusedError unless this unit is the Juju leader.
+        """Raise ActionError unless this unit is the Juju leader.
 
         The error message shows the `juju run` command that runs the action on the leader. That
         command includes the parameters, because without them the action could do something else,
@@ -148,11 +148,11 @@ class ActionHost(msgspec.Struct, dict=True):
             given.pop("force", None)
             action = " ".join((self.action, *format_params(given)))
             command = juju_run.command(self.charm.app.name, action)
-            raise RefusedError(f"This must be run on the leader: {command}")
+            raise ActionError(f"This must be run on the leader: {command}")
 
 
 def format_results(results: dict[str, Any]) -> dict[str, Any]:
-    """Return results that Juju accepts and prints safely. Raise RefusedError if too large."""
+    """Return results that Juju accepts and prints safely. Raise ActionError if too large."""
     results = _prevent_wrapping(sanitize_results(results))
     _check_size(results)
     return results
@@ -180,7 +180,7 @@ def _check_size(results: Mapping[str, Any]) -> None:
         if isinstance(value, dict):
             _check_size(cast("dict[str, Any]", value))
         elif (size := len(str(value).encode())) > _MAX_RESULT_BYTES:
-            raise RefusedError(
+            raise ActionError(
                 f"The result {key} is {size >> 10} KiB, more than Juju accepts from an action. "
                 "Request fewer entries, or run `sudo etcd-admin` on the unit, which has no limit"
             )

@@ -20,7 +20,7 @@ _BAR_WIDTHS = (5, 30)
 _DEFAULT_COLUMNS = 80
 
 
-def format_bar(report: progress.Report, columns: int) -> str:
+def format_bar(report: progress.PhaseReport, columns: int) -> str:
     """Return a line that fits the terminal, because a wrapped line cannot be erased."""
     text = untrusted.printable(str(report))
     width = min(columns - 1 - len(f"[] {text}"), _BAR_WIDTHS[1])
@@ -53,7 +53,7 @@ def _is_terminal() -> bool:
     return bool(sys.stderr) and sys.stderr.isatty()
 
 
-def _draw(report: progress.Report) -> None:
+def _draw(report: progress.PhaseReport) -> None:
     columns = os.get_terminal_size(sys.stderr.fileno()).columns or _DEFAULT_COLUMNS
     sys.stderr.write(_CLEAR_LINE + format_bar(report, columns))
     sys.stderr.flush()

@@ -12,7 +12,7 @@ from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import View
 from cluster.upgrade import preflight, rollout
 from commands.framework import registry
-from commands.framework.action_base import ActionHost, RefusedError
+from commands.framework.action_base import ActionError, ActionHost
 from commands.framework.result import CommandResult
 from etcd.admin import formatting, membership
 from hook import run
@@ -34,7 +34,7 @@ def _change_release(host: ActionHost, confirm: bool = False) -> dict[str, Any]:
     local = upgrade.check_v2_store(node, preflight.route(view))
     if node.settings.extra:
         dropped = upgrade.find_dropped_settings(node, preflight.route(view))
-        local.append(preflight.Check("the new release knows all extra-settings", dropped))
+        local.append(preflight.UpgradeCheck("the new release knows all extra-settings", dropped))
     if not confirm:
         return pre_upgrade_check(view, local).as_results()
     upgrade.begin(node, plan_release_change(view, host.action, local))
@@ -52,13 +52,13 @@ def _pause_or_resume(host: ActionHost) -> dict[str, Any]:
     record = host.charm.peers.upgrade()
     paused = host.action == "pause-upgrade"
     if record is None or not record.is_running_on(host.charm.peers.generation()):
-        raise RefusedError("No upgrade or downgrade is in progress. Nothing was changed")
+        raise ActionError("No upgrade or downgrade is in progress. Nothing was changed")
     host.charm.peers.set_upgrade(structs.replace(record, paused=paused))
     fast_path.reconcile_soon(host.node)
     return {"upgrade": "paused" if paused else "goes on"}
 
 
-def pre_upgrade_check(view: View, local: Sequence[preflight.Check] = ()) -> CommandResult:
+def pre_upgrade_check(view: View, local: Sequence[preflight.UpgradeCheck] = ()) -> CommandResult:
     """Check whether all units can go through the route to the new etcd release.
 
     `local` has the results of checks that need this machine as well as the view.
@@ -86,7 +86,9 @@ def pre_upgrade_check(view: View, local: Sequence[preflight.Check] = ()) -> Comm
     return CommandResult("\n".join([table, *notes]), data, results, "gates")
 
 
-def plan_release_change(view: View, verb: str, local: Sequence[preflight.Check] = ()) -> Upgrade:
+def plan_release_change(
+    view: View, verb: str, local: Sequence[preflight.UpgradeCheck] = ()
+) -> Upgrade:
     """Return the record that starts an upgrade or a downgrade along the route.
 
     `verb` is the operator's choice, `upgrade` or `downgrade`. For `local`, see

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from cluster.analysis import data_gate, wording
 from cluster.model.generation import member_name
 from cluster.rules import outdated_record
-from commands.framework.action_base import RefusedError
+from commands.framework.action_base import ActionError
 from hook.reconcile import served_data
 from values import juju_run
 
@@ -38,7 +38,7 @@ def run(host: ActionHost, unit: str, *, confirm: bool) -> dict[str, Any]:
     node = host.node
     command = juju_run.command(host.application, "recover")
     if unit:
-        raise RefusedError(
+        raise ActionError(
             "Juju's records are older than etcd's data, so no unit can be chosen yet. Nothing was "
             f"changed. Run `{command}` without unit"
         )
@@ -53,7 +53,7 @@ def run(host: ActionHost, unit: str, *, confirm: bool) -> dict[str, Any]:
         return {"disks": disks, "message": message, "run": f"{command} confirm=true"}
     host.charm.reconcile(node, recover=node.unit)
     if node.peers.generation() == before:
-        raise RefusedError(
+        raise ActionError(
             "Juju's records were not updated. See juju status for the cause, then try again"
         )
     return {"message": "Juju's records now name the newest data. Follow the rest in juju status"}

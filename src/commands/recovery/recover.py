@@ -12,7 +12,7 @@ import errors
 from backup.restore import firewall
 from cluster.model.view import DiskFacts
 from commands.framework import registry
-from commands.framework.action_base import ActionHost, RefusedError
+from commands.framework.action_base import ActionError, ActionHost
 from commands.recovery import follow_disks, newer_backups, recover_preview
 from hook.context.unit import Node
 from values import juju_run
@@ -66,7 +66,7 @@ def _recover(host: ActionHost, unit: str, confirm: bool) -> dict[str, Any]:
 
 
 def _find_survivors(node: Node) -> _Survivors:
-    """Return the data that a recovery can start from. Raise `RefusedError` if there is none."""
+    """Return the data that a recovery can start from. Raise `ActionError` if there is none."""
     committed = node.peers.generation()
 
     def is_current(token: str | None) -> bool:
@@ -80,7 +80,7 @@ def _find_survivors(node: Node) -> _Survivors:
         disks[node.unit] = own.facts
     unreported = [u.name for u in units if u.name not in disks] if committed else []
     if not disks:
-        raise RefusedError(recover_preview.describe_missing_data(node.application, unreported))
+        raise ActionError(recover_preview.describe_missing_data(node.application, unreported))
 
     broken = {u.name for u in units if u.broken}
     # A unit's report stays in its databag after its machine has died.
@@ -90,13 +90,13 @@ def _find_survivors(node: Node) -> _Survivors:
 
 
 def _parse_choice(survivors: _Survivors, typed: str) -> str:
-    """Return the unit that the operator has named. Raise `RefusedError` if it has no data."""
+    """Return the unit that the operator has named. Raise `ActionError` if it has no data."""
     # Accept a member name (`etcd-0`) as well as a unit name (`etcd/0`), because the action's
     # result lists each unit's data under its member name.
     unit = re.sub(r"-([0-9]+)$", r"/\1", typed.strip().lower())
     if unit not in survivors.disks:
         choices = ", ".join(sorted(survivors.disks))
-        raise RefusedError(f"{unit} has no data to recover from. Choose one of {choices}")
+        raise ActionError(f"{unit} has no data to recover from. Choose one of {choices}")
     return unit
 
 
@@ -110,11 +110,11 @@ def _choose_newest(survivors: _Survivors) -> str:
 
 
 def _check_none_is_newer(node: Node, survivors: _Survivors, chosen: str) -> None:
-    """Raise `RefusedError` if a unit that is down has newer usable data than the chosen unit."""
+    """Raise `ActionError` if a unit that is down has newer usable data than the chosen unit."""
     disks = survivors.disks
     if any(disks[unit] > disks[chosen] for unit in survivors.down - survivors.broken):
         down = recover_preview.describe_down(sorted(survivors.down))
-        raise RefusedError(
+        raise ActionError(
             f"{down}. It has newer data than {chosen}. Nothing was changed. For the choices, run "
             f"{juju_run.quoted(node.unit, 'recover')}"
         )
@@ -150,19 +150,19 @@ def _preview(host: ActionHost, chosen: str, disk: DiskFacts, loss: str) -> dict[
 
 
 def _start(host: ActionHost, chosen: str) -> None:
-    """Have the planner propose the recovery. Raise `RefusedError` if it does not."""
+    """Have the planner propose the recovery. Raise `ActionError` if it does not."""
     node = host.node
     host.charm.reconcile(node, recover=chosen)
     if node.peers.proposal() is None:  # Quorum is back, or another step was more urgent.
         _check_no_quorum(node, quick=True)
-        raise RefusedError(
+        raise ActionError(
             f"The recovery from {chosen} did not start. See juju status for the cause, then "
             "try again"
         )
 
 
 def _check_no_quorum(node: Node, *, quick: bool) -> None:
-    """Raise `RefusedError` if the cluster serves a linearizable read."""
+    """Raise `ActionError` if the cluster serves a linearizable read."""
     try:
         with node.client() as client:
             if quick:
@@ -170,4 +170,4 @@ def _check_no_quorum(node: Node, *, quick: bool) -> None:
             client.health()
     except errors.EtcdError:
         return
-    raise RefusedError(_HAS_QUORUM)
+    raise ActionError(_HAS_QUORUM)

@@ -16,9 +16,9 @@ from backup.restore import firewall, peer_transfer
 from cluster.model.generation import RemoteBackup, SharedFile, UnitSnapshot
 from cluster.modes import table
 from commands.framework import parameters, registry
-from commands.framework.action_base import ActionHost, CharmInterface, RefusedError
+from commands.framework.action_base import ActionError, ActionHost, CharmInterface
 from commands.recovery import restore_params, restore_source
-from commands.recovery.restore_source import Source
+from commands.recovery.restore_source import RestoreSource
 from etcd.offline import snapshot
 from etcd.storage import bbolt
 from hook.access import record as access_record
@@ -98,7 +98,7 @@ def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:
     ):
         source = _keep_authentication(node, found)
         if params.get(admin_command.CONFIRMED_KEY, source.fingerprint) != source.fingerprint:
-            raise RefusedError(
+            raise ActionError(
                 "the data to restore has changed since you confirmed it. Nothing was changed. Try "
                 "again"
             )
@@ -113,7 +113,7 @@ def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:
         # The test is indirect, so it does not prevent a restore, which is safe to attempt.
         blocked = _describe_firewall(proposal)
         if blocked and params.get("dry-run"):
-            raise RefusedError(f"The dry run found that {blocked}. Nothing was changed")
+            raise ActionError(f"The dry run found that {blocked}. Nothing was changed")
         warnings = (blocked, lost, *source.warnings, authentication_warning(node, source.detail))
         warning = "; ".join(filter(None, warnings))
         if params.get("dry-run") or params.get(admin_command.PREVIEW_KEY):
@@ -142,7 +142,7 @@ def _check_not_replaced(charm: CharmInterface, node: Node) -> None:
     if label := orders.find(charm.build_backups(node), record)[0]:
         charm.peers.set_role_record(record.replace(label))
         fast_path.reconcile_soon(node)
-        raise RefusedError(table.describe_refusal("restore", node.mode, node.application))
+        raise ActionError(table.describe_refusal("restore", node.mode, node.application))
 
 
 def _describe_firewall(proposal: Generation) -> str:
@@ -159,7 +159,7 @@ def _describe_firewall(proposal: Generation) -> str:
     )
 
 
-def _keep_authentication(node: Node, source: Source) -> Source:
+def _keep_authentication(node: Node, source: RestoreSource) -> RestoreSource:
     """Return the source, changed so that authentication stays on if the charm manages it.
 
     If authentication were turned on only after the restore, every client could access all keys
@@ -177,7 +177,9 @@ def _keep_authentication(node: Node, source: Source) -> Source:
     return structs.replace(source, detail=detail, notes=(*source.notes, _AUTH_KEPT))
 
 
-def _results(source: Source, proposal: Generation, warning: str, state: str) -> dict[str, str]:
+def _results(
+    source: RestoreSource, proposal: Generation, warning: str, state: str
+) -> dict[str, str]:
     detail = source.detail
     high = proposal.detail.first_revision
     backup = detail if isinstance(detail, RemoteBackup) else None

@@ -13,7 +13,7 @@ from backup.admin import latest
 from backup.catalog import listing
 from backup.local.store import ID_PREFIX
 from cluster.model.generation import PointInTime, UnitSnapshot
-from commands.framework.action_base import CharmInterface, RefusedError
+from commands.framework.action_base import ActionError, CharmInterface
 from commands.recovery import snapshot_checks
 from hook.backups.sources import RestoreSources
 from hook.lifecycle import install
@@ -37,7 +37,7 @@ _NO_HASH = (
 _NO_KEYS = "the snapshot holds no keys. Keys written with the etcd 2 API are never in a snapshot"
 
 
-class Source(msgspec.Struct, frozen=True):
+class RestoreSource(msgspec.Struct, frozen=True):
     """The backup, point in time or file that will be restored.
 
     Attributes:
@@ -66,23 +66,25 @@ class Source(msgspec.Struct, frozen=True):
 
 
 @contextlib.contextmanager
-def open_source(charm: CharmInterface, node: Node, params: Mapping[str, Any]) -> Generator[Source]:
+def open_source(
+    charm: CharmInterface, node: Node, params: Mapping[str, Any]
+) -> Generator[RestoreSource]:
     """Yield the backup, point in time or file to restore."""
     given = [key for key in _SOURCES if params.get(key)]
     if len(given) > 1:
-        raise RefusedError(f"{' and '.join(given)} cannot be combined. Give only one of them")
+        raise ActionError(f"{' and '.join(given)} cannot be combined. Give only one of them")
     if given and given != ["path"]:
         yield _stored_source(charm, node, params)
         return
     path = params.get("path") or install.fetch_resource(charm.model, "snapshot")
     if not path:
-        raise RefusedError(
+        raise ActionError(
             "There is nothing to restore. For the newest backed-up data, give time=latest. "
             "Otherwise give path=, backup-id=, time= or revision=, or attach the snapshot resource"
         )
     allowed = params["allow-missing-hash"]
     with local_file.verified_file(node, str(path), allow_missing_hash=allowed) as file:
-        yield Source(
+        yield RestoreSource(
             propose.file_detail(node, str(path), file.info),
             _file_notes(file, params),
             file.copy.path if file.copy.unpacked else None,
@@ -90,7 +92,7 @@ def open_source(charm: CharmInterface, node: Node, params: Mapping[str, Any]) ->
         )
 
 
-def _stored_source(charm: CharmInterface, node: Node, params: Mapping[str, Any]) -> Source:
+def _stored_source(charm: CharmInterface, node: Node, params: Mapping[str, Any]) -> RestoreSource:
     """Return the backup or the point in time that the parameters name."""
     sources = RestoreSources(charm.build_backups(node))
     cluster_name = params.get("cluster-name", "")
@@ -98,12 +100,16 @@ def _stored_source(charm: CharmInterface, node: Node, params: Mapping[str, Any])
         source = _backup_source(sources, params["backup-id"], cluster_name)
     elif latest.is_named(params.get("time")):
         detail, note, warnings = sources.select_latest(cluster_name)
-        source = Source(detail, (note, sources.ownership_note(detail)), warnings=tuple(warnings))
+        source = RestoreSource(
+            detail, (note, sources.ownership_note(detail)), warnings=tuple(warnings)
+        )
     else:
         detail, note, warnings = sources.select_point_in_time(
             params.get("revision", 0), params.get("time", ""), cluster_name
         )
-        source = Source(detail, (note, sources.ownership_note(detail)), warnings=tuple(warnings))
+        source = RestoreSource(
+            detail, (note, sources.ownership_note(detail)), warnings=tuple(warnings)
+        )
     space_checks.check_quota(node, source.detail.size)
     if isinstance(source.detail, UnitSnapshot):
         chosen = listing.is_alias(str(params.get("backup-id") or params.get("time")))
@@ -111,7 +117,9 @@ def _stored_source(charm: CharmInterface, node: Node, params: Mapping[str, Any])
     return source
 
 
-def _check_local(node: Node, source: Source, detail: UnitSnapshot, *, explicit: bool) -> Source:
+def _check_local(
+    node: Node, source: RestoreSource, detail: UnitSnapshot, *, explicit: bool
+) -> RestoreSource:
     """Return a local snapshot's source, checked and with the URL at which it will be served."""
     warnings = snapshot_checks.check_snapshot(node, detail, explicit=explicit)
     unchecked = f"the file is on {detail.unit}, and is checked only when the restore prepares it"
@@ -123,7 +131,7 @@ def _check_local(node: Node, source: Source, detail: UnitSnapshot, *, explicit: 
     )
 
 
-def _backup_source(sources: RestoreSources, wanted: str, cluster_name: str) -> Source:
+def _backup_source(sources: RestoreSources, wanted: str, cluster_name: str) -> RestoreSource:
     """Return a plain backup, with a note on the later revisions that it leaves out."""
     detail, left_out = sources.select_backup(wanted, cluster_name)
     later = left_out.revisions
@@ -132,7 +140,7 @@ def _backup_source(sources: RestoreSources, wanted: str, cluster_name: str) -> S
         "" if later is None else f"{later} later revisions are left out",
         sources.ownership_note(detail),
     )
-    return Source(detail, notes, warnings=left_out.warnings, left_out=later)
+    return RestoreSource(detail, notes, warnings=left_out.warnings, left_out=later)
 
 
 def _file_notes(file: VerifiedFile, params: Mapping[str, Any]) -> tuple[str, ...]:

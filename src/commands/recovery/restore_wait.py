@@ -11,7 +11,7 @@ import time
 
 import errors
 from etcd.server import service
-from hook.lifecycle.admin_command import AdminConfig, Progress
+from hook.lifecycle.admin_command import AdminConfig, RestoreProgress
 
 _POLL = 1.0  # seconds
 
@@ -24,7 +24,7 @@ class WaitTimeoutError(errors.Error):
     """The restore has no outcome yet. It continues."""
 
 
-def is_confirmed(progress: Progress, number: int) -> bool:
+def is_confirmed(progress: RestoreProgress, number: int) -> bool:
     """Return whether a restore is confirmed as healthy, or False while it is in progress.
 
     `number` is the number of the generation (the new cluster) that the restore creates.

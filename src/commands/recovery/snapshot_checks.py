@@ -9,7 +9,7 @@ import errors
 from backup import create
 from backup.restore import fetch, firewall
 from cluster.access.model import CHARM_PREFIX
-from commands.framework.action_base import RefusedError
+from commands.framework.action_base import ActionError
 from etcd.changelog import events, replay
 from etcd.storage import bbolt
 from values import juju_run
@@ -39,7 +39,7 @@ def check_snapshot(node: Node, detail: UnitSnapshot, *, explicit: bool) -> list[
         if _has_client_keys(fetch.fetch(detail, folder).path):
             return []
     if not explicit and _may_have_keys(node):
-        raise RefusedError(
+        raise ActionError(
             f"The snapshot {detail.id} holds no keys, so restoring it would empty the cluster. "
             f"Nothing was changed. Run {juju_run.quoted(node.application, 'list-backups')}, and "
             "give the ID of the snapshot that you want as backup-id"
@@ -50,7 +50,7 @@ def check_snapshot(node: Node, detail: UnitSnapshot, *, explicit: bool) -> list[
 def _check_unit_is_up(node: Node, detail: UnitSnapshot) -> None:
     url = next(unit.peer_url for unit in node.peers.units() if unit.name == detail.unit)
     if not firewall.is_machine_up(url or ""):
-        raise RefusedError(
+        raise ActionError(
             f"The snapshot {detail.id} is on {detail.unit}, whose machine cannot be reached. "
             "Nothing was changed. Start that machine, or choose another unit's snapshot from "
             "list-backups"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from commands.framework import registry
-from commands.framework.action_base import ActionHost, RefusedError
+from commands.framework.action_base import ActionError, ActionHost
 from hook.reconcile import fast_path
 from hook.standby import export as exports
 from hook.standby import publishing
@@ -23,9 +23,9 @@ def _export_credentials(host: ActionHost) -> dict[str, Any]:
     backups = host.charm.build_backups(host.node)
     settings = node.settings
     if backups.refusal:
-        raise RefusedError(f"Nothing was exported, because {backups.refusal}")
+        raise ActionError(f"Nothing was exported, because {backups.refusal}")
     if not (settings.archive and settings.archive_interval and settings.backup_interval):
-        raise RefusedError(
+        raise ActionError(
             "A standby needs scheduled backups and the archive. Nothing was exported. Check "
             f"backup-interval, and run `juju config {node.application} archive=true`"
         )

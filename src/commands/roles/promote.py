@@ -23,7 +23,7 @@ from cluster.model import rotation_record
 from cluster.model.role_record import Order
 from cluster.modes import promotion
 from commands.framework import registry
-from commands.framework.action_base import ActionHost, RefusedError
+from commands.framework.action_base import ActionError, ActionHost
 from etcd.offline import snapshot
 from etcd.storage import bbolt
 from hook.certificates import operator_clients
@@ -37,8 +37,8 @@ from values import juju_run
 if TYPE_CHECKING:
     import pathlib
 
-    from backup.standby.mirror import Point
-    from backup.standby.survey import Survey
+    from backup.standby.mirror import MirrorPoint
+    from backup.standby.survey import PrimarySurvey
     from cluster.model.generation import Generation
     from hook.context.unit import Node
     from relations.peer.relation import Peers
@@ -69,7 +69,7 @@ class _Preview(msgspec.Struct, frozen=True):
         order: the order on the remote, if any.
     """
 
-    point: Point
+    point: MirrorPoint
     highest_revision: int
     obstacles: list[str]
     warnings: list[str]
@@ -94,7 +94,7 @@ def _promote(host: ActionHost, confirm: bool, force: bool, rehearsal: bool) -> d
             preview.warnings.append(follower.mirror.check_leases(preview.point))
             return _preview_results(node.application, preview, rehearsal=rehearsal)
         if preview.obstacles and not force:
-            raise RefusedError(
+            raise ActionError(
                 f"Not promoted: {'; '.join(preview.obstacles)}. Nothing was changed. {_OVERRIDE}"
             )
         path = follower.mirror.path / "promoted.snapshot"
@@ -146,7 +146,7 @@ def _preview(follower: Follower, peers: Peers, *, rehearsal: bool) -> _Preview:
         obstacles.append(f"the remote cannot be read, so it may hold newer writes: {error}")
     if (point := follower.mirror.point()) is None:
         why = "; ".join(obstacles) or status.problem(time.time()) or "see juju status"
-        raise RefusedError(f"This unit has no verified backup yet: {why}. Nothing was changed")
+        raise ActionError(f"This unit has no verified backup yet: {why}. Nothing was changed")
     warnings = [_USERS_CHANGED] if follower.mirror.auth_state(point)[1] else []
     highest = max(point.revision, point.base.highest_revision)
     seen_at = status.primary_seen_at
@@ -172,11 +172,11 @@ def _preview(follower: Follower, peers: Peers, *, rehearsal: bool) -> _Preview:
     return _Preview(point, highest, obstacles, warnings, survey and survey.order)
 
 
-def _catch_up(follower: Follower, survey: Survey) -> None:
+def _catch_up(follower: Follower, survey: PrimarySurvey) -> None:
     """Fetch the newest changes, and a newer backup only if the changes are not enough."""
     follower.fetch_changes(survey)
     if wanted := survey.wanted_backup(follower.mirror.point(), (), only_needed=True):
-        # If the backup is damaged, `Survey.shortfall` reports what is lost without it.
+        # If the backup is damaged, `PrimarySurvey.shortfall` reports what is lost without it.
         with contextlib.suppress(RemoteError, errors.EtcdError):
             follower.fetch_backup(wanted)
         follower.fetch_changes(survey)

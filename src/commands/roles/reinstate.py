@@ -13,7 +13,7 @@ from backup.remote.error_map import RemoteError
 from backup.standby import successor
 from cluster.modes import promotion
 from commands.framework import registry
-from commands.framework.action_base import ActionHost, RefusedError
+from commands.framework.action_base import ActionError, ActionHost
 from hook.reconcile import fast_path
 from values import juju_run
 
@@ -31,7 +31,7 @@ _WARNING = (
 _OVERRIDE = "The parameter force skips this check, but can leave two clusters serving"
 
 
-class Findings(msgspec.Struct):
+class Objections(msgspec.Struct):
     """The reasons to refuse unless the operator forces the action, and further warnings."""
 
     obstacles: list[str] = msgspec.field(default_factory=list[str])
@@ -44,7 +44,7 @@ def _reinstate(host: ActionHost, confirm: bool, force: bool) -> dict[str, str]:
     peers = host.charm.peers
     labels = host.mode.orders
     results = {"overrules": "\n".join(labels)}
-    found = Findings()
+    found = Objections()
     if not (confirm and force):  # A remote that hangs must not hold up a forced action.
         found = _check_remotes(host, labels)
         results["obstacles"] = "\n".join(found.obstacles) or "none"
@@ -55,7 +55,7 @@ def _reinstate(host: ActionHost, confirm: bool, force: bool) -> dict[str, str]:
         command = juju_run.command(host.application, "reinstate confirm=true")
         return results | {"message": "nothing was changed", "run": command}
     if found.obstacles:
-        raise RefusedError(
+        raise ActionError(
             f"Nothing was changed, because {'; '.join(found.obstacles)}. {_OVERRIDE}"
         )
     peers.set_role_record(peers.role_record().reinstate(labels))
@@ -64,11 +64,11 @@ def _reinstate(host: ActionHost, confirm: bool, force: bool) -> dict[str, str]:
     return results | {"message": "The members start on their old data, unless the charm is paused"}
 
 
-def _check_remotes(host: ActionHost, labels: Sequence[str]) -> Findings:
+def _check_remotes(host: ActionHost, labels: Sequence[str]) -> Objections:
     peers = host.charm.peers
     backups = host.charm.build_backups(host.node)
     if backups.refusal:
-        return Findings([f"the promoted application cannot be checked: {backups.refusal}"])
+        return Objections([f"the promoted application cannot be checked: {backups.refusal}"])
     remotes = [each for each in (backups.remote(), backups.secondary_remote()) if each]
     orders = [each for each in map(promotion.parse_label, labels) if each]
     with peers.tracking_leadership():
@@ -77,16 +77,16 @@ def _check_remotes(host: ActionHost, labels: Sequence[str]) -> Findings:
 
 def check_successors(
     remotes: Sequence[Remote], orders: Sequence[Order], own: Claimant, now: float
-) -> Findings:
+) -> Objections:
     """Return what the remotes show of the applications that gave these orders.
 
     Any standby that has replaced such an application, as in a fail-back, is checked too.
     """
-    found = Findings()
+    found = Objections()
     queue = list(orders)
     for order in queue:
         name = f"the promoted application {order.application} in model {order.model}"
-        activity: list[successor.Activity] = []
+        activity: list[successor.SuccessorActivity] = []
         for remote in remotes:
             try:
                 activity += successor.find_activity(remote, order, own)

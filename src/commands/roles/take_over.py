@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Any
 
 from cluster.analysis import queries, wording
 from cluster.model import versions
-from cluster.model.takeover_record import Phase, Takeover
+from cluster.model.takeover_record import Takeover, TakeoverPhase
 from cluster.takeover import requests, rules
-from cluster.takeover.preconditions import Check
+from cluster.takeover.preconditions import Precondition
 from commands.backups import snapshot
 from commands.framework import registry, saved_files
-from commands.framework.action_base import ActionHost, RefusedError
+from commands.framework.action_base import ActionError, ActionHost
 from etcd.admin import formatting, old_cluster
 from etcd.client.api import Client
 from hook import run
@@ -44,14 +44,16 @@ def _take_over(host: ActionHost, confirm: bool, target: str) -> dict[str, Any]:
     node, view, certs = _observe(host)
     _refuse_if(requests.start_obstacle(view))
     if not view.ready:
-        raise RefusedError(f"{node.unit} is not ready yet. See `juju status`")
+        raise ActionError(f"{node.unit} is not ready yet. See `juju status`")
     old_ca = certs.keyring.old_ca
     old, checks = takeover.examine(node, view.etcd, view.releases, old_ca.problem)
     others = {k: v for k, v in requests.unit_problems(view).items() if k != node.unit}
     if others and all(check.ok for check in checks):
-        checks.append(Check("units", False, "; ".join(f"{k}: {v}" for k, v in others.items())))
+        checks.append(
+            Precondition("units", False, "; ".join(f"{k}: {v}" for k, v in others.items()))
+        )
     if node.settings.problem:
-        checks.append(Check("options", False, node.settings.problem))
+        checks.append(Precondition("options", False, node.settings.problem))
     failed = [check.message for check in checks if not check.ok]
     results: dict[str, Any] = _describe_old_cluster(old) if old else {}
     results["checks"] = {c.name: f"{'ok' if c.ok else 'FAILED'}: {c.message}" for c in checks}
@@ -65,7 +67,7 @@ def _take_over(host: ActionHost, confirm: bool, target: str) -> dict[str, Any]:
         command = juju_run.command(node.application, "take-over confirm=true")
         return results | {"message": _describe_risk(old, view.planned), "run": command}
     if failed or old is None:
-        raise RefusedError(f"The takeover was not started. {'. '.join(failed)}")
+        raise ActionError(f"The takeover was not started. {'. '.join(failed)}")
     # A snapshot makes its member keep old pages, so spare the raft leader.
     order = [m.client_urls[0] for m in sorted(old.members, key=lambda m: m.id == old.leader)]
     with node.peers.tracking_leadership():
@@ -73,7 +75,7 @@ def _take_over(host: ActionHost, confirm: bool, target: str) -> dict[str, Any]:
     node.peers.set_old_cas(old_ca.client_ca, old_ca.peer_ca)
     # With these to fall back on, an invalid option cannot keep a member from leaving.
     config_rollout.record_agreed(node)
-    record = Takeover(Phase.JOINING, old.cluster_id, versions.dotted(old.minors[0]), ())
+    record = Takeover(TakeoverPhase.JOINING, old.cluster_id, versions.dotted(old.minors[0]), ())
     _commit(node, requests.started(view, rules.with_old_members(record, old.members)))
     return results | {
         "snapshot": {"path": str(saved.path), "revision": str(saved.revision)},
@@ -119,7 +121,7 @@ def _finish(host: ActionHost, confirm: bool, force: bool, drop_old_ca: bool) -> 
     old = queries.old_members(view)
     phase = queries.takeover_phase(view)
     gone = view.etcd.members is not None and not old
-    if gone and phase in (Phase.JOINING, Phase.REMOVING, Phase.SWITCHING):
+    if gone and phase in (TakeoverPhase.JOINING, TakeoverPhase.REMOVING, TakeoverPhase.SWITCHING):
         node.schedule_reconcile_exactly(0)
         return {"message": "The old members have left, so the takeover finishes by itself"}
     if phase is None and ("take-over" in view.mode.done or node.peers.old_cas()[0]):
@@ -138,7 +140,7 @@ def _finish(host: ActionHost, confirm: bool, force: bool, drop_old_ca: bool) -> 
             "cannot be cancelled",
             "run": juju_run.command(node.application, "finish-take-over confirm=true"),
         }
-    _commit_phase(node, view, Phase.REMOVING)
+    _commit_phase(node, view, TakeoverPhase.REMOVING)
     when = "will be removed after the pause" if view.mode.paused else "are being removed"
     return results | {"message": f"The old members {when}. Follow it in juju status"}
 
@@ -146,9 +148,9 @@ def _finish(host: ActionHost, confirm: bool, force: bool, drop_old_ca: bool) -> 
 def _drop_old_ca(node: Node, *, confirm: bool) -> dict[str, Any]:
     record = node.peers.generation()
     if record is not None and record.takeover is not None:
-        raise RefusedError("The takeover must be finished first. Nothing was changed")
+        raise ActionError("The takeover must be finished first. Nothing was changed")
     if not node.peers.old_cas()[0]:
-        raise RefusedError("The cluster trusts no CA from a takeover. Nothing was changed")
+        raise ActionError("The cluster trusts no CA from a takeover. Nothing was changed")
     effect = "reject clients of the old CA, and stop presenting certificates from it"
     if not confirm:
         command = juju_run.command(node.application, "finish-take-over drop-old-ca=true")
@@ -170,7 +172,7 @@ def _cancel(host: ActionHost, confirm: bool, force: bool) -> dict[str, Any]:
     if not confirm:
         command = juju_run.command(node.application, "cancel-take-over confirm=true")
         return results | {"message": "Nothing was changed yet", "run": command}
-    _commit_phase(node, view, Phase.CANCELLING)
+    _commit_phase(node, view, TakeoverPhase.CANCELLING)
     return results | {"message": "The units are leaving the cluster. Follow it in juju status"}
 
 
@@ -180,7 +182,7 @@ def _check_clients(
     """Return a table of the clients' activity on members that are about to be removed.
 
     Raises:
-        RefusedError: `refuse` is set, and a member still has clients.
+        ActionError: `refuse` is set, and a member still has clients.
     """
     if not members:
         return {}
@@ -190,12 +192,12 @@ def _check_clients(
     used = [name for name, a in seen if a and (a.writes if writes_only else a.has_clients)]
     unknown = [m.name for m in members if m.healthy and m.id not in activity]
     if refuse and used:
-        raise RefusedError(
+        raise ActionError(
             f"Clients still use {wording.join_names(used)}. Nothing was changed. Move those "
             f"clients first. {_OVERRIDE}"
         )
     if refuse and unknown:
-        raise RefusedError(
+        raise ActionError(
             f"The metrics of {wording.join_names(unknown)} cannot be read, so it may still have "
             f"clients. Nothing was changed. Try again. {_OVERRIDE}"
         )
@@ -209,17 +211,17 @@ def _check_clients(
     return {"clients": formatting.format_table(columns, rows), "in-use": in_use}
 
 
-def _observe(host: ActionHost) -> tuple[Node, View, run.Certificates]:
+def _observe(host: ActionHost) -> tuple[Node, View, run.CertificateUpdate]:
     host.require_leader()
     return run.observe(host.charm, host.node)
 
 
 def _refuse_if(obstacle: str) -> None:
     if obstacle:
-        raise RefusedError(obstacle)
+        raise ActionError(obstacle)
 
 
-def _commit_phase(node: Node, view: View, phase: Phase) -> None:
+def _commit_phase(node: Node, view: View, phase: TakeoverPhase) -> None:
     assert view.generation is not None  # noqa: S101 - the caller has found a takeover
     _commit(node, rules.with_phase(view.generation, phase))
 

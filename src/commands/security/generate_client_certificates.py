@@ -11,7 +11,7 @@ from backup.standby import updates
 from backup.standby.mirror import Mirror
 from cluster.model.mode import Stage
 from commands.framework import registry
-from commands.framework.action_base import ActionHost, RefusedError
+from commands.framework.action_base import ActionError, ActionHost
 from hook.access import operator_users
 from hook.backups.manager import EXPORT_KEY
 from hook.certificates import manager as certificate_manager
@@ -54,7 +54,7 @@ def generate_client_certificates(
     _check_name_is_string(node.unit, host.given)
     if metrics:
         if prefix or read_only or json_gateway:
-            raise RefusedError(
+            raise ActionError(
                 "A certificate for metrics has no access to keys, so it takes no prefix, "
                 "read-only or json-gateway. No certificate was issued"
             )

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from cluster.ca import rotation
 from cluster.model import rotation_record
 from commands.framework import registry
-from commands.framework.action_base import ActionHost, RefusedError
+from commands.framework.action_base import ActionError, ActionHost
 from hook.backups.manager import EXPORT_KEY
 from hook.certificates import operator_clients, trust_state
 from hook.context.unit import Node
@@ -27,7 +27,7 @@ def _rotate_ca(host: ActionHost, domain: str, confirm: bool) -> dict[str, Any]:
     host.require_leader()
     node = host.node
     if problem := blocking_reason(node.peers, domain):
-        raise RefusedError(f"{problem}. Nothing was changed")
+        raise ActionError(f"{problem}. Nothing was changed")
     planned = describe_rotation(node, domain)
     if domain == rotation_record.CLIENT and (remote := host.charm.db.cross_model_relation_ids):
         planned["warning"] = cross_model_warning(remote)

@@ -15,7 +15,7 @@ from cluster.analysis import absence
 from cluster.maintenance import blocking, policy
 from cluster.model.view import Member
 from etcd.admin import blocking_calls, defrag_request, lease_locks, membership
-from etcd.admin.defrag_request import Stage
+from etcd.admin.defrag_request import DefragStage
 from etcd.client import metrics
 from etcd.client.api import Client
 from etcd.faults import stall
@@ -229,9 +229,9 @@ def _defragment_member(
         # The member restarts, copies its database, and catches up.
         timeout = 3 * estimate_timeout(status.db_size)
         stage, reason = defrag_request.send(client, member.id, timeout)
-        if stage is Stage.FAILED:
+        if stage is DefragStage.FAILED:
             _abort(f"{member.name} could not be defragmented: {reason}", done)
-        if stage is Stage.DONE:
+        if stage is DefragStage.DONE:
             after = await_reads(client, url)
             return DefragResult(member, status.db_size, after, time.monotonic() - began)
         _check_members(client, client.observe(), set(), done)

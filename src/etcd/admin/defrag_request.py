@@ -1,7 +1,7 @@
 """Lets the `defrag` action ask a member's own keeper to hide and defragment that member.
 
 Juju passes on no relation data during an action, so the request is a key in etcd. Its value is a
-`Stage`, followed by a reason if there is one. Its lease removes it if the action dies.
+`DefragStage`, followed by a reason if there is one. Its lease removes it if the action dies.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _TTL = 60  # seconds
 _POLL_INTERVAL = 0.5  # seconds
 
 
-class Stage(enum.Enum):
+class DefragStage(enum.Enum):
     """The progress of a request. Units with different charm revisions share these values."""
 
     REQUESTED = "requested"
@@ -37,7 +37,7 @@ def _key(member_id: int) -> str:
     return f"{CHARM_PREFIX}defrag/{member_id:x}"
 
 
-def send(client: Client, member_id: int, timeout: float) -> tuple[Stage, str]:
+def send(client: Client, member_id: int, timeout: float) -> tuple[DefragStage, str]:
     """Send a request and wait for its outcome. Return DONE, DECLINED or FAILED, and the reason.
 
     Raises:
@@ -46,29 +46,29 @@ def send(client: Client, member_id: int, timeout: float) -> tuple[Stage, str]:
     lease = client.grant(_TTL)
     began = time.monotonic()
     try:
-        client.put(_key(member_id), Stage.REQUESTED.value, lease)
+        client.put(_key(member_id), DefragStage.REQUESTED.value, lease)
         while (waited := time.monotonic() - began) < timeout:
             time.sleep(_POLL_INTERVAL)
             with contextlib.suppress(errors.EtcdError):  # The member is restarting.
                 client.keep_alive(lease)
                 if outcome := _read_outcome(client, _key(member_id), waited):
                     return outcome
-        return Stage.FAILED, f"its etcd-keeper reported no result within {timeout:.0f} s"
+        return DefragStage.FAILED, f"its etcd-keeper reported no result within {timeout:.0f} s"
     finally:
         with contextlib.suppress(errors.EtcdError):
             client.revoke(lease)
 
 
-def _read_outcome(client: Client, key: str, waited: float) -> tuple[Stage, str] | None:
+def _read_outcome(client: Client, key: str, waited: float) -> tuple[DefragStage, str] | None:
     if (found := client.get(key)) is None:
-        return Stage.FAILED, "the request expired before its etcd-keeper reported a result"
+        return DefragStage.FAILED, "the request expired before its etcd-keeper reported a result"
     word, _, reason = found.value.decode(errors="replace").partition(" ")
-    stage = next((each for each in Stage if each.value == word), Stage.FAILED)
-    if stage is Stage.REQUESTED:
+    stage = next((each for each in DefragStage if each.value == word), DefragStage.FAILED)
+    if stage is DefragStage.REQUESTED:
         if waited > ACCEPT_WAIT and client.delete_if_unchanged(key, found.mod_revision):
-            return Stage.DECLINED, "its etcd-keeper did not respond"
+            return DefragStage.DECLINED, "its etcd-keeper did not respond"
         return None
-    return None if stage is Stage.RUNNING else (stage, untrusted.printable(reason, 300))
+    return None if stage is DefragStage.RUNNING else (stage, untrusted.printable(reason, 300))
 
 
 def accept(client: Client, member_id: int) -> bool:
@@ -77,18 +77,20 @@ def accept(client: Client, member_id: int) -> bool:
     A request that is already running was left by an earlier keeper process, and is ended.
     """
     found = client.get(_key(member_id), serializable=True)
-    if found and found.value == Stage.RUNNING.value.encode():
-        finish(client, member_id, Stage.FAILED, "its etcd-keeper was interrupted")
-    if not found or found.value != Stage.REQUESTED.value.encode():
+    if found and found.value == DefragStage.RUNNING.value.encode():
+        finish(client, member_id, DefragStage.FAILED, "its etcd-keeper was interrupted")
+    if not found or found.value != DefragStage.REQUESTED.value.encode():
         return False
     return bool(
-        client.put_if_unchanged(found.key, Stage.RUNNING.value, found.mod_revision, found.lease)
+        client.put_if_unchanged(
+            found.key, DefragStage.RUNNING.value, found.mod_revision, found.lease
+        )
     )
 
 
-def finish(client: Client, member_id: int, stage: Stage, reason: str = "") -> None:
+def finish(client: Client, member_id: int, stage: DefragStage, reason: str = "") -> None:
     """Report the outcome of an accepted request, if the action is still waiting for it."""
     found = client.get(_key(member_id))
-    if found and found.value == Stage.RUNNING.value.encode():
+    if found and found.value == DefragStage.RUNNING.value.encode():
         value = f"{stage.value} {reason}"
         client.put_if_unchanged(found.key, value, found.mod_revision, found.lease)

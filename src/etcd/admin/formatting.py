@@ -48,7 +48,7 @@ _STATUS_COLUMNS = (
 _MEMBER_COLUMNS = ("ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LEARNER")
 
 
-class Endpoints(msgspec.Struct, frozen=True):
+class EndpointStatuses(msgspec.Struct, frozen=True):
     """The status of every member's endpoint, and the cluster version."""
 
     probes: tuple[responses.Probe, ...]
@@ -80,7 +80,7 @@ class Endpoints(msgspec.Struct, frozen=True):
         return records
 
 
-def query_endpoints(client: Client) -> Endpoints:
+def query_endpoints(client: Client) -> EndpointStatuses:
     """Request the status of every member.
 
     Raises:
@@ -90,7 +90,7 @@ def query_endpoints(client: Client) -> Endpoints:
     version = ""
     with contextlib.suppress(errors.EtcdError):
         version = client.cluster_version()
-    return Endpoints(client.statuses(urls), version)
+    return EndpointStatuses(client.statuses(urls), version)
 
 
 def member_table(members: Sequence[Member], zones: Mapping[int, str] | None = None) -> str:

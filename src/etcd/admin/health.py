@@ -418,7 +418,7 @@ def _endpoint_health(
     return EndpointHealth(probe.endpoint, not reason, latency, reason)
 
 
-def _diagnose(client: Client, endpoint: str, older: stall.Sample) -> str:
+def _diagnose(client: Client, endpoint: str, older: stall.StallSample) -> str:
     """Return the reason why a member has served no read since the sample `older` was taken."""
     (probe,) = client.statuses([endpoint])
     newer = stall.take_sample(client, endpoint, probe.status)

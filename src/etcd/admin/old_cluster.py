@@ -196,7 +196,7 @@ def _is_charm_certificate(member: Member, der: bytes) -> bool:
     return bool(GenerationId.read(uris).number or requested)
 
 
-class Activity(msgspec.Struct, frozen=True):
+class ClientActivity(msgspec.Struct, frozen=True):
     """What clients did on one member within `SAMPLE_SECONDS`.
 
     Attributes:
@@ -215,24 +215,26 @@ class Activity(msgspec.Struct, frozen=True):
         return bool(self.watches or self.writes)
 
 
-def measure_activity(client: Client, members: Sequence[Member]) -> dict[int, Activity]:
+def measure_activity(client: Client, members: Sequence[Member]) -> dict[int, ClientActivity]:
     """Return each member's activity by its ID. A member that serves no metrics is left out."""
     before = _read_counters(client, members)
     time.sleep(SAMPLE_SECONDS)
     return {
-        key: Activity(now.watches, max(now.writes - old.writes, 0), max(now.reads - old.reads, 0))
+        key: ClientActivity(
+            now.watches, max(now.writes - old.writes, 0), max(now.reads - old.reads, 0)
+        )
         for key, now in _read_counters(client, members).items()
         if (old := before.get(key))
     }
 
 
-def _read_counters(client: Client, members: Sequence[Member]) -> dict[int, Activity]:
-    found: dict[int, Activity] = {}
+def _read_counters(client: Client, members: Sequence[Member]) -> dict[int, ClientActivity]:
+    found: dict[int, ClientActivity] = {}
     for member in (each for each in members if each.healthy):
         with contextlib.suppress(errors.EtcdError):
             page = client.metrics(member.client_urls[0])
             watches = int(metrics.total(page, "etcd_debugging_mvcc_watch_stream_total"))
-            found[member.id] = Activity(
+            found[member.id] = ClientActivity(
                 watches, _received(page, _WRITES), _received(page, ["Range"])
             )
     return found

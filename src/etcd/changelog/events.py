@@ -41,7 +41,7 @@ class OversizedError(errors.GapError):
     """One revision is larger than `MAX_REVISION_SIZE`. Only a backup can hold it."""
 
 
-class Change(NamedTuple):
+class KeyChange(NamedTuple):
     """A change to one key.
 
     Attributes:
@@ -77,7 +77,7 @@ class ContinuityChecker:
         self.last = after
         self._cluster = protowire.encode_ints(cluster_id)  # the first field of a response header
 
-    def decode_next(self, message: bytes) -> list[Change]:
+    def decode_next(self, message: bytes) -> list[KeyChange]:
         """Return the changes in the next `WatchResponse`. A progress report has none.
 
         Raises:
@@ -89,7 +89,7 @@ class ContinuityChecker:
         except (ValueError, IndexError) as error:
             raise errors.ArchiveError("an archived change is malformed") from error
 
-    def _decode(self, message: bytes) -> list[Change]:
+    def _decode(self, message: bytes) -> list[KeyChange]:
         events: list[bytes] = []
         for field, value in protowire.iter_fields(message):
             if field == _EVENTS and isinstance(value, bytes):
@@ -106,7 +106,7 @@ class ContinuityChecker:
                 )
             elif field == _CANCELED and value:
                 raise errors.GapError(f"etcd cancelled the watch after revision {self.last}")
-        found: list[Change] = []
+        found: list[KeyChange] = []
         last = self.last
         rows = dict[bytes, bytes]()
         for event in events:
@@ -225,7 +225,7 @@ def event_of(revision: int, row: bytes, *, deleted: bool) -> bytes:
     return kind + protowire.bytes_field(2, row)
 
 
-def _decode_event(event: bytes) -> Change:
+def _decode_event(event: bytes) -> KeyChange:
     """Decode a `mvccpb.Event`. This runs for every change, so it relies on etcd's field order."""
     deleted = False
     at = 0
@@ -250,7 +250,7 @@ def _decode_event(event: bytes) -> Change:
     if row[at] != _MODIFIED:
         raise ValueError("an event has no revision")
     revision, _ = protowire.decode_varint(row, at + 1)
-    return Change(revision, deleted, key, row[:end] if deleted else row)
+    return KeyChange(revision, deleted, key, row[:end] if deleted else row)
 
 
 def key_of(row: bytes) -> bytes:

@@ -26,7 +26,7 @@ import msgspec
 from msgspec import structs
 
 import errors
-from etcd.changelog.events import Change, ContinuityChecker
+from etcd.changelog.events import ContinuityChecker, KeyChange
 from etcd.client import responses
 from machine import codec, files, untrusted
 from machine.untrusted import InputError
@@ -91,7 +91,7 @@ class AuthReading(NamedTuple):
 class Header(msgspec.Struct, frozen=True):
     """A segment's metadata.
 
-    `Writer.finish` fills in `cluster_id`, `first`, `last`, `began`, `ended` and `size`.
+    `SegmentWriter.finish` fills in `cluster_id`, `first`, `last`, `began`, `ended` and `size`.
 
     Attributes:
         cluster_id: hexadecimal in JSON, as `etcdctl` prints it.
@@ -157,7 +157,7 @@ _HEADER = codec.Codec(
 )
 
 
-class Record(NamedTuple):
+class SegmentRecord(NamedTuple):
     """One watch response in a segment.
 
     `at` is when it arrived, in Unix nanoseconds, and never decreases. `changes` form complete
@@ -165,10 +165,10 @@ class Record(NamedTuple):
     """
 
     at: int
-    changes: list[Change]
+    changes: list[KeyChange]
 
 
-class Writer:
+class SegmentWriter:
     """Writes one segment, one watch response at a time.
 
     Attributes:
@@ -195,7 +195,7 @@ class Writer:
         """The segment's latest revision or, while it is empty, the last one archived before it."""
         return self._chain.last
 
-    def add(self, at: int, message: bytes) -> list[Change]:
+    def add(self, at: int, message: bytes) -> list[KeyChange]:
         """Append a watch response and return its changes. A response without changes is skipped.
 
         `message` is the raw `WatchResponse`, which arrived at `at`, in Unix nanoseconds.
@@ -277,7 +277,7 @@ def read_header_at(path: pathlib.Path) -> Header:
         return read_header(file)
 
 
-def read(path: pathlib.Path) -> Iterator[Record]:
+def read(path: pathlib.Path) -> Iterator[SegmentRecord]:
     """Yield the records of an untrusted segment, holding only one in memory at a time.
 
     Raises:
@@ -296,7 +296,7 @@ def read(path: pathlib.Path) -> Iterator[Record]:
                 raise errors.ArchiveError(
                     "the archive segment is damaged: a record extends beyond its end"
                 )
-            yield Record(at, chain.decode_next(_read_exactly(unpacked, length)))
+            yield SegmentRecord(at, chain.decode_next(_read_exactly(unpacked, length)))
         if unpacked.read(1):  # this also verifies gzip's checksum
             raise errors.ArchiveError(
                 "the archive segment is damaged: it is longer than its header says"
@@ -310,7 +310,7 @@ def read(path: pathlib.Path) -> Iterator[Record]:
 
 def iter_changes(
     segments: Iterable[pathlib.Path], cluster_id: int, after: int, until: int
-) -> Iterator[Change]:
+) -> Iterator[KeyChange]:
     """Yield each change from revision `after + 1` to `until` once, in order.
 
     `segments` must belong to the cluster `cluster_id` and be ordered by revision. They may

@@ -6,7 +6,7 @@ import logging
 import secrets
 from typing import TYPE_CHECKING
 
-from cluster.access.accounts import Change, Operation
+from cluster.access.accounts import AuthChange, AuthOperation
 from cluster.access.model import ROLE_PREFIX, ROOT, AuthStore, Permission
 from etcd import proto
 
@@ -42,7 +42,9 @@ def read_store(client: Client) -> AuthStore:
     )
 
 
-def apply_changes(client: Client, changes: Iterable[Change], passwords: Mapping[str, str]) -> None:
+def apply_changes(
+    client: Client, changes: Iterable[AuthChange], passwords: Mapping[str, str]
+) -> None:
     """Make the changes in order, and stop at the first that fails.
 
     `client` must act as `root`. A user that needs a password and has none in `passwords` gets a
@@ -57,7 +59,7 @@ def apply_changes(client: Client, changes: Iterable[Change], passwords: Mapping[
         client.transport.call(f"Auth/{method}", request)
 
 
-def _describe(change: Change) -> str:
+def _describe(change: AuthChange) -> str:
     """Return a change for the log. Each name has a label, so that none reads as a password."""
     key = repr(change.permission.key) if change.permission else ""
     names = {"user": change.user, "role": change.role, "key": key}
@@ -65,45 +67,45 @@ def _describe(change: Change) -> str:
     return f"{change.operation.value} ({details})" if details else change.operation.value
 
 
-def _request(change: Change, new: str) -> tuple[str, proto.Message]:
+def _request(change: AuthChange, new: str) -> tuple[str, proto.Message]:
     """Return the method of the Auth service for a change, and its request. `new` is a password."""
     user, role, password = map(_encode, (change.user, change.role, new))
     key, range_end, mode = change.permission or Permission(b"", b"", 0)
     permission = proto.Permission(permType=mode, key=key, range_end=range_end)
-    requests: dict[Operation, tuple[str, proto.Message]] = {
-        Operation.ADD_ROLE: ("RoleAdd", proto.AuthRoleAddRequest(name=role)),
-        Operation.DELETE_ROLE: ("RoleDelete", proto.AuthRoleDeleteRequest(role=role)),
-        Operation.GRANT_PERMISSION: (
+    requests: dict[AuthOperation, tuple[str, proto.Message]] = {
+        AuthOperation.ADD_ROLE: ("RoleAdd", proto.AuthRoleAddRequest(name=role)),
+        AuthOperation.DELETE_ROLE: ("RoleDelete", proto.AuthRoleDeleteRequest(role=role)),
+        AuthOperation.GRANT_PERMISSION: (
             "RoleGrantPermission",
             proto.AuthRoleGrantPermissionRequest(name=role, perm=permission),
         ),
-        Operation.REVOKE_PERMISSION: (
+        AuthOperation.REVOKE_PERMISSION: (
             "RoleRevokePermission",
             proto.AuthRoleRevokePermissionRequest(role=role, key=key, range_end=range_end),
         ),
-        Operation.ADD_USER: (
+        AuthOperation.ADD_USER: (
             "UserAdd",
             proto.AuthUserAddRequest(name=user, options=proto.UserAddOptions(no_password=True)),
         ),
-        Operation.ADD_USER_WITH_PASSWORD: (
+        AuthOperation.ADD_USER_WITH_PASSWORD: (
             "UserAdd",
             proto.AuthUserAddRequest(name=user, password=password, options=proto.UserAddOptions()),
         ),
-        Operation.SET_PASSWORD: (
+        AuthOperation.SET_PASSWORD: (
             "UserChangePassword",
             proto.AuthUserChangePasswordRequest(name=user, password=password),
         ),
-        Operation.DELETE_USER: ("UserDelete", proto.AuthUserDeleteRequest(name=user)),
-        Operation.GRANT_ROLE: (
+        AuthOperation.DELETE_USER: ("UserDelete", proto.AuthUserDeleteRequest(name=user)),
+        AuthOperation.GRANT_ROLE: (
             "UserGrantRole",
             proto.AuthUserGrantRoleRequest(user=user, role=role),
         ),
-        Operation.REVOKE_ROLE: (
+        AuthOperation.REVOKE_ROLE: (
             "UserRevokeRole",
             proto.AuthUserRevokeRoleRequest(name=user, role=role),
         ),
-        Operation.ENABLE: ("AuthEnable", proto.AuthEnableRequest()),
-        Operation.DISABLE: ("AuthDisable", proto.AuthDisableRequest()),
+        AuthOperation.ENABLE: ("AuthEnable", proto.AuthEnableRequest()),
+        AuthOperation.DISABLE: ("AuthDisable", proto.AuthDisableRequest()),
     }
     return requests[change.operation]
 

@@ -25,7 +25,7 @@ from cluster.model.view import Disk, Fenced
 from etcd.datadir import copy_record, inspection, ownership, retained
 from etcd.datadir import stamp as data_stamp
 from etcd.datadir.retained import RetainedData
-from etcd.datadir.stamp import Fence, Stamp
+from etcd.datadir.stamp import FenceRecord, Stamp
 from machine import disks, files, state_file
 from machine.state_file import StateFile
 
@@ -164,7 +164,7 @@ class DataRoot:
             return None
         return data_stamp.read_stamp(self.current)
 
-    def fence(self, token: str, fence: Fence) -> bool:
+    def fence(self, token: str, fence: FenceRecord) -> bool:
         """Write the fence file, which prevents systemd from starting etcd on the current data.
 
         The file is written only if the data belongs to the cluster generation with this `token`.
@@ -196,7 +196,7 @@ class DataRoot:
             os.fsync(folder)
             return True
 
-    def read_fence(self) -> Fence | None:
+    def read_fence(self) -> FenceRecord | None:
         """Return why etcd is barred from starting on the current data, or None if it is not."""
         try:
             return data_stamp.FENCE_FILE.inside(self.current).load()
@@ -206,7 +206,7 @@ class DataRoot:
             stamp = data_stamp.read_stamp(self.current)
             # The fence file should name the cluster generation that replaces this data, but it is
             # unreadable. Assume that it names the generation after the data's own.
-            return Fence(stamp.generation + 1, "", "")
+            return FenceRecord(stamp.generation + 1, "", "")
 
     def unfence(self) -> None:
         """Remove the fence file, which prevents etcd from starting on the current data.

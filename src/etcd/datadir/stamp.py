@@ -59,7 +59,7 @@ class Stamp(msgspec.Struct, frozen=True):
         return _STAMP.read_json(text)
 
 
-class Fence(msgspec.Struct, frozen=True):
+class FenceRecord(msgspec.Struct, frozen=True):
     """The contents of the fence file, which says why etcd must no longer run on a data directory.
 
     Attributes:
@@ -83,13 +83,13 @@ class Fence(msgspec.Struct, frozen=True):
         return _FENCE.to_json(self)
 
     @classmethod
-    def from_json(cls, text: str) -> Fence:
+    def from_json(cls, text: str) -> FenceRecord:
         """Parse the fence file; raise ValueError if it is malformed."""
         return _FENCE.read_json(text)
 
 
 _STAMP = codec.Codec(Stamp)
-_FENCE = codec.Codec(Fence)
+_FENCE = codec.Codec(FenceRecord)
 STAMP_FILE = StateFile(
     state_file.DATA_DIR / "current/stamp.json",
     state_file.json_text(Stamp.from_json, Stamp.to_json),
@@ -102,7 +102,7 @@ STAMP_FILE = StateFile(
 )
 FENCE_FILE = StateFile(
     state_file.DATA_DIR / "current/fenced",
-    state_file.json_text(Fence.from_json, Fence.to_json),
+    state_file.json_text(FenceRecord.from_json, FenceRecord.to_json),
     about="Why systemd must not start etcd on the data. It is flushed, and counts even if a full "
     "disk leaves it empty.",
     if_lost="If it is missing, etcd may start. If it is damaged, the next generation is taken to "

@@ -29,7 +29,7 @@ class AgreedHash(msgspec.Struct, frozen=True):
     at: float
 
 
-class Report(msgspec.Struct, frozen=True):
+class CheckReport(msgspec.Struct, frozen=True):
     """The state of the periodic check of this unit's member.
 
     Attributes:
@@ -56,15 +56,15 @@ FORMS = {"compact_revision": codec.Form(minimum=-1), "problem": codec.Form(sanit
 """The limits for records with a hash, whose compact revision is -1 before the first compaction."""
 FILE = StateFile(
     files.MEMORY / "data-check.json",
-    state_file.record(codec.Codec(Report, FORMS)),
+    state_file.record(codec.Codec(CheckReport, FORMS)),
     about="When the check of this member's data is overdue. It is in memory, because a full disk "
     "is a likely reason for that.",
     if_lost="No check is overdue.",
-    default=Report(),
+    default=CheckReport(),
 )
 
 
-def write(report: Report) -> None:
+def write(report: CheckReport) -> None:
     """Store a report. A failure is ignored, because it must not stop the checks."""
     with contextlib.suppress(OSError):
         FILE.write(report)

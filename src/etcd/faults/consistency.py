@@ -30,7 +30,7 @@ class DivergedError(errors.EtcdError):
     """Members hold different data, and no member can be trusted as a source."""
 
 
-class Verdict(msgspec.Struct, frozen=True):
+class MemberVerdict(msgspec.Struct, frozen=True):
     """The result of comparing one member with a majority.
 
     Attributes:
@@ -56,7 +56,7 @@ def check_member(
     staged: Staged | None = None,
     *,
     with_all: bool = False,
-) -> Verdict:
+) -> MemberVerdict:
     """Compare the member at `url` with a majority. Failed requests are reported in the result.
 
     `with_all` compares it with every voter. For the other arguments, see `compare_hashes`.
@@ -64,38 +64,38 @@ def check_member(
     try:
         here = client.status(url)
         if any("NOSPACE" in error for error in here.errors):  # Snapshots would delay the recovery.
-            return Verdict(problem=NO_SPACE)
+            return MemberVerdict(problem=NO_SPACE)
         if revision and not client.has_revision(revision):
-            return Verdict(problem=f"the cluster has compacted revision {revision}")
+            return MemberVerdict(problem=f"the cluster has compacted revision {revision}")
         # This includes a linearizable read on each member, so each has applied all of `staged`.
         membership = client.observe(here)
         base = membership.comparison
         subject = here.member_id
         if base is None or len(base.revisions) < base.quorum:
-            return Verdict(problem="too few members respond")
+            return MemberVerdict(problem="too few members respond")
         if staged and (subject not in base.revisions or subject in base.diverged):
-            return Verdict(problem=f"{url} is not a healthy voter")
+            return MemberVerdict(problem=f"{url} is not a healthy voter")
         first = None if with_all else subject
         result = compare_hashes(client, base, membership.leader, first, revision, staged)
     except errors.EtcdError as error:
-        return Verdict(problem=str(error))
+        return MemberVerdict(problem=str(error))
     return judge(result, subject)
 
 
-def judge(result: Comparison, subject: int) -> Verdict:
+def judge(result: Comparison, subject: int) -> MemberVerdict:
     """Return what a comparison says about the member with the ID `subject`."""
     hashes = result.hashes
     confirmed = tuple(sorted(filter(result.hash_confirmed, hashes)))
     differing = tuple(sorted({id_ for pair in result.conflicts for id_ in pair} - {*confirmed}))
     expected = next((hashes[id_] for id_ in confirmed), None)
     if subject in result.diverged:
-        return Verdict(Fault.DIVERGED, expected, confirmed, differing)
+        return MemberVerdict(Fault.DIVERGED, expected, confirmed, differing)
     if subject in confirmed:
-        return Verdict(Fault.NONE, expected, confirmed, differing)
+        return MemberVerdict(Fault.NONE, expected, confirmed, differing)
     if result.disputed:
-        return Verdict(Fault.DISPUTED, expected, confirmed, differing)
+        return MemberVerdict(Fault.DISPUTED, expected, confirmed, differing)
     problem = next(iter(result.problems), "too few members could be hashed")
-    return Verdict(None, expected, confirmed, differing, problem)
+    return MemberVerdict(None, expected, confirmed, differing, problem)
 
 
 def compare_hashes(

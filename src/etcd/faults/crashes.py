@@ -68,7 +68,7 @@ FILE = StateFile(
 )
 
 
-class Entry(NamedTuple):
+class JournalLine(NamedTuple):
     """A line of the journal, which systemd or etcd wrote at a Unix time."""
 
     at: float
@@ -112,14 +112,14 @@ def find(since: float) -> list[Crash]:
     failures = [each.at for each in events if each.at > since and _is_failure(each.text)]
     if not failures:
         return []
-    fatal: list[Entry] = []
+    fatal: list[JournalLine] = []
     with contextlib.suppress(errors.ToolError):  # Searching a large log may time out.
         start = failures[0] - _MAX_RUN_UP
         fatal = _read_journal(start, f"--unit={service.UNIT}", f"--grep={_FATAL_LINES}")
     return [each for each in parse(events, fatal) if each.at > since]
 
 
-def parse(events: Sequence[Entry], fatal: Sequence[Entry]) -> Iterator[Crash]:
+def parse(events: Sequence[JournalLine], fatal: Sequence[JournalLine]) -> Iterator[Crash]:
     """Yield the crashes in systemd's messages on the service, given etcd's fatal messages."""
     starts = [each.at for each in events if each.text.startswith("Starting ")]
     for begin, end in zip([0.0, *starts], [*starts, float("inf")], strict=True):
@@ -152,13 +152,15 @@ def _describe_exit(texts: Sequence[str]) -> str:
     return _KILLED if found[3] == "KILL" else f"it died of the signal {found[3] or found[2]}"
 
 
-def _read_journal(since: float, *matches: str) -> list[Entry]:
+def _read_journal(since: float, *matches: str) -> list[JournalLine]:
     options = ["--no-pager", "--output=json", "--output-fields=MESSAGE"]
     command = ["journalctl", *options, f"--since=@{max(since, 0):.0f}", *matches]
-    found: list[Entry] = []
+    found: list[JournalLine] = []
     # The exit code is 1 if nothing matches.
     for line in exit_reason.split_lines(processes.run_tool(command, timeout=60).stdout):
         with contextlib.suppress(ValueError, KeyError):
             fields = untrusted.json_object(line)
-            found.append(Entry(int(fields["__REALTIME_TIMESTAMP"]) / 1e6, str(fields["MESSAGE"])))
+            found.append(
+                JournalLine(int(fields["__REALTIME_TIMESTAMP"]) / 1e6, str(fields["MESSAGE"]))
+            )
     return sorted(found, key=lambda each: each.at)

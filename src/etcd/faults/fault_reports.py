@@ -17,7 +17,7 @@ from machine.state_file import StateFile
 _FRESH = 30.0  # seconds for which a report of a stall is valid
 
 
-class Report(msgspec.Struct, frozen=True):
+class FaultReport(msgspec.Struct, frozen=True):
     """A fault of this unit's member.
 
     Attributes:
@@ -33,24 +33,24 @@ class Report(msgspec.Struct, frozen=True):
     at: float = 0.0
 
 
-_FORMAT = state_file.record(codec.Codec(Report))
+_FORMAT = state_file.record(codec.Codec(FaultReport))
 STALL = StateFile(
     files.MEMORY / "stall.json",
     _FORMAT,
     about="Why the member serves no reads. The keeper rewrites it every few seconds.",
     if_lost="The member is not stalled.",
-    default=Report(),
+    default=FaultReport(),
 )
 DATA = StateFile(
     files.MEMORY / "divergence.json",
     _FORMAT,
     about="Says that the member's data differs from that of other members.",
     if_lost="No difference is known.",
-    default=Report(),
+    default=FaultReport(),
 )
 
 
-def write(file: StateFile[Report, Report], report: Report) -> None:
+def write(file: StateFile[FaultReport, FaultReport], report: FaultReport) -> None:
     """Store a report, or remove the file if there is no fault."""
     if report.fault is Fault.NONE:
         file.remove()

@@ -26,7 +26,7 @@ _RECEIVING = "etcd_network_snapshot_receive_inflights_total"
 _TASKS = ("etcd_disk_defrag_inflight", "etcd_server_snapshot_apply_in_progress_total")
 
 
-class Sample(msgspec.Struct, frozen=True):
+class StallSample(msgspec.Struct, frozen=True):
     """A stalled member at one instant.
 
     Attributes:
@@ -49,14 +49,14 @@ class Sample(msgspec.Struct, frozen=True):
 
 def take_sample(
     client: Client, endpoint: str, status: responses.EndpointStatus | None, last_size: int = 0
-) -> Sample:
+) -> StallSample:
     """Return a sample of the member at `endpoint`, with as much as it still reports."""
     applied, size = (status.raft_applied, status.db_size) if status else (0, last_size)
     try:
         page = client.metrics(endpoint)
     except errors.EtcdError:
-        return Sample(time.monotonic(), applied, size)
-    return Sample(
+        return StallSample(time.monotonic(), applied, size)
+    return StallSample(
         time.monotonic(),
         applied,
         size,
@@ -74,7 +74,7 @@ def is_busy(page: str) -> bool:
     return any(metrics.total(page, name) > 0 for name in (_RECEIVING, *_TASKS))
 
 
-def diagnose(older: Sample, newer: Sample, stalled_for: float) -> Fault:
+def diagnose(older: StallSample, newer: StallSample, stalled_for: float) -> Fault:
     """Return why a member served no read between two samples.
 
     Both samples are of one stall, which began `stalled_for` seconds ago. A long task that never

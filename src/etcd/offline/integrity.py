@@ -16,7 +16,7 @@ from msgspec import structs
 import errors
 from etcd.datadir import inspection
 from etcd.offline import snapshot
-from etcd.server.exit_reason import Failure, FailureKind
+from etcd.server.exit_reason import ExitReason, FailureKind
 from etcd.storage import bbolt, wal
 from etcd.storage.bbolt import FormatError
 from machine import files
@@ -31,7 +31,7 @@ _LARGEST_ENTRY = 10 << 20  # bytes; etcd 3.4 rejects longer records
 
 
 def confirm_failure(
-    failure: Failure, data_dir: pathlib.Path, listed: Collection[int] | None
+    failure: ExitReason, data_dir: pathlib.Path, listed: Collection[int] | None
 ) -> bool:
     """Return whether the member list or the files confirm etcd's claim that its data is unusable.
 
@@ -66,7 +66,7 @@ def confirm_failure(
     return False
 
 
-def as_unconfirmed(failure: Failure, check_error: str = "") -> Failure:
+def as_unconfirmed(failure: ExitReason, check_error: str = "") -> ExitReason:
     """Return a copy of the failure that no longer counts as a problem with the data.
 
     `check_error` is why the check could not run, or "" if it ran and found nothing.

@@ -28,7 +28,7 @@ from etcd.server import temporary
 from etcd.server.temporary import TemporaryEtcdError
 from etcd.storage import bbolt, bbolt_writer, wal, wal_tail
 from etcd.storage.bbolt import FormatError
-from etcd.storage.wal_tail import Problem, Tail
+from etcd.storage.wal_tail import LogProblem, Tail
 from machine import files
 
 if TYPE_CHECKING:
@@ -83,7 +83,7 @@ def salvage(
         if (
             tail.problem
             and not allow_damaged_log
-            and (tail.problem is not Problem.BROKEN or integrity.is_wal_damaged(copy))
+            and (tail.problem is not LogProblem.BROKEN or integrity.is_wal_damaged(copy))
         ):
             raise errors.DataError(f"Cannot recover the data in {data_dir}: {tail.problem.value}")
         return apply_tail(info, tail, target, timeout)

@@ -46,10 +46,10 @@ _LARGEST_SNAPSHOT = 64 << 20  # bytes; a raft snapshot holds the membership but 
 
 def find_problem(
     program: pathlib.Path,
-    config: etcd_config.Config,
+    config: etcd_config.EtcdConfig,
     snapshot_file: pathlib.Path,
     folder: pathlib.Path,
-    present: etcd_config.Config | None = None,
+    present: etcd_config.EtcdConfig | None = None,
     earlier_raft_snapshot: tuple[str, bytes] = ("", b""),
 ) -> str:
     """Return why a release cannot run on this member's data, or "" if it can.
@@ -252,7 +252,10 @@ def _copy_sparse(source: pathlib.Path, target: pathlib.Path) -> None:
 
 
 def _run_release(
-    program: pathlib.Path, config: etcd_config.Config, folder: pathlib.Path, downgrade_to: str = ""
+    program: pathlib.Path,
+    config: etcd_config.EtcdConfig,
+    folder: pathlib.Path,
+    downgrade_to: str = "",
 ) -> str:
     """Run an etcd binary on the copied data. Return why it fails, or "" if it works.
 

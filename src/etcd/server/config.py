@@ -71,7 +71,7 @@ def server_tls_files(root: pathlib.Path | None = None) -> pem_files.TLSFiles:
     return structs.replace(shown, ca=tls_files(GATEWAY, root).ca)
 
 
-class Config(EtcdOptions, frozen=True):
+class EtcdConfig(EtcdOptions, frozen=True):
     """The values in etcd's configuration file.
 
     Attributes:
@@ -127,7 +127,7 @@ def url(host: str, port: int) -> str:
     return f"https://[{host}]:{port}" if ":" in host else f"https://{host}:{port}"
 
 
-def render(config: Config, force_new_cluster: bool = False) -> str:
+def render(config: EtcdConfig, force_new_cluster: bool = False) -> str:
     """Return the text of the configuration file.
 
     `force_new_cluster` starts a one-member cluster from existing data. Use it only on a copy.
@@ -156,7 +156,7 @@ def render(config: Config, force_new_cluster: bool = False) -> str:
     return template("etcd.conf.yaml.j2").render(values)
 
 
-def unsupported_reason(config: Config) -> str:
+def unsupported_reason(config: EtcdConfig) -> str:
     """Return why this etcd version cannot apply the configuration, or "" if it can.
 
     A test start would not reveal the problem, because old versions of etcd ignore unknown options
@@ -174,7 +174,7 @@ def unsupported_reason(config: Config) -> str:
     )
 
 
-def ensure_config(config: Config) -> bool:
+def ensure_config(config: EtcdConfig) -> bool:
     """Write the configuration, and its variant that blocks client access.
 
     Returns:
@@ -191,12 +191,12 @@ def enable_initial_check() -> None:
         files.write(CONFIG, re.sub(CORRUPT_CHECK_PATTERN, r"\1true", CONFIG.read_text()), 0o644)
 
 
-def digest(config: Config) -> str:
+def digest(config: EtcdConfig) -> str:
     """Return a hash of the configuration, without its start-up options."""
     return hashlib.sha256(strip_startup_options(render(config)).encode()).hexdigest()
 
 
-def matches_file(config: Config) -> bool:
+def matches_file(config: EtcdConfig) -> bool:
     """Return whether the configuration file matches `config`, ignoring start-up-only options."""
     with contextlib.suppress(OSError):
         return strip_startup_options(CONFIG.read_text()) == strip_startup_options(render(config))
@@ -223,7 +223,7 @@ def with_earlier_defaults(text: str) -> str:
     return re.sub("(CompactHashCheck=|compact-hash-check-enabled: )false", r"\1true", text)
 
 
-def closed_to_clients(config: Config) -> Config:
+def closed_to_clients(config: EtcdConfig) -> EtcdConfig:
     """Return a configuration that blocks clients, by trusting only the peer CA on the client port.
 
     The client port then presents the peer certificate. The JSON gateway uses the same certificate

@@ -53,7 +53,7 @@ _SKIPPED_DIRECTIVES = (
 )
 
 
-def find_problem(config: etcd_config.Config, folder: pathlib.Path) -> str:
+def find_problem(config: etcd_config.EtcdConfig, folder: pathlib.Path) -> str:
     """Return why etcd cannot start with this configuration, or "" if it can.
 
     `folder` is a temporary directory on the data disk. It is created and removed.
@@ -105,7 +105,7 @@ def _bind_problem(urls: Iterable[str]) -> str:
     return problem
 
 
-def _test_start(config: etcd_config.Config, folder: pathlib.Path) -> str:
+def _test_start(config: etcd_config.EtcdConfig, folder: pathlib.Path) -> str:
     text = folder / "etcd.conf.yaml"
     files.write(text, etcd_config.render(_on_loopback(config, folder)), 0o644)
     name = f"etcd-trial-{secrets.token_hex(8)}"
@@ -137,7 +137,7 @@ def _test_start(config: etcd_config.Config, folder: pathlib.Path) -> str:
     return _unreadable_file(config, lines) or _rejection_reason(lines, process.returncode)
 
 
-def _unreadable_file(config: etcd_config.Config, lines: Sequence[str]) -> str:
+def _unreadable_file(config: etcd_config.EtcdConfig, lines: Sequence[str]) -> str:
     """Return a message if etcd could not open a file that `extra-settings` names, or else ""."""
     for path, cause in re.findall(r'open ([^":]+): ([a-z ]+)', "\n".join(lines)):
         for name, value in config.extra_entries:
@@ -150,7 +150,7 @@ def _unreadable_file(config: etcd_config.Config, lines: Sequence[str]) -> str:
     return ""
 
 
-def _on_loopback(config: etcd_config.Config, folder: pathlib.Path) -> etcd_config.Config:
+def _on_loopback(config: etcd_config.EtcdConfig, folder: pathlib.Path) -> etcd_config.EtcdConfig:
     """Return the configuration adapted for a single member that listens only on loopback."""
     client_url, peer_url = (etcd_config.url("127.0.0.1", port) for port in temporary.free_ports(2))
     election = min(config.election_ms, _MAX_ELECTION_MS)

@@ -37,7 +37,7 @@ class FailureKind(enum.Enum):
     OTHER = "other"
 
 
-class Failure(msgspec.Struct, frozen=True):
+class ExitReason(msgspec.Struct, frozen=True):
     """The cause of an etcd exit, with a message for the operator.
 
     Attributes:
@@ -145,7 +145,7 @@ def split_lines(log: str) -> list[str]:
     return log.split("\n")
 
 
-def parse_failure(lines: Sequence[str]) -> Failure | None:
+def parse_failure(lines: Sequence[str]) -> ExitReason | None:
     """Return the cause of an exit from etcd's JSON log lines, or None if they show none.
 
     Only fatal messages count, because other lines can contain text that clients sent.
@@ -162,7 +162,7 @@ def parse_failure(lines: Sequence[str]) -> Failure | None:
                 return _failure(kind, message, text, lines)
         fallback = fallback or text
     if fallback.startswith("[signal SIGSEGV") and _crashed_in_bootstrap(lines):
-        return Failure(FailureKind.BAD_WAL, _WAL_DAMAGED)
+        return ExitReason(FailureKind.BAD_WAL, _WAL_DAMAGED)
     return _unclassified(fallback) if fallback else None
 
 
@@ -192,7 +192,7 @@ _PLAIN_ERROR = re.compile(r"[0-9-]{10} [0-9:.]+ [CE] \| (?:[a-z/]+: )?(.+)")
 """The format that etcd 3.4 uses before its JSON logger is set up."""
 
 
-def parse_last_error(lines: Sequence[str]) -> Failure | None:
+def parse_last_error(lines: Sequence[str]) -> ExitReason | None:
     """Return the last error that etcd logged at any level.
 
     This is needed because etcd logs only a warning before it exits if it cannot read a file. Use
@@ -207,13 +207,13 @@ def parse_last_error(lines: Sequence[str]) -> Failure | None:
     return None
 
 
-def _failure(kind: FailureKind, message: str, text: str, lines: Sequence[str]) -> Failure:
+def _failure(kind: FailureKind, message: str, text: str, lines: Sequence[str]) -> ExitReason:
     if _HASH_MISMATCH.search(text) and (differs := _count_differing_peers(lines)):
-        return Failure(kind, "members hold different data", differs)
+        return ExitReason(kind, "members hold different data", differs)
     if kind is FailureKind.ADDRESS and (address := _LISTEN_ADDRESS.search(text)):
-        return Failure(kind, f"{message} ({address[1]})")
+        return ExitReason(kind, f"{message} ({address[1]})")
     behind = _LOST_ENTRIES.search(text)
-    return Failure(kind, message, last_index=int(behind[1]) if behind else None)
+    return ExitReason(kind, message, last_index=int(behind[1]) if behind else None)
 
 
 def _count_differing_peers(lines: Sequence[str]) -> int:
@@ -252,11 +252,11 @@ def _parse_entry(line: str) -> dict[str, Any]:
         return {}
 
 
-def _unclassified(text: str) -> Failure:
-    return Failure(FailureKind.OTHER, untrusted.printable(text, 200))
+def _unclassified(text: str) -> ExitReason:
+    return ExitReason(FailureKind.OTHER, untrusted.printable(text, 200))
 
 
-def read_last_failure() -> Failure | None:
+def read_last_failure() -> ExitReason | None:
     """Return why etcd last exited, or None if the journal does not show it.
 
     The result is also None if reading the journal times out, as it can for a large journal on a
@@ -280,7 +280,7 @@ def read_last_failure() -> Failure | None:
     return _read_journal() if service.await_exit(_ATTEMPT_TIMEOUT) else found
 
 
-def _read_journal() -> Failure | None:
+def _read_journal() -> ExitReason | None:
     """Return why etcd last exited, according to the end of its journal."""
     command = ["journalctl", "--unit", service.UNIT, "--output", "cat", "--no-pager"]
     try:

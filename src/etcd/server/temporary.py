@@ -57,10 +57,10 @@ class TemporaryEtcdError(errors.EtcdError):
         self.machine = machine
 
 
-class Member(msgspec.Struct, frozen=True):
+class TemporaryMember(msgspec.Struct, frozen=True):
     """A running temporary etcd."""
 
-    config: etcd_config.Config
+    config: etcd_config.EtcdConfig
     process: subprocess.Popen[bytes]
     log: pathlib.Path
 
@@ -143,18 +143,18 @@ def make_config(
     tls: pem_files.TLSFiles | None = None,
     urls: tuple[str, str] | None = None,
     **options: Any,
-) -> etcd_config.Config:
+) -> etcd_config.EtcdConfig:
     """Return a configuration for `start`, with the data in `folder/data`.
 
     `folder` must exist, and be for this member alone. `tls` serves both clients and peers, and is
     by default created in `folder`. `urls` are the client URL and the peer URL, by default on two
-    free loopback ports. `options` are other fields of `Config`.
+    free loopback ports. `options` are other fields of `EtcdConfig`.
     """
     client_url, peer_url = urls or (etcd_config.url("127.0.0.1", port) for port in free_ports(2))
     tls = tls or create_certificate(folder)
     values: dict[str, Any] = {"quota_bytes": 64 * etcd_config.GiB, "log_level": "warn"}
     values |= {"gateway": False, **options}
-    return etcd_config.Config(
+    return etcd_config.EtcdConfig(
         name=name,
         data_dir=folder / "data",
         version=service.version(),
@@ -169,13 +169,13 @@ def make_config(
 
 
 def start(
-    config: etcd_config.Config,
+    config: etcd_config.EtcdConfig,
     *,
     force_new_cluster: bool = False,
     memory: int | None = None,
     folder: int | None = None,
     program: pathlib.Path | None = None,
-) -> Member:
+) -> TemporaryMember:
     """Start etcd on `config.data_dir`, and write its configuration and log next to that directory.
 
     For untrusted data, pass `folder`, a descriptor of the parent of `config.data_dir`. etcd then
@@ -213,13 +213,13 @@ def start(
             descriptors=() if folder is None else (folder,),
             unprivileged=folder is not None,
         )
-    return Member(config, process, log)
+    return TemporaryMember(config, process, log)
 
 
 @contextlib.contextmanager
 def run_on_copy(
-    config: etcd_config.Config, program: pathlib.Path | None = None
-) -> Generator[Member]:
+    config: etcd_config.EtcdConfig, program: pathlib.Path | None = None
+) -> Generator[TemporaryMember]:
     """Run etcd as a one-member cluster on a copy of a member's data, and stop it afterwards.
 
     The etcd user wrote that data, so it is untrusted and etcd runs as an unprivileged user.
@@ -247,8 +247,8 @@ def run_on_copy(
 
 
 def _rebase_paths(
-    config: etcd_config.Config, directory: pathlib.Path, alias: pathlib.Path
-) -> etcd_config.Config:
+    config: etcd_config.EtcdConfig, directory: pathlib.Path, alias: pathlib.Path
+) -> etcd_config.EtcdConfig:
     """Return the configuration for a process that reaches `directory` under the path `alias`."""
     if alias == directory.absolute():  # The certificates may then be anywhere.
         return config

@@ -70,9 +70,9 @@ class Editor:
         self._raw = raw
         self._raw.seek(first_page * file.meta.page_size)
         self._next = first_page
-        self._trees: dict[bytes, Tree] = {}
+        self._trees: dict[bytes, GrowingTree] = {}
 
-    def open_right_edge(self, name: bytes, before: bytes = LAST_KEY) -> Tree:
+    def open_right_edge(self, name: bytes, before: bytes = LAST_KEY) -> GrowingTree:
         """Return a bucket's tree, ready for keys to be appended at its end.
 
         Any keys that sort at or after `before` are removed from the bucket.
@@ -83,12 +83,12 @@ class Editor:
         page = self.file.bucket(name)
         if page is None:
             raise FormatError(f"the database has no bucket named {name.decode()}")
-        self._trees[name] = Tree(self, page, before)
+        self._trees[name] = GrowingTree(self, page, before)
         return self._trees[name]
 
     def replace(self, name: bytes, items: Iterable[tuple[bytes, bytes]]) -> None:
         """Replace a bucket's contents with `items`, which must be in key order."""
-        tree = self._trees[name] = Tree(self)
+        tree = self._trees[name] = GrowingTree(self)
         for key, value in items:
             tree.append(key, value)
 
@@ -108,7 +108,7 @@ class Editor:
 
     def finish(self) -> None:
         """Write the edited trees, the root bucket and both meta pages."""
-        root = Tree(self)
+        root = GrowingTree(self)
         for page in self.file.leaves(self.file.page(self.file.meta.root)):
             for flags, name, value in bbolt.read_leaf(page):
                 header = value
@@ -136,7 +136,7 @@ def write_metas(
         raw.write(body + struct.pack("<Q", bbolt.fnv(body)))
 
 
-class Tree:
+class GrowingTree:
     """A bucket's B+tree that is extended at its right edge, where its last keys are.
 
     Only one page per level is held in memory. For each branch level, this keeps the children to

@@ -41,7 +41,7 @@ crc32c = cast(
 """Extend a CRC-32C (Castagnoli) with more data. The initial value is 0."""
 
 
-class Record(msgspec.Struct, frozen=True):
+class WalRecord(msgspec.Struct, frozen=True):
     """A WAL record: its type, the running checksum, its data, and the offset where it ends."""
 
     kind: int
@@ -50,7 +50,7 @@ class Record(msgspec.Struct, frozen=True):
     end: int
 
 
-class Entry(NamedTuple):
+class WalEntry(NamedTuple):
     """A raft entry. `request` is empty if the entry changes the members."""
 
     term: int
@@ -58,7 +58,7 @@ class Entry(NamedTuple):
     request: protowire.Buffer
 
 
-def decode_entry(data: memoryview) -> Entry:
+def decode_entry(data: memoryview) -> WalEntry:
     """Decode the `raftpb.Entry` in a record of the type `ENTRY`."""
     numbers = {1: 0, 2: 0, 3: 0}  # type, term and index
     request = b""
@@ -67,7 +67,7 @@ def decode_entry(data: memoryview) -> Entry:
             numbers[field] = value
         elif field == 4:
             request = value
-    return Entry(numbers[2], numbers[3], b"" if numbers[1] else request)
+    return WalEntry(numbers[2], numbers[3], b"" if numbers[1] else request)
 
 
 def decode_commit(data: memoryview) -> int:
@@ -99,7 +99,7 @@ def log_files(data_dir: pathlib.Path) -> list[pathlib.Path]:
     return files.list_directory(data_dir / "member" / "wal", ".wal")
 
 
-def records(log: pathlib.Path) -> Iterator[Record]:
+def records(log: pathlib.Path) -> Iterator[WalRecord]:
     """Yield the records of a WAL file up to the first incomplete one, ignoring checksums."""
     at = 0
     with open(log, "rb", opener=files.regular_file_opener) as file:
@@ -122,7 +122,7 @@ def records(log: pathlib.Path) -> Iterator[Record]:
             data = fields.get(3, memoryview(b""))
             if not (isinstance(kind, int) and isinstance(crc, int)) or isinstance(data, int):
                 return
-            yield Record(kind, crc, memoryview(data), at)
+            yield WalRecord(kind, crc, memoryview(data), at)
 
 
 def member_ids(data_dir: pathlib.Path) -> tuple[int, int] | None:

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 _ZEROS = bytes(1 << 20)
 
 
-class Problem(enum.Enum):
+class LogProblem(enum.Enum):
     """Why a log may not hold every write that followed the database."""
 
     MISSING = "there is no write-ahead log"
@@ -34,7 +34,7 @@ class Problem(enum.Enum):
     BROKEN = "the write-ahead log is damaged or ends abruptly"
 
 
-class Request(NamedTuple):
+class LoggedRequest(NamedTuple):
     """A serialized client request. `committed` is whether the log shows it as committed."""
 
     data: bytes
@@ -51,8 +51,8 @@ class Tail(msgspec.Struct, frozen=True):
         lost: how many later raft entries are known to have existed. There may have been more.
     """
 
-    requests: tuple[Request, ...] = ()
-    problem: Problem | None = None
+    requests: tuple[LoggedRequest, ...] = ()
+    problem: LogProblem | None = None
     lost: int = 0
 
 
@@ -68,7 +68,7 @@ def read(logs: Sequence[pathlib.Path], applied: int) -> Tail:
     """
     named = [(log, match) for log in logs if (match := wal.FILE_NAME.fullmatch(log.name))]
     if not named:
-        return Tail(problem=Problem.MISSING)
+        return Tail(problem=LogProblem.MISSING)
     starts = (at for at, (_, match) in enumerate(named) if int(match[2], 16) <= applied + 1)
     reader = _Reader(applied)
     for record in _checked_records([log for log, _ in named[max(starts, default=0) :]]):
@@ -86,12 +86,12 @@ class _Reader:
         self._applied = applied
         self._entries: list[tuple[int, bytes]] = []  # term and request, from `applied + 1` on
         self._commit = self._last = 0  # the highest committed index, and the last written index
-        self._problem: Problem | None = None
+        self._problem: LogProblem | None = None
 
-    def add(self, record: wal.Record | None) -> None:
+    def add(self, record: wal.WalRecord | None) -> None:
         """Process the next record. None stands for data that could not be read."""
         if record is None:
-            self._problem = self._problem or Problem.BROKEN
+            self._problem = self._problem or LogProblem.BROKEN
         elif record.kind == wal.ENTRY:
             self._add_entry(wal.decode_entry(record.data))
         elif record.kind == wal.STATE:
@@ -103,14 +103,14 @@ class _Reader:
             after = max(index - self._applied, 0)
             self._entries[after:] = [each for each in self._entries[after:] if each[0] >= term]
 
-    def _add_entry(self, entry: wal.Entry) -> None:
+    def _add_entry(self, entry: wal.WalEntry) -> None:
         self._last = entry.raft_index
         position = self._last - self._applied - 1
         if position <= 0:  # Nothing that was written before this entry is needed.
             self._entries = []
             self._problem = None
         elif position > len(self._entries):
-            self._problem = self._problem or Problem.GAP
+            self._problem = self._problem or LogProblem.GAP
         if position >= 0 and not self._problem:
             # An entry replaces every entry from its own index on: a new leader has overruled them.
             self._entries[position:] = [(entry.term, bytes(entry.request))]
@@ -118,21 +118,21 @@ class _Reader:
     def result(self) -> Tail:
         """Return the tail that the records add up to."""
         requests = tuple(
-            Request(data, index <= self._commit, bool(fields & wal.KEY_WRITES))
+            LoggedRequest(data, index <= self._commit, bool(fields & wal.KEY_WRITES))
             for index, (_, data) in enumerate(self._entries, self._applied + 1)
             if (fields := wal.data_fields(data))
         )
         reached = self._applied + len(self._entries)
         problem = self._problem
         if self._commit > reached:
-            problem = problem or Problem.GAP
+            problem = problem or LogProblem.GAP
         elif max(self._commit, self._last) < self._applied:  # the log is older than the database
-            problem = problem or Problem.BROKEN
+            problem = problem or LogProblem.BROKEN
         lost = max(self._commit, self._last, reached) - reached if problem else 0
         return Tail(requests, problem, lost)
 
 
-def _checked_records(logs: Sequence[pathlib.Path]) -> Iterator[wal.Record | None]:
+def _checked_records(logs: Sequence[pathlib.Path]) -> Iterator[wal.WalRecord | None]:
     """Yield the records whose checksums match, and None for each place that cannot be read."""
     crc = 0
     for log in logs:

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 _OVERHEAD_LIMITS = (1.0, 3.0)
 
 
-class Limits(msgspec.Struct, frozen=True):
+class SizeLimits(msgspec.Struct, frozen=True):
     """The options that limit the size of the database.
 
     Attributes:
@@ -56,7 +56,7 @@ class Forecast(msgspec.Struct, frozen=True):
 
 
 def from_sample(
-    total: PrefixUsage, seconds: float, revisions: int, in_use: int, limits: Limits
+    total: PrefixUsage, seconds: float, revisions: int, in_use: int, limits: SizeLimits
 ) -> Forecast:
     """Return the forecast for a sample of writes.
 

@@ -16,14 +16,14 @@ from msgspec import structs
 import errors
 from cluster.access import admission
 from cluster.access import plan as access_plan
-from cluster.access.accounts import Operation
+from cluster.access.accounts import AuthOperation
 from cluster.access.model import DB_USER, AccessView, AuthStore
 from cluster.model.overlap import describe_unconfirmed
 from etcd.client import auth
 from etcd.offline import trust_check
 from etcd.server import service
 from hook.access import operator_users, passwords, record, requests
-from hook.backups.manager import AUTH_KEY, Problem
+from hook.backups.manager import AUTH_KEY, BackupProblem
 from hook.certificates import operator_clients
 from hook.context import client_endpoints, deployment
 from machine.untrusted import InputError
@@ -33,7 +33,7 @@ from values import juju_run
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from cluster.access.model import AccessRecord, OperatorClient, Rejection, Request
+    from cluster.access.model import AccessRecord, AccessRequest, OperatorClient, Rejection
     from cluster.access.plan import AccessPlan
     from hook.context.unit import Node, ObservedNode
     from relations.etcd_client import ClientRelation, EtcdClients
@@ -54,7 +54,7 @@ class AccessStatus(msgspec.Struct, frozen=True):
         notice: work in progress, or "". While there is any, `update-status` must not be skipped.
     """
 
-    problem: Problem | None = None
+    problem: BackupProblem | None = None
     notice: str = ""
 
 
@@ -163,9 +163,9 @@ class _Reconcile:
             )
         )
 
-    def _read_requests(self) -> list[Request]:
+    def _read_requests(self) -> list[AccessRequest]:
         reader = requests.RequestReader(self._node, self._stored.trust)
-        found: list[Request] = []
+        found: list[AccessRequest] = []
         for relation in self._relations:
             try:
                 self._raw[relation.id] = relation.requests()
@@ -250,7 +250,7 @@ class _Reconcile:
             return
         with self._node.client() as client:
             auth.apply_changes(client, plan.changes, self._passwords)
-        if any(change.operation is Operation.ENABLE for change in plan.changes):
+        if any(change.operation is AuthOperation.ENABLE for change in plan.changes):
             names = ", ".join(access_plan.affected_users(view)) or "none"
             log.warning(
                 "Turned authentication on. Users that the JSON gateway now rejects: %s", names
@@ -307,15 +307,15 @@ class _Reconcile:
 
     # The status
 
-    def _problem(self, view: AccessView, plan: AccessPlan) -> Problem | None:
+    def _problem(self, view: AccessView, plan: AccessPlan) -> BackupProblem | None:
         if view.option is False and plan.record.grants:
-            return Problem(
+            return BackupProblem(
                 "Authentication is off, so applications on etcd-client can use every key. Run "
                 f"`juju config {view.application} authentication=true`",
                 reason=REASON,
             )
         if unlisted := admission.unlisted_shared_prefixes(view, plan.record.grants):
-            return Problem(
+            return BackupProblem(
                 f"The prefix {unlisted[0]!r} is still shared, but is not in shared-prefixes. The "
                 "applications on etcd-client keep their access. Add the prefix again, or remove "
                 "the relations that share it",
@@ -331,7 +331,7 @@ class _Reconcile:
         application, first = rejected[0]
         more = f" (and {len(rejected) - 1} more)" if len(rejected) > 1 else ""
         message = f"Rejected a request of {application}{more}: {first.message}. {first.resolution}"
-        return Problem(message, reason=REASON)
+        return BackupProblem(message, reason=REASON)
 
     def _notice(self, view: AccessView, plan: AccessPlan, unconfirmed: Sequence[int]) -> str:
         if self._error:

@@ -6,7 +6,7 @@ import functools
 import time
 from typing import TYPE_CHECKING
 
-from cluster.access.model import ClientCertificate, Refusal, Rejection, Request
+from cluster.access.model import AccessRequest, ClientCertificate, Refusal, Rejection
 from etcd.server import config as etcd_config
 from hook.certificates import operator_clients
 from machine.untrusted import InputError
@@ -47,7 +47,7 @@ class RequestReader:
         self._node = node
         self._trust = trust
 
-    def read(self, relation: ClientRelation, raw: RawRequest) -> Request:
+    def read(self, relation: ClientRelation, raw: RawRequest) -> AccessRequest:
         """Return a request with its certificate, or with the reason why that is unusable.
 
         Raises:
@@ -56,7 +56,7 @@ class RequestReader:
         try:
             pem = relation.certificate(raw)
             checked = self._check(pem) if pem.strip() else None
-            return Request(relation.id, raw.id, raw.prefix, checked)
+            return AccessRequest(relation.id, raw.id, raw.prefix, checked)
         except CrossModelError as error:
             resolution = "Deploy the application in etcd's model, or use one that speaks version 1"
             rejection = Rejection(Refusal.CERTIFICATE, str(error), resolution)
@@ -65,7 +65,7 @@ class RequestReader:
             rejection = Rejection(Refusal.CERTIFICATE, str(error), resolution)
         except (InputError, CertificateError) as error:
             rejection = certificate_rejection(str(error))
-        return Request(relation.id, raw.id, raw.prefix, None, rejection)
+        return AccessRequest(relation.id, raw.id, raw.prefix, None, rejection)
 
     def _check(self, pem: bytes) -> ClientCertificate:
         leaf = pinning.check_leaf(pem, time.time())

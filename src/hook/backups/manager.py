@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from backup.admin.operations import Operations
     from backup.catalog.signing import Keys
     from backup.remote.selection import Choice
-    from backup.remote.settings import Settings
+    from backup.remote.settings import RemoteSettings
     from hook.context.unit import Node, ObservedNode
 
 
@@ -61,7 +61,7 @@ FOLDER_KEY = "backup-folder"
 """Key in the application's state for the `FolderMemory.name` of the folder that has backups."""
 
 
-class Problem(msgspec.Struct, frozen=True):
+class BackupProblem(msgspec.Struct, frozen=True):
     """A problem with the backups or the options, for the unit status.
 
     Attributes:
@@ -76,7 +76,7 @@ class Problem(msgspec.Struct, frozen=True):
     reason: str = "backups"
 
     @classmethod
-    def from_write_error(cls, error: OSError) -> Problem:
+    def from_write_error(cls, error: OSError) -> BackupProblem:
         """Return the problem that the keeper's files cannot be written."""
         return cls(
             f"Cannot update the configuration of etcd-keeper and etcd-admin: {error.strerror}. "
@@ -131,7 +131,7 @@ class Backups:
         folder = repository.folder(model.name, model.uuid, charm.app.name, settings.cluster_name)
         return cls(node, chosen, folder, copy)
 
-    def configure_keeper(self) -> Problem | None:
+    def configure_keeper(self) -> BackupProblem | None:
         """Write the keeper's configuration, and return any problem with the backups.
 
         A new remote must pass a write, read and delete test before it is used. The keeper
@@ -146,7 +146,7 @@ class Backups:
         settings, problem = self._choose_keeper_remote()
         if settings:
             self._share_folder_memory(settings)
-        unread = self._copy.state is selection.State.UNREADABLE
+        unread = self._copy.state is selection.RemoteState.UNREADABLE
         systemd_unit.ensure(
             self.node.charm_dir,
             self._keeper_config(),
@@ -158,10 +158,14 @@ class Backups:
         if problem:
             return problem
         if message := reporting.backup_problem(time.time()) or self._copy.message:
-            return Problem(message, transient=unread)
-        return Problem(message, reason="keeper") if (message := reporting.task_problem()) else None
+            return BackupProblem(message, transient=unread)
+        return (
+            BackupProblem(message, reason="keeper")
+            if (message := reporting.task_problem())
+            else None
+        )
 
-    def _share_folder_memory(self, settings: Settings) -> None:
+    def _share_folder_memory(self, settings: RemoteSettings) -> None:
         """Let a new unit know that the folder has backups, in case it lacks the share's mount."""
         peers = self.node.peers
         memory = FolderMemory(keeper_files.FOLDERS, settings, self.folder)
@@ -170,20 +174,22 @@ class Backups:
         elif memory.is_expected and peers.is_leader():
             peers.set_state(FOLDER_KEY, memory.name)
 
-    def _choose_keeper_remote(self) -> tuple[Settings | None, Problem | None]:
+    def _choose_keeper_remote(self) -> tuple[RemoteSettings | None, BackupProblem | None]:
         """Return the remote for the keeper and, if that is not the configured one, the reason."""
         settings = self._chosen.settings
         state = self._chosen.state
-        if state is selection.State.OFF:
+        if state is selection.RemoteState.OFF:
             return None, None
         if settings is None:
             before = keeper_files.REMOTE.read()
             sentence = self._chosen.message
-            if before and state is selection.State.INVALID:
+            if before and state is selection.RemoteState.INVALID:
                 sentence += ". Backups still go to the previous remote"
-            waiting = selection.State.WAITING
-            unread = selection.State.UNREADABLE
-            return before, Problem(sentence, waiting=state is waiting, transient=state is unread)
+            waiting = selection.RemoteState.WAITING
+            unread = selection.RemoteState.UNREADABLE
+            return before, BackupProblem(
+                sentence, waiting=state is waiting, transient=state is unread
+            )
         try:
             if CHECKED.read() != settings.fingerprint and not self.only_reads():
                 rclone.Remote(settings).check()
@@ -191,13 +197,13 @@ class Backups:
         except RemoteError as error:
             before = keeper_files.REMOTE.read()
             if before is None or before == settings:
-                return before, Problem(
+                return before, BackupProblem(
                     f"Backups are not running: {error}", transient=error.transient
                 )
             sentence = (
                 f"Backups still go to the previous remote, because the new one failed: {error}"
             )
-            return before, Problem(sentence, transient=error.transient)
+            return before, BackupProblem(sentence, transient=error.transient)
         return settings, None
 
     def only_reads(self) -> bool:
@@ -232,7 +238,7 @@ class Backups:
     @property
     def is_off(self) -> bool:
         """Whether the operator has configured no remote, not even an invalid one."""
-        return self._chosen.state is selection.State.OFF
+        return self._chosen.state is selection.RemoteState.OFF
 
     @property
     def refusal(self) -> str:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from msgspec import structs
 
 from cluster.ca import migration
-from cluster.ca.migration import Context, Unit
+from cluster.ca.migration import Context, PublishingUnit
 from cluster.model.rotation_record import short_fingerprint
 from hook.certificates import operator_clients
 from relations.peer import external_cas
@@ -145,7 +145,7 @@ class CaMigration:
         chains = peers.chains()
         certificates = peers.certificates()
         units = [
-            Unit(
+            PublishingUnit(
                 name,
                 frozenset(peers.advertised_cas(name).split()),
                 frozenset(_by_fingerprint(chains.get(name, "").encode())),

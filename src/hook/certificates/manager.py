@@ -372,11 +372,11 @@ class Keyring:
     def _ensure_server(
         self, response: certificates.Response, ours: CA, sans: tuple[str, ...]
     ) -> CertificateStatus:
-        if response.state is certificates.State.NOT_RELATED:
+        if response.state is certificates.RequestState.NOT_RELATED:
             self._sign("server", ours, self._member, sans, ours.ca)
             self._publish_serials()
             return CertificateStatus(True)
-        if response.state is certificates.State.READY:
+        if response.state is certificates.RequestState.READY:
             try:
                 return CertificateStatus(True, self._install_external(response, ours, sans))
             except certificate.CertificateError as error:
@@ -497,7 +497,7 @@ class Keyring:
         text = json.dumps([chains, published, decided, relation, self._pinned.decode()])
         return hashlib.sha256((text + self._old_fingerprint).encode()).hexdigest()
 
-    def _signing_request(self, sans: tuple[str, ...], spent: bytes = b"") -> csr.Request:
+    def _signing_request(self, sans: tuple[str, ...], spent: bytes = b"") -> csr.SigningRequest:
         """Return the signing request. It is replaced when the certificate is due for renewal."""
         served = self._disk.read("server")
         facts = self._disk.load("server")
@@ -522,7 +522,7 @@ class Keyring:
         remedies = ", or ".join(
             filter(None, (response.remedy, "" if serves else response.remove_command))
         )
-        failed = response.state is certificates.State.FAILED
+        failed = response.state is certificates.RequestState.FAILED
         if facts is not None and not failed:
             message = message[:1].lower() + message[1:]  # It is appended to the healthy status.
         return CertificateStatus(

@@ -65,7 +65,7 @@ class OldCa(msgspec.Struct, frozen=True):
 
         The classic charm uses that certificate for all purposes, and so does this unit.
         """
-        if PEER not in self.presented or response.state is not certificates.State.READY:
+        if PEER not in self.presented or response.state is not certificates.RequestState.READY:
             return self
         client_ca = self.client_ca or response.ca
         peer_ca = self.peer_ca or response.ca

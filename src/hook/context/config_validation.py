@@ -25,7 +25,7 @@ VALIDATED_FILE = StateFile(
 _CACHE_SIZE = 4  # digests to keep
 
 
-def validate_config(config: etcd_config.Config, root: DataRoot, *, usual: bool) -> None:
+def validate_config(config: etcd_config.EtcdConfig, root: DataRoot, *, usual: bool) -> None:
     """Test-start etcd with a configuration, unless it is known to work.
 
     The test start gets a temporary folder in `root`. If the options have their default values
@@ -53,7 +53,7 @@ def validate_config(config: etcd_config.Config, root: DataRoot, *, usual: bool) 
         raise errors.OptionsError(problem)
 
 
-def _quota_problem(config: etcd_config.Config) -> str:
+def _quota_problem(config: etcd_config.EtcdConfig) -> str:
     """Return why the database quota cannot be lowered to the value in `config`, or "" if it can.
 
     If one member's database exceeds its quota, the whole cluster rejects writes. A quota that is
@@ -69,7 +69,7 @@ def _quota_problem(config: etcd_config.Config) -> str:
     )
 
 
-def record_valid(config: etcd_config.Config) -> None:
+def record_valid(config: etcd_config.EtcdConfig) -> None:
     """Record that etcd starts with a configuration, so that it is not checked again."""
     digest = etcd_config.digest(config)
     known = [each for each in VALIDATED_FILE.read().split() if each != digest]

@@ -86,7 +86,7 @@ class EtcdConfigurator:
             install.await_install()  # the test start needs etcd, and apt changes the data root
         self._validate(self._build())
 
-    def config_for(self, program: pathlib.Path | None = None) -> etcd_config.Config:
+    def config_for(self, program: pathlib.Path | None = None) -> etcd_config.EtcdConfig:
         """Return this unit's configuration for an etcd binary, by default the active one.
 
         Raises:
@@ -94,7 +94,7 @@ class EtcdConfigurator:
         """
         return self._build(program=program)
 
-    def _validate(self, config: etcd_config.Config) -> None:
+    def _validate(self, config: etcd_config.EtcdConfig) -> None:
         config_validation.validate_config(
             config, self._node.root, usual=self._node.settings.has_default_etcd_options
         )
@@ -121,7 +121,7 @@ class EtcdConfigurator:
         token: str = "",
         compare: bool = True,
         program: pathlib.Path | None = None,
-    ) -> etcd_config.Config:
+    ) -> etcd_config.EtcdConfig:
         node = self._node
         wanted = self._node.settings
         # Before `GATEWAY_CERT_SINCE`, etcd's HTTP gateway logs in with the server certificate.
@@ -132,7 +132,7 @@ class EtcdConfigurator:
             program or service.binary("etcd"), wanted.extra
         )
         listen = (node.addresses.client_bind, "127.0.0.1")
-        return etcd_config.Config(
+        return etcd_config.EtcdConfig(
             name=node.member,
             data_dir=node.root.etcd_dir,
             version=version,

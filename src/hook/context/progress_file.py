@@ -11,7 +11,7 @@ from machine.state_file import Durability, StateFile
 
 FILE = StateFile(
     files.MEMORY / "progress.json",
-    state_file.record(codec.Codec(progress.Report)),
+    state_file.record(codec.Codec(progress.PhaseReport)),
     about="The progress of the running hook, for `etcd-admin`.",
     if_lost="No progress is shown.",
     default=None,
@@ -21,7 +21,7 @@ FILE = StateFile(
 _MAX_AGE = 10.0  # seconds after which the hook that wrote the file is taken to be dead
 
 
-def write(report: progress.Report) -> None:
+def write(report: progress.PhaseReport) -> None:
     """Publish a report. It is only for display, so errors are ignored."""
     with contextlib.suppress(OSError):
         FILE.write(report)
@@ -33,7 +33,7 @@ def remove() -> None:
         FILE.remove()
 
 
-def read() -> progress.Report | None:
+def read() -> progress.PhaseReport | None:
     """Return what a running hook has last reported, or None."""
     with contextlib.suppress(OSError):
         if time.time() - FILE.path.stat().st_mtime < _MAX_AGE:

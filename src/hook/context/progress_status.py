@@ -26,7 +26,7 @@ class _StatusPrefix:
         self._earlier: ops.StatusBase | None = None
         self._shown: ops.StatusBase | None = None
 
-    def show(self, report: progress.Report) -> None:
+    def show(self, report: progress.PhaseReport) -> None:
         if self._earlier is None or self._unit.status != self._shown:
             self._earlier = self._unit.status
         if self._earlier.name not in ("error", "unknown"):  # a charm cannot set these
@@ -48,7 +48,7 @@ def reporting(unit: ops.Unit, action_log: Callable[[str], None] | None = None) -
     """
     prefix = _StatusPrefix(unit)
 
-    def send_to_juju(report: progress.Report) -> None:
+    def send_to_juju(report: progress.PhaseReport) -> None:
         if action_log:
             action_log(str(report))
             prefix.show(report)
@@ -57,7 +57,7 @@ def reporting(unit: ops.Unit, action_log: Callable[[str], None] | None = None) -
 
     throttled = progress.throttle(send_to_juju, _JUJU_INTERVAL)
 
-    def show(report: progress.Report) -> None:
+    def show(report: progress.PhaseReport) -> None:
         progress_file.write(report)
         throttled(report)
 

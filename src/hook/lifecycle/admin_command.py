@@ -57,7 +57,7 @@ export no_proxy="$NO_PROXY"
 """
 
 
-class Progress(msgspec.Struct, frozen=True):
+class RestoreProgress(msgspec.Struct, frozen=True):
     """The generation records as this unit last saw them. `etcd-admin restore --wait` polls this.
 
     Attributes:
@@ -75,7 +75,7 @@ class Progress(msgspec.Struct, frozen=True):
     reason: str = ""
 
     @classmethod
-    def from_node(cls, node: Node) -> Progress:
+    def from_node(cls, node: Node) -> RestoreProgress:
         """Return the current state of the peer relation's records."""
         committed = node.peers.generation()
         proposal = node.peers.proposal()
@@ -106,7 +106,7 @@ class AdminConfig(msgspec.Struct, frozen=True):
     quota: int = 0
     member: str = ""
     units: tuple[Unit, ...] = ()
-    progress: Progress = Progress()
+    progress: RestoreProgress = RestoreProgress()
     published: Endpoints = msgspec.field(default_factory=Endpoints)
     identity: Identity | None = None
     takeover: bool = False
@@ -124,7 +124,7 @@ class AdminConfig(msgspec.Struct, frozen=True):
             node.settings.quota_bytes,
             node.member,
             tuple(units),
-            Progress.from_node(node),
+            RestoreProgress.from_node(node),
             client_endpoints.known_endpoints(node, members),
             node.cluster_identity() if node.takeover else None,
         )

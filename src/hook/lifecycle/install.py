@@ -174,7 +174,7 @@ def fetch_resource(model: ops.Model, name: str) -> pathlib.Path | None:
     return path if path.stat().st_size else None
 
 
-def uninstall(me: machine_owner.Owner) -> str:
+def uninstall(me: machine_owner.MachineOwner) -> str:
     """Clean up the machine in the unit's last hook. Return a message that says what remains."""
     message = f"Removed {me.unit}: {removal.clean_up_machine(me)}"
     log.warning("%s", message)

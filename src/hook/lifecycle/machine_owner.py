@@ -51,7 +51,7 @@ class ForeignEtcdError(errors.EtcdError):
     """This machine's etcd does not belong to this unit."""
 
 
-class Owner(msgspec.Struct, frozen=True):
+class MachineOwner(msgspec.Struct, frozen=True):
     """A unit, identified across models. `model` is the model's name."""
 
     model_uuid: str
@@ -64,7 +64,7 @@ class Owner(msgspec.Struct, frozen=True):
         """The name of the unit's directory under Juju's agents directory."""
         return f"unit-{self.unit.replace('/', '-')}"
 
-    def same_application(self, other: Owner) -> bool:
+    def same_application(self, other: MachineOwner) -> bool:
         """Return whether both units belong to the same application in the same model."""
         mine = (self.model_uuid, self.application)
         return mine == (other.model_uuid, other.application)
@@ -74,8 +74,8 @@ class Owner(msgspec.Struct, frozen=True):
         return _OWNER.to_json(self) + "\n"
 
 
-_OWNER = codec.Codec(Owner)
-_FORMAT = state_file.json_text(_OWNER.read_json, Owner.to_json)
+_OWNER = codec.Codec(MachineOwner)
+_FORMAT = state_file.json_text(_OWNER.read_json, MachineOwner.to_json)
 FILE = StateFile(
     STATE_DIR / "owner.json",
     _FORMAT,
@@ -96,7 +96,7 @@ FORMER_OWNER_FILE = StateFile(
 )
 
 
-def claim(me: Owner, began: Callable[[], bool]) -> bool:
+def claim(me: MachineOwner, began: Callable[[], bool]) -> bool:
     """Record this unit as the owner. Return whether etcd has yet to be installed for it.
 
     `began` returns whether this unit ran here under a charm revision that kept no record.
@@ -140,7 +140,7 @@ def _await_cleanup() -> None:
     waiting.wait_until(lambda: not systemd.service_active(unit), _CLEANUP_TIMEOUT, interval=0.5)
 
 
-def check(me: Owner, began: Callable[[], bool]) -> None:
+def check(me: MachineOwner, began: Callable[[], bool]) -> None:
     """Raise `ForeignEtcdError` unless this unit owns the machine's etcd. See `claim`."""
     found = FILE.read()
     if found != me and not (found is None and began()):
@@ -165,7 +165,9 @@ def find_existing_etcd() -> tuple[str, ...]:
     return tuple(existing)
 
 
-def _existing_etcd_message(me: Owner, found: Owner | None, existing: tuple[str, ...]) -> str:
+def _existing_etcd_message(
+    me: MachineOwner, found: MachineOwner | None, existing: tuple[str, ...]
+) -> str:
     """Return a message that describes the existing etcd and what the operator can do."""
     whose = (
         f"from the removed unit {found.unit} in model {found.model}"

@@ -182,7 +182,7 @@ WantedBy=multi-user.target
 """
 
 
-def clean_up_machine(me: machine_owner.Owner) -> str:
+def clean_up_machine(me: machine_owner.MachineOwner) -> str:
     """Clean up in the unit's last hook. Return a message that says where its data is.
 
     The owner record is deleted last, so that a hook that is killed repeats all the work.
@@ -211,7 +211,7 @@ def _run_logged(argv: list[str]) -> None:
         log.debug("%s: %d %s", shlex.join(argv[:3]), done.returncode, done.stderr.strip())
 
 
-def _retain_data(me: machine_owner.Owner) -> pathlib.Path | None:
+def _retain_data(me: machine_owner.MachineOwner) -> pathlib.Path | None:
     """Move the data on the machine's own disk aside. Return its path, or None without data."""
     if not machine_owner.has_files(service.DATA_ROOT):
         if not files.is_mount(service.DATA_ROOT):

@@ -15,7 +15,7 @@ from cluster.analysis import queries
 from cluster.model import steps, upgrade_record, versions
 from cluster.model.view import Failure, Member
 from cluster.upgrade import removal_marks
-from cluster.upgrade.preflight import Check
+from cluster.upgrade.preflight import UpgradeCheck
 from etcd.client.api import Client
 from etcd.datadir import inspection, root
 from etcd.offline import snapshot
@@ -72,7 +72,7 @@ def find_dropped_settings(node: Node, route: Sequence[str]) -> str:
     return ""
 
 
-def check_v2_store(node: Node, route: Sequence[str]) -> list[Check]:
+def check_v2_store(node: Node, route: Sequence[str]) -> list[UpgradeCheck]:
     """Check this unit's data for leftovers of the v2 API, if the route leaves that API behind.
 
     Raises:
@@ -83,8 +83,8 @@ def check_v2_store(node: Node, route: Sequence[str]) -> list[Check]:
     found = v2_store.read(node.root.etcd_dir)
     repair = f"it has {found.requests}. To drop them, each member restarts one more time"
     return [
-        Check("the v2 store has no keys", _describe_v2_keys(node, found.keys)),
-        Check("the raft log has no v2 requests", repair=repair if found.requests else ""),
+        UpgradeCheck("the v2 store has no keys", _describe_v2_keys(node, found.keys)),
+        UpgradeCheck("the raft log has no v2 requests", repair=repair if found.requests else ""),
     ]
 
 

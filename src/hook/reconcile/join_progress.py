@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from hook.context.unit import ObservedNode
 
 
-def measure(data_dir: pathlib.Path, total: int) -> progress.Report | None:
+def measure(data_dir: pathlib.Path, total: int) -> progress.PhaseReport | None:
     """Return the progress of a learner, or None if it has not started.
 
     etcd receives a snapshot into a temporary file next to the database. If the leader still has
@@ -33,7 +33,7 @@ def measure(data_dir: pathlib.Path, total: int) -> progress.Report | None:
         done = max((_written(each) for each in (data_dir / "member/snap").iterdir()), default=0)
         has_rate = total // 100 < done < total
         left = (total - done) * elapsed / done if has_rate else None
-        return progress.Report(CATCHING_UP, done, total, elapsed=elapsed, left=left)
+        return progress.PhaseReport(CATCHING_UP, done, total, elapsed=elapsed, left=left)
     return None
 
 

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from cluster.model.view import Releases
     from etcd.client import responses
     from etcd.client.api import Client
-    from etcd.server.exit_reason import Failure
+    from etcd.server.exit_reason import ExitReason
     from hook.backups.manager import Backups
     from hook.context.unit import Node, PreparedNode
 
@@ -317,7 +317,7 @@ def _local_status(client: Client, local_url: str) -> responses.EndpointStatus | 
         return None
 
 
-def _diagnose_failure(node: Node, etcd: Etcd) -> Failure | None:
+def _diagnose_failure(node: Node, etcd: Etcd) -> ExitReason | None:
     """Return why etcd exited.
 
     The data is reported as damaged only if the member list or a check of the disk confirms it.
@@ -338,7 +338,7 @@ def _diagnose_failure(node: Node, etcd: Etcd) -> Failure | None:
     return failure if found else integrity.as_unconfirmed(failure)
 
 
-def _observe_disk(node: Node, etcd: Etcd, failure: Failure | None) -> Disk:
+def _observe_disk(node: Node, etcd: Etcd, failure: ExitReason | None) -> Disk:
     broken = failure.message if failure is not None and failure.blames_data else ""
     disk = node.root.inspect_disk(broken, facts=etcd.members is None)
     differs = failure.differing_members if failure is not None else 0

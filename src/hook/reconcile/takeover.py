@@ -8,10 +8,10 @@ from msgspec import structs
 
 from cluster.analysis import queries
 from cluster.model.mode import Stage
-from cluster.model.takeover_record import Phase
+from cluster.model.takeover_record import TakeoverPhase
 from cluster.model.view import Failure
 from cluster.takeover import preconditions, rules
-from cluster.takeover.preconditions import Check, Joiner
+from cluster.takeover.preconditions import Joiner, Precondition
 from etcd.admin import old_cluster
 from tls import pem_files
 
@@ -33,7 +33,7 @@ def build_report(
     waiting = bool(node.settings.take_over) and node.mode.stage is Stage.BEFORE_TAKEOVER
     if not node.ready or not (waiting or phase):
         return None
-    joins = phase in (Phase.JOINING, Phase.REMOVING) and disk.token is None
+    joins = phase in (TakeoverPhase.JOINING, TakeoverPhase.REMOVING) and disk.token is None
     problem = ""
     if (waiting or joins) and not node.peers.dying:
         _, checks = examine(node, etcd, releases, credentials_problem)
@@ -43,10 +43,10 @@ def build_report(
 
 def examine(
     node: Node, etcd: Etcd, releases: Releases, credentials_problem: str
-) -> tuple[OldCluster | None, list[Check]]:
+) -> tuple[OldCluster | None, list[Precondition]]:
     """Return the old cluster, or None if it cannot be examined, and the preconditions."""
     if credentials_problem:
-        return None, [Check("credentials", False, credentials_problem)]
+        return None, [Precondition("credentials", False, credentials_problem)]
     units = node.peers.units()
     joining = node.takeover
     urls = node.settings.take_over
@@ -62,10 +62,10 @@ def examine(
             lambda member: not joining or queries.is_old_member(member, node.application, units),
         )
     except old_cluster.SurveyError as error:
-        return None, [Check("urls", False, str(error))]
+        return None, [Precondition("urls", False, str(error))]
     if joining is not None and old.cluster_id != joining.cluster_id:
         message = f"Another cluster now responds at {urls[0]}. Cancel the takeover"
-        return None, [Check("urls", False, message)]
+        return None, [Precondition("urls", False, message)]
     # A unit can also fetch the release that other units run.
     available = (*releases.bundled, *(unit.release for unit in units if unit.release))
     unit = Joiner(

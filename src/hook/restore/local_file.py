@@ -59,7 +59,7 @@ def copy_database(node: Node, path: pathlib.Path, folder: pathlib.Path) -> snaps
     try:
         return snapshot_file.copy_database(path, folder, node.settings.quota_bytes, node.unit)
     except unpacker.UnpackError as error:
-        if error.reason is unpacker.Reason.TOO_LARGE:
+        if error.reason is unpacker.UnpackReason.TOO_LARGE:
             # This raises if the quota, not the disk, is the limit.
             space_checks.check_quota(node, error.size)
         raise

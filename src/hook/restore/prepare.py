@@ -175,7 +175,7 @@ def _source(node: Node, detail: SourceDetail) -> fetch.Source:
     if isinstance(detail, LocalFile) and detail.unit == node.unit:
         unpacked = local_file.unpacked_path(node, detail)
         path = str(unpacked) if unpacked.exists() else detail.path
-        return fetch.File(path, detail.sha256, detail.size)
+        return fetch.FileSource(path, detail.sha256, detail.size)
     if isinstance(detail, SharedFile) and detail.url:
         return detail
     if isinstance(detail, RemoteBackup) and detail.folder and detail.id:

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 from backup.standby import credentials
 from backup.standby import status as standby_status
 from backup.standby.mirror import Mirror
-from backup.standby.status import Status
-from hook.backups.manager import Problem
+from backup.standby.status import StandbyStatus
+from hook.backups.manager import BackupProblem
 from hook.standby import export, publishing
 from machine import files
 
@@ -24,7 +24,7 @@ READY, WAITING, BLOCKED = "standby", "standby-waiting", "standby-blocked"
 """The reason keys of a standby's status."""
 
 
-def configure(model: ops.Model, node: PreparedNode, backups: Backups) -> Problem | None:
+def configure(model: ops.Model, node: PreparedNode, backups: Backups) -> BackupProblem | None:
     """Configure a standby's keeper. On a primary, write the update for its standbys.
 
     Raises:
@@ -33,7 +33,7 @@ def configure(model: ops.Model, node: PreparedNode, backups: Backups) -> Problem
     publishing.write_update(model, node, backups.folder)
     if node.runs("follow_primary"):
         problem = _follow_primary(model, node, backups)
-        return Problem(f"Standby: {problem}", reason=BLOCKED) if problem else None
+        return BackupProblem(f"Standby: {problem}", reason=BLOCKED) if problem else None
     if _serves_restored_cluster(node):
         _remove_standby_files(backups)
     return None
@@ -81,7 +81,7 @@ def _remove_standby_files(backups: Backups) -> None:
     files.remove(Mirror(backups.workdir).path)
 
 
-def describe(found: Status, now: float = 0.0) -> tuple[str, str]:
+def describe(found: StandbyStatus, now: float = 0.0) -> tuple[str, str]:
     """Return the reason key and the message of a standby unit's status."""
     now = now or time.time()
     problem = found.problem(now)

@@ -40,13 +40,13 @@ from backup.remote.error_map import RemoteError
 from cluster.maintenance import blocking
 from etcd.changelog import auth, leases, segment, watch_stream
 from etcd.changelog.events import OversizedError
-from etcd.changelog.segment import Writer
+from etcd.changelog.segment import SegmentWriter
 from keeper.archiver import backlog, hasher, poller, start
 from keeper.archiver.lease_tracker import LeaseTracker, TTLFetcher
 from keeper.archiver.poller import Poller
 from keeper.archiver.recorder import RecordingUploader
 from keeper.archiver.spool import Spool
-from keeper.archiver.start import MAX_LAG_REVISIONS, Base, Position
+from keeper.archiver.start import MAX_LAG_REVISIONS, ArchivePosition, Base
 from machine import processes, untrusted
 from machine.waiting import Backoff
 
@@ -83,7 +83,7 @@ class Archiver:
         config: keeper_files.Config,
         folder: pathlib.Path,
         base: Base,
-        publish: Callable[[archiver_status.Status], object],
+        publish: Callable[[archiver_status.ArchiverStatus], object],
     ) -> None:
         """Connect to etcd and open the spool in `folder`.
 
@@ -139,7 +139,7 @@ class Archiver:
         self._stopping = threading.Event()
         self._final = 0  # the cluster's revision when the archiver noticed the request to stop
         self._unwritten = False  # a segment is open, so changes may not be in the spool yet
-        self.status = archiver_status.Status(
+        self.status = archiver_status.ArchiverStatus(
             cluster_id=self._here.cluster_id, interval=config.archive_interval
         )
 
@@ -188,7 +188,7 @@ class Archiver:
             self._report("" if self._spool.error else _NO_SPACE)
             time.sleep(_RETRY[0])
         self._identify_cluster()
-        end = Position(self._last, self._until) if self._last else self._archive_end()
+        end = ArchivePosition(self._last, self._until) if self._last else self._archive_end()
         self._head = self._client.revision()
         now = time.time()
         chosen = start.choose_start(end, self._base, self._head, self._can_watch, now)
@@ -232,7 +232,7 @@ class Archiver:
                 self._client, config.local, config.data_root, cluster_id
             )
 
-    def _archive_end(self) -> Position:
+    def _archive_end(self) -> ArchivePosition:
         """Return where the archive ends, including the spool.
 
         A unit that died during an upload may have left a truncated segment on a file-based remote.
@@ -326,7 +326,7 @@ class Archiver:
             writer.discard()
             self._unwritten = False
 
-    def _drained(self, writer: Writer) -> bool:
+    def _drained(self, writer: SegmentWriter) -> bool:
         """Return whether the archiver may stop: `drain` was called and every change is written.
 
         If the open segment holds every change made before the request to stop, this method also
@@ -341,10 +341,10 @@ class Archiver:
             self._finish_segment(writer)
         return True
 
-    def _is_full(self, writer: Writer) -> bool:
+    def _is_full(self, writer: SegmentWriter) -> bool:
         return writer.size >= _SEGMENT_SIZE or (writer.size > 0 and self._leases.is_full)
 
-    def _is_full_behind(self, writer: Writer) -> bool:
+    def _is_full_behind(self, writer: SegmentWriter) -> bool:
         """Return whether a segment has reached its size limit while the watch is catching up.
 
         The caller must then finish the segment without waiting for the watch to catch up.
@@ -367,14 +367,14 @@ class Archiver:
                 f"etcd compacted revision {self._last + 1} before it could be archived"
             )
 
-    def _open_segment(self, after: int) -> Writer:
+    def _open_segment(self, after: int) -> SegmentWriter:
         self._began = time.monotonic()
         self._arrivals.pop(0, None)
         # The previous segment's end time may come from a clock that was ahead, so cap it at now.
         self._until = min(self._until, time.time())
-        return Writer(self._spool.folder / "next", self._here.cluster_id, after)
+        return SegmentWriter(self._spool.folder / "next", self._here.cluster_id, after)
 
-    def _add_response(self, writer: Writer, message: bytes) -> bool:
+    def _add_response(self, writer: SegmentWriter, message: bytes) -> bool:
         """Add a watch response to the segment, and return whether it contains changes."""
         found = writer.add(time.time_ns(), message)
         if found:
@@ -384,7 +384,7 @@ class Archiver:
         self._leases.track(change.lease for change in found)
         return bool(found)
 
-    def _segment_due(self, writer: Writer) -> bool:
+    def _segment_due(self, writer: SegmentWriter) -> bool:
         """Return whether to finish the segment. A slow remote gets fewer, larger segments."""
         age = time.monotonic() - self._began
         interval = self._config.archive_interval
@@ -396,7 +396,7 @@ class Archiver:
             interval += _LEASE_DELAY
         return age >= (interval if self._spool.idle else max(_BACKLOG_INTERVAL, interval))
 
-    def _finish_segment(self, writer: Writer) -> None:
+    def _finish_segment(self, writer: SegmentWriter) -> None:
         """Write the segment's header, sign its name, and add it to the spool."""
         with contextlib.suppress(errors.EtcdError):
             # Read the auth state now. Otherwise a restore could bring back these writes without
@@ -509,7 +509,7 @@ def main() -> int:
     closed.start(lambda: _exit_with_keeper(started), _exit_after_error)
     status = archiver_status.FILE.at(pathlib.Path(settings["status"]))
 
-    def publish(current: archiver_status.Status) -> None:
+    def publish(current: archiver_status.ArchiverStatus) -> None:
         status.write(current)
 
     config = keeper_files.Config.from_json(settings["config"])

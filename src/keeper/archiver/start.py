@@ -38,7 +38,7 @@ class Base(NamedTuple):
         return cls(manifest.revision, manifest.taken_at, auth.revision, oldest, auth.enabled)
 
 
-class Position(NamedTuple):
+class ArchivePosition(NamedTuple):
     """How far the archive reaches.
 
     Attributes:
@@ -54,19 +54,19 @@ class Position(NamedTuple):
     gap: str = ""
 
 
-def find_end(segments: Collection[Segment], base: Base) -> Position:
+def find_end(segments: Collection[Segment], base: Base) -> ArchivePosition:
     """Return where one cluster's segments end, and any gap that a predecessor left in them."""
     last, until = max(((each.last, each.ended) for each in segments), default=(0, 0.0))
     gap_end = recovery_points.find_gap_end(segments, base.revision)
     if not gap_end:
-        return Position(last, until)
+        return ArchivePosition(last, until)
     reach = recovery_points.find_reach(segments, base.revision)
-    return Position(last, until, gap_end, _describe_gap(reach, gap_end))
+    return ArchivePosition(last, until, gap_end, _describe_gap(reach, gap_end))
 
 
 def choose_start(
-    end: Position, base: Base, head: int, can_watch: Callable[[int], bool], now: float
-) -> Position:
+    end: ArchivePosition, base: Base, head: int, can_watch: Callable[[int], bool], now: float
+) -> ArchivePosition:
     """Return the position after which to watch.
 
     This is the end of the archive if possible. The second choice is the newest backup, and the
@@ -83,8 +83,8 @@ def choose_start(
         # The backup's own history fills the gap, as far as it was not compacted.
         lost = 0 < end.last < base.oldest_revision - 1
         gap = _describe_gap(end.last, base.oldest_revision - 1) if lost else ""
-        return Position(base.revision, base.taken_at, gap=gap)
-    return Position(head, now, head, _describe_gap(max(end.last, base.revision), head))
+        return ArchivePosition(base.revision, base.taken_at, gap=gap)
+    return ArchivePosition(head, now, head, _describe_gap(max(end.last, base.revision), head))
 
 
 def _describe_gap(after: int, last: int) -> str:

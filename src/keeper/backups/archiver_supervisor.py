@@ -53,7 +53,7 @@ class ArchiverSupervisor:
         self._outbox = outbox.Outbox(status.with_name(keeper_files.OUTBOX.name))
 
     @property
-    def status(self) -> archiver_status.Status | None:
+    def status(self) -> archiver_status.ArchiverStatus | None:
         """The status of this unit's archiver, or None if it should not be running."""
         return self._status.read() if self._process else None
 
@@ -107,7 +107,7 @@ class ArchiverSupervisor:
         before = self._status.read()
         if before.at < self._wanted_since:
             # The lag and the error are those of an earlier archiver, perhaps of another cluster.
-            before = archiver_status.Status(at=self._wanted_since, wanted=before.wanted)
+            before = archiver_status.ArchiverStatus(at=self._wanted_since, wanted=before.wanted)
         status = structs.replace(
             before,
             at=time.time(),

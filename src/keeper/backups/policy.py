@@ -1,7 +1,7 @@
 """Decides the backup scheduler's next step. There is no I/O here.
 
-In each poll the scheduler builds a `View`, performs `next_step(view)`, and repeats until the step
-is `Wait`. Every duty follows from stored facts (`backup.continuity.assessment`) and from the
+In each poll the scheduler builds a `BackupView`, performs `next_step(view)`, and repeats until the
+step is `Wait`. Every duty follows from stored facts (`backup.continuity.assessment`) and from the
 cluster, so a newly elected unit continues where another one stopped. The `Timers` only limit how
 often something is tried, and can be lost at any time.
 
@@ -195,7 +195,7 @@ Step = (
 )  # fmt: skip
 
 
-class View(msgspec.Struct, frozen=True):
+class BackupView(msgspec.Struct, frozen=True):
     """Everything that the next step depends on.
 
     Attributes:
@@ -204,7 +204,7 @@ class View(msgspec.Struct, frozen=True):
         status: what the keeper last reported.
         archiver: the status of this unit's archiver, or None if it runs none.
         archive: what this unit last found in the archive.
-        first_data_at: see `schedule.Progress`.
+        first_data_at: see `schedule.ScheduleProgress`.
         restoring: a restore is being prepared, so units may still download any backup.
         auth_changed: the result of `CheckAuth` in this poll.
         done: the steps that this poll has performed, in order.
@@ -216,7 +216,7 @@ class View(msgspec.Struct, frozen=True):
     folder: Assessment | None
     status: Status
     timers: Timers = Timers()
-    archiver: archiver_status.Status | None = None
+    archiver: archiver_status.ArchiverStatus | None = None
     archive: ArchiveSummary = ArchiveSummary()
     verifying: Verifying = Verifying()
     first_data_at: float = 0.0
@@ -236,7 +236,7 @@ def may_campaign(folder: Assessment | None) -> bool:
     return folder is None or folder.mismatch != missing.CAUSE
 
 
-def next_step(view: View) -> Step:
+def next_step(view: BackupView) -> Step:
     """Return what the scheduler does next."""
     folder = view.folder
     if folder is None or (ListFolder not in view.done and _is_listing_due(view, folder)):
@@ -253,14 +253,14 @@ def next_step(view: View) -> Step:
     return work or _wait(view, folder)
 
 
-def next_backup_at(view: View, folder: Assessment) -> float:
+def next_backup_at(view: BackupView, folder: Assessment) -> float:
     """Return when the next backup is due.
 
     A damaged backup counts here. Otherwise a lasting fault would cause one backup after another.
     """
     config = view.config
     newest = next(iter(folder.current), None)
-    progress = schedule.Progress(
+    progress = schedule.ScheduleProgress(
         taken_at=folder.taken_at(newest, config.unit, view.now) if newest else 0.0,
         unchanged_at=view.status.unchanged_at,
         first_data_at=view.first_data_at,
@@ -273,7 +273,7 @@ def next_backup_at(view: View, folder: Assessment) -> float:
     return due + view.poll.rank * max(_MIN_LISTING_INTERVAL, config.interval / 2)
 
 
-def find_expired(view: View, folder: Assessment) -> frozenset[str]:
+def find_expired(view: BackupView, folder: Assessment) -> frozenset[str]:
     """Return the IDs of the backups that retention deletes, and that nothing else needs."""
     if folder.denial:
         return frozenset()
@@ -281,7 +281,7 @@ def find_expired(view: View, folder: Assessment) -> frozenset[str]:
     return expired - view.archive.bases - view.verifying.in_use
 
 
-def _is_listing_due(view: View, folder: Assessment) -> bool:
+def _is_listing_due(view: BackupView, folder: Assessment) -> bool:
     status = view.status
     interval = view.config.interval
     wait = min(max(interval, _MIN_LISTING_INTERVAL), _MAX_LISTING_INTERVAL)
@@ -300,14 +300,14 @@ def _is_listing_due(view: View, folder: Assessment) -> bool:
     return view.now - view.timers.listed_at >= wait
 
 
-def _supervise(view: View, folder: Assessment) -> Supervise:
+def _supervise(view: BackupView, folder: Assessment) -> Supervise:
     writes = view.poll.elected and not folder.denial
     first = writes and not view.poll.rank
     base = folder.newest if first else None
     return Supervise(archive_from=base, verifies=writes, copies=first, uploads=not folder.denial)
 
 
-def _follow(view: View, folder: Assessment) -> Step:
+def _follow(view: BackupView, folder: Assessment) -> Step:
     """Return the step of a unit that is not elected.
 
     The elected unit does not report that it has skipped a backup, so this unit works that out.
@@ -316,7 +316,7 @@ def _follow(view: View, folder: Assessment) -> Step:
     return Skip() if due and Skip not in view.done and _is_unchanged(view, folder) else Wait()
 
 
-def _maintain_records(view: View, folder: Assessment) -> Step | None:
+def _maintain_records(view: BackupView, folder: Assessment) -> Step | None:
     """Keep the folder's small objects from expiring. A reverted cluster still owns its folder."""
     if not folder.is_owner or folder.mismatch == missing.CAUSE:
         return None
@@ -334,7 +334,7 @@ def _maintain_records(view: View, folder: Assessment) -> Step | None:
     return None
 
 
-def _renew(view: View, folder: Assessment) -> Renew | None:
+def _renew(view: BackupView, folder: Assessment) -> Renew | None:
     contents = folder.listing
     now = view.now
     # If the store reports no times, every object looks old, and only the timer limits the writes.
@@ -350,7 +350,7 @@ def _renew(view: View, folder: Assessment) -> Renew | None:
     return Renew(ids, marker) if ids or marker else None
 
 
-def _back_up(view: View, folder: Assessment) -> Step | None:
+def _back_up(view: BackupView, folder: Assessment) -> Step | None:
     """Return the next step towards a backup that is due, or None."""
     if BackUp in view.done or Skip in view.done or view.now < next_backup_at(view, folder):
         return None
@@ -376,7 +376,7 @@ def _back_up(view: View, folder: Assessment) -> Step | None:
     return BackUp(compare=not busy or interval >= _ALWAYS_COMPARED)
 
 
-def _is_unchanged(view: View, folder: Assessment) -> bool:
+def _is_unchanged(view: BackupView, folder: Assessment) -> bool:
     """Return whether the last backup is sound, and still has the cluster's revision."""
     newest = folder.newest
     if newest is None or newest is not folder.current[0]:
@@ -389,7 +389,7 @@ def _is_unchanged(view: View, folder: Assessment) -> bool:
     return schedule.can_skip_backup(before, here, taken, view.now)
 
 
-def _is_backup_requested(view: View, folder: Assessment) -> bool:
+def _is_backup_requested(view: BackupView, folder: Assessment) -> bool:
     """Return whether an extra backup is needed.
 
     That is so after an unsound backup, a gap in the archive, or a change to the users.
@@ -407,7 +407,7 @@ def _is_backup_requested(view: View, folder: Assessment) -> bool:
     return needed and view.now - taken >= _MIN_BACKUP_GAP
 
 
-def _prune(view: View, folder: Assessment) -> Step | None:
+def _prune(view: BackupView, folder: Assessment) -> Step | None:
     """Prune the archive and then the backups, because the archive decides which it still needs."""
     if view.restoring or DeleteBackups in view.done:
         return None
@@ -424,7 +424,7 @@ def _prune(view: View, folder: Assessment) -> Step | None:
     return DeleteBackups(expired) if view.is_fresh else ListFolder()
 
 
-def _verify(view: View, folder: Assessment) -> Step | None:
+def _verify(view: BackupView, folder: Assessment) -> Step | None:
     verifying = view.verifying
     config = view.config
     if not folder.current or verifying.in_use or view.now < verifying.not_before:
@@ -447,7 +447,7 @@ def _verify(view: View, folder: Assessment) -> Step | None:
     return Verify(backup) if due and Verify not in view.done else None
 
 
-def _wait(view: View, folder: Assessment) -> Wait:
+def _wait(view: BackupView, folder: Assessment) -> Wait:
     if BackUp in view.done:
         return Wait(0.1)  # Start the archiver, which may have waited for this backup.
     return Wait(min(max(next_backup_at(view, folder) - view.now, 0.1), POLL_INTERVAL))

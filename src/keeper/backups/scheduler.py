@@ -45,7 +45,7 @@ from keeper.backups.archive_pruner import ArchivePruner
 from keeper.backups.archiver_supervisor import ArchiverSupervisor
 from keeper.backups.election import BackupElection
 from keeper.backups.folder import BackupFolder
-from keeper.backups.policy import POLL_INTERVAL, ArchiveSummary, Poll, Step, Timers, View
+from keeper.backups.policy import POLL_INTERVAL, ArchiveSummary, BackupView, Poll, Step, Timers
 from keeper.backups.replicator import CopyJob, Replicator
 from keeper.backups.status_writer import StatusWriter
 from keeper.backups.verifier import Verifier
@@ -291,12 +291,14 @@ class BackupScheduler:
             )
             self._set_timers(listed_at=0.0)
 
-    def _build_view(self, poll: Poll, done: tuple[type[Step], ...], auth_changed: bool) -> View:
+    def _build_view(
+        self, poll: Poll, done: tuple[type[Step], ...], auth_changed: bool
+    ) -> BackupView:
         assert self._folder  # noqa: S101
         config = self._folder.config
         found = self._folder.assessment
         last = found.current[0] if found and found.current else None
-        return View(
+        return BackupView(
             now=time.time(),
             config=config,
             poll=poll,
@@ -329,7 +331,7 @@ class BackupScheduler:
         self._finish(view)
         return step.seconds
 
-    def _perform(self, step: Step, view: View, folder: BackupFolder, client: Client) -> None:
+    def _perform(self, step: Step, view: BackupView, folder: BackupFolder, client: Client) -> None:
         match step:
             case policy.Supervise():
                 self._supervise(step, view)
@@ -348,7 +350,7 @@ class BackupScheduler:
                     self._perform_on_remote(step, view, folder, client)
 
     def _perform_on_remote(
-        self, step: Step, view: View, folder: BackupFolder, client: Client
+        self, step: Step, view: BackupView, folder: BackupFolder, client: Client
     ) -> None:
         match step:
             case policy.ListFolder():
@@ -388,7 +390,7 @@ class BackupScheduler:
         folder.read(client)
         self._set_timers(listed_at=began)
 
-    def _supervise(self, step: policy.Supervise, view: View) -> None:
+    def _supervise(self, step: policy.Supervise, view: BackupView) -> None:
         assert view.folder  # noqa: S101
         config = view.config
         if not step.verifies:
@@ -427,7 +429,7 @@ class BackupScheduler:
 
     # Reporting
 
-    def _report_folder(self, view: View) -> View:
+    def _report_folder(self, view: BackupView) -> BackupView:
         """Update the status, and the view of it, if what is known of the folder has changed."""
         found = view.folder
         inputs = (view.folder, view.archive, view.poll.elected)
@@ -439,7 +441,7 @@ class BackupScheduler:
         self.status = statuses.describe_folder(view, found)
         return structs.replace(view, status=self.status)
 
-    def _finish(self, view: View) -> None:
+    def _finish(self, view: BackupView) -> None:
         """Publish the result of a poll that had no error."""
         found = view.folder
         status = self.status

@@ -13,7 +13,7 @@ from keeper.backups import pauses, policy
 if TYPE_CHECKING:
     from backup.continuity.assessment import Assessment
     from backup.keeper_status import Status
-    from keeper.backups.policy import View
+    from keeper.backups.policy import BackupView
 
 
 class CopyStatus(msgspec.Struct, frozen=True):
@@ -72,7 +72,7 @@ def succeed(status: Status) -> Status:
     return structs.replace(status, error="", failures=0)
 
 
-def describe_poll(view: View, folder: Assessment, copies: CopyStatus) -> Status:
+def describe_poll(view: BackupView, folder: Assessment, copies: CopyStatus) -> Status:
     """Return the status after a successful poll of etcd and of the background work."""
     status = view.status
     poll = view.poll
@@ -100,7 +100,7 @@ def describe_poll(view: View, folder: Assessment, copies: CopyStatus) -> Status:
     return structs.replace(status, verification_error=damage) if damage else status
 
 
-def describe_folder(view: View, folder: Assessment) -> Status:
+def describe_folder(view: BackupView, folder: Assessment) -> Status:
     """Return the status after the folder was listed or changed."""
     status = summary.summarise(view.status, folder, view.now)
     now = view.now

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from cluster.maintenance.room import Room
-    from keeper.maintenance.maintainer import Paths
+    from keeper.maintenance.maintainer import MaintenancePaths
 
 log = logging.getLogger("etcd-keeper")
 
@@ -38,7 +38,7 @@ _STATUS_TIMEOUT = 2.0  # seconds
 class DiskSpace:
     """Watches this unit's data disk."""
 
-    def __init__(self, trigger_hook: Callable[[], object], paths: Paths) -> None:
+    def __init__(self, trigger_hook: Callable[[], object], paths: MaintenancePaths) -> None:
         self._trigger_hook = trigger_hook
         self._paths = paths
         self._findings = (False, False)

@@ -19,9 +19,9 @@ import background
 import errors
 from cluster.analysis import absence
 from cluster.maintenance import policy
-from cluster.maintenance.model import Defragment, Situation, State
+from cluster.maintenance.model import Defragment, MaintenanceState, Situation
 from etcd.admin import compact_defrag, lease_locks, peer_port
-from etcd.admin.defrag_request import Stage
+from etcd.admin.defrag_request import DefragStage
 from etcd.client.api import Client
 from etcd.faults import fault_reports
 from etcd.server import config as etcd_config
@@ -42,9 +42,15 @@ _INTERVAL = 0.5  # seconds between probes
 _CAUGHT_UP = 1.0  # seconds within which a member that has caught up serves a linearizable read
 _RESUME_CATCH_UP = 30.0  # seconds that a member gets to catch up after an interrupted run
 _OBSTACLES = {
-    State.NO_DISK_SPACE: (Stage.FAILED, "its disk has no room for a second copy of the database"),
-    State.DEGRADED: (Stage.FAILED, "another member is not ready"),
-    State.HELD: (Stage.DECLINED, "a pause or another operation forbids a restart"),
+    MaintenanceState.NO_DISK_SPACE: (
+        DefragStage.FAILED,
+        "its disk has no room for a second copy of the database",
+    ),
+    MaintenanceState.DEGRADED: (DefragStage.FAILED, "another member is not ready"),
+    MaintenanceState.HELD: (
+        DefragStage.DECLINED,
+        "a pause or another operation forbids a restart",
+    ),
 }
 
 
@@ -54,20 +60,20 @@ class AbandonedError(errors.EtcdError):
 
 def serve_request(
     client: Client, url: str, now: Situation, paused: bool, trigger_hook: Callable[[], object]
-) -> tuple[Stage, str]:
+) -> tuple[DefragStage, str]:
     """Act on a request from the `defrag` action. Return the outcome and its reason."""
     decision = policy.decide_requested(now, paused=paused)
     if not isinstance(decision.step, Defragment):
         return _OBSTACLES[decision.state]
     if obstacle := hiding.find_obstacle():
-        return Stage.DECLINED, obstacle
+        return DefragStage.DECLINED, obstacle
     try:
         if decision.step.successor:
             client.move_leader(decision.step.successor)
         defragment(client, url, trigger_hook)
     except errors.EtcdError as error:
-        return Stage.FAILED, str(error)
-    return Stage.DONE, ""
+        return DefragStage.FAILED, str(error)
+    return DefragStage.DONE, ""
 
 
 def defragment(

@@ -23,11 +23,11 @@ from cluster.maintenance.model import (
     Contents,
     Decision,
     Defragment,
-    Disarm,
+    DisarmNoSpace,
     History,
-    Past,
+    MaintenanceState,
+    PastMaintenance,
     Situation,
-    State,
 )
 from etcd.admin import compact_defrag, defrag_request, lease_locks
 from etcd.client.api import Client
@@ -60,12 +60,17 @@ _SAVE_INTERVAL = 300.0
 # If the database's size in use falls by fewer bytes than this between two measurements, it counts
 # as stable. Such small drops also happen without a compaction.
 _JITTER = 1 << 20
-_WAITING = (State.QUEUED, State.STALLED, State.SNAPSHOT, State.COMPACTING)
+_WAITING = (
+    MaintenanceState.QUEUED,
+    MaintenanceState.STALLED,
+    MaintenanceState.SNAPSHOT,
+    MaintenanceState.COMPACTING,
+)
 _UNKNOWN = Contents()
-_ACTIVE = (State.COMPACTING, State.DEFRAGMENTING, State.QUEUED)
+_ACTIVE = (MaintenanceState.COMPACTING, MaintenanceState.DEFRAGMENTING, MaintenanceState.QUEUED)
 
 
-class Paths(msgspec.Struct, frozen=True):
+class MaintenancePaths(msgspec.Struct, frozen=True):
     """The files that maintenance uses.
 
     `lock` is the lock file that prevents a snapshot and a defragmentation from overlapping.
@@ -106,14 +111,14 @@ class Maintainer:
         self,
         trigger_hook: Callable[[], object],
         drained: Callable[[str], contextlib.AbstractContextManager[object]],
-        paths: Paths,
+        paths: MaintenancePaths,
     ) -> None:
         self._trigger_hook = trigger_hook
         self._drained = drained
         self._paths = paths
         self.report = store.REPORT.at(paths.report).read()
         self._timeline = store.TIMELINE.at(paths.timeline).read()
-        self._last: survey.Survey | None = None
+        self._last: survey.ClusterSurvey | None = None
         self._excess = excess_history.ExcessHistory()
         self._measured: tuple[float, int] | None = None  # a monotonic time, and the bytes in use
         self._in_burst = False  # the disk has no space for a planned defragmentation just now
@@ -222,7 +227,7 @@ class Maintainer:
             self._scanner.reset()
             if not policy.is_fragmented(here.db_size, here.db_in_use, instructions.options):
                 self._last = None
-                self._publish(Decision(State.IDLE), full=False, in_use=here.db_in_use)
+                self._publish(Decision(MaintenanceState.IDLE), full=False, in_use=here.db_in_use)
                 return _INTERVAL
             if self._in_burst or not self._survey_due():
                 return _INTERVAL
@@ -235,7 +240,7 @@ class Maintainer:
             case Compact(revision=revision):
                 self._publish(decision, full=True, in_use=now.own.in_use)
                 self._compact(client, revision, "during a NOSPACE alarm")
-            case Disarm():
+            case DisarmNoSpace():
                 for alarm in client.alarms():
                     if alarm.kind == "NOSPACE":
                         client.disarm(alarm)
@@ -244,18 +249,25 @@ class Maintainer:
                     "below its quota again"
                 )
                 self._publish(decision, full=False, in_use=now.own.in_use)
-            case None if decision.state is State.FULL:
+            case None if decision.state is MaintenanceState.FULL:
                 contents = self._scanner.latest(config, now.options, now.own.in_use)
                 self._publish(decision, full=True, in_use=now.own.in_use, contents=contents)
             case None:
                 self._publish(decision, full=now.full, in_use=now.own.in_use)
-        soon = decision.state in _ACTIVE or (now.full and decision.state is State.DEGRADED)
+        soon = decision.state in _ACTIVE or (
+            now.full and decision.state is MaintenanceState.DEGRADED
+        )
         return _ACTIVE_INTERVAL if soon else _INTERVAL
 
     def _survey_due(self) -> bool:
         """Return whether it is time to measure all members, for a planned defragmentation."""
         state = self.report.state
-        if self.report.full or state in (State.IDLE, State.DEGRADED, State.SNAPSHOT, *_ACTIVE):
+        if self.report.full or state in (
+            MaintenanceState.IDLE,
+            MaintenanceState.DEGRADED,
+            MaintenanceState.SNAPSHOT,
+            *_ACTIVE,
+        ):
             return True
         changed = self._paths.instructions.stat().st_mtime > time.time() - 2 * _INTERVAL
         return changed or time.monotonic() - self._surveyed_at >= _RECHECK
@@ -303,7 +315,7 @@ class Maintainer:
         )
         return structs.replace(now, settled=self._has_settled(client, found, now))
 
-    def _track_progress(self, found: survey.Survey) -> None:
+    def _track_progress(self, found: survey.ClusterSurvey) -> None:
         """Update how long a member has been down, and count the compactions of this alarm."""
         down = any(member.down for member in found.others)
         self._down_since = min(self._down_since, time.monotonic()) if down else math.inf
@@ -315,7 +327,7 @@ class Maintainer:
             if self._compactions < policy.PARTIAL_COMPACTIONS:
                 self._full_since = time.monotonic()  # The recovery is not waiting for the archive.
 
-    def _has_settled(self, client: Client, found: survey.Survey, now: Situation) -> bool:
+    def _has_settled(self, client: Client, found: survey.ClusterSurvey, now: Situation) -> bool:
         """Return whether the databases' sizes in use are up to date, and have stopped falling."""
         last = self._last
         self._last = found
@@ -337,13 +349,13 @@ class Maintainer:
             self._refreshed_at = time.monotonic()
         return not stale
 
-    def _recall(self) -> Past:
+    def _recall(self) -> PastMaintenance:
         report = self.report
         now = time.monotonic()
         wall = time.time()
         if report.state not in _WAITING:
             self._queued_since = now
-        return Past(
+        return PastMaintenance(
             full_for=now - self._full_since,
             down_for=max(now - self._down_since, 0.0),
             queued_for=now - self._queued_since,
@@ -378,12 +390,12 @@ class Maintainer:
         """
         planned = bool(before.others) and not before.full
         with contextlib.ExitStack() as stack:
-            decision = Decision(State.SNAPSHOT)
+            decision = Decision(MaintenanceState.SNAPSHOT)
             now = before
             if planned and not stack.enter_context(
                 lease_locks.acquire(client, lease_locks.DEFRAG)
             ):
-                decision = Decision(State.QUEUED)
+                decision = Decision(MaintenanceState.QUEUED)
             elif stack.enter_context(create.member_lock(self._paths.lock)):
                 if planned:
                     stack.enter_context(self._drained(before.own.name))
@@ -407,7 +419,9 @@ class Maintainer:
             error="etcd-keeper stopped before the defragmentation had finished",
             failures=self.report.failures + 1,
         )
-        self._publish(Decision(State.DEFRAGMENTING), full=now.full, in_use=now.own.in_use)
+        self._publish(
+            Decision(MaintenanceState.DEFRAGMENTING), full=now.full, in_use=now.own.in_use
+        )
         try:
             hidden = step.hidden and _can_hide(may_block=now.options.single_member)
             if step.successor:
@@ -449,7 +463,7 @@ class Maintainer:
         if structs.replace(before, **changes) == before:
             return
         stopped = messages.needs_operator(before)
-        if stopped and before.full and full and decision.state is State.COMPACTING:
+        if stopped and before.full and full and decision.state is MaintenanceState.COMPACTING:
             # While an operator deletes keys to free space, the keeper compacts after each
             # deletion. Do not report these compactions, or the unit's status would flap.
             return

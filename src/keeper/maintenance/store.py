@@ -7,7 +7,7 @@ from typing import TypeVar
 
 import msgspec
 
-from cluster.maintenance.model import Hold, Options, Report
+from cluster.maintenance.model import Hold, MaintenanceReport, Options
 from cluster.maintenance.retention import Timeline
 from machine import codec, state_file
 from machine.state_file import StateFile
@@ -39,10 +39,12 @@ INSTRUCTIONS = StateFile(
 )
 REPORT = StateFile(
     state_file.KEEPER_DIR / "maintenance.json",
-    state_file.record(codec.Codec(Report, {"error": codec.Form(sanitize=True)}), indent=1),
+    state_file.record(
+        codec.Codec(MaintenanceReport, {"error": codec.Form(sanitize=True)}), indent=1
+    ),
     about="What automatic maintenance has done and found. It can name key prefixes.",
     if_lost="Maintenance starts again with no history.",
-    default=Report(),
+    default=MaintenanceReport(),
     mode=0o600,
 )
 TIMELINE = StateFile(

@@ -25,7 +25,7 @@ _PLACEHOLDER = Alarm(1, "NOSPACE")  # an alarm for a member ID that does not exi
 _COMMIT_WAIT = 0.3  # seconds; etcd commits its database every 0.1 s
 
 
-class Survey(msgspec.Struct, frozen=True):
+class ClusterSurvey(msgspec.Struct, frozen=True):
     """The cluster at one instant.
 
     `leader` is the raft leader's member ID. `full` means that a NOSPACE alarm is active. This
@@ -49,7 +49,7 @@ class Survey(msgspec.Struct, frozen=True):
         return {member.id for member in (self.own, *self.others) if member.snapshotting}
 
 
-def take_survey(client: Client, here: EndpointStatus) -> Survey:
+def take_survey(client: Client, here: EndpointStatus) -> ClusterSurvey:
     """Measure all members. `here` is the status of this unit's member.
 
     Raises:
@@ -69,7 +69,7 @@ def take_survey(client: Client, here: EndpointStatus) -> Survey:
             compacted = int(metrics.total(page, "etcd_debugging_mvcc_compact_revision"))
     own = databases.pop(here.member_id)
     full = any(alarm.kind == "NOSPACE" for alarm in alarms)
-    return Survey(own, tuple(databases.values()), membership.leader, full, compacted)
+    return ClusterSurvey(own, tuple(databases.values()), membership.leader, full, compacted)
 
 
 def _measure(client: Client, member: Member, *, ready: bool) -> tuple[Database, str]:

@@ -18,7 +18,7 @@ from backup.remote.error_map import RemoteError
 from backup.standby import documents
 from backup.standby.documents import Documents, Notice
 from etcd.datadir.root import DataRoot
-from etcd.datadir.stamp import Fence
+from etcd.datadir.stamp import FenceRecord
 from etcd.server import service
 from keeper import mode_file
 from machine import systemd
@@ -112,7 +112,7 @@ def write_fence(root: DataRoot, order: str, generation: int) -> None:
     """Keep systemd from starting etcd on any current data. `order` is the label of an order."""
     if (stamp := root.stamp()) is not None:
         where, _, at = order.rpartition(" at ")
-        root.fence(stamp.token, Fence(max(stamp.generation, generation), where, at))
+        root.fence(stamp.token, FenceRecord(max(stamp.generation, generation), where, at))
 
 
 if __name__ == "__main__" and not systemd.service_active(service.UNIT):

@@ -28,7 +28,7 @@ from machine.waiting import Backoff
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from backup.standby.survey import Survey
+    from backup.standby.survey import PrimarySurvey
 
 _IDLE = 5.0  # seconds between checks while there is nothing to do
 _LIST_INTERVAL = 60.0  # seconds between listings of the backups
@@ -49,7 +49,7 @@ class StandbyTasks:
         self._config = config
         self._status_file = standby_status.FILE.at(status)
         self._lock = threading.Lock()
-        self._survey: Survey | None = None
+        self._survey: PrimarySurvey | None = None
         self._tracker = SegmentTracker()
         self._listed_at = self._retry_at = -math.inf
         self._backoff = Backoff(*_RETRY)
@@ -95,7 +95,9 @@ class StandbyTasks:
         rest = 0.1 if self._listed_at == began and taken < (period - _IDLE) / 2 else taken
         return max(min(follower.primary.interval / 2, _LIST_INTERVAL) - taken, rest)
 
-    def _report(self, follower: Follower, survey: Survey, earlier: Survey | None) -> None:
+    def _report(
+        self, follower: Follower, survey: PrimarySurvey, earlier: PrimarySurvey | None
+    ) -> None:
         point = follower.mirror.point()
         notice = survey.notice
         primary = follower.primary
@@ -135,7 +137,7 @@ class StandbyTasks:
             self._prove(follower, survey)
         return _IDLE
 
-    def _fetch_backup(self, follower: Follower, survey: Survey) -> bool:
+    def _fetch_backup(self, follower: Follower, survey: PrimarySurvey) -> bool:
         """Download the wanted backup, and return whether the mirror has a new one."""
         wanted = survey.wanted_backup(follower.mirror.point(), self._damaged)
         if wanted is None:
@@ -153,7 +155,7 @@ class StandbyTasks:
             self._update(backup_error="")
         return True
 
-    def _prove(self, follower: Follower, survey: Survey) -> None:
+    def _prove(self, follower: Follower, survey: PrimarySurvey) -> None:
         with contextlib.suppress(*_ERRORS):  # `follow_archive` reports such an error.
             follower.fetch_changes(survey)
         try:

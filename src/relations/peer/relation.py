@@ -24,7 +24,7 @@ from backup.catalog.signing import Keys
 from cluster.model.generation import Generation, Source
 from cluster.model.overlap import Overlap
 from cluster.model.role_record import RoleRecord
-from cluster.model.rotation_record import Rotation, Stage
+from cluster.model.rotation_record import Rotation, RotationStage
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import RestartLock, Unit
 from machine.untrusted import InputError
@@ -258,7 +258,9 @@ class Peers:
         except ValueError as error:
             raise PeerError(f"The record of CA rotations cannot be read ({error})") from error
 
-    def rotate(self, domain: str, done: Stage | None = None, *, again: bool = False) -> None:
+    def rotate(
+        self, domain: str, done: RotationStage | None = None, *, again: bool = False
+    ) -> None:
         """Start or advance the rotation of a CA; see `CA.rotated`. Leader only."""
         current = self.authorities()
         if current is not None:

@@ -81,7 +81,7 @@ class Site:
         self.peers = fake_unit.Peers(keys=self.keys)
         settings = Settings(recover_total_loss=True, archive=True)
         self.node = fake_unit.create(folder, self.peers, online=self.online, settings=settings)
-        chosen = Choice(selection.State.READY, remote.settings)
+        chosen = Choice(selection.RemoteState.READY, remote.settings)
         self.backups = Backups(self.node, chosen, FOLDER)
         self.backups.build_operations = lambda: self.operations
 
@@ -116,8 +116,8 @@ class Site:
         self.wait_for(lambda status: status.received)
 
     def wait_for(
-        self, check: Callable[[archiver_status.Status], object]
-    ) -> archiver_status.Status:
+        self, check: Callable[[archiver_status.ArchiverStatus], object]
+    ) -> archiver_status.ArchiverStatus:
         deadline = time.monotonic() + waiting.TIMEOUT
         while not check(status := archiver_status.FILE.at(self.status_file).read()):
             assert time.monotonic() < deadline, status

@@ -19,10 +19,10 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ed25519
 
 from backup.remote import settings as remote_settings
-from backup.remote.settings import S3, Settings
+from backup.remote.settings import RemoteSettings, S3Settings
 from etcd.server import temporary
 from etcd.server.config import InitialClusterState
-from etcd.server.temporary import Member
+from etcd.server.temporary import TemporaryMember
 from support import waiting
 from support.any_record import replace
 from support.ports import closed_port
@@ -99,7 +99,7 @@ def s3_server(folder: pathlib.Path, authority: signing.Authority) -> S3Server:
 
 
 @contextlib.contextmanager
-def sftp_server(folder: pathlib.Path, behind: Settings) -> Generator[int]:
+def sftp_server(folder: pathlib.Path, behind: RemoteSettings) -> Generator[int]:
     """Serve another remote over SFTP on loopback, to the key `folder/id`; yield the port.
 
     The server fails whenever the remote behind it does, which lets a test make listings fail.
@@ -224,7 +224,7 @@ class FaultProxy:
             self._drop(target)
 
 
-def s3_settings(bucket: str, port: int, ca: str, **changes: str) -> Settings:
+def s3_settings(bucket: str, port: int, ca: str, **changes: str) -> RemoteSettings:
     given = {
         "bucket": bucket,
         "access_key": ACCESS,
@@ -233,12 +233,12 @@ def s3_settings(bucket: str, port: int, ca: str, **changes: str) -> Settings:
         "path": "etcd",
         **changes,
     }
-    return remote_settings.from_s3(S3(ca_chain=(ca,), **given))
+    return remote_settings.from_s3(S3Settings(ca_chain=(ca,), **given))
 
 
 def cluster(
     folder: pathlib.Path, authority: signing.Authority, members: int = 1, **options: int
-) -> list[Member]:
+) -> list[TemporaryMember]:
     """Bootstrap a cluster of the installed etcd on loopback.
 
     Args:

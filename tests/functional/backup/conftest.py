@@ -14,7 +14,7 @@ import store_proxy
 from backup.remote import rclone
 from backup.remote import settings as remote_settings
 from etcd.server import service
-from etcd.server.temporary import Member
+from etcd.server.temporary import TemporaryMember
 from functional import minors, signing
 from machine import processes
 from support import marks, needs
@@ -60,14 +60,14 @@ def also_debian_rclone(request: pytest.FixtureRequest, monkeypatch: pytest.Monke
 @pytest.fixture
 def leased(monkeypatch: pytest.MonkeyPatch) -> str:
     """Return a key, and make each temporary etcd wait at its start until that key has expired."""
-    key, healthy = "/leased", Member.await_healthy
+    key, healthy = "/leased", TemporaryMember.await_healthy
 
-    def late(member: Member, online: Client, check: Callable[[], object]) -> None:
+    def late(member: TemporaryMember, online: Client, check: Callable[[], object]) -> None:
         healthy(member, online, check)
         while online.get(key):
             time.sleep(0.1)
 
-    monkeypatch.setattr(Member, "await_healthy", late)
+    monkeypatch.setattr(TemporaryMember, "await_healthy", late)
     return key
 
 
@@ -186,7 +186,7 @@ def any_remote(request: pytest.FixtureRequest) -> rclone.Remote:
 @pytest.fixture(scope="session")
 def etcd(
     tmp_path_factory: pytest.TempPathFactory, authority: signing.Authority
-) -> Iterator[Member]:
+) -> Iterator[TemporaryMember]:
     (started,) = parts.cluster(tmp_path_factory.mktemp("etcd"), authority)
     yield started
     started.stop()
@@ -197,7 +197,7 @@ def three(
     request: pytest.FixtureRequest,
     tmp_path_factory: pytest.TempPathFactory,
     authority: signing.Authority,
-) -> Iterator[list[Member]]:
+) -> Iterator[list[TemporaryMember]]:
     """A three-member cluster of the installed etcd, or of each requested release."""
     with pytest.MonkeyPatch.context() as patch:
         minors.install(patch, getattr(request, "param", service.INSTALLED))

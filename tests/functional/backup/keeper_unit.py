@@ -13,13 +13,15 @@ from support.any_record import replace
 if TYPE_CHECKING:
     import pathlib
 
-    from etcd.server.temporary import Member
+    from etcd.server.temporary import TemporaryMember
 
 
 class Unit:
     """A keeper with its files, as on one unit."""
 
-    def __init__(self, etcd: Member, folder: pathlib.Path, number: int = 0, **changes) -> None:
+    def __init__(
+        self, etcd: TemporaryMember, folder: pathlib.Path, number: int = 0, **changes
+    ) -> None:
         self.folder = folder / f"unit-{number}"
         self.folder.mkdir()
         self.triggered, self.closed = 0, False
@@ -66,6 +68,6 @@ class Unit:
         return status
 
 
-def write(etcd: Member, text: str = "x") -> int:
+def write(etcd: TemporaryMember, text: str = "x") -> int:
     with etcd.client() as client:
         return client.put("/key", text * 100)

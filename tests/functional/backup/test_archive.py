@@ -32,7 +32,7 @@ from etcd import proto
 from etcd.changelog import segment
 from etcd.offline import snapshot
 from etcd.server import temporary
-from etcd.server.temporary import Member
+from etcd.server.temporary import TemporaryMember
 from etcd.storage import bbolt
 from keeper.backups import verifier
 from keeper.backups.archive_pruner import ArchivePruner
@@ -62,7 +62,7 @@ def source_for(plan: RebuildPlan) -> fetch.Source:
 class Unit:
     """The parts of one unit's keeper that deal with the archive."""
 
-    def __init__(self, members: list[Member], folder: pathlib.Path, number: int) -> None:
+    def __init__(self, members: list[TemporaryMember], folder: pathlib.Path, number: int) -> None:
         self.status = folder / f"unit-{number}" / "archive.json"
         self.status.parent.mkdir()
         self.archiving = ArchiverSupervisor(self.status)
@@ -101,7 +101,9 @@ class Unit:
         process.kill()
         process.wait()
 
-    def until(self, what: Callable[[archiver_status.Status], bool]) -> archiver_status.Status:
+    def until(
+        self, what: Callable[[archiver_status.ArchiverStatus], bool]
+    ) -> archiver_status.ArchiverStatus:
         deadline = time.monotonic() + waiting.TIMEOUT
         while not what(status := archiver_status.FILE.at(self.status).read()):
             assert time.monotonic() < deadline, status
@@ -112,7 +114,9 @@ class Unit:
 class Scene:
     """A cluster with its archive, its backups, and one or two keepers."""
 
-    def __init__(self, members: list[Member], remote: Remote, folder: pathlib.Path) -> None:
+    def __init__(
+        self, members: list[TemporaryMember], remote: Remote, folder: pathlib.Path
+    ) -> None:
         (folder / "remote.json").write_text(remote.settings.to_json())
         self.units = [Unit(members, folder, number) for number in range(2)]
         self._remote = remote
@@ -139,7 +143,7 @@ class Scene:
 
     def undelete(self, **parameters: Any) -> undelete.CommandResult:
         site = Site(self.own.cluster.client, lambda: self.own, self.own.workdir)
-        return undelete.run(site, undelete.Request("/app/", **parameters))
+        return undelete.run(site, undelete.UndeleteRequest("/app/", **parameters))
 
     def write(self, count: int) -> int:
         """Make this many writes, and return the newest revision."""
@@ -186,7 +190,7 @@ def state(online: Client) -> State:
 
 
 @pytest.fixture
-def scene(three: list[Member], s3: Remote, tmp_path: pathlib.Path) -> Iterator[Scene]:
+def scene(three: list[TemporaryMember], s3: Remote, tmp_path: pathlib.Path) -> Iterator[Scene]:
     made = Scene(three, s3, tmp_path)
     made.write(1)
     yield made

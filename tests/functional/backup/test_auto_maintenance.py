@@ -14,13 +14,13 @@ import pytest
 import errors
 from backup import create
 from cluster.maintenance import blocking, policy
-from cluster.maintenance.model import Hold, Options, State
+from cluster.maintenance.model import Hold, MaintenanceState, Options
 from cluster.model.view import Alarm
 from etcd.admin import compact_defrag, lease_locks, membership
 from etcd.server import hiding, temporary
 from hook.backups.sources import RestoreSources
 from keeper.maintenance import store
-from keeper.maintenance.maintainer import Maintainer, Paths
+from keeper.maintenance.maintainer import Maintainer, MaintenancePaths
 from machine import processes
 from support import keeper_config, waiting
 from support.any_record import replace
@@ -45,10 +45,10 @@ class Keeper:
     def __init__(self, config: keeper_files.Config, folder: pathlib.Path, events: list[str]):
         folder.mkdir(exist_ok=True)
         names = ("keeper.json", "status.json", "instructions", "report", "timeline", "lock")
-        self.paths = Paths(*(folder / name for name in names))
+        self.paths = MaintenancePaths(*(folder / name for name in names))
         self.paths.config.write_text(config.to_json())
         self.events = events
-        self.hooks: list[State] = []
+        self.hooks: list[MaintenanceState] = []
         self.restart()
 
     def restart(self) -> None:
@@ -70,7 +70,7 @@ class Site:
         drained: the members that have left the load balancer, in order.
     """
 
-    def __init__(self, members: list[temporary.Member], folder: pathlib.Path) -> None:
+    def __init__(self, members: list[temporary.TemporaryMember], folder: pathlib.Path) -> None:
         self.members = members
         self.online = members[0].client(timeout=30.0)
         self.drained: list[str] = []
@@ -100,7 +100,7 @@ class Site:
     def until(self, check: Callable[[], object]) -> None:
         poll_until(self.keepers, check)
 
-    def until_state(self, state: State) -> None:
+    def until_state(self, state: MaintenanceState) -> None:
         self.until(lambda: all(each.maintainer.report.state is state for each in self.keepers))
 
     def until_writable(self) -> None:
@@ -263,7 +263,7 @@ def test_interrupted_nospace_recovery_is_retried_at_once(start, monkeypatch):
     archive_site.wait_until(lambda: site.online.statuses()[0].status)
     keeper.restart()
     site.until_writable()
-    assert State.FAILED not in keeper.hooks
+    assert MaintenanceState.FAILED not in keeper.hooks
     assert not keeper.maintainer.report.failures
 
 
@@ -274,10 +274,10 @@ def test_database_full_of_live_keys_recovers_after_keys_are_deleted(start, monke
     (keeper,) = site.keepers
     last = fill(site.online, lambda number: f"/app/sessions/{number}")
     key_count = last - 1  # An empty database is at revision 1.
-    site.until_state(State.FULL)
+    site.until_state(MaintenanceState.FULL)
     for _ in range(3):
         keeper.maintainer.poll()
-    assert keeper.hooks == [State.FULL]
+    assert keeper.hooks == [MaintenanceState.FULL]
     assert [each.name for each in keeper.maintainer.report.contents.prefixes] == ["/app/sessions/"]
     assert not keeper.maintainer.report.started_at, (
         "no defragmentation must start, because it would free nothing"
@@ -292,7 +292,7 @@ def test_database_full_of_live_keys_recovers_after_keys_are_deleted(start, monke
 def test_raising_the_quota_disarms_nospace_alarm(start):
     site = start()
     fill(site.online, lambda number: f"/live/{number}")
-    site.until_state(State.FULL)
+    site.until_state(MaintenanceState.FULL)
     site.restart([0], 2 * QUOTA)
     site.until_writable()
     assert not site.keepers[0].maintainer.report.started_at
@@ -313,7 +313,7 @@ def test_nospace_recovery_keeps_history_within_retention_time(start):
     site = start()
     site.instruct(Options(keep_seconds=3600))
     fill(site.online)
-    site.until_state(State.FULL)
+    site.until_state(MaintenanceState.FULL)
     assert site.online.has_revision(1)
     assert site.keepers[0].maintainer.report.contents.history
     site.instruct(Options(keep_seconds=1))
@@ -330,7 +330,7 @@ def test_nospace_recovery_stops_when_database_fills_repeatedly(start, monkeypatc
     last = fill(site.online)
     (keeper,) = site.keepers
     keeper.restart()
-    site.until_state(State.REPEATED)
+    site.until_state(MaintenanceState.REPEATED)
     assert site.online.has_revision(last - 5)
 
 
@@ -346,7 +346,7 @@ def test_compaction_waits_for_the_archive(tmp_path, authority, local, monkeypatc
         site.online.put("first", "1")
         base = site.back_up()
         last = fill(site.online)
-        poll_until([keeper], lambda: keeper.maintainer.report.state is State.UNARCHIVED)
+        poll_until([keeper], lambda: keeper.maintainer.report.state is MaintenanceState.UNARCHIVED)
         assert site.online.has_revision(base.revision)
         site.start_archiver(base)
         poll_until([keeper], lambda: not site.online.alarms())
@@ -365,13 +365,13 @@ def test_followers_are_defragmented_first(start):
     leader = site.online.members().by_id(site.online.leader())
     revision = site.online.revision()
     site.instruct(EAGER, Hold.UPGRADE)
-    site.until_state(State.HELD)
+    site.until_state(MaintenanceState.HELD)
     site.instruct(EAGER)
     with lease_locks.acquire(site.online, lease_locks.DEFRAG) as acquired:
         assert acquired
-        site.until_state(State.QUEUED)
+        site.until_state(MaintenanceState.QUEUED)
     assert not site.drained
-    site.until_state(State.IDLE)
+    site.until_state(MaintenanceState.IDLE)
     assert site.drained == [*sorted({"etcd-0", "etcd-1", "etcd-2"} - {leader.name}), leader.name]
     assert site.online.leader() != leader.id
     assert max(site.sizes()) < MIB
@@ -385,7 +385,7 @@ def test_dead_member_postpones_defrag(start):
     site.kill_last_member()
     site.members.pop()
     site.instruct(EAGER)
-    site.until_state(State.DEGRADED)
+    site.until_state(MaintenanceState.DEGRADED)
     assert min(site.sizes()) > 4 * MIB
 
 
@@ -409,12 +409,12 @@ def test_single_member_is_defragmented_only_if_option_allows_it(start):
     site = start(quota=LARGE_QUOTA)
     site.fragment()
     site.instruct(EAGER)
-    site.until_state(State.SINGLE_MEMBER)
+    site.until_state(MaintenanceState.SINGLE_MEMBER)
     site.instruct(replace(EAGER, single_member=True))
     with create.member_lock(site.keepers[0].paths.lock, shared=True):
-        site.until_state(State.SNAPSHOT)
+        site.until_state(MaintenanceState.SNAPSHOT)
     assert site.sizes()[0] > 4 * MIB
-    site.until_state(State.IDLE)
+    site.until_state(MaintenanceState.IDLE)
     assert site.sizes()[0] < MIB
 
 
@@ -429,9 +429,9 @@ def test_report_names_prefix_of_large_values_that_fill_database(start):
         with contextlib.suppress(errors.NoSpaceError):
             while not site.online.alarms():
                 site.online.put(next(names), b"x" * MIB)
-        return keeper.maintainer.report.state in (State.FULL, State.REPEATED)
+        return keeper.maintainer.report.state in (MaintenanceState.FULL, MaintenanceState.REPEATED)
 
     site.until(write)
-    assert keeper.maintainer.report.state is State.FULL
+    assert keeper.maintainer.report.state is MaintenanceState.FULL
     site.until(lambda: keeper.maintainer.report.contents.prefixes)
     assert [each.name for each in keeper.maintainer.report.contents.prefixes] == ["/app/uploads/"]

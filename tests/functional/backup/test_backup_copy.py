@@ -110,7 +110,7 @@ def test_backups_only_on_secondary_remote_are_found_by_id(
     manifest, found = own.verify(made[-6:])
     assert manifest.id == made and found.matched is True
 
-    ready = selection.State.READY
+    ready = selection.RemoteState.READY
     chosen = [Choice(ready, each.settings) for each in (s3, copy)]
     asked = Backups(None, chosen[0], "here", chosen[1])
     stored = fetch.source_of("here", manifest)

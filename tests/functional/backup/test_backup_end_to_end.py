@@ -31,7 +31,7 @@ from backup.remote import error_map, rclone
 from backup.remote import settings as remote_settings
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch, peer_transfer
-from backup.verify import InconclusiveError, Limits, VerificationError
+from backup.verify import InconclusiveError, VerificationError, VerificationLimits
 from cluster.model.generation import RemoteBackup, SharedFile
 from etcd.offline import snapshot
 from machine import processes
@@ -42,14 +42,14 @@ from support.ports import closed_port
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from etcd.server.temporary import Member
+    from etcd.server.temporary import TemporaryMember
     from functional import signing
 
 
 @pytest.fixture(scope="module")
 def etcd(
     tmp_path_factory: pytest.TempPathFactory, authority: signing.Authority
-) -> Iterator[Member]:
+) -> Iterator[TemporaryMember]:
     """Run a separate etcd, because other modules' data may not be compressible."""
     (started,) = parts.cluster(tmp_path_factory.mktemp("way"), authority)
     yield started
@@ -357,7 +357,9 @@ def test_verification_is_inconclusive_at_memory_limit(backed, local, tmp_path):
     manifest, _ = backed
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", local)
     with pytest.raises(InconclusiveError, match="memory"):
-        verify.verify_snapshot(fetched.path, tmp_path / "proof", manifest, limits=Limits(1 << 20))
+        verify.verify_snapshot(
+            fetched.path, tmp_path / "proof", manifest, limits=VerificationLimits(1 << 20)
+        )
 
 
 def test_verification_is_inconclusive_at_time_limit(backed, local, tmp_path):
@@ -365,7 +367,7 @@ def test_verification_is_inconclusive_at_time_limit(backed, local, tmp_path):
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", local)
     with pytest.raises(InconclusiveError, match=r"0 s"):
         verify.verify_snapshot(
-            fetched.path, tmp_path / "proof", manifest, limits=Limits(1 << 30, 0.01)
+            fetched.path, tmp_path / "proof", manifest, limits=VerificationLimits(1 << 30, 0.01)
         )
 
 

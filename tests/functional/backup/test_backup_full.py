@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Iterator
 
-    from etcd.server.temporary import Member
+    from etcd.server.temporary import TemporaryMember
     from functional import signing
 
 QUOTA = 4 << 20  # bytes
@@ -30,7 +30,7 @@ QUOTA = 4 << 20  # bytes
 @pytest.fixture
 def full(
     tmp_path: pathlib.Path, authority: signing.Authority, monkeypatch: pytest.MonkeyPatch
-) -> Iterator[list[Member]]:
+) -> Iterator[list[TemporaryMember]]:
     """Three members under NOSPACE."""
     monkeypatch.setattr(policy, "_MIN_LISTING_INTERVAL", 0.0)
     monkeypatch.setattr(policy, "_MAX_LISTING_INTERVAL", 1.0)

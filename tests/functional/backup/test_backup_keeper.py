@@ -227,7 +227,7 @@ def test_setting_the_clock_back_resets_timers(unit, etcd, monkeypatch):
 
 
 def test_keeper_does_not_write_to_folder_of_another_cluster(unit, etcd, remote):
-    theirs = owner.Owner("etcd", "stage", "7654", "abc", "theirs")
+    theirs = owner.FolderOwner("etcd", "stage", "7654", "abc", "theirs")
     backups = Catalog(remote, "here")
     backups.write_owner(theirs)
     mine = {"application": "etcd", "model": "prod", "model_uuid": "0123"}

@@ -11,10 +11,10 @@ from backup.catalog.signing import Keys
 from backup.remote import rclone, selection
 from backup.remote import settings as remote_settings
 from backup.remote.selection import Choice
-from backup.remote.settings import Settings
+from backup.remote.settings import RemoteSettings
 from cluster.model.view import Unit
 from hook.backups import manager as backup_manager
-from hook.backups.manager import Backups, Problem
+from hook.backups.manager import BackupProblem, Backups
 from keeper import systemd_unit
 from keeper.fencing import KNOWN_PEERS_FILE
 from support import fake_unit, state_files
@@ -27,9 +27,9 @@ class FakeUnit:
     def __init__(self, folder: pathlib.Path) -> None:
         self.endpoints = ("https://198.18.0.1:2379",)
         self.config: keeper_files.Config | None = None
-        self.remote: Settings | None = None
-        self.chosen: Settings | None = None
-        self.copy: Settings | None = None
+        self.remote: RemoteSettings | None = None
+        self.chosen: RemoteSettings | None = None
+        self.copy: RemoteSettings | None = None
         peers = fake_unit.Peers(published=Unit("etcd/0", peer_url="https://198.18.0.1:2380"))
         self.node = fake_unit.create(folder, peers)
         self.node.unit_endpoints = lambda: self.endpoints  # type: ignore[method-assign]
@@ -38,10 +38,10 @@ class FakeUnit:
         self,
         _: pathlib.Path,
         config: keeper_files.Config,
-        remote: Settings | None,
-        chosen: Settings | None,
+        remote: RemoteSettings | None,
+        chosen: RemoteSettings | None,
         _keys: Keys,
-        copy: Settings | None = None,
+        copy: RemoteSettings | None = None,
     ) -> bool:
         self.config, self.remote, self.chosen, self.copy = config, remote, chosen, copy
         if remote:
@@ -50,7 +50,7 @@ class FakeUnit:
             keeper_files.REMOTE.remove()
         return True
 
-    def configure(self, chosen: Choice) -> Problem | None:
+    def configure(self, chosen: Choice) -> BackupProblem | None:
         return Backups(self.node, chosen, "here").configure_keeper()
 
 
@@ -67,22 +67,24 @@ def unit(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> FakeUnit:
 
 @pytest.fixture
 def works(local: rclone.Remote) -> Choice:
-    return Choice(selection.State.READY, local.settings)
+    return Choice(selection.RemoteState.READY, local.settings)
 
 
 @pytest.fixture
 def fails(tmp_path: pathlib.Path) -> Choice:
     (tmp_path / "file").touch()
-    return Choice(selection.State.READY, remote_settings.from_config(str(tmp_path / "file"), ""))
+    return Choice(
+        selection.RemoteState.READY, remote_settings.from_config(str(tmp_path / "file"), "")
+    )
 
 
-WAITING = Choice(selection.State.WAITING, message="Waiting for s3 to provide S3 credentials")
+WAITING = Choice(selection.RemoteState.WAITING, message="Waiting for s3 to provide S3 credentials")
 
 
 def test_secondary_remote_is_configured_or_its_problem_is_reported(unit, works):
     backups = Backups(unit.node, works, "here", works)
     assert backups.configure_keeper() is None and unit.copy == works.settings
-    wrong = Choice(selection.State.INVALID, message="Backups are not copied: why")
+    wrong = Choice(selection.RemoteState.INVALID, message="Backups are not copied: why")
     problem = Backups(unit.node, works, "here", wrong).configure_keeper()
     assert problem is not None and problem.message == wrong.message
     assert unit.remote == works.settings and unit.copy is None
@@ -118,7 +120,7 @@ def test_current_remote_is_kept_after_a_failed_check(unit, fails):
 
 def test_unit_waits_for_missing_credentials(unit):
     problem = unit.configure(WAITING)
-    assert problem == Problem(WAITING.message, waiting=True)
+    assert problem == BackupProblem(WAITING.message, waiting=True)
     assert unit.remote is None and unit.config.endpoints == unit.endpoints
 
 
@@ -132,14 +134,14 @@ def test_backups_continue_when_secret_is_unreadable(unit, works):
 
 def test_previous_remote_is_kept_when_two_remotes_conflict(unit, works):
     unit.configure(works)
-    wrong = Choice(selection.State.INVALID, message="Two places for backups")
+    wrong = Choice(selection.RemoteState.INVALID, message="Two places for backups")
     words = "Two places for backups. Backups still go to the previous remote"
-    assert unit.configure(wrong) == Problem(words)
+    assert unit.configure(wrong) == BackupProblem(words)
     assert unit.remote == works.settings
 
 
 def test_bandwidth_change_reaches_the_keeper(unit, works):
     unit.configure(works)
     limited = replace(works.settings, bandwidth="512K")
-    assert unit.configure(Choice(selection.State.READY, limited)) is None
+    assert unit.configure(Choice(selection.RemoteState.READY, limited)) is None
     assert unit.remote == limited

@@ -50,7 +50,9 @@ def origin(
 @pytest.fixture
 def ready(tmp_path: pathlib.Path) -> Choice:
     (tmp_path / "remote").mkdir()
-    return Choice(selection.State.READY, remote_settings.from_config(str(tmp_path / "remote"), ""))
+    return Choice(
+        selection.RemoteState.READY, remote_settings.from_config(str(tmp_path / "remote"), "")
+    )
 
 
 def publish(
@@ -148,8 +150,8 @@ def test_empty_folder_bootstraps_an_empty_cluster(ready):
     [
         (selection.OFF, "", False),
         (selection.OFF, "old", True),
-        (Choice(selection.State.WAITING, message="Waiting for s3"), "", True),
-        (Choice(selection.State.INVALID, message="Two places"), "old", True),
+        (Choice(selection.RemoteState.WAITING, message="Waiting for s3"), "", True),
+        (Choice(selection.RemoteState.INVALID, message="Two places"), "old", True),
     ],
 )
 def test_bootstrap_selects_no_backup_without_a_usable_remote(chosen, named, held):
@@ -159,7 +161,7 @@ def test_bootstrap_selects_no_backup_without_a_usable_remote(chosen, named, held
 
 
 _BROKEN = "[gone]\ntype = alias\nremote = undefined:\n"
-LOST = Choice(selection.State.READY, remote_settings.from_config("gone:x", _BROKEN))
+LOST = Choice(selection.RemoteState.READY, remote_settings.from_config("gone:x", _BROKEN))
 
 
 def test_failing_remote_blocks_bootstrap():
@@ -171,7 +173,7 @@ def test_failing_remote_blocks_bootstrap():
 def test_unmounted_disk_blocks_bootstrap(ready, tmp_path):
     """Otherwise an empty cluster, or an older copy, would replace the data on that disk."""
     unmounted = Choice(
-        selection.State.READY, remote_settings.from_config(str(tmp_path / "disk" / "b"), "")
+        selection.RemoteState.READY, remote_settings.from_config(str(tmp_path / "disk" / "b"), "")
     )
     publish(ready, tmp_path, verified=True)
     for copy in (selection.OFF, ready):
@@ -191,7 +193,7 @@ def test_wrong_crypt_password_blocks_bootstrap(
         ).stdout
         config = f"[c]\ntype = crypt\nremote = {tmp_path}\npassword = {obscured}\n"
         settings = remote_settings.from_config("c:", config)
-        return Choice(selection.State.READY, settings)
+        return Choice(selection.RemoteState.READY, settings)
 
     (tmp_path / "work").mkdir()
     made = publish(crypt("right"), tmp_path / "work", verified=True)
@@ -204,7 +206,9 @@ def test_wrong_crypt_password_blocks_bootstrap(
 def test_secondary_remote_is_used_only_if_primary_is_empty(ready, tmp_path):
     made = publish(ready, tmp_path, verified=True)
     (tmp_path / "empty").mkdir()
-    empty = Choice(selection.State.READY, remote_settings.from_config(str(tmp_path / "empty"), ""))
+    empty = Choice(
+        selection.RemoteState.READY, remote_settings.from_config(str(tmp_path / "empty"), "")
+    )
     detail, held = origin(empty, recover=True, copy=ready)
     assert (detail.id, held) == (made.id, "")
     for first, copy in (

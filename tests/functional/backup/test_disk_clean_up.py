@@ -15,7 +15,7 @@ from etcd.server import config as etcd_config
 from etcd.server import temporary
 from keeper.maintenance import store, survey
 from keeper.maintenance.disk_space import DiskSpace
-from keeper.maintenance.maintainer import Maintainer, Paths
+from keeper.maintenance.maintainer import Maintainer, MaintenancePaths
 from machine import files
 from support import keeper_config
 
@@ -33,7 +33,9 @@ class Unit:
         self.online = self.member.client(timeout=30.0)
         (folder / "current").mkdir()
         (folder / "current" / "etcd").symlink_to(self.member.config.data_dir)
-        self.paths = Paths(*(folder / name for name in Paths.__struct_fields__))
+        self.paths = MaintenancePaths(
+            *(folder / name for name in MaintenancePaths.__struct_fields__)
+        )
         config = keeper_config.build(
             local=self.member.endpoint, tls=self.member.config.server_tls, folder=folder
         )

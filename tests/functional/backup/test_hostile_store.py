@@ -15,7 +15,7 @@ from backup.catalog.repository import Catalog
 from backup.remote import rclone
 from backup.remote import settings as remote_settings
 from backup.remote.error_map import RemoteError
-from backup.remote.settings import S3
+from backup.remote.settings import S3Settings
 from support import memory_store
 from support.any_record import replace
 
@@ -117,7 +117,7 @@ class Store:
         port = self.server.server_address[1]
         return rclone.Remote(
             remote_settings.from_s3(
-                S3("bucket", "a" * 8, "b" * 8, endpoint=f"http://127.0.0.1:{port}")
+                S3Settings("bucket", "a" * 8, "b" * 8, endpoint=f"http://127.0.0.1:{port}")
             )
         )
 

@@ -22,7 +22,7 @@ from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.offline import snapshot
 from keeper import local_snapshots
-from keeper.local_snapshots import LocalSnapshots, Paths
+from keeper.local_snapshots import LocalSnapshots, SnapshotPaths
 from keeper.maintenance import store
 from support import keeper_config, local_store
 from support.any_record import replace
@@ -38,7 +38,7 @@ class Unit:
 
     def __init__(self, etcd, folder) -> None:
         self.folder, self.store, self.room = folder, LocalStore(folder), DISK
-        self.paths = Paths(*(folder / name for name in Paths.__struct_fields__))
+        self.paths = SnapshotPaths(*(folder / name for name in SnapshotPaths.__struct_fields__))
         self.config = keeper_config.build(
             local=etcd.endpoint, tls=etcd.config.server_tls, folder=folder
         )

@@ -19,7 +19,7 @@ from backup import create, keeper_files, worker
 from backup.catalog import manifest
 from backup.local.store import LocalStore
 from backup.remote import selection
-from backup.remote.selection import Choice, State
+from backup.remote.selection import Choice, RemoteState
 from backup.restore import firewall
 from cluster.model import generation
 from cluster.model.view import Unit
@@ -54,7 +54,7 @@ OTHER_PARAMETERS = {
     "restore": {"dry-run": True},
     "undelete": {"prefix": "/app/"},
 }
-REMOTES = [state.name for state in State] + ["FAILING", "WITH_LATER_BACKUP"]
+REMOTES = [state.name for state in RemoteState] + ["FAILING", "WITH_LATER_BACKUP"]
 MOSTLY_SLOW = [r if r == "OFF" else pytest.param(r, marks=pytest.mark.slow) for r in REMOTES]
 CURRENT = generation.Generation(1, "one", generation.Source.NEW, (), confirmed=True)
 
@@ -133,12 +133,14 @@ class Leader:
         return LocalStore(root).read()[0]
 
     def use_remote(self, name: str) -> None:
-        if name in State.__members__ and name != "READY":
-            self.remote = Choice(State[name], message="" if name == "OFF" else "no usable remote")
+        if name in RemoteState.__members__ and name != "READY":
+            self.remote = Choice(
+                RemoteState[name], message="" if name == "OFF" else "no usable remote"
+            )
             return
         wrong = {"secret_key": "wrong"} if name == "FAILING" else {}
         settings = self.s3_settings(**wrong)
-        self.remote = Choice(State.READY, settings)
+        self.remote = Choice(RemoteState.READY, settings)
         if name == "WITH_LATER_BACKUP":
             self.run("create-backup")
 

@@ -34,7 +34,9 @@ def production(tmp_path, authority, local):
     with contextlib.closing(archive_site.Site(tmp_path, authority, local)) as site:
         site.online.put("/key", "production")
         cluster_id = f"{site.back_up().cluster_id:x}"
-        site.catalog.write_owner(owner.Owner("production", "prod", "7654", cluster_id, "theirs"))
+        site.catalog.write_owner(
+            owner.FolderOwner("production", "prod", "7654", cluster_id, "theirs")
+        )
         site.catalog.write_heartbeat(owner.Heartbeat(time.time(), 120.0))
         yield site
 
@@ -57,7 +59,7 @@ def deploy(site: archive_site.Site, interval: float) -> tuple[manager.Backups, f
     )
     (site.folder / "second").mkdir()
     node = fake_unit.create(site.folder / "second", peers, settings=settings)
-    chosen = selection.Choice(selection.State.READY, site.remote.settings)
+    chosen = selection.Choice(selection.RemoteState.READY, site.remote.settings)
     return manager.Backups(node, chosen, archive_site.FOLDER), peers
 
 

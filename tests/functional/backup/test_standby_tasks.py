@@ -22,7 +22,7 @@ from backup.standby.documents import Documents, Notice
 from cluster.model.mode import Mode
 from cluster.model.role_record import Order, Promotion, RoleRecord
 from cluster.modes.promotion import label
-from commands.framework.action_base import RefusedError
+from commands.framework.action_base import ActionError
 from commands.roles import promote
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import STAMP_FILE, Stamp
@@ -208,7 +208,7 @@ def test_backups_with_another_signature_are_never_used(site):
     site.back_up()
     stranger = Standby(site, Keys().rotated(time.time()))
     assert "no backup signed by the primary" in stranger.follow()
-    with pytest.raises(RefusedError, match="no verified backup"):
+    with pytest.raises(ActionError, match="no verified backup"):
         stranger.preview()
 
 

@@ -108,7 +108,9 @@ def test_sftp_does_not_try_to_save_its_configuration(sftp, backups):
 
 @pytest.mark.parametrize("status", [500, pytest.param(403, marks=slow)])
 def test_pinned_backup_is_kept_when_head_request_fails(remote, odd, root, backups, status):
-    (root / "here/snapshots" / f"{backups[0].id}{pins.SUFFIX}").write_text(pins.Pin().to_json())
+    (root / "here/snapshots" / f"{backups[0].id}{pins.SUFFIX}").write_text(
+        pins.BackupPin().to_json()
+    )
     before = stored(root)
     odd.refusals = [Refusal("HEAD", status, "Failure", key=r"\.pin\.json")]
     assert failure_of(Catalog(remote, "here").delete, backups[0]).kind is Kind.LOCKED

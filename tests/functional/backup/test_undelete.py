@@ -34,7 +34,9 @@ class Cluster:
         self._parts = (member.client, open_backups, folder / "work")
 
     def undelete(self, prefix="/app/", quota=0, **parameters):
-        return undelete.run(Site(*self._parts, quota), undelete.Request(prefix, **parameters)).data
+        return undelete.run(
+            Site(*self._parts, quota), undelete.UndeleteRequest(prefix, **parameters)
+        ).data
 
     def fill(self, count, value=b"v", name=b"/app/%06d", batch=100):
         for first in range(0, count, batch):
@@ -131,7 +133,7 @@ def test_undelete_attaches_lease_with_negative_id(cluster):
 
 
 def test_undelete_skips_keys_changed_after_planning(cluster, monkeypatch):
-    client, write = cluster.client, writer.Writer.run
+    client, write = cluster.client, writer.PlanWriter.run
     lease = client.grant(600)
     cluster.fill(5)
     client.put("/app/leased", "v", lease)
@@ -141,7 +143,7 @@ def test_undelete_skips_keys_changed_after_planning(cluster, monkeypatch):
         client.revoke(lease)
         write(self)
 
-    monkeypatch.setattr(writer.Writer, "run", interfere)
+    monkeypatch.setattr(writer.PlanWriter, "run", interfere)
     done = cluster.undelete(revision=cluster.delete_all(), confirm=True)
     assert (done["restored"], done["skipped-counts"]) == (4, {"exists": 1, "lease-expired": 1})
     assert len(cluster.values()) == 5 and client.get("/app/000002").value == b"theirs"

@@ -34,7 +34,7 @@ def kubernetes(site, encrypted="secrets"):
 
 def run(site, **parameters):
     where = Site(site.member.client, lambda: site.operations, site.folder / "work")
-    return undelete.run(where, undelete.Request(namespace="shop", **parameters)).data
+    return undelete.run(where, undelete.UndeleteRequest(namespace="shop", **parameters)).data
 
 
 def test_undelete_restores_whole_namespace(site):
@@ -102,7 +102,9 @@ def test_undelete_reports_reused_addresses_and_garbage_collected_objects(site):
 
         where = Site(site.member.client, lambda: site.operations, site.folder / "work")
         revision = int(result["revision"])
-        undelete.run(where, undelete.Request(include=keys, revision=revision, confirm=True))
+        undelete.run(
+            where, undelete.UndeleteRequest(include=keys, revision=revision, confirm=True)
+        )
         time.sleep(SETTLE)
         assert plane.exists(f"{roles}/shop-admin") and plane.exists(f"{roles}/shop-viewer")
 

@@ -32,7 +32,7 @@ class Cluster:
 
     def undelete(self, prefix="/app/", **parameters):
         site = Site(self.site.member.client, lambda: self.backups, self.site.folder / "work")
-        return undelete.run(site, undelete.Request(prefix, **parameters)).data
+        return undelete.run(site, undelete.UndeleteRequest(prefix, **parameters)).data
 
     def put(self, names, value="v") -> int:
         return max(self.client.put(f"/app/{name}", value) for name in names)

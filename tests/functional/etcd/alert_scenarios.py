@@ -104,7 +104,7 @@ class Scenario:
             tasks={"fencing": self.task_problem},
             paused=self.paused,
             deadlines=[Deadline(NOW + self.deadline * 86400, "a CA", 'Run `juju "x"`')],
-            check=check_reports.Report(NOW - self.overdue, "/var/tmp is full"),
+            check=check_reports.CheckReport(NOW - self.overdue, "/var/tmp is full"),
             crashed=[crashes.Crash(NOW - ago, f"cause {ago}") for ago in self.crashed],
         )
 
@@ -230,5 +230,5 @@ class Archives:
         seen = metrics.EtcdMetrics(
             LEADS.format(1) + VERSION.format("3.6.18"), 1, 0, {"NOSPACE": 0}
         )
-        archived = archiver_status.Status(at=now)
+        archived = archiver_status.ArchiverStatus(at=now)
         return {0: metrics.render(config, status, seen, now, archived=archived)}

@@ -16,7 +16,7 @@ from etcd.client.api import Client
 from etcd.server import config as etcd_config
 from etcd.server import service, temporary
 from etcd.server.config import InitialClusterState
-from etcd.server.temporary import Member
+from etcd.server.temporary import TemporaryMember
 from functional import signing
 from support import waiting
 from support.any_record import replace
@@ -62,7 +62,7 @@ class Node:
         self.peer_url = etcd_config.url(host, peer_port)
         self.data_dir = folder / "data"
         self.log = folder / "log"
-        self.member: Member | None = None
+        self.member: TemporaryMember | None = None
         urls = (self.client_url, self.peer_url)
         options = {"log_level": "info", "quota_bytes": 8 * etcd_config.GiB, **options}
         self.config = temporary.make_config(name, folder, tls, urls, **options)

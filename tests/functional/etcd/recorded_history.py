@@ -153,7 +153,7 @@ class History:
 
     def _open(self, after: int) -> None:
         path = self._folder / f"segment-{len(self.segments)}"
-        self._writer = segment.Writer(path, self.cluster_id, after)
+        self._writer = segment.SegmentWriter(path, self.cluster_id, after)
 
     def _roll(self, until: int) -> None:
         """Finish a segment with all responses so far, waiting for the revision `until`."""

@@ -21,8 +21,8 @@ from alert_scenarios import (
 )
 
 from backup import keeper_files
-from backup.standby.status import Status as StandbyStatus
-from cluster.maintenance.model import Report, State
+from backup.standby.status import StandbyStatus
+from cluster.maintenance.model import MaintenanceReport, MaintenanceState
 from cluster.model.view import Fault
 from keeper import metrics
 from relations import cos
@@ -137,7 +137,7 @@ def test_backup_mismatch_fires_the_alert_for_its_cause(tmp_path, cause, alert):
 class Maintained(Scenario):
     """One unit whose database file has 1 GiB, with this report of its maintenance."""
 
-    report: Report = dataclasses.field(default_factory=Report)
+    report: MaintenanceReport = dataclasses.field(default_factory=MaintenanceReport)
     in_use: int = 1 << 30
 
     def page(self, unit: int) -> str:
@@ -152,10 +152,10 @@ class Maintained(Scenario):
 @pytest.mark.parametrize(
     ("report", "in_use", "expected"),
     [
-        (Report(recoveries=(NOW - 60,)), 1 << 30, {"EtcdDatabaseWasFull"}),
-        (Report(recoveries=(NOW - 7200,)), 1 << 30, set[str]()),
-        (Report(State.NO_DISK_SPACE), 1 << 28, {"EtcdDatabaseFragmented"}),
-        (Report(State.OUTSIDE_WINDOW), 1 << 28, set[str]()),
+        (MaintenanceReport(recoveries=(NOW - 60,)), 1 << 30, {"EtcdDatabaseWasFull"}),
+        (MaintenanceReport(recoveries=(NOW - 7200,)), 1 << 30, set[str]()),
+        (MaintenanceReport(MaintenanceState.NO_DISK_SPACE), 1 << 28, {"EtcdDatabaseFragmented"}),
+        (MaintenanceReport(MaintenanceState.OUTSIDE_WINDOW), 1 << 28, set[str]()),
     ],
     ids=["recovered", "recovered long ago", "cannot defragment", "awaits its window"],
 )

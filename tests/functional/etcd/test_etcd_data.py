@@ -24,7 +24,7 @@ from etcd.datadir.stamp import Stamp
 from etcd.offline import etcdutl, integrity, salvage, snapshot
 from etcd.server import exit_reason, service
 from etcd.server.config import InitialClusterState
-from etcd.server.exit_reason import Failure, FailureKind
+from etcd.server.exit_reason import ExitReason, FailureKind
 from etcd.storage import bbolt
 from etcd.storage import wal as storage_wal
 from support import waiting
@@ -360,9 +360,11 @@ def test_exit_caused_by_damaged_data_is_recognised(one):
     assert integrity.confirm_failure(failure, node.data_dir, None)
     database.write_bytes(good)
     assert not integrity.confirm_failure(failure, node.data_dir, None)
-    assert not integrity.confirm_failure(Failure(BAD_WAL, "", last_index=2), node.data_dir, None)
+    assert not integrity.confirm_failure(
+        ExitReason(BAD_WAL, "", last_index=2), node.data_dir, None
+    )
     _, last = storage_wal.last_entry(node.data_dir)
-    assert integrity.confirm_failure(Failure(BAD_WAL, "", last_index=last), node.data_dir, None)
+    assert integrity.confirm_failure(ExitReason(BAD_WAL, "", last_index=last), node.data_dir, None)
 
 
 @pytest.mark.slow
@@ -500,7 +502,7 @@ def serves(cluster: etcd_cluster.Cluster) -> bool:
     return False
 
 
-def ended(node: etcd_cluster.Node) -> Failure:
+def ended(node: etcd_cluster.Node) -> ExitReason:
     node.start()
     lines = node.wait_end()
     found = exit_reason.parse_failure(lines)

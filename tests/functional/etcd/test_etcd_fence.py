@@ -12,7 +12,7 @@ import pytest
 
 import errors
 from cluster.model import rotation_record
-from cluster.model.rotation_record import Stage
+from cluster.model.rotation_record import RotationStage
 from etcd.client.api import Client
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
@@ -59,7 +59,7 @@ class Members:
         chain = self.ca.with_links(pair.cert)
         self.disks[index].publish("peer", chain, pair.key, self.ca.ca)
 
-    def rotate(self, until: Stage | None = None) -> None:
+    def rotate(self, until: RotationStage | None = None) -> None:
         """Replace the CA for certificates published from now on, up to a stage or completely."""
         stage = None
         while True:
@@ -178,7 +178,7 @@ def test_members_form_cluster_after_many_ca_rotations_and_reject_retired_ca(memb
     oldest_linked = members.ca
     for _ in range(ca.MAX_LINKS - 1):
         members.rotate()
-    members.rotate(until=Stage.PRESENT)
+    members.rotate(until=RotationStage.PRESENT)
     nodes = members.bootstrap(2, 1, TOKENS[0])
     urls = [node.peer_url for node in nodes]
     assert len(generation_uri.probe_peers(urls, members.peer(0))) == 2

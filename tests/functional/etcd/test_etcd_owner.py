@@ -25,7 +25,7 @@ from etcd.offline import salvage
 from etcd.release import dry_run
 from etcd.server import config as etcd_config
 from etcd.server import service
-from etcd.storage.wal_tail import Request, Tail
+from etcd.storage.wal_tail import LoggedRequest, Tail
 from machine import files, processes
 
 pytestmark = [
@@ -257,12 +257,12 @@ def test_etcd_started_on_copied_data_runs_unprivileged(at, root, what, monkeypat
         monkeypatch.setattr(salvage.in_place, "restore", lambda _, data, __: data.mkdir())
         monkeypatch.setattr(salvage.wal, "append_committed", lambda *_: None)
         database = types.SimpleNamespace(path=at / "db", size=0)
-        tail = Tail((Request(b"put", committed=True, writes_keys=True),))
+        tail = Tail((LoggedRequest(b"put", committed=True, writes_keys=True),))
         with pytest.raises(errors.DataError, match=ends):
             salvage.apply_tail(database, tail, at / "salvage.db")
         return
     monkeypatch.setattr(dry_run, "_copy", lambda _, __, data, ___: data.mkdir())
-    config = etcd_config.Config("etcd-0", root.etcd_dir, (3, 6, 16), (), (), (), ())
+    config = etcd_config.EtcdConfig("etcd-0", root.etcd_dir, (3, 6, 16), (), (), (), ())
     assert dry_run.find_problem(program, config, at / "taken.db", at / "work") == ends
 
 

@@ -18,7 +18,7 @@ import errors
 from cluster.ca import rotation
 from cluster.model import generation, overlap, rotation_record, view
 from cluster.model.generation import Generation
-from cluster.model.rotation_record import Stage
+from cluster.model.rotation_record import RotationStage
 from cluster.model.view import Disk, Etcd, Service, View
 from etcd.client import api as client_api
 from etcd.server import config as etcd_config
@@ -83,7 +83,7 @@ class NoExternalCA:
         return b""
 
     def response(self, *_: object) -> certificates.Response:
-        return certificates.Response(certificates.State.NOT_RELATED)
+        return certificates.Response(certificates.RequestState.NOT_RELATED)
 
 
 class Unit:
@@ -219,7 +219,7 @@ def rotate(cluster: etcd_cluster.Cluster, units: list[Unit], domain: str) -> Any
         for unit in units:
             if unit.started_with == unit.trust():
                 continue
-            assert record.stage in (Stage.TRUST, Stage.FORGET), (
+            assert record.stage in (RotationStage.TRUST, RotationStage.FORGET), (
                 "members must restart only in the TRUST and FORGET stages"
             )
             unit.node.stop()
@@ -270,7 +270,7 @@ def test_old_client_certificates_work_during_ca_overlap(cluster, units, tmp_path
     with Client(endpoints, old) as first:
         stages = rotate(cluster, units, "client")
         for stage in stages:
-            if stage is Stage.PRESENT:
+            if stage is RotationStage.PRESENT:
                 break  # The overlap has ended.
     assert first.done > 20
     assert not first.failed
@@ -279,7 +279,7 @@ def test_old_client_certificates_work_during_ca_overlap(cluster, units, tmp_path
         unit.run_hook()  # Install the certificates from the new CA.
     new = credentials(tmp_path / "new", juju, units[0])
     with Client(endpoints, new) as second:
-        assert list(stages) == [Stage.FORGET]
+        assert list(stages) == [RotationStage.FORGET]
     assert second.done > 20
     assert not second.failed
     assert not tls_errors(units)

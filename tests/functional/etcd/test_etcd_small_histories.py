@@ -89,7 +89,7 @@ class Played:
 
     def roll(self, revision: int, events: list[list[bytes]] | None = None, **told: Any) -> None:
         archived, told = self.folder / "segment", {"cluster_id": self.cluster_id, **told}
-        writer = segment.Writer(archived, told["cluster_id"], self.first)
+        writer = segment.SegmentWriter(archived, told["cluster_id"], self.first)
         try:
             for each in events or self.events:
                 writer.add(1, watch_messages.response(*each, **told))

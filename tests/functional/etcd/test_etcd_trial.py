@@ -19,7 +19,7 @@ from support.any_record import replace
 
 
 @pytest.fixture
-def config(cluster) -> etcd_config.Config:
+def config(cluster) -> etcd_config.EtcdConfig:
     """Return the configuration of a service that is not running yet."""
     return cluster.node().config
 

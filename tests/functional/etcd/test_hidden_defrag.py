@@ -57,7 +57,7 @@ class Site:
         with self.node.log.open("ab") as log:
             argv = [service.binary("etcd"), "--config-file", config]
             process = subprocess.Popen(argv, stderr=log, env={})
-        self.node.member = temporary.Member(self.node.config, process, self.node.log)
+        self.node.member = temporary.TemporaryMember(self.node.config, process, self.node.log)
 
     def run_tool(self, arguments, _timeout):
         assert arguments == ["systemctl", "try-restart", service.UNIT]

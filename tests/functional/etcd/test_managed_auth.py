@@ -100,7 +100,7 @@ def test_gateway_client_logs_in(site):
 
 def test_requests_succeed_while_users_change(site):
     site.configure(authentication=True)
-    changes = [auth.Change(auth.Operation.ADD_ROLE, role=f"role-{n}") for n in range(100)]
+    changes = [auth.AuthChange(auth.AuthOperation.ADD_ROLE, role=f"role-{n}") for n in range(100)]
     client, written = site.cluster.client(), 0
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
         changing = pool.submit(auth.apply_changes, site.cluster.client(), changes, {})
@@ -138,7 +138,7 @@ def test_users_and_roles_are_reconciled_after_restore(site):
         "user add theirs:secret",
     ):
         site.cluster.etcdctl(*command.split())
-    change = auth.Change(auth.Operation.SET_PASSWORD, "patroni")
+    change = auth.AuthChange(auth.AuthOperation.SET_PASSWORD, "patroni")
     auth.apply_changes(site.cluster.client(), [change], {})
     site.token = "second"
     site.hook()

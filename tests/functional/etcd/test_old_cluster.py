@@ -49,5 +49,5 @@ def test_activity_counts_writes_but_not_health_checks(cluster, node, monkeypatch
             (activity,) = old_cluster.measure_activity(client, members).values()
         return activity
 
-    assert measure(client.health) == old_cluster.Activity(watches=0, writes=0, reads=1)
+    assert measure(client.health) == old_cluster.ClientActivity(watches=0, writes=0, reads=1)
     assert measure(lambda: client.put("key", "value")).has_clients

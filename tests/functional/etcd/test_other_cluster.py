@@ -11,7 +11,7 @@ import pytest
 
 import errors
 from cluster.model.generation import Generation, Source
-from cluster.model.takeover_record import Phase, Takeover
+from cluster.model.takeover_record import Takeover, TakeoverPhase
 from cluster.model.view import Service, Unit
 from etcd import protowire
 from etcd.admin import old_cluster
@@ -74,7 +74,7 @@ def unit(site, tmp_path, monkeypatch):
 
     def make(*, old=(), units=(), data=True, **fields):
         urls = tuple(node.client_url for node in old)
-        takeover = Takeover(Phase.JOINING, site.status.cluster_id, "3.6", urls, **fields)
+        takeover = Takeover(TakeoverPhase.JOINING, site.status.cluster_id, "3.6", urls, **fields)
         record = Generation(
             1, TOKEN, Source.TAKEOVER, (), confirmed=True, takeover=takeover if old else None
         )

@@ -192,7 +192,7 @@ def test_error_identifies_etcd_v2_data(cluster, tmp_path):
         with pytest.raises(unpacker.UnpackError) as caught:
             copy = snapshot_file.copy_database(path, tmp_path / "work")
             snapshot_file.verify(copy, allow_missing_hash=False)
-        assert caught.value.reason is unpacker.Reason.ETCD2
+        assert caught.value.reason is unpacker.UnpackReason.ETCD2
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can change its user")

@@ -14,9 +14,9 @@ from support import fake_host
 
 
 @pytest.fixture
-def finished(monkeypatch) -> dict[str, progress.Report]:
+def finished(monkeypatch) -> dict[str, progress.PhaseReport]:
     """Return the last progress report of each phase, taken when the phase ends."""
-    found: dict[str, progress.Report] = {}
+    found: dict[str, progress.PhaseReport] = {}
 
     @contextlib.contextmanager
     def relay(source):

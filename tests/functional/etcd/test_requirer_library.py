@@ -23,7 +23,7 @@ import yaml
 from ops import testing
 
 from cluster.access.model import Refusal
-from cluster.model.rotation_record import Stage
+from cluster.model.rotation_record import RotationStage
 from hook.context import client_endpoints
 from minijuju.testing import packing
 from relations import etcd_client
@@ -279,7 +279,7 @@ def test_ca_rotation_waits_for_requirer_to_confirm(pair):
     pair.paused = True
     site.start_rotation()
     pair.rotate()
-    assert [each.stage for each in site.rotations] == [Stage.MIGRATE_CLIENTS]
+    assert [each.stage for each in site.rotations] == [RotationStage.MIGRATE_CLIENTS]
     assert f"etcd-client:{pair.id}" in site.rotation_notes[0]
     assert pair.access() == "rw"
 

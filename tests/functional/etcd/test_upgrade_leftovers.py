@@ -76,9 +76,9 @@ class Site:
         self.install(self.release)
         unit = fake_unit.create(member.folder, online=self.cluster.client(member, timeout=30))
         unit.root.path.mkdir(exist_ok=True)
-        written: list[etcd_config.Config] = []
+        written: list[etcd_config.EtcdConfig] = []
 
-        def config_for(_: object, program: pathlib.Path | None = None) -> etcd_config.Config:
+        def config_for(_: object, program: pathlib.Path | None = None) -> etcd_config.EtcdConfig:
             return replace(member.config, version=service.version(program))
 
         def start(**_: float) -> None:

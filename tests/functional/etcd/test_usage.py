@@ -39,7 +39,7 @@ def await_commit(cluster) -> None:
 
 
 def run(cluster, **parameters):
-    request = usage.Request(**{"sample": "0", **parameters})
+    request = usage.UsageRequest(**{"sample": "0", **parameters})
     return usage.run(cluster.client, cluster.nodes[0].data_dir, request)
 
 

@@ -13,14 +13,14 @@ LAG = 30.0
 """How many seconds of changes may be lost, with a one-second interval on a busy machine."""
 
 
-def writers(cluster: Cluster) -> dict[str, archiver_status.Status]:
+def writers(cluster: Cluster) -> dict[str, archiver_status.ArchiverStatus]:
     """Return the status of each unit that is archiving. After a partition, two briefly are."""
-    found: dict[str, archiver_status.Status] = {}
+    found: dict[str, archiver_status.ArchiverStatus] = {}
     for unit in cluster.units():
         told = cluster.shell(unit, "cat /var/lib/etcd-keeper/archive.json; date +%s", ok=False)
         text, _, now = told.strip().rpartition("\n")
         if text.startswith("{"):
-            status = archiver_status.Status(**json.loads(text))
+            status = archiver_status.ArchiverStatus(**json.loads(text))
             if float(now) - status.at < 5:
                 found[unit] = status
     return found

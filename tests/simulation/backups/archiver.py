@@ -28,8 +28,8 @@ class Archiver:
         self._world, self._machine = world, machine
         self._cluster_id = world.app.cluster.id
         self._config = machine.disk["config"]
-        self._position: start.Position | None = None
-        self._status = archiver_status.Status(cluster_id=self._cluster_id, interval=10.0)
+        self._position: start.ArchivePosition | None = None
+        self._status = archiver_status.ArchiverStatus(cluster_id=self._cluster_id, interval=10.0)
         self.stdin = io.BytesIO()
         machine.archiver = self
 
@@ -79,14 +79,14 @@ class Archiver:
             world.log(f"gap: {chosen.gap}")
             gap_end = max(chosen.gap_end, self._status.gap_end)
             self._status = replace(self._status, gap=chosen.gap, gap_end=gap_end)
-        self._position = start.Position(chosen.last, chosen.until)
+        self._position = start.ArchivePosition(chosen.last, chosen.until)
         if head.revision > chosen.last or chosen.gap or world.random.random() < 0.1:
             began, digest = min(chosen.until, now), f"{world.next_number():012x}".ljust(32, "0")
             segment = Segment(cluster.id, chosen.last + 1, head.revision, began, now, digest)
             segment = segment.signed(keys, now)
             world.segments[segment.file] = head
             disk[SPOOL] = (*disk.get(SPOOL, ()), segment)
-            self._position = start.Position(head.revision, now)
+            self._position = start.ArchivePosition(head.revision, now)
 
 
 def upload(config: keeper_files.Config, disk: dict, queue: str) -> None:

@@ -22,14 +22,14 @@ from backup.catalog import listing
 from backup.catalog import manifest as backup_manifest
 from backup.catalog.listing import Listing, Location
 from backup.catalog.manifest import Manifest
-from backup.catalog.owner import Heartbeat, Owner
+from backup.catalog.owner import FolderOwner, Heartbeat
 from backup.catalog.repository import Catalog
 from backup.comparison import BackupComparison
 from backup.pitr import auth_history
 from backup.pitr.archive import Archive
 from backup.remote import lsjson
 from backup.remote.error_map import Kind, RemoteError
-from backup.remote.settings import Settings
+from backup.remote.settings import RemoteSettings
 from backup.restore import fetch
 from cluster.model.view import Member
 from etcd.changelog import last_write
@@ -213,7 +213,7 @@ def _hash(state: State, damaged: bool) -> HashKV:
     return HashKV(2 * state.number + damaged, -1, state.revision)
 
 
-def _compare_members(state: State) -> consistency.Verdict:
+def _compare_members(state: State) -> consistency.MemberVerdict:
     voters, damaged = _members(), world.app.cluster.damaged
     hashes = {each.id: _hash(state, each.name in damaged) for each in voters}
     pairs = (Pair((a, b)) for a in hashes for b in hashes if hashes[a] != hashes[b])
@@ -288,7 +288,7 @@ def _read_catalog(catalog: Catalog) -> Listing:
     found = catalog.remote.read_all(listing.SNAPSHOTS)
     if not found:
         return Listing(())
-    entries = [lsjson.Entry(name, len(data), at) for name, (data, at) in found.items()]
+    entries = [lsjson.RemoteObject(name, len(data), at) for name, (data, at) in found.items()]
     texts = {name: data.decode() for name, (data, _) in found.items()}
     return listing.build_listing(entries, texts, time.time(), catalog._keys)
 
@@ -422,11 +422,14 @@ def installed() -> Generator[None]:
         (replicator, "_copy", _copy_backup),
         # Faster ways to the same results.
         (codec.Codec, "read_json", remember(codec.Codec.read_json)),
-        (Owner, "from_json", staticmethod(remember(Owner.from_json))),
+        (FolderOwner, "from_json", staticmethod(remember(FolderOwner.from_json))),
         (Heartbeat, "from_json", staticmethod(remember(Heartbeat.from_json))),
         (Manifest, "from_json", staticmethod(remember(Manifest.from_json))),
         (listing, "_read_signature", remember(listing._read_signature)),
-        *((Settings, name, property(remember(vars(Settings)[name].fget))) for name in _PARSED),
+        *(
+            (RemoteSettings, name, property(remember(vars(RemoteSettings)[name].fget)))
+            for name in _PARSED
+        ),
     )
     logging.disable(logging.CRITICAL)
     try:

@@ -14,15 +14,15 @@ from typing import TYPE_CHECKING, Any
 from backup.catalog.signing import Key, Keys
 from backup.remote import lsjson
 from backup.remote.error_map import Kind, RemoteError
-from backup.remote.settings import Settings
+from backup.remote.settings import RemoteSettings
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
 START = 1_800_000_000.0
-BUCKET = Settings(config="[s]\ntype = s3\n", path="s:bucket")
-SECOND_BUCKET = Settings(config="[s]\ntype = s3\n", path="s:copies")
-SHARE = Settings(config="", path="/share")
+BUCKET = RemoteSettings(config="[s]\ntype = s3\n", path="s:bucket")
+SECOND_BUCKET = RemoteSettings(config="[s]\ntype = s3\n", path="s:copies")
+SHARE = RemoteSettings(config="", path="/share")
 
 
 class Violation(BaseException):
@@ -112,7 +112,7 @@ class Machine:
 class Bucket:
     """The objects of one store, each with its content and the true time of its upload."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: RemoteSettings) -> None:
         self.settings = settings
         self.objects: dict[str, tuple[bytes, float]] = {}
         self.unmounted: dict[str, tuple[bytes, float]] | None = None
@@ -201,17 +201,17 @@ class Remote:
         objects = self._request().items()
         return {name[len(place) :]: each for name, each in objects if name.startswith(place)}
 
-    def list(self, prefix: str = "") -> list[lsjson.Entry]:
+    def list(self, prefix: str = "") -> list[lsjson.RemoteObject]:
         found = sorted(self.read_all(prefix).items())
-        return [lsjson.Entry(name, len(data), at) for name, (data, at) in found]
+        return [lsjson.RemoteObject(name, len(data), at) for name, (data, at) in found]
 
-    def scan(self, prefix: str, on_entry: Callable[[lsjson.Entry], object]) -> None:
+    def scan(self, prefix: str, on_entry: Callable[[lsjson.RemoteObject], object]) -> None:
         for entry in self.list(prefix):
             on_entry(entry)
 
-    def find(self, name: str) -> lsjson.Entry | None:
+    def find(self, name: str) -> lsjson.RemoteObject | None:
         found = self._request().get(self._place + name)
-        return found and lsjson.Entry(name, len(found[0]), found[1])
+        return found and lsjson.RemoteObject(name, len(found[0]), found[1])
 
     def put(self, data: bytes, name: str, **_: object) -> None:
         self.put_bytes(name, data)

@@ -18,7 +18,7 @@ from ops import testing
 from backup import archiver_status, keeper_files, keeper_status
 from backup.standby import credentials
 from cluster import plan
-from cluster.access.accounts import Change, Operation
+from cluster.access.accounts import AuthChange, AuthOperation
 from cluster.access.model import ROLE_PREFIX, AuthStore
 from cluster.analysis import unit_report
 from cluster.model import generation, steps, view
@@ -345,26 +345,26 @@ class Application:
         stale = local.needs_restart()
         return view.Etcd(view.Service.RUNNING, members, 7, self._raft_leader, local.id, stale)
 
-    def _change_users(self, changes: Iterable[Change]) -> None:
+    def _change_users(self, changes: Iterable[AuthChange]) -> None:
         enabled, roles = self.users.enabled, set(self.users.roles)
         held, allowed = dict(self.users.user_roles), dict(self.users.permissions)
         for operation, user, role, permission in changes:
             owner = role.removeprefix(ROLE_PREFIX)
             match operation:
-                case Operation.ENABLE:
+                case AuthOperation.ENABLE:
                     enabled = True
-                case Operation.ADD_USER | Operation.ADD_USER_WITH_PASSWORD:
+                case AuthOperation.ADD_USER | AuthOperation.ADD_USER_WITH_PASSWORD:
                     held[user] = frozenset()
-                case Operation.DELETE_USER:
+                case AuthOperation.DELETE_USER:
                     del held[user]
-                case Operation.ADD_ROLE:
+                case AuthOperation.ADD_ROLE:
                     roles.add(role)
                     allowed |= {owner: frozenset()} if owner != role else {}
-                case Operation.DELETE_ROLE:
+                case AuthOperation.DELETE_ROLE:
                     roles.remove(role)
                     del allowed[owner]
-                case Operation.GRANT_ROLE | Operation.REVOKE_ROLE:
+                case AuthOperation.GRANT_ROLE | AuthOperation.REVOKE_ROLE:
                     held[user] ^= {role}
-                case Operation.GRANT_PERMISSION | Operation.REVOKE_PERMISSION:
+                case AuthOperation.GRANT_PERMISSION | AuthOperation.REVOKE_PERMISSION:
                     allowed[owner] ^= {permission}
         self.users = AuthStore(enabled, frozenset(held), frozenset(roles), held, allowed)

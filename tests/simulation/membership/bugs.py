@@ -14,7 +14,7 @@ from cluster.ca import rotation
 from cluster.model import generation as generation_model
 from cluster.model import mode, steps
 from cluster.model.generation import Generation, SourceDetail
-from cluster.model.rotation_record import Rotation, Stage
+from cluster.model.rotation_record import Rotation, RotationStage
 from cluster.model.view import DiskFacts, Member, Policy, Releases, Service, Unit, View
 from cluster.plan import Plan
 from cluster.rules import bootstrap, join, leave, local_member, restore
@@ -335,7 +335,7 @@ def _silent_holders(view: View) -> list[Unit]:
     return [u for u in bootstrap._units_with_data(view) if queries.facts_of(view, u) is None]
 
 
-def _taken_for_done(stage: Stage) -> Any:
+def _taken_for_done(stage: RotationStage) -> Any:
     """Treat this stage of a rotation as finished on every unit."""
     done = rotation._is_done
     return _patch(
@@ -619,11 +619,11 @@ BUGS: dict[str, tuple[Callable[[], Any], Any]] = {
     "never serves its release": (lambda: _without(release_transfer.serve_release), planner.plan),
     "leaves a downgrade enabled": (lambda: _without(rollout.cancel_downgrade), planner.plan),
     "drops a CA whose certificates are in use": (
-        lambda: _taken_for_done(Stage.PRESENT),
+        lambda: _taken_for_done(RotationStage.PRESENT),
         planner.plan,
     ),
     "presents certificates before all trust them": (
-        lambda: _taken_for_done(Stage.TRUST),
+        lambda: _taken_for_done(RotationStage.TRUST),
         planner.plan,
     ),
     "rotates past a unit that has not reported": (

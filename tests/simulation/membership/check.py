@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 from cluster import plan as planner
 from cluster.model import generation, rotation_record, versions
 from cluster.model.generation import Generation, InitialMember
-from cluster.model.upgrade_record import Phase
+from cluster.model.upgrade_record import UpgradePhase
 from cluster.model.view import Policy, Releases, View
 from cluster.plan import Plan
 from cluster.upgrade import preflight, rollout
@@ -303,7 +303,7 @@ class History:
         offered = {machine.releases.offered for machine in self.world.machines.values()}
         if (
             record
-            and record.phase is Phase.FINISHED
+            and record.phase is UpgradePhase.FINISHED
             and not record.reason
             and record.goal in offered
         ):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from cluster.analysis import queries
 from cluster.model import steps
 from cluster.model.generation import Source
-from cluster.model.takeover_record import Phase
+from cluster.model.takeover_record import TakeoverPhase
 from cluster.model.view import View
 from cluster.plan import Plan
 from simulation.membership import check, simulator
@@ -41,7 +41,7 @@ class History(check.History):
 
 def checked(view: View) -> Plan:
     plan = check.quick(view)
-    leaves = view.dying or queries.takeover_phase(view) is Phase.CANCELLING
+    leaves = view.dying or queries.takeover_phase(view) is TakeoverPhase.CANCELLING
     for step in plan.steps if view.policy.paused and not leaves else ():
         if _is_on_own_initiative(view, step):
             raise simulator.Violation(f"{view.me} plans {step!r} during a pause")

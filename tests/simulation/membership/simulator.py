@@ -48,7 +48,7 @@ from cluster.model import (
 )
 from cluster.model.generation import Generation, InitialMember, LocalFile, SourceDetail
 from cluster.model.role_record import RoleRecord
-from cluster.model.rotation_record import Rotation, Stage
+from cluster.model.rotation_record import Rotation, RotationStage
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import (
     Alarm,
@@ -218,7 +218,7 @@ class Authority:
         return cls(mark, frozenset((mark,)), mark)
 
     def rotated(
-        self, domain: str, done: Stage | None, now: float, again: bool = False
+        self, domain: str, done: RotationStage | None, now: float, again: bool = False
     ) -> Authority:
         record = self.rotation
         if done is not (record and record.stage):
@@ -233,9 +233,9 @@ class Authority:
         if after is None:
             return Authority.single(record.new)
         both = frozenset((record.old, record.new))
-        if after.stage is Stage.MIGRATE_CLIENTS:
+        if after.stage is RotationStage.MIGRATE_CLIENTS:
             return Authority(record.old, both, record.new, after)
-        trusted = both if after.stage is Stage.PRESENT else frozenset((record.new,))
+        trusted = both if after.stage is RotationStage.PRESENT else frozenset((record.new,))
         return Authority(record.new, trusted, record.new, after)
 
 
@@ -1595,7 +1595,9 @@ class World:
         if versions.minor_of(release) != min(map(versions.minor_of, saw)):
             raise Violation(f"{machine.name} joins with {release} alongside {', '.join(saw)}")
         record, reported = hook.upgrade, {unit.release for unit in hook.view.units} - {""}
-        failed = record and record.phase is upgrade_record.Phase.FAILED and record.to == release
+        failed = (
+            record and record.phase is upgrade_record.UpgradePhase.FAILED and record.to == release
+        )
         if failed and reported and release not in reported:
             raise Violation(f"{machine.name} joins with {release}, which was rolled back")
         known = {upgrade_record.version_of(each) for each in reported} >= set(saw)

@@ -21,7 +21,7 @@ from cluster.analysis import identity, queries
 from cluster.model import mode, steps, versions
 from cluster.model.generation import Generation, Source
 from cluster.model.role_record import RoleRecord
-from cluster.model.takeover_record import Phase, Takeover
+from cluster.model.takeover_record import Takeover, TakeoverPhase
 from cluster.model.view import Disk, Etcd, Failure, Policy, Releases, View
 from cluster.modes import table
 from cluster.plan import Plan, State
@@ -43,15 +43,15 @@ _NEED_THE_REAL_CLUSTER = (
     steps.SetAside | steps.AddLearner | steps.Join | steps.RemoveMember | steps.Commit
 )
 _NEXT_PHASES = {
-    Phase.JOINING: (Phase.SWITCHING,),
-    Phase.REMOVING: (Phase.SWITCHING,),
-    Phase.SWITCHING: (None,),
-    Phase.CANCELLING: (Phase.CANCELLED, Phase.SWITCHING),
+    TakeoverPhase.JOINING: (TakeoverPhase.SWITCHING,),
+    TakeoverPhase.REMOVING: (TakeoverPhase.SWITCHING,),
+    TakeoverPhase.SWITCHING: (None,),
+    TakeoverPhase.CANCELLING: (TakeoverPhase.CANCELLED, TakeoverPhase.SWITCHING),
 }
 """The changes of phase that need no request from the operator."""
 
 
-def phase_of(record: Generation | None) -> Phase | None:
+def phase_of(record: Generation | None) -> TakeoverPhase | None:
     return record.takeover.phase if record and record.takeover else None
 
 
@@ -109,13 +109,13 @@ class World(simulator.World):
         return machine
 
     @property
-    def phase(self) -> Phase | None:
+    def phase(self) -> TakeoverPhase | None:
         return phase_of(self.generation)
 
     @property
     def is_ordinary(self) -> bool:
         """Whether the takeover has come so far that the usual rules and actions apply."""
-        return self.generation is not None and self.phase in (None, Phase.SWITCHING)
+        return self.generation is not None and self.phase in (None, TakeoverPhase.SWITCHING)
 
     # etcd
 
@@ -147,7 +147,9 @@ class World(simulator.World):
             present = [m.current.member for m in found[1] if m.current]
             if self.led.get(TOKEN) not in present:
                 self.led[TOKEN] = self.chance.choice(present)
-        cancelled = phase_of(generation) is Phase.CANCELLED  # The unit knows no endpoints then.
+        cancelled = (
+            phase_of(generation) is TakeoverPhase.CANCELLED
+        )  # The unit knows no endpoints then.
         return super().status(machine, None if cancelled else generation)
 
     def serves(self) -> bool:
@@ -206,9 +208,9 @@ class World(simulator.World):
         """Add the report of `hook.reconcile.takeover.build_report`."""
         super().tell(machine, hook, etcd, disk, releases)
         record, phase = hook.generation, phase_of(hook.generation)
-        waiting = self.policy.take_over and (record is None or phase is Phase.CANCELLED)
+        waiting = self.policy.take_over and (record is None or phase is TakeoverPhase.CANCELLED)
         if waiting or phase:
-            joins = phase in (Phase.JOINING, Phase.REMOVING) and disk.token is None
+            joins = phase in (TakeoverPhase.JOINING, TakeoverPhase.REMOVING) and disk.token is None
             examines = (waiting or joins) and not hook.dying
             problem = self.examine(machine, hook, releases)[1] if examines else ""
             report = Failure(rules.report_key(record), problem)
@@ -261,19 +263,21 @@ class World(simulator.World):
         old, problem = self.examine(machine, hook, view.releases)
         if old is None or problem:
             return None
-        record = Takeover(Phase.JOINING, old.cluster_id, versions.dotted(old.minors[0]), ())
+        record = Takeover(
+            TakeoverPhase.JOINING, old.cluster_id, versions.dotted(old.minors[0]), ()
+        )
         record = rules.with_old_members(record, old.members)
         return requests.started(replace(view, fresh_token=TOKEN), record)
 
     def _finish(self, machine: Machine, hook: Hook, view: View) -> Generation | None:
         if view.generation is None or requests.finish_obstacle(view):
             return None
-        return rules.with_phase(view.generation, Phase.REMOVING)
+        return rules.with_phase(view.generation, TakeoverPhase.REMOVING)
 
     def _cancel(self, machine: Machine, hook: Hook, view: View) -> Generation | None:
         if view.generation is None or requests.cancel_obstacle(view):
             return None
-        return rules.with_phase(view.generation, Phase.CANCELLING)
+        return rules.with_phase(view.generation, TakeoverPhase.CANCELLING)
 
     # Invariants
 
@@ -306,16 +310,16 @@ class World(simulator.World):
 
     def check_removal(self, machine: Machine, hook: Hook, record: Record) -> None:
         if any(m.url == record.url for m in self.old):
-            if self.phase is not Phase.REMOVING:
+            if self.phase is not TakeoverPhase.REMOVING:
                 raise Violation(f"{record.name} is removed although nobody asked to finish")
             if self.led.get(TOKEN) == record.id:
                 raise Violation(f"{record.name} is removed while it is the raft leader")
-        elif phase_of(hook.generation) is not Phase.CANCELLING:
+        elif phase_of(hook.generation) is not TakeoverPhase.CANCELLING:
             super().check_removal(machine, hook, record)
 
     def do_MoveLeader(self, machine: Machine, hook: Hook, step: steps.MoveLeader) -> None:
         old = [m.id for m in queries.old_members(hook.view)]
-        if hook.view.etcd.leader in old and (len(old) > 1 or self.phase is Phase.JOINING):
+        if hook.view.etcd.leader in old and (len(old) > 1 or self.phase is TakeoverPhase.JOINING):
             raise Violation("the old raft leader hands over before it is the last to be removed")
         super().do_MoveLeader(machine, hook, step)
 
@@ -354,9 +358,9 @@ class World(simulator.World):
             super().check_onward(hook)
         elif after not in (before, *_NEXT_PHASES.get(before, ())):
             raise Violation(f"the takeover goes from {before} to {after}")
-        elif after is Phase.SWITCHING and self.old:
+        elif after is TakeoverPhase.SWITCHING and self.old:
             raise Violation("the takeover finishes while old members exist")
-        elif after is Phase.CANCELLED:
+        elif after is TakeoverPhase.CANCELLED:
             self.check_cancelled()
 
     def check_cancelled(self) -> None:
@@ -394,7 +398,7 @@ class History(check.History):
 
     def run(self) -> int:
         super().run()
-        if self.world.phase is Phase.JOINING and self.world.machines:
+        if self.world.phase is TakeoverPhase.JOINING and self.world.machines:
             getattr(self, f"op_{self.random.choice(ENDINGS)}")()
             self.interleave(12)
             self.converge()
@@ -404,7 +408,7 @@ class History(check.History):
 
     def op_start(self) -> None:
         world = self.world
-        if world.generation is None or world.phase is Phase.CANCELLED:
+        if world.generation is None or world.phase is TakeoverPhase.CANCELLED:
             world.policy = replace(world.policy, take_over=True)
             if world.minor == "3.4":
                 self.offer("3.4.37-r")
@@ -412,7 +416,7 @@ class History(check.History):
         world.request("start")
 
     def op_finish(self) -> None:
-        self.settle_while(Phase.JOINING, self.random.choice((0, 6, 6)))
+        self.settle_while(TakeoverPhase.JOINING, self.random.choice((0, 6, 6)))
         self.world.request("finish")
 
     def op_cancel(self) -> None:
@@ -420,13 +424,13 @@ class History(check.History):
 
     def op_start_again(self) -> None:
         self.op_cancel()
-        self.settle_while(Phase.CANCELLING, 6)
+        self.settle_while(TakeoverPhase.CANCELLING, 6)
         self.op_start()
 
     def op_progress(self) -> None:
         self.settle(self.random.randrange(1, 5))
 
-    def settle_while(self, phase: Phase, rounds: int) -> None:
+    def settle_while(self, phase: TakeoverPhase, rounds: int) -> None:
         for _ in range(rounds):
             self.settle(1 if self.world.phase is phase else 0)
 
@@ -523,7 +527,7 @@ class History(check.History):
             super().obey()
             return
         advised = any("etcdctl member remove" in plan.message for plan in world.ended.values())
-        if advised or world.phase is not Phase.REMOVING:
+        if advised or world.phase is not TakeoverPhase.REMOVING:
             for machine in [m for m in world.old if m.broken]:
                 world.retire(machine)
         for name, plan in list(world.ended.items()):
@@ -552,13 +556,13 @@ class History(check.History):
             return states <= {State.TAKEOVER_BLOCKED, State.LEAVING, State.TAKEOVER}
         if not all(m.alive for m in world.machines.values()):
             return False
-        if world.phase is Phase.CANCELLED:
+        if world.phase is TakeoverPhase.CANCELLED:
             world.check_cancelled()
             return states == {State.TAKEOVER_BLOCKED}
         paired = len(world.members) == 2  # A restart would pause the old cluster.
         restarted = paired or not any(m.stale and m.running for m in world.machines.values())
         complete = world.added_urls() == {m.url for m in world.machines.values()}
-        serving = states == {State.TAKEOVER_SERVING} and world.phase is Phase.JOINING
+        serving = states == {State.TAKEOVER_SERVING} and world.phase is TakeoverPhase.JOINING
         known = set(world.generation.takeover.endpoints) if serving else set()
         return serving and restarted and complete and known == {m.url for m in world.old}
 

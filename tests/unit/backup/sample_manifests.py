@@ -16,11 +16,11 @@ def manifest(at: float = NOW, revision: int = 7, **changes) -> Manifest:
     return memory_store.manifest(at, revision, CONTENT, **{**plain, **changes})
 
 
-def entries(*manifests: Manifest) -> list[lsjson.Entry]:
+def entries(*manifests: Manifest) -> list[lsjson.RemoteObject]:
     found = []
     for each in manifests:
-        found.append(lsjson.Entry(each.file, each.stored_size, NOW))
-        found.append(lsjson.Entry(f"{each.id}.json", 500, NOW))
+        found.append(lsjson.RemoteObject(each.file, each.stored_size, NOW))
+        found.append(lsjson.RemoteObject(f"{each.id}.json", 500, NOW))
     return found
 
 

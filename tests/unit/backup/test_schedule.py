@@ -15,7 +15,7 @@ NOW = 1_795_000_000.0
 
 points = st.lists(
     st.builds(
-        schedule.Point,
+        schedule.RetentionFacts,
         id=st.text("abcdef0123456789", min_size=4, max_size=8),
         at=st.floats(NOW - 900 * DAY, NOW + DAY),
         verified=st.booleans(),
@@ -112,7 +112,7 @@ def test_age_limit_expires_all_but_protected_backups(found, rule):
 
 
 def test_prune_handles_a_year_of_hourly_backups():
-    found = [schedule.Point(f"{n:05}", NOW - n * HOUR) for n in range(24 * 365)]
+    found = [schedule.RetentionFacts(f"{n:05}", NOW - n * HOUR) for n in range(24 * 365)]
     rule = schedule.Retention(last=3, hourly=24, daily=7, weekly=4, monthly=12)
     doomed = rule.select_expired(found, NOW)
     stay = [p for p in found if p.id not in doomed]
@@ -181,5 +181,7 @@ def test_future_times_are_ignored():
 
 @pytest.mark.parametrize("event", ["taken_at", "first_data_at", "failed_at"])
 def test_event_in_the_future_does_not_stop_the_schedule(event):
-    progress = schedule.Progress(**{"taken_at": NOW - HOUR, "failures": 1, event: NOW + DAY})
+    progress = schedule.ScheduleProgress(
+        **{"taken_at": NOW - HOUR, "failures": 1, event: NOW + DAY}
+    )
     assert schedule.Schedule(HOUR).due_at(progress, "x", NOW) <= NOW

@@ -11,7 +11,7 @@ from backup.catalog.listing import Listing
 from backup.remote import error_map, selection
 from backup.remote.error_map import RemoteError
 from backup.remote.selection import Choice
-from backup.remote.settings import Settings
+from backup.remote.settings import RemoteSettings
 from backup.secondary import ArchiveDiff
 from support import memory_store
 from support.any_record import replace
@@ -49,7 +49,7 @@ def test_missing_verified_backups_are_copied():
     last = schedule.Retention(last=2)
     assert secondary.backups_to_copy(first, listed(), last, NOW, True) == (one, two)
     assert secondary.backups_to_copy(first, listed(one, two), last, NOW, True) == ()
-    pinned = replace(first, pins={three.id: pins.Pin("why", "etcd/0", NOW)})
+    pinned = replace(first, pins={three.id: pins.BackupPin("why", "etcd/0", NOW)})
     assert secondary.backups_to_copy(pinned, listed(one, two), last, NOW, True) == (three,)
 
 
@@ -86,7 +86,7 @@ def test_selecting_a_copy_needs_its_id_while_primary_is_down():
 def test_copies_on_secondary_are_used_when_primary_is_empty():
     """Recovery from total loss uses a signed, verified backup on either remote."""
     one, two, _ = backups()
-    pin = {two.id: pins.Pin("why", "etcd/0", NOW)}
+    pin = {two.id: pins.BackupPin("why", "etcd/0", NOW)}
     copied = replace(listed(one, two), pins=pin)
     found = secondary.read(Folder(Listing(())), Folder(copied))
     assert found.newest_verified == one and found.pins == pin
@@ -188,7 +188,7 @@ def test_invalid_secondary_remote_is_rejected(first, path, config, sentence):
 
 
 def test_secondary_works_with_the_s3_relation():
-    bucket = Choice(selection.State.READY, Settings("", "/s3"))
+    bucket = Choice(selection.RemoteState.READY, RemoteSettings("", "/s3"))
     for first in (NEAR, bucket):
         assert selection.choose_copy(first, alone("far:etcd")).settings.path == "far:etcd"
     assert selection.choose_copy(NEAR, alone("")) == selection.OFF

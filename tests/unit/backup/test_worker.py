@@ -13,7 +13,7 @@ import pytest
 from msgspec import structs
 
 from backup import verify, worker
-from backup.verify import Limits, Verification
+from backup.verify import Verification, VerificationLimits
 from etcd.client.snapshot_stream import _STRIDE, limit_rate
 from machine import processes
 from support import memory_store
@@ -55,7 +55,7 @@ def test_backup_without_a_recorded_hash_is_compared_with_the_members(tmp_path, m
     members = types.SimpleNamespace(cluster_id=7)
     online = contextlib.nullcontext(types.SimpleNamespace(status=lambda _: members))
     monkeypatch.setattr(
-        worker.consistency, "check_member", lambda _, *asked: worker.Verdict(hash=asked)
+        worker.consistency, "check_member", lambda _, *asked: worker.MemberVerdict(hash=asked)
     )
     monkeypatch.setattr(worker.Cluster, "client", lambda _: online)
     monkeypatch.setattr(worker.os, "nice", lambda _: None)
@@ -64,7 +64,7 @@ def test_backup_without_a_recorded_hash_is_compared_with_the_members(tmp_path, m
     manifest = memory_store.add(memory_store.Store(), 0, 10, size=8 << 30, cluster_id=7)
     request = {"work": "prove", "path": str(tmp_path), "tls": ("", "", ""), "local": "here"}
     request |= {"endpoints": (), "directory": "", "manifest": manifest.to_json()}
-    worker._work({**request, "limits": structs.asdict(Limits())}, lambda _: None)
+    worker._work({**request, "limits": structs.asdict(VerificationLimits())}, lambda _: None)
     assert compared == [("here", 10)]
     assert worker.copy_hashes.estimate_timeout([manifest]) > 8192 / 3  # MiB/s on a busy host
 

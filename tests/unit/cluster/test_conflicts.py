@@ -24,7 +24,7 @@ HEALTHY = view()
 STARTING = replace(HEALTHY.generation, confirmed=False)
 RESTORED = replace(STARTING, source=Source.BACKUP)
 LATE = {"timers": (("confirm:1", HEALTHY.now - 301),)}
-WAITING = Rotation("client", "a", "b", rotation_record.Stage.MIGRATE_CLIENTS)
+WAITING = Rotation("client", "a", "b", rotation_record.RotationStage.MIGRATE_CLIENTS)
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,7 @@ from cluster.model import generation, view
 from cluster.model.generation import (
     Generation,
 )
-from cluster.model.takeover_record import Phase, Takeover
+from cluster.model.takeover_record import Takeover, TakeoverPhase
 from cluster.model.view import Alarm, Disk, Member, Unit
 from cluster.status import messages
 from commands import etcd_admin
@@ -49,7 +49,7 @@ ODDLY_NAMED = (
 ARCHIVED = "the archive has every change"
 
 
-def taking_over(phase: Phase, answers: bool = True) -> Situation:
+def taking_over(phase: TakeoverPhase, answers: bool = True) -> Situation:
     takeover = Takeover(phase, 7, "3.5", URLS[3:])
     record = Generation(
         2, "two", generation.Source.TAKEOVER, (), confirmed=True, takeover=takeover
@@ -103,9 +103,9 @@ SITUATIONS: dict[messages.State, tuple[Situation, ...]] = {
     S.STUCK: (Situation(MEMBERS[1:]),),
     S.CONFLICT: (Situation((), None, record=None),),
     S.DATA_LOST: (Situation((), None, facts=None),),
-    S.TAKEOVER: (taking_over(Phase.REMOVING),),
-    S.TAKEOVER_BLOCKED: (taking_over(Phase.JOINING, False),),
-    S.TAKEOVER_SERVING: (taking_over(Phase.JOINING),),
+    S.TAKEOVER: (taking_over(TakeoverPhase.REMOVING),),
+    S.TAKEOVER_BLOCKED: (taking_over(TakeoverPhase.JOINING, False),),
+    S.TAKEOVER_SERVING: (taking_over(TakeoverPhase.JOINING),),
 }
 
 
@@ -256,7 +256,7 @@ def test_etcd_admin_and_action_return_the_same_result(
     tmp_path, found: Situation, enter: Any, monkeypatch: pytest.MonkeyPatch
 ):
     enter(found)
-    archived = archiver_status.Status(at=time.time())
+    archived = archiver_status.ArchiverStatus(at=time.time())
     state_files.store(monkeypatch, tmp_path, archiver_status.FILE, archived)
     context = charm_context.context()
     living = AdminConfig(URLS, units=(Unit("etcd/0"),))

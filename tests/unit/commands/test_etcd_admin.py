@@ -16,7 +16,7 @@ import errors
 from backup import keeper_files
 from backup.remote import selection
 from backup.remote.selection import Choice
-from backup.remote.settings import Settings
+from backup.remote.settings import RemoteSettings
 from cluster.model.view import Unit
 from commands import etcd_admin
 from commands.framework import admin_host, registry
@@ -125,8 +125,8 @@ def test_interrupt_prints_one_line(monkeypatch: pytest.MonkeyPatch, capsys):
     "chosen",
     [
         selection.OFF,
-        Choice(selection.State.INVALID, message="Two places for backups: ..."),
-        Choice(selection.State.UNREADABLE, message="The secret cannot be read"),
+        Choice(selection.RemoteState.INVALID, message="Two places for backups: ..."),
+        Choice(selection.RemoteState.UNREADABLE, message="The secret cannot be read"),
     ],
     ids=lambda each: each.state.value,
 )
@@ -137,7 +137,7 @@ def test_missing_remote_gives_the_same_error_as_the_action(
     mine = Backups(fake_unit.create(tmp_path), chosen, "here")
     with pytest.raises(errors.BackupError) as refused:
         mine.build_operations().recovery_points()
-    (tmp_path / "remote.json").write_text(Settings("", str(tmp_path)).to_json())
+    (tmp_path / "remote.json").write_text(RemoteSettings("", str(tmp_path)).to_json())
     config = replace(mine._keeper_config(), remote=str(tmp_path / "remote.json"))
     config = keeper_files.Config.from_json(config.to_json())
     monkeypatch.setattr(admin_host, "keeper_config", lambda: config)

@@ -12,7 +12,7 @@ from backup.catalog import manifest
 from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
 from backup.pitr import archive
-from backup.pitr.history import Change
+from backup.pitr.history import ArchivedChange
 from backup.pitr.recovery_points import RecoveryPoints
 from commands.backups import history, list_backups
 from support import fake_host
@@ -50,7 +50,7 @@ def test_backup_list_has_windows_gaps_and_problems(monkeypatch, tmp_path):
 
 @pytest.mark.parametrize(("count", "truncated"), [(2, True), (3, False), (4, False)])
 def test_history_reports_whether_it_was_truncated(monkeypatch, count, truncated):
-    changes = tuple(Change(revision, 1000.0, False, b"key") for revision in (1, 2, 3))
+    changes = tuple(ArchivedChange(revision, 1000.0, False, b"key") for revision in (1, 2, 3))
     monkeypatch.setattr(
         restore_target, "history", lambda _own, _prefix, _since, most, _: changes[-most:]
     )

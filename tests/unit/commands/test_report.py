@@ -11,8 +11,8 @@ import pytest
 
 from backup import keeper_files
 from backup.catalog.signing import Keys
-from backup.remote.settings import Settings
-from cluster.maintenance.model import Contents, Prefix, Report
+from backup.remote.settings import RemoteSettings
+from cluster.maintenance.model import Contents, MaintenanceReport, Prefix
 from cluster.model import generation, upgrade_record, view
 from commands.diagnostics import juju_sections, redaction, report, report_sections
 from keeper.maintenance import store
@@ -88,7 +88,7 @@ def test_message_keeps_hook_names():
 
 def test_report_omits_the_largest_prefixes(monkeypatch, tmp_path):
     monkeypatch.setattr(store.REPORT, "path", tmp_path / "maintenance.json")
-    full = Report(full=True, contents=Contents(prefixes=(Prefix("/PLANTED/", 9),)))
+    full = MaintenanceReport(full=True, contents=Contents(prefixes=(Prefix("/PLANTED/", 9),)))
     store.REPORT.write(full)
     assert "PLANTED" in store.REPORT.path.read_text()
     text = report_sections.for_unit("etcd/0", 1)["status/maintenance.json"]()
@@ -102,7 +102,9 @@ def test_option_omits_inline_credentials():
 
 def test_report_removes_secrets_from_every_file(no_unit_sections, monkeypatch, tmp_path):
     keys = Keys().rotated(0)
-    remote = Settings("[s]\ntype = s3\nenv_auth = false\nsecret_access_key = PLANTED-1\n", "s:b")
+    remote = RemoteSettings(
+        "[s]\ntype = s3\nenv_auth = false\nsecret_access_key = PLANTED-1\n", "s:b"
+    )
     state_files.store(monkeypatch, tmp_path, keeper_files.KEYS, keys)
     state_files.store(monkeypatch, tmp_path, keeper_files.REMOTE, remote)
     leaks = (

@@ -24,14 +24,14 @@ from cluster.model.view import Unit
 from commands import etcd_admin
 from commands.backups import diff_backup
 from commands.framework import admin_host
-from commands.framework.action_base import ActionHost, RefusedError
+from commands.framework.action_base import ActionError, ActionHost
 from commands.members import alarm_disarm
 from commands.recovery import restore, restore_source, restore_wait
 from etcd.offline import snapshot
 from etcd.server import service
 from hook.context.settings import Settings
 from hook.lifecycle import admin_command, install
-from hook.lifecycle.admin_command import AdminConfig, Progress
+from hook.lifecycle.admin_command import AdminConfig, RestoreProgress
 from hook.reconcile import fast_path
 from hook.restore import prepare, sharing, space_checks
 from hook.restore.space_checks import QuotaError
@@ -116,7 +116,7 @@ def test_dry_run_fails_if_only_the_peer_port_is_open(charm, monkeypatch, machine
     monkeypatch.setattr(sharing, "_share", lambda *_: share)
     monkeypatch.setattr(firewall, "_reaches", lambda _, port: machine_is_up and port == 2380)
     if machine_is_up:
-        with pytest.raises(RefusedError, match="20000 to 29999"):
+        with pytest.raises(ActionError, match="20000 to 29999"):
             run(charm, {"dry-run": True})
     assert ("warning" in run(charm, {})) is machine_is_up
 
@@ -141,7 +141,7 @@ def test_dry_run_prints_the_command_that_restores_the_same_data(charm, params, e
 
 
 def test_two_sources_are_rejected(charm):
-    with pytest.raises(RefusedError):
+    with pytest.raises(ActionError):
         run(charm, {"path": "/a", "backup-id": "latest"})
     assert charm.peers.proposal() is None
 
@@ -216,7 +216,7 @@ def test_prepare_checks_quota_unless_all_data_is_lost(charm, monkeypatch, has_da
     node, proposal, restored = charm.build_node(), charm.peers.proposal(), []
     node.state.settings = Settings(quota_bytes=MIB)
     node.peers.published = replace(node.peers.published, token="one" if has_data else None)
-    monkeypatch.setattr(prepare, "_source", lambda *_: fetch.File(str(charm.file)))
+    monkeypatch.setattr(prepare, "_source", lambda *_: fetch.FileSource(str(charm.file)))
     monkeypatch.setattr(prepare.in_place, "restore", lambda *_, **__: restored.append(True))
     with pytest.raises(QuotaError) if has_data else contextlib.nullcontext():
         prepare.prepare(node, proposal, proposal.initial_members[0])
@@ -237,7 +237,7 @@ def test_dry_run_warns_about_a_missing_wal(charm):
 def test_source_changed_after_confirmation_is_rejected(charm):
     confirmed = run(charm, {"backup-id": "latest", admin_command.PREVIEW_KEY: True})["fingerprint"]
     charm.detail = replace(charm.detail, sha256="other")
-    with pytest.raises(RefusedError):
+    with pytest.raises(ActionError):
         run(charm, {"backup-id": "latest", admin_command.CONFIRMED_KEY: confirmed})
     assert charm.peers.proposal() is None
 
@@ -254,7 +254,7 @@ def admin(charm, monkeypatch):
     Its `answer` argument is the text that the operator types at the confirmation prompt.
     With `answer=None`, standard input and output are not a terminal.
     """
-    charm.requests, charm.progress = [], Progress()
+    charm.requests, charm.progress = [], RestoreProgress()
 
     def ask(_unit, _charm_dir, environment, _timeout) -> str:
         charm.requests.append(json.loads(environment[admin_command.REQUEST_VARIABLE]))
@@ -308,19 +308,19 @@ def test_admin_restores_exactly_what_was_confirmed(charm, admin, typed, exact):
 @pytest.mark.parametrize(
     ("progress", "code"),
     [
-        (Progress(2, confirmed=True), 0),
-        (Progress(3, rolled_back=True, reason="it did not start"), 1),
-        (Progress(1, confirmed=True, reason="no room"), 1),
-        (Progress(2, confirmed=True, rolled_back=True), 1),
-        (Progress(3, confirmed=True), 1),
+        (RestoreProgress(2, confirmed=True), 0),
+        (RestoreProgress(3, rolled_back=True, reason="it did not start"), 1),
+        (RestoreProgress(1, confirmed=True, reason="no room"), 1),
+        (RestoreProgress(2, confirmed=True, rolled_back=True), 1),
+        (RestoreProgress(3, confirmed=True), 1),
     ],
     ids=["confirmed", "rolled back", "cancelled", "overtaken by a rollback", "replaced"],
 )
 def test_admin_wait_exit_code_reflects_restore_outcome(
     charm, admin, monkeypatch, capsys, progress, code
 ):
-    charm.progress = Progress(1, confirmed=True, proposed=2)
-    later = [Progress(2), progress]
+    charm.progress = RestoreProgress(1, confirmed=True, proposed=2)
+    later = [RestoreProgress(2), progress]
     monkeypatch.setattr(
         restore_wait.time, "sleep", lambda _: setattr(charm, "progress", later.pop(0))
     )
@@ -329,7 +329,7 @@ def test_admin_wait_exit_code_reflects_restore_outcome(
 
 
 def test_wait_times_out(charm, admin):
-    charm.progress = Progress(2)
+    charm.progress = RestoreProgress(2)
     with pytest.raises(restore_wait.WaitTimeoutError):
         restore_wait.wait(2, timeout=0)
 
@@ -337,7 +337,7 @@ def test_wait_times_out(charm, admin):
 def test_rollback_reason_is_read_back_from_admin_config_file(charm, tmp_path):
     detail = Rollback(reason="etcd/1: it did not\nstart")
     charm.peers.record = Generation(3, "one", generation.Source.PREVIOUS, (), detail)
-    place = AdminConfig((), progress=Progress.from_node(charm.build_node()))
+    place = AdminConfig((), progress=RestoreProgress.from_node(charm.build_node()))
     (tmp_path / "admin.json").write_text(place.to_json())
     with pytest.raises(restore_wait.NotRestoredError, match="etcd/1"):
         restore_wait.is_confirmed(admin_command.CONFIG_FILE.inside(tmp_path).load().progress, 2)

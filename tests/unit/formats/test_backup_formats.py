@@ -42,7 +42,7 @@ def test_stored_folder_memory_notices_an_empty_folder(path):
 
 @samples("reverted-name.txt")
 def test_stored_revert_marker_names_its_cluster(path):
-    marker = lsjson.Entry(path.read_text(), 1, 1.0)
+    marker = lsjson.RemoteObject(path.read_text(), 1, 1.0)
     assert listing.build_listing([marker], {}, 1.0).reverted == {backup_beside(path).cluster_id}
 
 

@@ -31,7 +31,7 @@ from backup.catalog import manifest, owner, pins, signing
 from backup.pitr import archive, index, journal
 from cluster.access.model import Refusal, Rejection
 from cluster.analysis.routing import Pool
-from cluster.maintenance.model import Hold, State
+from cluster.maintenance.model import Hold, MaintenanceState
 from cluster.model.mode import Operation, Stage
 from cluster.model.view import Fault
 from etcd.admin import drain
@@ -99,8 +99,8 @@ READERS = {
     "fenced.json": lambda path: stamp.FENCE_FILE.at(path).load(),
     "heartbeat.json": lambda path: owner.Heartbeat.from_json(path.read_text(), 0.0),
     "keeper.json": lambda path: keeper_files.CONFIG.at(path).load(),
-    "owner.json": lambda path: owner.Owner.from_json(path.read_text()),
-    "pin.json": lambda path: pins.Pin.from_json(path.read_text()),
+    "owner.json": lambda path: owner.FolderOwner.from_json(path.read_text()),
+    "pin.json": lambda path: pins.BackupPin.from_json(path.read_text()),
     "remote.json": lambda path: keeper_files.REMOTE.at(path).load(),
     "stamp.json": lambda path: stamp.STAMP_FILE.at(path).load(),
     "status.json": lambda path: keeper_status.FILE.at(path).load(),
@@ -162,7 +162,7 @@ def test_stored_segment_is_read_back(path, tmp_path):
     assert [(change.revision, change.key) for change in record.changes] == [(78, b"k")]
 
     stored_header, _, body = gzip.decompress(path.read_bytes()).partition(b"\n")
-    writer = segment.Writer(tmp_path / path.name, header.cluster_id, header.first - 1)
+    writer = segment.SegmentWriter(tmp_path / path.name, header.cluster_id, header.first - 1)
     writer.add(record.at, body[12:])  # after the record's length and time
     writer.finish(header)
     written = gzip.decompress((tmp_path / path.name).read_bytes()).partition(b"\n")
@@ -215,7 +215,7 @@ def test_stored_certificate_facts_are_read_back(path, tmp_path):
 def test_stored_signing_request_is_read_back(path, tmp_path):
     requests = csr.Requests(pathlib.Path(shutil.copy(path, tmp_path)))
     request = requests.ensure(*NAMES, key_type=ca.KeyType(load(path).get("key_type", "ec")))
-    assert request == csr.Request(load(path)["csr"].encode(), KEY)
+    assert request == csr.SigningRequest(load(path)["csr"].encode(), KEY)
 
 
 @samples("etcd-0.json")
@@ -280,7 +280,8 @@ def test_stored_fault_report_is_read_back(path, tmp_path):
 
 @samples("enums.json")
 def test_stored_enum_values_still_exist(path):
-    kinds = {kind.__name__: kind for kind in (Hold, State, Fault, Stage, Operation)}
+    kinds = {kind.__name__: kind for kind in (Hold, Fault, Stage, Operation)}
+    kinds["State"] = MaintenanceState  # its name in the releases that wrote the samples
     for name, values in load(path).items():
         assert set(values) <= {each.value for each in kinds[name]}
 
@@ -497,7 +498,7 @@ def test_stored_peer_relation_is_read_back(commit, monkeypatch):
 
 @samples("databag-certificates-unit.json")
 def test_certificate_request_is_unchanged(path):
-    request = csr.Request(load(path.with_name("request.json"))["csr"].encode(), KEY)
+    request = csr.SigningRequest(load(path.with_name("request.json"))["csr"].encode(), KEY)
     state = testing.State(relations=[testing.Relation("certificates", local_unit_data=load(path))])
     changed, _ = run_hook(state, lambda c: certificates.Certificates(c).request(*NAMES, request))
     assert not changed

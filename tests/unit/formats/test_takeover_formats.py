@@ -12,7 +12,7 @@ from ops import testing
 
 from cluster.model.generation import Source
 from cluster.model.mode import Stage
-from cluster.model.takeover_record import Phase, Takeover
+from cluster.model.takeover_record import Takeover, TakeoverPhase
 from commands.framework.admin_host import AdminHost
 from hook.certificates import old_ca
 from hook.lifecycle import admin_command
@@ -30,7 +30,9 @@ ENDPOINTS = ("https://192.0.2.21:2379", "https://[2001:db8::22]:2379")
 def test_stored_takeover_is_read_back(path, phase):
     record = schema.decode_generation(load(path)[phase])
     assert record.source is Source.TAKEOVER
-    assert record.takeover == Takeover(Phase[phase.upper()], 0xCDF818194E3A8C32, "3.4", ENDPOINTS)
+    assert record.takeover == Takeover(
+        TakeoverPhase[phase.upper()], 0xCDF818194E3A8C32, "3.4", ENDPOINTS
+    )
 
 
 @samples("takeovers.json")

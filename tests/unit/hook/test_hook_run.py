@@ -19,7 +19,7 @@ from cluster.model.generation import Generation, Source
 from cluster.model.view import Disk, Etcd, RestartLock
 from hook import run
 from hook.access.manager import AccessStatus
-from hook.backups.manager import Problem
+from hook.backups.manager import BackupProblem
 from hook.certificates import operator_clients
 from hook.certificates.manager import CertificateStatus
 from hook.certificates.old_ca import OldCa
@@ -123,7 +123,7 @@ def test_only_transient_problem_schedules_retry(transient: bool):
     scheduled: list[float] = []
     unit = node(fake_unit.Peers())
     unit.schedule_reconcile = scheduled.append
-    problem = Problem("Backups are not taken: why", transient=transient)
+    problem = BackupProblem("Backups are not taken: why", transient=transient)
     healthy = plan.Plan((), plan.State.HEALTHY, "Healthy")
     clients = run.Clients(None, "", busy=False)
     found = run.report_status(unit, healthy, CertificateStatus(True), clients, problem)
@@ -137,7 +137,7 @@ def test_every_phase_runs_after_a_restore_is_committed(leader, monkeypatch):
     committed = plan.Plan((steps.Commit(restore),), plan.State.RESTORING, "Restoring")
     unit, called = node(leader.peers), []
     results = {
-        "update_certificates": run.Certificates(None, CertificateStatus(True), False, 0),
+        "update_certificates": run.CertificateUpdate(None, CertificateStatus(True), False, 0),
         "configure_etcd": (unit, None),
         "run_planner": (unit, committed),
         "serve_clients": run.Clients(None, "", busy=False),
@@ -161,7 +161,7 @@ def test_update_status_with_changes_disables_next_fast_path(leader, monkeypatch,
     unit = node(leader.peers, event=ops.UpdateStatusEvent(None))
     unit.state.update_me(started=changed)
     keyring = types.SimpleNamespace(update_crl=lambda: None)
-    certs = run.Certificates(keyring, CertificateStatus(True), unchanged=True, pins_version=0)
+    certs = run.CertificateUpdate(keyring, CertificateStatus(True), unchanged=True, pins_version=0)
     assert run.serve_clients(leader, unit, certs, steady=True).busy is changed
 
 

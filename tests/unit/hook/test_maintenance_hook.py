@@ -11,12 +11,19 @@ import pytest
 import yaml
 
 from cluster.maintenance import holds, messages
-from cluster.maintenance.model import Contents, Hold, Options, Prefix, Report, State
+from cluster.maintenance.model import (
+    Contents,
+    Hold,
+    MaintenanceReport,
+    MaintenanceState,
+    Options,
+    Prefix,
+)
 from cluster.model.generation import Generation, Source
 from cluster.model.mode import Stage, derive
 from cluster.model.role_record import RoleRecord
 from cluster.model.rotation_record import Rotation
-from cluster.model.upgrade_record import Phase, Upgrade
+from cluster.model.upgrade_record import Upgrade, UpgradePhase
 from cluster.model.view import Alarm, Disk, Etcd, Member, RestartLock, Unit
 from cluster.status import reasons
 from hook import advisories, maintenance
@@ -32,9 +39,13 @@ DEGRADED = UnitStatus("degraded", "waiting", "NOSPACE")
 HEALTHY = UnitStatus("healthy", "active", "Healthy")
 KEYS = Contents((Prefix("/large/", 900 << 20), Prefix("/small/", 1 << 20)))
 STOPPED = [
-    Report(State.FULL, True, contents=KEYS),
-    Report(State.FULL, True, contents=Contents(KEYS.prefixes, history=True)),
-    *(report for state in State if messages.needs_operator(report := Report(state, True))),
+    MaintenanceReport(MaintenanceState.FULL, True, contents=KEYS),
+    MaintenanceReport(MaintenanceState.FULL, True, contents=Contents(KEYS.prefixes, history=True)),
+    *(
+        report
+        for state in MaintenanceState
+        if messages.needs_operator(report := MaintenanceReport(state, True))
+    ),
 ]
 CONFIRMED = Generation(1, "t", Source.NEW, (), confirmed=True)
 MEMBER = Unit("etcd/0", token="t", released_lock=1)
@@ -45,7 +56,12 @@ def amend(tmp_path, monkeypatch):
     monkeypatch.setattr(store.REPORT, "path", tmp_path / "report")
 
     def run(
-        report: Report, status: UnitStatus, alarms=("NOSPACE",), units=(), members=(), **options
+        report: MaintenanceReport,
+        status: UnitStatus,
+        alarms=("NOSPACE",),
+        units=(),
+        members=(),
+        **options,
     ) -> UnitStatus:
         store.REPORT.write(report)
         seen = Etcd(members=members, alarms=tuple(Alarm(1, kind) for kind in alarms)), Disk()
@@ -63,7 +79,9 @@ def test_stopped_nospace_recovery_blocks_the_unit(amend, report):
     status = amend(report, DEGRADED, quota_bytes=1 << 30)
     assert (status.reason, status.status) == ("database-full", "blocked")
     raises_quota = f"`juju config db quota-backend-bytes={2 << 30}`" in status.message
-    assert raises_quota == (report.state not in (State.NO_DISK_SPACE, State.STALLED))
+    assert raises_quota == (
+        report.state not in (MaintenanceState.NO_DISK_SPACE, MaintenanceState.STALLED)
+    )
     listed = reasons.REASONS[status.reason].messages
     assert any(fnmatch.fnmatch(status.message, each.replace("…", "*")) for each in listed)
 
@@ -77,7 +95,10 @@ def test_advice_never_exceeds_the_maximum_quota(amend):
 
 
 def test_status_for_full_disk_gives_no_other_advice(amend):
-    report, restarting = Report(State.NO_DISK_SPACE, True), [Unit("db/0", stale=True)]
+    report, restarting = (
+        MaintenanceReport(MaintenanceState.NO_DISK_SPACE, True),
+        [Unit("db/0", stale=True)],
+    )
     status = amend(report, DEGRADED, units=restarting, problem="quota-backend-bytes was rejected")
     assert "free up 64 MiB" in status.message
     assert "quota" not in status.message
@@ -99,13 +120,13 @@ def test_no_quota_advice_while_a_member_is_dead(amend):
 
 def test_status_suggests_defrag_on_unit_of_stuck_member(amend):
     """Only that unit checks the member's free disk space."""
-    status = amend(Report(State.STALLED, True, awaited="db-2"), DEGRADED)
+    status = amend(MaintenanceReport(MaintenanceState.STALLED, True, awaited="db-2"), DEGRADED)
     assert "`juju run db/2 defrag --wait=1h`" in status.message
 
 
 def test_stale_report_is_ignored(amend):
     assert amend(STOPPED[0], DEGRADED, alarms=()) == DEGRADED
-    assert amend(Report(State.COMPACTING, True), DEGRADED) == DEGRADED
+    assert amend(MaintenanceReport(MaintenanceState.COMPACTING, True), DEGRADED) == DEGRADED
 
 
 def test_unit_is_not_blocked_during_rolling_restart(amend):
@@ -114,9 +135,14 @@ def test_unit_is_not_blocked_during_rolling_restart(amend):
 
 
 def test_skipped_defrag_leaves_the_unit_active(amend):
-    assert amend(Report(State.NO_DISK_SPACE, in_use=36 << 20), HEALTHY, alarms=()) == HEALTHY
+    assert (
+        amend(
+            MaintenanceReport(MaintenanceState.NO_DISK_SPACE, in_use=36 << 20), HEALTHY, alarms=()
+        )
+        == HEALTHY
+    )
     assert "100 MiB" in HEALTHY.render("db/1", advisories.check_machine("db/1"))
-    assert amend(Report(State.OUTSIDE_WINDOW), HEALTHY, alarms=()) == HEALTHY
+    assert amend(MaintenanceReport(MaintenanceState.OUTSIDE_WINDOW), HEALTHY, alarms=()) == HEALTHY
 
 
 @pytest.mark.parametrize(
@@ -128,10 +154,10 @@ def test_skipped_defrag_leaves_the_unit_active(amend):
         ({"lock": RestartLock("etcd/0", 2)}, Hold.RESTART),
         ({"lock": RestartLock("etcd/9", 2)}, Hold.NONE),
         (
-            {"upgrade": Upgrade(1, "a", "b", Phase.ROLLING, paused=True, generation=1)},
+            {"upgrade": Upgrade(1, "a", "b", UpgradePhase.ROLLING, paused=True, generation=1)},
             Hold.UPGRADE,
         ),
-        ({"upgrade": Upgrade(1, "a", "b", Phase.FINISHED)}, Hold.NONE),
+        ({"upgrade": Upgrade(1, "a", "b", UpgradePhase.FINISHED)}, Hold.NONE),
         ({"rotations": [Rotation("peer", "a", "b")]}, Hold.ROTATION),
         ({"units": [MEMBER, Unit("etcd/1")]}, Hold.MEMBERSHIP),
         ({"units": [replace(MEMBER, alive=False)]}, Hold.MEMBERSHIP),
@@ -154,8 +180,8 @@ def test_stored_files_stay_readable(tmp_path):
         '"contents": {"prefixes": [{"name": "/a/", "size": 2}], "history": false}}'
     )
     contents = Contents((Prefix("/a/", 2),))
-    assert store.REPORT.at(path).read() == Report(
-        State.FULL, True, contents=contents, recoveries=(1.5,)
+    assert store.REPORT.at(path).read() == MaintenanceReport(
+        MaintenanceState.FULL, True, contents=contents, recoveries=(1.5,)
     )
     path.write_text('{"cluster_id": 7, "clock": 9.0, "samples": [{"at": 1.0, "revision": 4}]}')
     assert store.TIMELINE.at(path).read().revision_before(8) == 4

@@ -17,7 +17,7 @@ from backup.catalog.signing import Keys
 from backup.standby import updates
 from backup.standby.documents import Documents, Notice
 from cluster.model.role_record import Order
-from cluster.model.rotation_record import Stage
+from cluster.model.rotation_record import RotationStage
 from hook.access import passwords
 from hook.certificates import old_ca, operator_clients
 from hook.standby import export as exports
@@ -131,7 +131,7 @@ def test_new_ca_key_needs_exactly_one_new_export(primary):
     during, serial = primary.export(), primary.revoke("early")
     opened = updates.decrypt(before.client_ca["client-ca-key"], primary.update().clients)
     assert b"PRIVATE" not in opened
-    for stage in Stage:
+    for stage in RotationStage:
         primary.peers.rotate("client", stage)
         update = primary.update()
         assert before.primary.updated(update).needs_export(None)

@@ -12,7 +12,7 @@ from cluster import plan
 from cluster.plan import Plan
 from cluster.status import reasons
 from hook import unit_status
-from hook.backups.manager import Problem
+from hook.backups.manager import BackupProblem
 from hook.certificates.manager import CertificateStatus
 from hook.lifecycle.machine_owner import ForeignEtcdError
 from hook.unit_status import UnitStatus
@@ -23,9 +23,9 @@ TRUST = CertificateStatus(True)
 LATE = CertificateStatus(True, "waiting for another certificate")
 NONE = CertificateStatus(False, "no certificate yet")
 WRONG = CertificateStatus(True, "the certificate is another's", blocked=True)
-FAILS = Problem("Backups fail")
-AWAITED = Problem("waiting for the bucket", waiting=True)
-OPTIONS = Problem("etcd cannot start with it", reason="configuration")
+FAILS = BackupProblem("Backups fail")
+AWAITED = BackupProblem("waiting for the bucket", waiting=True)
+OPTIONS = BackupProblem("etcd cannot start with it", reason="configuration")
 
 
 @pytest.mark.parametrize(

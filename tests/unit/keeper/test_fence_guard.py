@@ -22,7 +22,7 @@ from cluster.model.generation import Generation, InitialMember
 from cluster.model.view import Fenced, Member
 from etcd.datadir import stamp
 from etcd.datadir.root import DataRoot
-from etcd.datadir.stamp import Fence, Stamp
+from etcd.datadir.stamp import FenceRecord, Stamp
 from hook.backups import fencing
 from keeper import fencing as keeper_fencing
 from keeper import systemd_unit
@@ -394,7 +394,7 @@ def began(root: DataRoot) -> None:
 def test_fence_is_reported_until_next_start(unit):
     began(unit.root)
     assert unit.root.inspect_disk().fenced == Fenced(0, "")
-    assert unit.root.fence(TOKEN, Fence(8, "https://x:2380", "now"))
+    assert unit.root.fence(TOKEN, FenceRecord(8, "https://x:2380", "now"))
     assert unit.root.inspect_disk().fenced == Fenced(8, "https://x:2380")
     unit.root.unfence()
     assert unit.root.inspect_disk().fenced == Fenced(0, "")
@@ -407,7 +407,7 @@ def test_empty_fence_file_still_fences(unit):
 
 
 def test_replacement_data_is_not_fenced(unit):
-    unit.root.fence(TOKEN, Fence(8, "", ""))
+    unit.root.fence(TOKEN, FenceRecord(8, "", ""))
     assert unit.root.move_aside("replaced")
     unit.root.create_current(Stamp(LATER, 8, None, "etcd-0"))
     assert unit.root.read_fence() is None

@@ -12,7 +12,7 @@ from cluster.model.view import Fault, Member
 from etcd.client.comparison import Comparison, HashKV
 from etcd.datadir.root import DataRoot
 from etcd.faults import check_reports, fault_reports
-from etcd.faults.consistency import Verdict
+from etcd.faults.consistency import MemberVerdict
 from etcd.server import hiding, service
 from keeper import watchdog
 from keeper.archiver import hasher
@@ -61,7 +61,7 @@ def test_keeper_restart_does_not_postpone_comparison(tmp_path, now):
 
 def test_unchecked_start_is_compared_until_confirmed(tmp_path, now, monkeypatch):
     dog, faults = start_keeper(tmp_path), iter((None, Fault.NONE))
-    monkeypatch.setattr(worker, "check_member", lambda *_, **__: Verdict(next(faults)))
+    monkeypatch.setattr(worker, "check_member", lambda *_, **__: MemberVerdict(next(faults)))
     now[0] += 5
     service.UNCHECKED_CONFIG.touch()
     os.utime(service.UNCHECKED_CONFIG, (now[0], now[0]))
@@ -97,7 +97,7 @@ def test_copy_is_checked_only_when_all_voters_are_equal(tmp_path, now, monkeypat
     dog._copy.notice_transfer(root, page)
     assert not dog._copy_check_due(root, replace(MEMBERS, revisions={0: 5, 1: 5}))
     running = replace(MEMBERS, revisions={0: 5, 1: 5, 2: 5})
-    verdicts = (Verdict(Fault.NONE, confirmed=ids) for ids in ((0, 1), (0, 1, 2)))
+    verdicts = (MemberVerdict(Fault.NONE, confirmed=ids) for ids in ((0, 1), (0, 1, 2)))
     monkeypatch.setattr(worker, "check_member", lambda *_, **__: next(verdicts))
     for _ in range(2):
         assert dog._copy_check_due(root, running)

@@ -51,7 +51,7 @@ def test_status_of_previous_generation_is_ignored():
     failing = replace(status, generation=1, error="no quorum", failures=9)
     keeper_status.FILE.path.write_text(failing.to_json())
     archiver_status.FILE.path.write_text(
-        archiver_status.Status(at=now, waiting_since=1.0).to_json()
+        archiver_status.ArchiverStatus(at=now, waiting_since=1.0).to_json()
     )
     keeper_files.CONFIG.path.write_text(keeper_config.build(generation=1).to_json())
     assert reporting.backup_problem(now)
@@ -77,7 +77,9 @@ def test_crashing_archiver_is_reported_until_stopped(monkeypatch):
 
 
 def test_archiver_exit_does_not_report_outdated_lag(monkeypatch):
-    old = archiver_status.Status(at=time.time() - 3600, waiting_since=1.0, error="no quorum")
+    old = archiver_status.ArchiverStatus(
+        at=time.time() - 3600, waiting_since=1.0, error="no quorum"
+    )
     archiver_status.FILE.path.write_text(old.to_json())
     supervisor = crash_archiver(monkeypatch, 1)
     assert supervisor.status_message(time.time()) == ""

@@ -11,7 +11,7 @@ from ops import testing
 
 from cluster.model import mode
 from cluster.model.generation import Generation, Source
-from cluster.model.takeover_record import Phase, Takeover
+from cluster.model.takeover_record import Takeover, TakeoverPhase
 from hook.certificates import old_ca
 from hook.certificates.manager import Keyring
 from relations import certificates
@@ -40,7 +40,7 @@ class Unit:
     def ensure(
         self,
         given: dict[str, str] | None,
-        phase: Phase | None = None,
+        phase: TakeoverPhase | None = None,
         *,
         started: bool = True,
         dropped: bool = False,

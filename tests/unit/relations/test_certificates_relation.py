@@ -19,7 +19,7 @@ from tls.ca import CA, Pair
 
 NAME = "etcd-0-1a2b3c4d"
 SANS = ["198.18.0.10", "etcd-0"]
-State = certificates.State
+State = certificates.RequestState
 
 
 @functools.cache

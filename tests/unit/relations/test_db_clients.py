@@ -13,7 +13,7 @@ import pytest
 from ops import testing
 
 from cluster.model.mode import Mode
-from cluster.model.rotation_record import Stage
+from cluster.model.rotation_record import RotationStage
 from cluster.model.view import Member
 from etcd.server import service
 from hook.certificates import db_clients
@@ -240,7 +240,7 @@ def test_expiring_ca_causes_no_renewal_loop(unit):
 
 def test_rotation_reissues_once_new_ca_is_trusted(unit):
     published = [unit.hook()[12]["client_cert"]]
-    for done in (None, Stage.TRUST, Stage.MIGRATE_CLIENTS, Stage.PRESENT):
+    for done in (None, RotationStage.TRUST, RotationStage.MIGRATE_CLIENTS, RotationStage.PRESENT):
         unit.replace(lambda cas, done=done: cas.rotated("client", done, "etcd", time.time()))
         published.append(unit.hook()[12]["client_cert"])
     assert published[0] == published[1] != published[2] == published[3] == published[4]

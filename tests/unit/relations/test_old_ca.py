@@ -6,7 +6,7 @@ import pathlib
 
 import pytest
 
-from cluster.model.takeover_record import Phase
+from cluster.model.takeover_record import TakeoverPhase
 from tls import certificate
 from tls.ca import CA, Usage
 from unit.relations.sample_identity import ADDRESS, cluster_cas
@@ -31,9 +31,9 @@ def test_old_ca_is_given_up_step_by_step(unit: Unit, given: dict[str, str]):
     everyone = {"peers", "clients", "servers"}
     for arguments, presented, trusted in (
         ({"started": False}, set(NAMES), everyone),
-        ({"phase": Phase.JOINING}, set(NAMES), everyone),
-        ({"phase": Phase.REMOVING}, set(NAMES), everyone),
-        ({"phase": Phase.SWITCHING}, {"server"}, everyone),
+        ({"phase": TakeoverPhase.JOINING}, set(NAMES), everyone),
+        ({"phase": TakeoverPhase.REMOVING}, set(NAMES), everyone),
+        ({"phase": TakeoverPhase.SWITCHING}, {"server"}, everyone),
         ({}, {"server"}, {"clients", "servers"}),
         ({"dropped": True}, set(), {"servers"}),  # Other units may still present it.
     ):
@@ -49,18 +49,18 @@ def test_old_ca_is_given_up_step_by_step(unit: Unit, given: dict[str, str]):
     ids=["removed", "malformed", "another CA"],
 )
 def test_certificates_outlive_the_secret(unit: Unit, given, later):
-    unit.ensure(given, Phase.JOINING)
+    unit.ensure(given, TakeoverPhase.JOINING)
     before = [unit.disk.read(name) for name in NAMES]
-    unit.ensure(later, Phase.CANCELLING)
+    unit.ensure(later, TakeoverPhase.CANCELLING)
     assert [unit.disk.read(name) for name in NAMES] == before
-    unit.ensure(later, Phase.SWITCHING)
+    unit.ensure(later, TakeoverPhase.SWITCHING)
     assert unit.presents_old() == {"server"}
 
 
 @credentials
 def test_only_own_serials_can_be_revoked(unit: Unit, given: dict[str, str]):
     """The leader revokes what a removed unit published, and a certificate may be shared."""
-    unit.ensure(given, Phase.JOINING)
+    unit.ensure(given, TakeoverPhase.JOINING)
     own = {unit.disk.load(name).serial for name in ("gateway", "founder")}
     assert set(unit.published) == own
 
@@ -82,7 +82,7 @@ def test_corrected_secret_is_not_a_ca_rotation(unit: Unit):
     wrong = {"ca-pem": (OTHER.cert + OTHER.key).decode()}
     for given in (wrong, SIGNER, PAIRS):
         unit.ensure(given, started=False)
-    unit.ensure(SIGNER, Phase.JOINING)
+    unit.ensure(SIGNER, TakeoverPhase.JOINING)
     assert unit.notes == []
     assert OTHER.cert not in unit.disk.read("client")[2]
 
@@ -93,7 +93,7 @@ def with_peer(issuer: CA, address: str) -> dict[str, str]:
 
 
 def test_peer_certificate_of_another_machine_gives_way_to_the_ca_key(unit: Unit):
-    assert not unit.ensure(with_peer(OLD, "192.0.2.99"), Phase.JOINING)
+    assert not unit.ensure(with_peer(OLD, "192.0.2.99"), TakeoverPhase.JOINING)
     assert ADDRESS in unit.disk.load("peer").sans
 
 
@@ -104,9 +104,9 @@ def test_unusable_peer_certificate_is_reported_despite_the_ca_key(unit: Unit):
 @pytest.mark.parametrize("later", [SIGNER, with_peer(OTHER, ADDRESS)], ids=["gone", "unusable"])
 def test_supplied_peer_name_outlives_its_certificate(unit: Unit, later: dict[str, str]):
     for given in (with_peer(OLD, ADDRESS), later):
-        unit.ensure(given, Phase.JOINING)
+        unit.ensure(given, TakeoverPhase.JOINING)
         assert unit.disk.load("peer").common_name == "allowed"
-    unit.ensure(later, Phase.SWITCHING)
+    unit.ensure(later, TakeoverPhase.SWITCHING)
     assert unit.disk.load("peer").common_name == "etcd-0"
 
 

@@ -11,7 +11,7 @@ import yaml
 from ops import testing
 
 from cluster.model.mode import Mode
-from cluster.model.rotation_record import Stage
+from cluster.model.rotation_record import RotationStage
 from commands.security import generate_client_certificates
 from hook.certificates import operator_clients
 from minijuju.agent import actions
@@ -101,12 +101,12 @@ def test_certificate_states_follow_ca_rotation(run_hook):
     run_hook(lambda node: operator_clients.issue_certificate(node, "early", 30))
     run_hook(lambda node: node.peers.rotate("client"))
     run_hook(lambda node: operator_clients.issue_certificate(node, "while", 30))
-    run_hook(lambda node: node.peers.rotate("client", Stage.TRUST))
+    run_hook(lambda node: node.peers.rotate("client", RotationStage.TRUST))
     run_hook(lambda node: operator_clients.issue_certificate(node, "late", 30))
     run_hook(lambda node: operator_clients.issue_certificate(node, "lost", 30))
     run_hook(lambda node: operator_clients.revoke_certificates(node, "", "lost"))
     assert listed() == dict.fromkeys(("early", "while", "late"), "believed") | {"lost": "revoked"}
-    for done in (Stage.MIGRATE_CLIENTS, Stage.PRESENT, Stage.FORGET):
+    for done in (RotationStage.MIGRATE_CLIENTS, RotationStage.PRESENT, RotationStage.FORGET):
         run_hook(lambda node, done=done: node.peers.rotate("client", done))
     assert listed() == {
         "early": "replaced", "while": "replaced", "late": "believed", "lost": "revoked"

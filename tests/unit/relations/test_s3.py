@@ -12,7 +12,7 @@ import pytest
 from backup.remote import selection
 from backup.remote import settings as remote_settings
 from backup.remote.selection import Choice
-from backup.remote.settings import Settings
+from backup.remote.settings import RemoteSettings
 from relations import s3
 from support.any_record import replace
 from tls.ca import CA
@@ -64,7 +64,7 @@ def test_no_relation_turns_backups_off():
 
 
 def test_unit_waits_if_databag_is_empty():
-    assert read_choice(relation()).state is selection.State.WAITING
+    assert read_choice(relation()).state is selection.RemoteState.WAITING
 
 
 @pytest.mark.parametrize("leader", [True, False])
@@ -72,7 +72,7 @@ def test_unit_waits_if_databag_is_empty():
 def test_schema_0_values_are_kept_verbatim(leader, event):
     chain = json.dumps([PEM])
     found = read_choice(relation(**V0, **{"tls-ca-chain": chain, "region": "1"}), event, leader)
-    assert found.state is selection.State.READY, found.message
+    assert found.state is selection.RemoteState.READY, found.message
     assert "access_key_id = 123e4" in found.settings.config
     assert "region = 1" in found.settings.config
     assert found.settings.ca == PEM
@@ -85,7 +85,7 @@ def test_schema_1_keys_come_from_the_secret(leader):
     )
     data = {"version": "1", "secret-extra": secret.id, "bucket": "b", "s3-uri-style": "host"}
     found = read_choice(relation(**data), leader=leader, secrets=[secret])
-    assert found.state is selection.State.READY, found.message
+    assert found.state is selection.RemoteState.READY, found.message
     assert "secret_access_key = SK" in found.settings.config
     assert "force_path_style = false" in found.settings.config
 
@@ -93,13 +93,13 @@ def test_schema_1_keys_come_from_the_secret(leader):
 @pytest.mark.parametrize("event", ["update_status", "changed"])
 def test_schema_1_waits_until_secret_is_granted(event):
     data = {"version": "1", "secret-extra": "secret:nothing", "bucket": "b"}
-    assert read_choice(relation(**data), event).state is selection.State.WAITING
+    assert read_choice(relation(**data), event).state is selection.RemoteState.WAITING
 
 
 @pytest.mark.parametrize("change", [{"version": "one"}, {"path": "[" * 100_000}])
 def test_malformed_data_does_not_fail_the_hook(change):
     found = read_choice(relation(**V0, **change), "changed", leader=False)
-    assert found.state is not selection.State.WAITING
+    assert found.state is not selection.RemoteState.WAITING
 
 
 @pytest.mark.parametrize(
@@ -114,7 +114,7 @@ def test_malformed_data_does_not_fail_the_hook(change):
 )
 def test_invalid_settings_name_the_provider(change):
     found = s3.read({**V0, **change}, "s3-integrator")
-    assert found.state is selection.State.INVALID
+    assert found.state is selection.RemoteState.INVALID
     assert "s3-integrator" in found.message and "\n" not in found.message
 
 
@@ -125,7 +125,7 @@ def test_unicode_line_break_cannot_add_options(end):
     found = s3.read({**V0, "region": hidden}, "s3-integrator")
     if found.settings:
         assert remote_settings.with_encryption(found.settings, "AES256").type == "s3"
-    assert found.state is selection.State.INVALID
+    assert found.state is selection.RemoteState.INVALID
 
 
 def test_base64_ca_chain_is_decoded():
@@ -136,16 +136,19 @@ def test_base64_ca_chain_is_decoded():
 
 def test_relation_and_remote_exclude_each_other():
     related = s3.read(V0, "s3-integrator")
-    assert selection.choose(related, "x:y", "[x]\ntype = local\n").state is selection.State.INVALID
+    assert (
+        selection.choose(related, "x:y", "[x]\ntype = local\n").state
+        is selection.RemoteState.INVALID
+    )
     assert selection.choose(related, "", None, 512).settings.bandwidth == "512K"
     assert selection.choose(selection.OFF, "", None) == selection.OFF
-    assert selection.choose(selection.OFF, "x:y", "").state is selection.State.UNREADABLE
+    assert selection.choose(selection.OFF, "x:y", "").state is selection.RemoteState.UNREADABLE
     assert (
         selection.choose(selection.OFF, "x:y", "[z]\ntype = local\n").state
-        is selection.State.INVALID
+        is selection.RemoteState.INVALID
     )
     ready = selection.choose(selection.OFF, "x:y", "[x]\ntype = local\n")
-    assert ready.state is selection.State.READY and ready.settings.path == "x:y"
+    assert ready.state is selection.RemoteState.READY and ready.settings.path == "x:y"
 
 
 @pytest.mark.parametrize("separator", [": ", "=", ":"])
@@ -158,12 +161,12 @@ def test_encryption_headers_configure_rclone(separator):
     assert "sse_kms_key_id = k-1\n" in found.settings.config
 
 
-def settings_with(**databag: str) -> Settings:
+def settings_with(**databag: str) -> RemoteSettings:
     """Return the settings for a provider that sends these keys, with `_` for `-`."""
     more = {key.replace("_", "-"): value for key, value in databag.items()}
     found = s3.read({**V0, **more}, "s3-integrator")
     assert found.settings is not None, found.message
-    assert Settings.from_json(found.settings.to_json()) == found.settings
+    assert RemoteSettings.from_json(found.settings.to_json()) == found.settings
     return found.settings
 
 
@@ -234,7 +237,7 @@ def test_explicit_path_style_does_not_use_aws_provider(endpoint, style, provider
     "databag", [{"storage-class": "GLACIER"}, {"attributes": "x-amz-storage-class=DEEP_ARCHIVE"}]
 )
 def test_archive_storage_class_is_rejected_at_aws(databag):
-    assert s3.read({**V0, **databag, "endpoint": ""}, "s3").state is selection.State.INVALID
+    assert s3.read({**V0, **databag, "endpoint": ""}, "s3").state is selection.RemoteState.INVALID
     assert settings_with(endpoint="", storage_class="GLACIER_IR")
 
 

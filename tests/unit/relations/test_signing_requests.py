@@ -21,7 +21,7 @@ from tls.ca import KeyType
 
 NAME = "etcd-0-1a2b3c4d"
 SANS = ["198.18.0.10", "2001:db8::10", "etcd-0"]
-State = certificates.State
+State = certificates.RequestState
 
 
 class Authority:
@@ -244,7 +244,7 @@ def test_damaged_request_file_is_replaced(tmp_path, text):
     assert ours.ensure(NAME, SANS) == ours.ensure(NAME, SANS)
 
 
-def key_type(request: csr.Request) -> KeyType:
+def key_type(request: csr.SigningRequest) -> KeyType:
     key = x509.load_pem_x509_csr(request.csr).public_key()
     return KeyType.RSA if isinstance(key, rsa.RSAPublicKey) else KeyType.EC
 

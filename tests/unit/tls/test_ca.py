@@ -14,7 +14,7 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 
 from cluster.model import rotation_record
-from cluster.model.rotation_record import Stage
+from cluster.model.rotation_record import RotationStage
 from support.any_record import replace
 from tls import ca, certificate
 from tls.ca import CA, ClusterCAs, KeyType, Usage
@@ -148,10 +148,10 @@ def test_rotation_stages_trust_and_sign_in_order(domain: str):
         if stage is None:
             break
     steps = {
-        Stage.TRUST: (2, True, True),
-        Stage.MIGRATE_CLIENTS: (2, True, False),
-        Stage.PRESENT: (2, False, False),
-        Stage.FORGET: (1, False, False),
+        RotationStage.TRUST: (2, True, True),
+        RotationStage.MIGRATE_CLIENTS: (2, True, False),
+        RotationStage.PRESENT: (2, False, False),
+        RotationStage.FORGET: (1, False, False),
     }
     assert seen == [
         *((each, *steps[each]) for each in rotation_record.ORDER[domain]),
@@ -163,7 +163,7 @@ def test_rotation_stages_trust_and_sign_in_order(domain: str):
 
 def test_restarted_stage_changes_only_its_time():
     rotating = ClusterCAs.create("etcd").rotated("peer", None, "etcd", 5000.0)
-    again = rotating.rotated("peer", Stage.TRUST, "etcd", 1000.0, again=True)
+    again = rotating.rotated("peer", RotationStage.TRUST, "etcd", 1000.0, again=True)
     assert again.rotations == (replace(rotating.rotations[0], since=1000.0),)
     assert replace(again.peer, rotation=rotating.peer.rotation) == rotating.peer
 

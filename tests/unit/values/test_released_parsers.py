@@ -367,12 +367,11 @@ def test_rendered_file_is_unchanged(releases, commit, version, changed):
     if commit != "efea249":
         values["lease_checkpoints"] = True
     before, after = (
-        module.render(
-            module.Config(
-                "etcd-0", pathlib.Path("/d"), version, *urls, **values if changed else {}
-            )
+        render(config("etcd-0", pathlib.Path("/d"), version, *urls, **values if changed else {}))
+        for render, config in (
+            (releases[commit].renderer.render, releases[commit].renderer.Config),
+            (etcd_config.render, etcd_config.EtcdConfig),
         )
-        for module in (releases[commit].renderer, etcd_config)
     )
     # `service.needs_restart` accepts these differences.
     assert before == (after if commit == "68350faf" else etcd_config.with_earlier_defaults(after))

@@ -29,4 +29,4 @@ def test_small_backup_logs_its_size():
 
 
 def test_small_progress_without_a_total_is_not_shown_as_zero():
-    assert progress.Report("Copying", 20 << 10).figures.startswith("20 KiB,")
+    assert progress.PhaseReport("Copying", 20 << 10).figures.startswith("20 KiB,")

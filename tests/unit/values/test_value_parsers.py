@@ -211,7 +211,9 @@ def test_invalid_retention_is_rejected(text):
 
 
 def test_retention_yearly_keeps_the_newest_of_each_year():
-    points = [schedule.Point(str(age), NOON - age * DAY) for age in (0, 100, 400, 500, 800)]
+    points = [
+        schedule.RetentionFacts(str(age), NOON - age * DAY) for age in (0, 100, 400, 500, 800)
+    ]
     assert schedule.Retention(yearly=2).select_expired(points, NOON) == {"100", "500", "800"}
 
 

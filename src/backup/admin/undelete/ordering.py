@@ -38,7 +38,7 @@ _WAVE_PAUSE = 2.0  # seconds
 _RESOURCE_PAUSE = 0.25  # seconds; shorter, because nearly every encrypted object may need it
 
 
-class Position(NamedTuple):
+class WritePosition(NamedTuple):
     """The place of a key in the order of writing.
 
     Attributes:
@@ -71,16 +71,16 @@ class StoredObject(NamedTuple):
     defines: bytes = b""
 
 
-def assign_positions(objects: Sequence[StoredObject]) -> list[Position]:
+def assign_positions(objects: Sequence[StoredObject]) -> list[WritePosition]:
     """Return each object's place in the order in which the objects are written back to etcd."""
     by_uid = {each.uid: each for each in objects if each.uid}
     owner_uids = {uid for each in objects for uid in each.owners}
     # A namespace object is normally written last, but not if it owns other restored objects.
     held_back = {each.defines for each in objects if each.defines and each.uid not in owner_uids}
     any_encrypted = any(not each.uid for each in objects)
-    known: dict[tuple[StoredObject, int], Position] = {}
+    known: dict[tuple[StoredObject, int], WritePosition] = {}
 
-    def locate(item: StoredObject, levels: int) -> Position:
+    def locate(item: StoredObject, levels: int) -> WritePosition:
         if (item, levels) not in known:
             owners = [locate(by_uid[u], levels - 1) for u in item.owners if levels and u in by_uid]
             depth = max((owner.depth + 1 for owner in owners), default=0)
@@ -91,7 +91,7 @@ def assign_positions(objects: Sequence[StoredObject]) -> list[Position]:
                 opaque = not item.uid or (any_encrypted and len(owners) < len(item.owners))
                 wave = _OPAQUE_WAVE if opaque else max(wave, depth)
             revision = max([item.created, *(owner.revision for owner in owners)])
-            known[item, levels] = Position(wave, revision, depth)
+            known[item, levels] = WritePosition(wave, revision, depth)
         return known[item, levels]
 
     return [locate(each, _MAX_DEPTH) for each in objects]

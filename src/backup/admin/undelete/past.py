@@ -27,7 +27,7 @@ _ARCHIVE_DELAY = 120.0  # seconds by which a working archive may be behind, even
 _POLL_INTERVAL = 2.0  # seconds
 
 
-class Point(NamedTuple):
+class UndeletePoint(NamedTuple):
     """The point in time to undelete from.
 
     Attributes:
@@ -40,7 +40,7 @@ class Point(NamedTuple):
     replaced_at: float | None = None
 
 
-class Past:
+class ClusterHistory:
     """The history of a cluster: in the cluster itself, and in its backups and archive.
 
     Every method can raise `BackupError` if the point in time cannot be reached, `RemoteError`, and
@@ -56,27 +56,27 @@ class Past:
         self._client = client
         self.open_backups = open_backups
 
-    def resolve(self, revision: int, time_text: str, selection: Selection) -> Point:
+    def resolve(self, revision: int, time_text: str, selection: Selection) -> UndeletePoint:
         """Return the point in time that the operator gave.
 
         If only a namespace was given, return the last revision before its deletion began.
         """
         if selection.namespace and not revision and not time_text:
-            return Point(self._find_deletion(selection) - 1)
+            return UndeletePoint(self._find_deletion(selection) - 1)
         at = restore_target.parse_point(revision, time_text)
         if at is None:
-            return Point(revision)
+            return UndeletePoint(revision)
         backups = self.open_backups()
         self._await_archive(backups, lambda segment: segment.ended >= at)
         found = restore_target.point_at(backups, at)
-        return Point(found.revision, None if found.cluster_id == self.cluster_id else at)
+        return UndeletePoint(found.revision, None if found.cluster_id == self.cluster_id else at)
 
-    def is_in_cluster(self, point: Point) -> bool:
+    def is_in_cluster(self, point: UndeletePoint) -> bool:
         """Return whether the running cluster still has the history for a point in time."""
         return self._is_own(point) and self._client.has_revision(point.revision)
 
     @contextlib.contextmanager
-    def rebuild(self, point: Point) -> Generator[tuple[Client, str]]:
+    def rebuild(self, point: UndeletePoint) -> Generator[tuple[Client, str]]:
         """Yield a client of a temporary etcd with a point's data, and that data's source."""
         try:
             backups = self.open_backups()
@@ -106,7 +106,7 @@ class Past:
                 self.cluster_id, time.time() - _SEARCH_PERIOD, selects, until
             )
 
-    def _is_own(self, point: Point) -> bool:
+    def _is_own(self, point: UndeletePoint) -> bool:
         return point.replaced_at is None and point.revision <= self._client.revision()
 
     def _find_deletion(self, selection: Selection) -> int:

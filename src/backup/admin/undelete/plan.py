@@ -7,7 +7,7 @@ import enum
 import sqlite3
 from typing import TYPE_CHECKING
 
-from backup.admin.undelete.ordering import Position
+from backup.admin.undelete.ordering import WritePosition
 from errors import BackupError
 from etcd.client.bulk import NewKey
 
@@ -26,7 +26,7 @@ CREATE TABLE contents (id INTEGER PRIMARY KEY, lease INTEGER, value BLOB);
 """
 
 
-class Reason(enum.Enum):
+class SkipReason(enum.Enum):
     """Why a key is skipped. The values are part of the output."""
 
     EXISTS = "exists"
@@ -37,13 +37,13 @@ class Reason(enum.Enum):
     TOO_LARGE = "too-large"
 
 
-class Plan:
+class UndeletePlan:
     """A list of keys, each either to be restored or skipped for a reason."""
 
     def __init__(self, database: sqlite3.Connection) -> None:
         self._database = database
 
-    def add(self, entry: NewKey, position: Position) -> int:
+    def add(self, entry: NewKey, position: WritePosition) -> int:
         """Add a key to restore, and return the row number that identifies it in this plan."""
         number = self._database.execute(
             "INSERT INTO keys VALUES (NULL, ?, NULL, ?, ?, ?)", (entry.key, *position)
@@ -53,19 +53,19 @@ class Plan:
         )
         return number or 0
 
-    def add_skipped(self, key: bytes, reason: Reason) -> None:
+    def add_skipped(self, key: bytes, reason: SkipReason) -> None:
         """Add a key that is not restored."""
         self._database.execute(
             "INSERT INTO keys (key, skipped) VALUES (?, ?)", (key, reason.value)
         )
 
-    def move(self, number: int, position: Position) -> None:
+    def move(self, number: int, position: WritePosition) -> None:
         """Change a key's place in the order of writing."""
         self._database.execute(
             "UPDATE keys SET wave = ?, revision = ?, depth = ? WHERE id = ?", (*position, number)
         )
 
-    def skip(self, number: int, reason: Reason) -> None:
+    def skip(self, number: int, reason: SkipReason) -> None:
         """Record that a key could not be restored after all."""
         self._database.execute("UPDATE keys SET skipped = ? WHERE id = ?", (reason.value, number))
 
@@ -73,12 +73,12 @@ class Plan:
         """Remove all keys."""
         self._database.executescript("DELETE FROM keys; DELETE FROM contents")
 
-    def count(self, reason: Reason | None = None) -> int:
+    def count(self, reason: SkipReason | None = None) -> int:
         """Return how many keys are skipped for `reason`, or are to be restored if it is None."""
         query = "SELECT count(*) FROM keys WHERE skipped IS ?"
         return self._database.execute(query, (reason and reason.value,)).fetchone()[0]
 
-    def iter_keys(self, reason: Reason | None = None) -> Iterator[bytes]:
+    def iter_keys(self, reason: SkipReason | None = None) -> Iterator[bytes]:
         """Yield the keys skipped for `reason`, or the keys to restore if it is None, in order."""
         query = "SELECT key FROM keys WHERE skipped IS ? ORDER BY id"
         return (key for (key,) in self._database.execute(query, (reason and reason.value,)))
@@ -97,7 +97,7 @@ class Plan:
 
 
 @contextlib.contextmanager
-def create_plan(folder: pathlib.Path) -> Generator[Plan]:
+def create_plan(folder: pathlib.Path) -> Generator[UndeletePlan]:
     """Yield an empty plan in a private directory, which the caller removes afterwards.
 
     Raises:
@@ -106,7 +106,7 @@ def create_plan(folder: pathlib.Path) -> Generator[Plan]:
     try:
         with contextlib.closing(sqlite3.connect(folder / "plan")) as database:
             database.executescript(_SCHEMA)
-            yield Plan(database)
+            yield UndeletePlan(database)
     except sqlite3.OperationalError as error:
         raise BackupError(
             f"Cannot store the list of keys in {folder.parent}: {error}. Free some space, and run "

@@ -9,8 +9,8 @@ import msgspec
 import progress
 from backup.admin import diff
 from backup.admin.undelete import deletion, kubernetes, ordering, side_effects
-from backup.admin.undelete.ordering import Position, StoredObject
-from backup.admin.undelete.plan import Plan, Reason
+from backup.admin.undelete.ordering import StoredObject, WritePosition
+from backup.admin.undelete.plan import SkipReason, UndeletePlan
 from backup.admin.undelete.selection import Selection
 from backup.admin.undelete.side_effects import Conflict
 from etcd.client import bulk
@@ -35,7 +35,7 @@ class Terminating(NamedTuple):
     began: int
 
 
-class Findings(msgspec.Struct):
+class PlanFindings(msgspec.Struct):
     """Facts about a plan that may need the operator's attention.
 
     Attributes:
@@ -62,9 +62,11 @@ class Findings(msgspec.Struct):
 
 
 class Planner:
-    """Decides which keys an undelete restores or skips, and records them in a `Plan`."""
+    """Decides which keys an undelete restores or skips, and records them in a `UndeletePlan`."""
 
-    def __init__(self, plan: Plan, selection: Selection, source: Client, cluster: Client) -> None:
+    def __init__(
+        self, plan: UndeletePlan, selection: Selection, source: Client, cluster: Client
+    ) -> None:
         """Prepare to fill an empty plan.
 
         `source` is a server that has the earlier revision. It may be the running `cluster`.
@@ -77,9 +79,9 @@ class Planner:
         # The Kubernetes objects to restore, by their row number in the plan.
         self._objects: dict[int, StoredObject] = {}
         self._addresses: dict[str, bytes] = {}  # the keys of Services to restore, by address
-        self._findings = Findings()
+        self._findings = PlanFindings()
 
-    def run(self, revision: int) -> Findings:
+    def run(self, revision: int) -> PlanFindings:
         """Add to the plan every selected key that was deleted or changed after `revision`.
 
         Deleted keys are candidates for restoring. Changed keys still exist, so they are recorded
@@ -94,7 +96,7 @@ class Planner:
                 now = bulk.iter_prefix(self._cluster.transport, prefix, consistent=False)
                 for each in diff.differences(self._read_earlier(prefix, revision, phase), now):
                     if each.then and each.now:
-                        self._plan.add_skipped(each.key, Reason.EXISTS)
+                        self._plan.add_skipped(each.key, SkipReason.EXISTS)
                     elif each.then:
                         self._add_deleted(each.then)
         objects = list(self._objects.values())
@@ -132,12 +134,13 @@ class Planner:
             began = rewound.began if rewound else 0
             self._findings.terminating.append(Terminating(entry.key, metadata.deleted_at, began))
             if rewound is None:
-                self._plan.add_skipped(entry.key, Reason.TERMINATING)
+                self._plan.add_skipped(entry.key, SkipReason.TERMINATING)
                 return
             entry = rewound.entry
             metadata = kubernetes.read_metadata(rewound.entry.value)
         number = self._plan.add(
-            bulk.NewKey(entry.key, entry.value, entry.lease), Position(0, entry.create_revision)
+            bulk.NewKey(entry.key, entry.value, entry.lease),
+            WritePosition(0, entry.create_revision),
         )
         self._findings.size += len(entry.key) + len(entry.value)
         if metadata or kubernetes.is_encrypted(entry.value):
@@ -148,13 +151,13 @@ class Planner:
                 self._addresses |= dict.fromkeys(addresses, entry.key)
                 self._findings.encrypted_services |= not metadata
 
-    def _reason_to_skip(self, entry: KeyValue) -> Reason | None:
+    def _reason_to_skip(self, entry: KeyValue) -> SkipReason | None:
         if self._selection.excludes(entry.key):
-            return Reason.EXCLUDED
+            return SkipReason.EXCLUDED
         if self._selection.is_transient(entry.key):
-            return Reason.TRANSIENT
+            return SkipReason.TRANSIENT
         if entry.lease and entry.lease not in self._leases:
-            return Reason.LEASE_EXPIRED
+            return SkipReason.LEASE_EXPIRED
         return None
 
     def _describe(self, entry: KeyValue, metadata: kubernetes.Metadata | None) -> StoredObject:

@@ -16,12 +16,12 @@ from backup import create
 from backup.admin import diff
 from backup.admin.operations import Operations
 from backup.admin.undelete import kubernetes
-from backup.admin.undelete.past import Past, Point
-from backup.admin.undelete.plan import Plan, Reason, create_plan
-from backup.admin.undelete.planner import Findings, Planner
-from backup.admin.undelete.search import Found, Search
+from backup.admin.undelete.past import ClusterHistory, UndeletePoint
+from backup.admin.undelete.plan import SkipReason, UndeletePlan, create_plan
+from backup.admin.undelete.planner import PlanFindings, Planner
+from backup.admin.undelete.search import FoundDeletion, Search
 from backup.admin.undelete.selection import Selection
-from backup.admin.undelete.writer import Writer
+from backup.admin.undelete.writer import PlanWriter
 from errors import BackupError
 from etcd.admin import formatting
 from etcd.client import bulk
@@ -31,8 +31,10 @@ if TYPE_CHECKING:
 
     from etcd.client.api import Client
 
-_MAX_NAMED = 20  # the most restored keys that an `Outcome` lists by name
-_MAX_NAMED_SKIPPED = 1000  # the most skipped keys that an `Outcome` lists by name, per reason
+_MAX_NAMED = 20  # the most restored keys that an `UndeleteOutcome` lists by name
+_MAX_NAMED_SKIPPED = (
+    1000  # the most skipped keys that an `UndeleteOutcome` lists by name, per reason
+)
 _ROW_OVERHEAD = 50  # minimum bytes per key in etcd's database, in addition to name and value
 
 
@@ -52,7 +54,7 @@ class Site(msgspec.Struct, frozen=True):
     quota: int = 0
 
 
-class Outcome(msgspec.Struct, frozen=True):
+class UndeleteOutcome(msgspec.Struct, frozen=True):
     """What an undelete did, or would do.
 
     Attributes:
@@ -70,12 +72,12 @@ class Outcome(msgspec.Struct, frozen=True):
     revision: int
     restored: int
     first_keys: list[bytes]
-    skipped: dict[Reason, int]
-    first_skipped: dict[Reason, list[bytes]]
-    findings: Findings
+    skipped: dict[SkipReason, int]
+    first_skipped: dict[SkipReason, list[bytes]]
+    findings: PlanFindings
     space_problem: str = ""
     backup: str = ""
-    found: Found | None = None
+    found: FoundDeletion | None = None
 
 
 def undelete(
@@ -86,7 +88,7 @@ def undelete(
     *,
     confirm: bool = False,
     save_to: str = "",
-) -> Outcome:
+) -> UndeleteOutcome:
     """Restore the selected keys that were deleted since a point in time.
 
     The point is `revision`, or `time_text` as the operator typed it. The default is the last
@@ -112,7 +114,7 @@ def undelete(
         # delete that is in progress.
         bulk.get(client.transport, b"\0")
         _check_not_terminating(client, selection)
-        past = Past(client, site.open_backups)
+        past = ClusterHistory(client, site.open_backups)
         found = None
         if not (revision or time_text or selection.namespace):
             found = Search(client, past, selection, client.revision()).find()
@@ -122,7 +124,11 @@ def undelete(
                     "Nothing was changed. Run the same command as a preview, without confirm, and "
                     "then the command that it prints"
                 )
-        point = Point(found.revision) if found else past.resolve(revision, time_text, selection)
+        point = (
+            UndeletePoint(found.revision)
+            if found
+            else past.resolve(revision, time_text, selection)
+        )
         findings, backup = _fill_plan(plan, client, past, point, selection)
         if found and not found.earlier and not plan.count():  # Look further back.
             earlier = Search(client, past, selection, found.revision).find_in_history()
@@ -134,8 +140,8 @@ def undelete(
             _write(client, plan)
         if save_to:
             _save(plan, save_to)
-        skipped = {reason: count for reason in Reason if (count := plan.count(reason))}
-        return Outcome(
+        skipped = {reason: count for reason in SkipReason if (count := plan.count(reason))}
+        return UndeleteOutcome(
             point.revision,
             plan.count(),
             list(itertools.islice(plan.iter_keys(), _MAX_NAMED)),
@@ -160,11 +166,15 @@ def _check_not_terminating(client: Client, selection: Selection) -> None:
 
 
 def _fill_plan(
-    plan: Plan, client: Client, past: Past, point: Point, selection: Selection
-) -> tuple[Findings, str]:
+    plan: UndeletePlan,
+    client: Client,
+    past: ClusterHistory,
+    point: UndeletePoint,
+    selection: Selection,
+) -> tuple[PlanFindings, str]:
     """Read the earlier keys from the cluster if possible, and otherwise from a backup.
 
-    The second item of the result is `Outcome.backup`.
+    The second item of the result is `UndeleteOutcome.backup`.
     """
     if past.is_in_cluster(point):
         with contextlib.suppress(errors.CompactedError):  # Kubernetes compacts every five minutes
@@ -188,8 +198,8 @@ def _space_problem(client: Client, quota: int, needed: int) -> str:
     )
 
 
-def _write(client: Client, plan: Plan) -> None:
-    writer = Writer(client, plan)
+def _write(client: Client, plan: UndeletePlan) -> None:
+    writer = PlanWriter(client, plan)
     total = plan.count()
     try:
         writer.run()
@@ -200,10 +210,10 @@ def _write(client: Client, plan: Plan) -> None:
         ) from error
 
 
-def _save(plan: Plan, path: str) -> None:
+def _save(plan: UndeletePlan, path: str) -> None:
     """Write a new file with one JSON line per key: its name, and any reason for skipping it."""
     with diff.create_private(path) as file:
-        for reason in (None, *Reason):
+        for reason in (None, *SkipReason):
             for key in plan.iter_keys(reason):
                 name = key.decode(errors="backslashreplace")
                 file.write(json.dumps({"key": name, "skipped": reason and reason.value}) + "\n")

@@ -16,7 +16,7 @@ import errors
 import progress
 from backup.admin.undelete import grouping, scans
 from backup.admin.undelete.grouping import Deletes
-from backup.admin.undelete.past import Past, Point
+from backup.admin.undelete.past import ClusterHistory, UndeletePoint
 from backup.admin.undelete.scans import ServerScan
 from backup.pitr.recovery_points import RecoveryPoints
 from errors import BackupError
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 _MAX_SNAPSHOTS = 5  # each has to be restored into a temporary etcd
 
 
-class Found(msgspec.Struct, frozen=True):
+class FoundDeletion(msgspec.Struct, frozen=True):
     """The most recent deletion of selected keys.
 
     Attributes:
@@ -50,9 +50,11 @@ class Found(msgspec.Struct, frozen=True):
 
 
 class Search:
-    """One search, from a revision backwards. Its methods raise the same errors as `Past`."""
+    """One search, from a revision backwards. Its methods raise the errors of `ClusterHistory`."""
 
-    def __init__(self, client: Client, past: Past, selection: Selection, newest: int) -> None:
+    def __init__(
+        self, client: Client, past: ClusterHistory, selection: Selection, newest: int
+    ) -> None:
         self._client = client
         self._past = past
         self._selection = selection
@@ -60,7 +62,7 @@ class Search:
         self._reached = newest  # every delete after this revision has been looked for
         self._warnings: list[str] = []
 
-    def find(self) -> Found:
+    def find(self) -> FoundDeletion:
         """Return the most recent deletion. Raise `BackupError` if there is none."""
         with progress.phase("Searching for the deletion"):
             return self._group(self._iter_deletes()) or self._find_in_snapshots()
@@ -70,12 +72,12 @@ class Search:
         with progress.phase("Searching for an earlier deletion"):
             return next(grouping.iter_deletions(self._iter_deletes()), None)
 
-    def _group(self, deletes: Iterable[Deletes]) -> Found | None:
+    def _group(self, deletes: Iterable[Deletes]) -> FoundDeletion | None:
         deletions = grouping.iter_deletions(deletes)
         if (latest := next(deletions, None)) is None:
             return None
         earlier = next(deletions, None)
-        return Found(latest.first - 1, latest, earlier, warnings=tuple(self._warnings))
+        return FoundDeletion(latest.first - 1, latest, earlier, warnings=tuple(self._warnings))
 
     def _iter_deletes(self) -> Iterator[Deletes]:
         scan = ServerScan(self._client, self._selection)
@@ -117,20 +119,20 @@ class Search:
                 )
             yield each
 
-    def _find_in_snapshots(self) -> Found:
+    def _find_in_snapshots(self) -> FoundDeletion:
         revisions = self._list_snapshot_revisions() if self._reached > 1 else []
         unsearched = (revision for revision in revisions if revision <= self._reached)
         for revision in itertools.islice(unsearched, _MAX_SNAPSHOTS):
-            with self._past.rebuild(Point(revision)) as (source, _):
+            with self._past.rebuild(UndeletePoint(revision)) as (source, _):
                 if found := self._search_snapshot(ServerScan(source, self._selection), revision):
                     return found
         raise BackupError(self._describe_failure())
 
-    def _search_snapshot(self, scan: ServerScan, revision: int) -> Found | None:
+    def _search_snapshot(self, scan: ServerScan, revision: int) -> FoundDeletion | None:
         missing = scan.compare(revision, self._client, 0)
         if missing.keys and revision < self._reached - 1:
             warnings = (*self._warnings, *self._describe_other_units(revision))
-            return Found(revision, may_be_stale=True, warnings=warnings)
+            return FoundDeletion(revision, may_be_stale=True, warnings=warnings)
         # If keys are missing, the very next revision deleted them. The snapshot also holds the
         # history that had not been compacted when it was taken.
         keys, last_write, _ = missing

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import errors
 import progress
 from backup.admin.undelete import kubernetes, ordering
-from backup.admin.undelete.plan import Plan, Reason
+from backup.admin.undelete.plan import SkipReason, UndeletePlan
 from etcd.client import bulk
 from etcd.client.bulk import NewKey
 
@@ -23,13 +23,13 @@ _TOO_LARGE = ("request is too large", "larger than max")  # etcd's text, and gRP
 _Batch = dict[int, NewKey]  # maps a key's row number in the plan to the key and its value
 
 
-class Writer:
+class PlanWriter:
     """Writes one plan. If etcd rejects a batch as too large, later batches are smaller.
 
     `written` counts the keys written so far.
     """
 
-    def __init__(self, client: Client, plan: Plan) -> None:
+    def __init__(self, client: Client, plan: UndeletePlan) -> None:
         self.written = 0
         self._transport = client.transport
         self._plan = plan
@@ -93,7 +93,7 @@ class Writer:
             elif current.value == entry.value:
                 self.written += 1  # an earlier attempt wrote it, but the response was lost
             else:
-                self._plan.skip(number, Reason.EXISTS)
+                self._plan.skip(number, SkipReason.EXISTS)
         return left
 
     def _handle_rejection(self, batch: _Batch, error: errors.RefusedError) -> _Batch:
@@ -108,7 +108,7 @@ class Writer:
             if left == batch:
                 raise error
             for number in batch.keys() - left.keys():
-                self._plan.skip(number, Reason.LEASE_EXPIRED)
+                self._plan.skip(number, SkipReason.LEASE_EXPIRED)
             return left
         if "too many operations" in error.reason and len(batch) > 1:
             self._max_keys = min(self._max_keys, len(batch) // 2)
@@ -117,7 +117,7 @@ class Writer:
         elif len(batch) > 1:
             self._max_bytes = min(self._max_bytes, sum(map(_size, batch.values())) // 2)
         else:
-            self._plan.skip(next(iter(batch)), Reason.TOO_LARGE)
+            self._plan.skip(next(iter(batch)), SkipReason.TOO_LARGE)
             return {}
         items = list(batch.items())
         self._write(dict(items[: len(items) // 2]))

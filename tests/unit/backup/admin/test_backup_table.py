@@ -6,7 +6,7 @@ import pytest
 
 from backup.admin import backup_table
 from backup.catalog.listing import Listing, Location
-from backup.catalog.pins import Pin
+from backup.catalog.pins import BackupPin
 from etcd.admin import formatting
 from support.any_record import replace
 from support.memory_store import manifest
@@ -73,7 +73,7 @@ def test_table_gives_the_state(changes, signed, state):
 
 def test_table_fits_a_terminal():
     backup = manifest(NOW, 999_999_999, full_size=8_000_000_000)
-    pins = {backup.id: Pin("a long reason " * 14, "etcd/0", NOW)}
+    pins = {backup.id: BackupPin("a long reason " * 14, "etcd/0", NOW)}
     stored = Listing((backup,), pins=pins, copied=frozenset({backup.id}))
     text = backup_table.format_backups(stored, disks(("etcd/10", backup)))
     assert max(map(len, text.splitlines())) <= formatting.WIDTH + 2

@@ -19,7 +19,7 @@ from support.any_record import replace
 from unit.backup.fixed_catalog import CLAIMANT
 from unit.backup.sample_manifests import NOW, manifest, signed_manifests
 
-THEIRS = owner.Owner("etcd", "stage", "76543210-89ab", "abc", "theirs")
+THEIRS = owner.FolderOwner("etcd", "stage", "76543210-89ab", "abc", "theirs")
 
 
 def test_delete_is_rejected_in_a_foreign_folder(ours):
@@ -48,8 +48,8 @@ def test_expired_backups_that_remain_are_reported_after_a_delay(ours):
 def test_listing_shows_which_backups_are_authentic(ours):
     one, other = manifest(NOW, revision=9), manifest(NOW - 60, revision=8)
     keys = Keys().rotated(NOW)
-    there = [lsjson.Entry(m.file, m.stored_size, NOW) for m in (one, other)]
-    there += [lsjson.Entry(f"{m.id}.json", 500, NOW) for m in (one, other)]
+    there = [lsjson.RemoteObject(m.file, m.stored_size, NOW) for m in (one, other)]
+    there += [lsjson.RemoteObject(f"{m.id}.json", 500, NOW) for m in (one, other)]
     found = signed_manifests(one, keys=keys) | signed_manifests(other, keys=Keys().rotated(NOW))
     listing = backup_listing.build_listing(there, found, NOW, keys)
     shown = backup_table.format_backups(listing)

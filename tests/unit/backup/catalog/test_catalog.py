@@ -134,7 +134,9 @@ def test_arbitrary_manifest_text_raises_value_error(text):
     st.lists(st.text(max_size=40), max_size=8), st.dictionaries(st.text(max_size=9), st.text())
 )
 def test_arbitrary_listing_never_raises(names, found):
-    listing = backup_listing.build_listing([lsjson.Entry(n, 1, NOW) for n in names], found, NOW)
+    listing = backup_listing.build_listing(
+        [lsjson.RemoteObject(n, 1, NOW) for n in names], found, NOW
+    )
     assert listing.manifests == () and listing.leftovers == ()
 
 
@@ -173,7 +175,7 @@ def test_misnamed_manifest_is_rejected():
 def test_newer_format_is_reported_and_kept():
     one = manifest()
     text = json.dumps({**json.loads(one.to_json()), "format": 2})
-    later = lsjson.Entry("y", 1, NOW + 1e6)
+    later = lsjson.RemoteObject("y", 1, NOW + 1e6)
     listing = backup_listing.build_listing(
         [*entries(one), later], {f"{one.id}.json": text}, NOW + 1e6
     )
@@ -221,14 +223,14 @@ PARTS = pytest.mark.parametrize("part", ["1a2b3c4d.partial", "1a2b3c4d.partial.5
 @PARTS
 def test_partial_upload_is_leftover_after_a_day(part):
     one = manifest()
-    partials = [lsjson.Entry(f"{name}.{part}", 1, NOW) for name in (one.file, "x")]
+    partials = [lsjson.RemoteObject(f"{name}.{part}", 1, NOW) for name in (one.file, "x")]
     young = backup_listing.build_listing([*entries(one), *partials], texts(one), NOW)
     assert young.manifests == (one,) and young.leftovers == () and len(young.problems) == 2
     ahead = backup_listing.build_listing([*entries(one), *partials], texts(one), NOW + 2 * 86400)
     assert ahead.leftovers == (), (
         "this unit's clock may be wrong, so the upload may still be running"
     )
-    later = lsjson.Entry("y", 1, NOW + 2 * 86400)
+    later = lsjson.RemoteObject("y", 1, NOW + 2 * 86400)
     old = backup_listing.build_listing(
         [*entries(one), *partials, later], texts(one), NOW + 2 * 86400
     )
@@ -238,9 +240,9 @@ def test_partial_upload_is_leftover_after_a_day(part):
 @PARTS
 def test_partial_owner_file_is_leftover_after_a_day(part):
     one, name = manifest(), f"{owner.FILE}.{part}"
-    listed = [*entries(one), lsjson.Entry(name, 1, NOW)]
+    listed = [*entries(one), lsjson.RemoteObject(name, 1, NOW)]
     assert backup_listing.build_listing(listed, texts(one), NOW).leftovers == ()
-    later = lsjson.Entry("y", 1, NOW + 2 * 86400)
+    later = lsjson.RemoteObject("y", 1, NOW + 2 * 86400)
     old = backup_listing.build_listing([*listed, later], texts(one), NOW + 2 * 86400)
     assert old.leftovers == (f"snapshots/{name}",)
     assert not [told for told in old.problems if "ignored" in told and "owner" in told]
@@ -282,19 +284,19 @@ def test_wrong_clock_is_reported_and_does_not_change_backup_order():
     """Covers a store with its own clock, and one that keeps the uploader's time."""
     ahead, later = manifest(NOW + 30 * 86400, revision=8), manifest(NOW - 60, revision=9)
     for modified, word in ((NOW - 3600, "after its upload"), (0.0, "in the future")):
-        there = [lsjson.Entry(e.name, e.size, modified) for e in entries(ahead)]
+        there = [lsjson.RemoteObject(e.name, e.size, modified) for e in entries(ahead)]
         there += entries(later)
         listing = backup_listing.build_listing(there, texts(ahead, later), NOW)
         assert listing.newest == later == backup_listing.select(listing, "latest")
         assert [word in problem for problem in listing.problems] == [True]
         assert ahead.taken_by in listing.problems[0]
-    there = [lsjson.Entry(e.name, e.size, NOW - 3600) for e in entries(ahead)]
+    there = [lsjson.RemoteObject(e.name, e.size, NOW - 3600) for e in entries(ahead)]
     assert backup_listing.build_listing(there, texts(ahead), NOW).time_of(ahead) == NOW - 3600
 
 
 def test_backup_dated_in_the_future_sorts_as_oldest():
     ahead, now = manifest(NOW + 30 * 86400), manifest(NOW)
-    there = [lsjson.Entry(e.name, e.size, 0.0) for e in entries(ahead, now)]
+    there = [lsjson.RemoteObject(e.name, e.size, 0.0) for e in entries(ahead, now)]
     assert backup_listing.build_listing(there, texts(ahead, now), NOW).newest == now
 
 
@@ -317,7 +319,7 @@ def test_local_clock_that_is_ahead_expires_no_backup():
 def test_backup_dated_in_the_future_expires_before_newer_backups():
     ahead = manifest(NOW + 30 * 86400, revision=8)
     later = [manifest(NOW - 60 * n, revision=20 - n) for n in range(3)]
-    there = [lsjson.Entry(e.name, e.size, 0.0) for e in entries(ahead, *later)]
+    there = [lsjson.RemoteObject(e.name, e.size, 0.0) for e in entries(ahead, *later)]
     listing = backup_listing.build_listing(there, texts(ahead, *later), NOW)
     assert listing.expired_ids(schedule.Retention(last=3), NOW) == {ahead.id}
 
@@ -340,8 +342,8 @@ def test_unsigned_verified_backup_is_kept_until_a_signed_backup_is_verified():
 
 def test_listing_reports_the_owner():
     one = manifest()
-    mine = owner.Owner("etcd", "prod", "0123", "cd", "t")
-    there = [*entries(one), lsjson.Entry(owner.FILE, 9, NOW)]
+    mine = owner.FolderOwner("etcd", "prod", "0123", "cd", "t")
+    there = [*entries(one), lsjson.RemoteObject(owner.FILE, 9, NOW)]
     found = texts(one) | {owner.FILE: mine.to_json()}
     listing = backup_listing.build_listing(there, found, NOW)
     assert (listing.owner, listing.problems, listing.has_owner_file) == (mine, (), True)

@@ -17,7 +17,7 @@ from support.any_record import replace
 from unit.backup.sample_manifests import NOW, manifest
 
 OURS = Claimant("etcd", "prod", "01234567-89ab", "token", "")
-THEIRS = owner.Owner("etcd", "stage", "76543210-89ab", "abc", "theirs")
+THEIRS = owner.FolderOwner("etcd", "stage", "76543210-89ab", "abc", "theirs")
 NOBODYS = Listing(())
 
 
@@ -25,7 +25,7 @@ def denial(claimant: Claimant, listing: Listing, folder: str, cluster_id: int) -
     return find_access(claimant, listing, folder, cluster_id).denial
 
 
-def listed(*manifests: Manifest, by: owner.Owner | None = None) -> Listing:
+def listed(*manifests: Manifest, by: owner.FolderOwner | None = None) -> Listing:
     return Listing(manifests, owner=by, has_owner_file=by is not None, listed_at=NOW + 86400)
 
 
@@ -96,7 +96,7 @@ def test_backup_times_replace_heartbeats_if_owner_sends_none(by):
     ids=["intact", "interrupted"],
 )
 def test_heartbeat_is_listed(text, expected):
-    entry = lsjson.Entry("heartbeat.json", len(text), NOW)
+    entry = lsjson.RemoteObject("heartbeat.json", len(text), NOW)
     found = build_listing([entry], {entry.name: text}, NOW + 9)
     assert (found.heartbeat, found.problems) == (expected, ())
 
@@ -127,7 +127,7 @@ def test_unknown_application_is_not_checked():
 
 def test_owner_round_trip():
     mine = OURS.to_owner(0xABC)
-    assert owner.Owner.from_json(mine.to_json()) == mine
+    assert owner.FolderOwner.from_json(mine.to_json()) == mine
     assert mine.cluster_id == "abc"
 
 
@@ -144,7 +144,7 @@ def test_owner_round_trip():
 def test_invalid_owner_is_rejected(change):
     text = json.dumps({**json.loads(THEIRS.to_json()), **change})
     with pytest.raises(ValueError):
-        owner.Owner.from_json(text)
+        owner.FolderOwner.from_json(text)
 
 
 def test_new_owner_is_read_without_modification_times(

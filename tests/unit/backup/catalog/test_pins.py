@@ -15,16 +15,18 @@ from backup.remote.error_map import RemoteError
 from support import memory_store
 from unit.backup.sample_manifests import NOW, entries, manifest, texts
 
-PIN = pins.Pin("before the upgrade", "etcd/0", NOW)
+PIN = pins.BackupPin("before the upgrade", "etcd/0", NOW)
 
 
-def pinned(*wanted, text: str = PIN.to_json()) -> tuple[list[lsjson.Entry], dict[str, str]]:
+def pinned(*wanted, text: str = PIN.to_json()) -> tuple[list[lsjson.RemoteObject], dict[str, str]]:
     names = [f"{each.id}{pins.SUFFIX}" for each in wanted]
-    return [lsjson.Entry(name, len(text), NOW) for name in names], dict.fromkeys(names, text)
+    return [lsjson.RemoteObject(name, len(text), NOW) for name in names], dict.fromkeys(
+        names, text
+    )
 
 
 def test_pin_round_trip():
-    assert pins.Pin.from_json(PIN.to_json()) == PIN
+    assert pins.BackupPin.from_json(PIN.to_json()) == PIN
 
 
 @pytest.mark.parametrize("label", ["", "  ", "a\nb", "\x1b[31m", "x" * 201])
@@ -60,7 +62,7 @@ def test_unreadable_pin_still_protects_its_backup(text):
 def test_pinned_snapshot_is_never_a_leftover():
     one = manifest()
     there, found = pinned(one)
-    later = lsjson.Entry("y", 1, NOW + 9 * 86400)
+    later = lsjson.RemoteObject("y", 1, NOW + 9 * 86400)
     listing = backup_listing.build_listing(
         [entries(one)[0], *there, later], found, NOW + 9 * 86400
     )
@@ -108,7 +110,7 @@ def test_unpin_applies_to_both_remotes(tmp_path):
 class UnreachableStore(memory_store.Store):
     """A remote that does not respond."""
 
-    def list(self, prefix: str = "") -> tuple[lsjson.Entry, ...]:
+    def list(self, prefix: str = "") -> tuple[lsjson.RemoteObject, ...]:
         raise RemoteError(error_map.Kind.UNREACHABLE, "no route to the store")
 
 

@@ -19,7 +19,7 @@ WEB_IDENTITY = "AWS_ROLE_ARN=arn:x\nAWS_WEB_IDENTITY_TOKEN_FILE=/run/token"
 ROLE = "type = s3\nenv_auth = true\n"
 
 
-def build(options: str, environment: str = "") -> settings.Settings:
+def build(options: str, environment: str = "") -> settings.RemoteSettings:
     return settings.from_config("store:bucket", f"[store]\n{options}\n", environment=environment)
 
 

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from backup.remote import defaults
 from backup.remote.error_map import Kind, RemoteError
-from backup.remote.settings import Settings, from_config
+from backup.remote.settings import RemoteSettings, from_config
 
 CONFIG = "[aws]\ntype = s3\n[box]\ntype = sftp\n[vault]\ntype = crypt\nremote = aws:b\n"
 
@@ -79,7 +79,7 @@ def test_settings_stored_by_the_first_release_still_open():
         "bandwidth": "",
         "environment": [],
     }
-    assert Settings.from_json(json.dumps(stored)) == from_config("aws:b/etcd", config)
+    assert RemoteSettings.from_json(json.dumps(stored)) == from_config("aws:b/etcd", config)
 
 
 def test_google_s3_is_found_below_other_remotes():

@@ -9,12 +9,12 @@ from backup.remote import process as remote_process
 from backup.remote import settings as remote_settings
 from backup.remote.error_map import RemoteError
 from backup.remote.selection import Choice
-from backup.remote.settings import S3, Settings
+from backup.remote.settings import RemoteSettings, S3Settings
 from machine import processes
 
 
-def s3(**changes) -> S3:
-    return S3(**{"bucket": "b", "access_key": "a", "secret_key": "s", **changes})
+def s3(**changes) -> S3Settings:
+    return S3Settings(**{"bucket": "b", "access_key": "a", "secret_key": "s", **changes})
 
 
 def test_s3_fields_reach_the_configuration():
@@ -102,11 +102,11 @@ def test_invalid_bandwidth_is_rejected(bandwidth):
 
 def test_settings_round_trip_and_fingerprint():
     made = remote_settings.from_config("/backups", "[x]\ntype = local\n", "1M", "AWS_A=b")
-    assert Settings.from_json(made.to_json()) == made
+    assert RemoteSettings.from_json(made.to_json()) == made
     other = remote_settings.from_config("/backups", "[x]\ntype = local\n", "2M", "AWS_A=b")
     assert made.fingerprint != other.fingerprint
     with pytest.raises(RemoteError):
-        Settings.from_json("{}")
+        RemoteSettings.from_json("{}")
 
 
 def test_credential_variables_are_passed_on():
@@ -118,7 +118,7 @@ def test_credential_variables_are_passed_on():
         ("AWS_ROLE_ARN", "arn:x"),
         ("AWS_WEB_IDENTITY_TOKEN_FILE", "/run/t"),
     )
-    assert Settings.from_json(made.to_json()) == made
+    assert RemoteSettings.from_json(made.to_json()) == made
 
 
 @pytest.mark.parametrize("line", ["LD_PRELOAD=/x", "AWS_ROLE_ARN", "RCLONE_CONFIG=/x", "aws_x=1"])
@@ -138,11 +138,11 @@ def test_secret_key_is_not_mistaken_for_a_path():
     assert named.local_files == ("/root/aws", "/root/.ssh/id")
 
 
-LOCAL = Choice(selection.State.READY, Settings("[a]\ntype = local\n", "a:/x"))
+LOCAL = Choice(selection.RemoteState.READY, RemoteSettings("[a]\ntype = local\n", "a:/x"))
 PROXIES = (("HTTPS_PROXY", "http://proxy:3128"), ("NO_PROXY", "10.0.0.0/8"))
 
 
-def rclones(settings: Settings) -> dict[str, str]:
+def rclones(settings: RemoteSettings) -> dict[str, str]:
     """Return the proxy variables that rclone would get."""
     found = remote_process._environment(settings)
     return {name: value for name, value in found.items() if "PROXY" in name.upper()}
@@ -154,7 +154,7 @@ def test_model_proxy_is_stored_with_the_remote():
         selection.choose(selection.OFF, "a:/x", "[a]\ntype = local\n", proxies=PROXIES),
     ):
         assert chosen.settings is not None
-        told = Settings.from_json(chosen.settings.to_json())  # as in the keeper
+        told = RemoteSettings.from_json(chosen.settings.to_json())  # as in the keeper
         assert {k: v.split(",")[0] for k, v in rclones(told).items()} == dict(PROXIES)
         assert "3128" not in repr(told)
     assert selection.choose(selection.OFF, "", None, proxies=PROXIES) == selection.OFF

@@ -14,15 +14,15 @@ import zipfile
 import pytest
 
 from backup.restore import snapshot_file, unpacker
-from backup.restore.unpacker import Reason, UnpackError
+from backup.restore.unpacker import UnpackError, UnpackReason
 from etcd.storage import bbolt
 from support.snapshot_archives import COMPRESSORS, SNAPSHOT, tar, zip_
 
-ROOMY = unpacker.Limits(room=1 << 30, database=1 << 30)
+ROOMY = unpacker.UnpackLimits(room=1 << 30, database=1 << 30)
 FOREIGN = SNAPSHOT.replace(b"meta", b"mete")  # a bolt file without etcd's buckets
 
 
-def extract(tmp_path: pathlib.Path, content: bytes, limits: unpacker.Limits = ROOMY):
+def extract(tmp_path: pathlib.Path, content: bytes, limits: unpacker.UnpackLimits = ROOMY):
     """Return what was found, and its bytes."""
     work = pathlib.Path(tempfile.mkdtemp(dir=tmp_path))
     (work / "input").write_bytes(content)
@@ -50,7 +50,7 @@ def entry(name: str, kind: bytes = tarfile.REGTYPE, **fields) -> tarfile.TarInfo
 @pytest.mark.parametrize("compressor", COMPRESSORS)
 def test_compressed_snapshot_is_extracted(tmp_path, compressor):
     found, content = extract(tmp_path, COMPRESSORS[compressor](SNAPSHOT))
-    assert (found, content) == (unpacker.Found("", archived=False), SNAPSHOT)
+    assert (found, content) == (unpacker.ExtractedDatabase("", archived=False), SNAPSHOT)
 
 
 @pytest.mark.parametrize("compressor", COMPRESSORS)
@@ -82,19 +82,19 @@ def test_database_is_extracted_from_random_archive_formats(tmp_path, seed):
 def test_several_databases_are_listed(tmp_path, pack):
     names = ["monday/db", "tuesday/db", "wednesday/db"]
     error = rejection(tmp_path, pack(dict.fromkeys(names, SNAPSHOT)))
-    assert error.reason is Reason.SEVERAL and all(name in str(error) for name in names)
+    assert error.reason is UnpackReason.SEVERAL and all(name in str(error) for name in names)
 
 
 @pytest.mark.parametrize(
     ("content", "reason"),
     [
-        (tar({"notes": b"text", "other.db": FOREIGN}), Reason.NO_DATABASE),
-        (zip_({}), Reason.NO_DATABASE),
-        (gzip.compress(bytes(1 << 20)), Reason.NO_DATABASE),
-        (tar({"member/wal/0-0.wal": b"log", "member/snap/2-5.snap": b"{}"}), Reason.ETCD2),
-        (zip_({"db": SNAPSHOT}, zipfile.ZIP_BZIP2), Reason.UNSUPPORTED),
-        (tar({"db": SNAPSHOT})[:9000], Reason.DAMAGED),
-        (zip_({"db": SNAPSHOT})[:-30], Reason.DAMAGED),
+        (tar({"notes": b"text", "other.db": FOREIGN}), UnpackReason.NO_DATABASE),
+        (zip_({}), UnpackReason.NO_DATABASE),
+        (gzip.compress(bytes(1 << 20)), UnpackReason.NO_DATABASE),
+        (tar({"member/wal/0-0.wal": b"log", "member/snap/2-5.snap": b"{}"}), UnpackReason.ETCD2),
+        (zip_({"db": SNAPSHOT}, zipfile.ZIP_BZIP2), UnpackReason.UNSUPPORTED),
+        (tar({"db": SNAPSHOT})[:9000], UnpackReason.DAMAGED),
+        (zip_({"db": SNAPSHOT})[:-30], UnpackReason.DAMAGED),
     ],
     ids=["no database", "empty zip", "zeros", "etcd 2", "zip method", "cut tar", "cut zip"],
 )
@@ -106,33 +106,35 @@ def test_error_for_unusable_input_names_the_cause(tmp_path, content, reason):
 def test_checksum_after_the_tar_is_verified(tmp_path, compressor):
     """For a database without a hash, this is the only check of its values."""
     packed = bytearray(COMPRESSORS[compressor](tar({"db": SNAPSHOT}) + bytes(1 << 16)))
-    assert rejection(tmp_path, bytes(packed[:-3])).reason is Reason.DAMAGED
+    assert rejection(tmp_path, bytes(packed[:-3])).reason is UnpackReason.DAMAGED
     packed[-3] ^= 0xFF
-    assert rejection(tmp_path, bytes(packed)).reason is Reason.DAMAGED
+    assert rejection(tmp_path, bytes(packed)).reason is UnpackReason.DAMAGED
 
 
 @pytest.mark.parametrize("kind", [tarfile.SYMTYPE, tarfile.LNKTYPE])
 def test_tar_link_is_not_followed(tmp_path, kind):
     (tmp_path / "elsewhere").write_bytes(SNAPSHOT)
     packed = tar({}, entry("db", kind, linkname=str(tmp_path / "elsewhere")))
-    assert rejection(tmp_path, packed).reason is Reason.NO_DATABASE
+    assert rejection(tmp_path, packed).reason is UnpackReason.NO_DATABASE
 
 
 def test_huge_tar_entry_is_rejected_from_its_header(tmp_path):
     header = entry("zeros", size=1 << 32).tobuf()
-    assert rejection(tmp_path, gzip.compress(header + bytes(1 << 16))).reason is Reason.LIMIT
+    assert rejection(tmp_path, gzip.compress(header + bytes(1 << 16))).reason is UnpackReason.LIMIT
 
 
 def test_huge_tar_header_is_not_loaded(tmp_path):
     name = entry("name", tarfile.GNUTYPE_LONGNAME, size=2 << 20).tobuf(tarfile.GNU_FORMAT)
     packed = name + b"a" * (2 << 20) + tar({"db": SNAPSHOT})
-    assert rejection(tmp_path, packed).reason is Reason.DAMAGED
+    assert rejection(tmp_path, packed).reason is UnpackReason.DAMAGED
 
 
 def test_expansion_limit_applies_to_all_entries_together(tmp_path, monkeypatch):
     monkeypatch.setattr(unpacker, "_BASE_BUDGET", 4 << 20)
     inner = gzip.compress(tar({"zeros": bytes(1 << 20)}))
-    assert rejection(tmp_path, zip_({str(n): inner for n in range(9)})).reason is Reason.LIMIT
+    assert (
+        rejection(tmp_path, zip_({str(n): inner for n in range(9)})).reason is UnpackReason.LIMIT
+    )
 
 
 def test_database_itself_may_exceed_the_expansion_limit(tmp_path, monkeypatch):
@@ -142,32 +144,34 @@ def test_database_itself_may_exceed_the_expansion_limit(tmp_path, monkeypatch):
 
 def test_database_longer_than_its_header_is_rejected(tmp_path, monkeypatch):
     monkeypatch.setattr(unpacker, "_DATABASE_SLACK", 1 << 16)
-    assert rejection(tmp_path, gzip.compress(SNAPSHOT + bytes(1 << 20))).reason is Reason.LIMIT
+    assert (
+        rejection(tmp_path, gzip.compress(SNAPSHOT + bytes(1 << 20))).reason is UnpackReason.LIMIT
+    )
 
 
 def test_declared_size_is_checked_before_writing(tmp_path):
     header = bytearray(SNAPSHOT[:512])
     struct.pack_into("<Q", header, bbolt.PAGE.size + 40, 1 << 30)  # the number of pages
     error = rejection(tmp_path, gzip.compress(header))
-    assert (error.reason, error.size) == (Reason.TOO_LARGE, 4096 << 30)
+    assert (error.reason, error.size) == (UnpackReason.TOO_LARGE, 4096 << 30)
 
 
 @pytest.mark.parametrize("pack", [tar, zip_])
 def test_entry_count_is_limited(tmp_path, monkeypatch, pack):
     monkeypatch.setattr(unpacker, "MAX_ENTRIES", 5)
-    assert rejection(tmp_path, pack({str(n): b"" for n in range(6)})).reason is Reason.LIMIT
+    assert rejection(tmp_path, pack({str(n): b"" for n in range(6)})).reason is UnpackReason.LIMIT
 
 
 def test_nesting_is_limited(tmp_path):
     packed = SNAPSHOT
     for _ in range(unpacker.MAX_DEPTH + 1):
         packed = gzip.compress(packed)
-    assert rejection(tmp_path, packed).reason is Reason.LIMIT
+    assert rejection(tmp_path, packed).reason is UnpackReason.LIMIT
 
 
 def test_disk_use_is_limited(tmp_path):
-    limits = unpacker.Limits(room=len(SNAPSHOT) - 1, database=1 << 30)
-    assert rejection(tmp_path, gzip.compress(SNAPSHOT), limits).reason is Reason.NO_ROOM
+    limits = unpacker.UnpackLimits(room=len(SNAPSHOT) - 1, database=1 << 30)
+    assert rejection(tmp_path, gzip.compress(SNAPSHOT), limits).reason is UnpackReason.NO_ROOM
 
 
 def test_folder_search_skips_links_and_pipes(tmp_path):
@@ -197,7 +201,7 @@ def test_only_the_wal_that_belongs_to_the_database_is_extracted(tmp_path, pack):
 def test_wal_of_zeros_counts_against_the_expansion_limit(tmp_path, monkeypatch):
     monkeypatch.setattr(unpacker, "_BASE_BUDGET", 2 << 20)
     packed = zip_({f"wal/{0:016x}-{0:016x}.wal": bytes(8 << 20), "snap/db": SNAPSHOT})
-    assert rejection(tmp_path, packed).reason is Reason.LIMIT
+    assert rejection(tmp_path, packed).reason is UnpackReason.LIMIT
 
 
 def test_folder_entry_count_is_limited(tmp_path, monkeypatch):
@@ -206,5 +210,5 @@ def test_folder_entry_count_is_limited(tmp_path, monkeypatch):
         (tmp_path / "given" / name).mkdir(parents=True)
     with pytest.raises(UnpackError) as caught:
         snapshot_file.copy_database(tmp_path / "given", tmp_path / "work")
-    assert caught.value.reason is Reason.LIMIT
+    assert caught.value.reason is UnpackReason.LIMIT
     assert list((tmp_path / "work").iterdir()) == []

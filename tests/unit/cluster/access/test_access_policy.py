@@ -5,10 +5,11 @@ from __future__ import annotations
 import pytest
 
 from cluster.access import accounts, admission, plan, trust
-from cluster.access.accounts import Change, Operation
+from cluster.access.accounts import AuthChange, AuthOperation
 from cluster.access.model import (
     ROLE_PREFIX,
     AccessRecord,
+    AccessRequest,
     AccessView,
     AuthStore,
     ClientCertificate,
@@ -16,7 +17,6 @@ from cluster.access.model import (
     Permission,
     Refusal,
     Rejection,
-    Request,
 )
 from cluster.model.overlap import Overlap
 from support.any_record import replace
@@ -32,33 +32,33 @@ class FakeEtcd:
         self.users: dict[str, set[str]] = {}
         self.roles: dict[str, set[Permission]] = {}
 
-    def apply(self, change: Change) -> None:
+    def apply(self, change: AuthChange) -> None:
         operation, user, role, permission = change
-        if operation is Operation.ADD_ROLE:
+        if operation is AuthOperation.ADD_ROLE:
             assert role not in self.roles
             self.roles[role] = set()
-        elif operation is Operation.DELETE_ROLE:
+        elif operation is AuthOperation.DELETE_ROLE:
             del self.roles[role]
             self.users = {name: held - {role} for name, held in self.users.items()}
-        elif operation is Operation.GRANT_PERMISSION:
+        elif operation is AuthOperation.GRANT_PERMISSION:
             self.roles[role].add(permission)
-        elif operation is Operation.REVOKE_PERMISSION:
+        elif operation is AuthOperation.REVOKE_PERMISSION:
             self.roles[role].remove(permission)
-        elif operation in (Operation.ADD_USER, Operation.ADD_USER_WITH_PASSWORD):
+        elif operation in (AuthOperation.ADD_USER, AuthOperation.ADD_USER_WITH_PASSWORD):
             assert user not in self.users
             self.users[user] = set()
-        elif operation is Operation.DELETE_USER:
+        elif operation is AuthOperation.DELETE_USER:
             del self.users[user]
-        elif operation is Operation.GRANT_ROLE:
+        elif operation is AuthOperation.GRANT_ROLE:
             assert role == "root" or role in self.roles
             self.users[user].add(role)
-        elif operation is Operation.REVOKE_ROLE:
+        elif operation is AuthOperation.REVOKE_ROLE:
             self.users[user].remove(role)
-        elif operation is Operation.SET_PASSWORD:
+        elif operation is AuthOperation.SET_PASSWORD:
             assert user in self.users
         else:
             assert "root" in self.users["root"]
-            self.enabled = operation is Operation.ENABLE
+            self.enabled = operation is AuthOperation.ENABLE
 
     def read(self) -> AuthStore:
         permissions = {
@@ -93,7 +93,7 @@ class Leader:
     def change(self, **fields) -> None:
         self.view = replace(self.view, **fields)
 
-    def ask(self, *requests: Request) -> None:
+    def ask(self, *requests: AccessRequest) -> None:
         self.change(requests=requests, related=bool(requests))
 
     def plan(self) -> plan.AccessPlan:
@@ -125,11 +125,11 @@ class Leader:
         return {key for key, pin in self.record.trust.pins.items() if pin.listed}
 
 
-def request(relation: int, user: str, prefix: str = "", name: str = "", **fields) -> Request:
+def request(relation: int, user: str, prefix: str = "", name: str = "", **fields) -> AccessRequest:
     """Return a request. `name` is its certificate's fingerprint, by default the user's name."""
     fields = {"trust_pem": "PEM", **fields}
     certificate = ClientCertificate(user, name or user, **fields)
-    return Request(relation, "", prefix or f"/{user}/", certificate)
+    return AccessRequest(relation, "", prefix or f"/{user}/", certificate)
 
 
 def codes(planned: plan.AccessPlan) -> dict[int, Refusal]:
@@ -282,7 +282,9 @@ def test_existing_grant_wins_over_request_with_lower_relation_id(leader):
 
 
 def test_invalid_renewal_keeps_existing_access(serving):
-    serving.ask(Request(1, "", "/app/", None, Rejection(Refusal.CERTIFICATE, "expired", "Renew")))
+    serving.ask(
+        AccessRequest(1, "", "/app/", None, Rejection(Refusal.CERTIFICATE, "expired", "Renew"))
+    )
     assert codes(serving.settle()) == {1: Refusal.CERTIFICATE}
     assert serving.answered() == {1: "app"} and serving.etcd.prefixes("app") == {"/app/"}
 

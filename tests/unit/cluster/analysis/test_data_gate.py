@@ -6,7 +6,7 @@ import pytest
 
 from cluster import plan
 from cluster.analysis import data_gate
-from cluster.analysis.data_gate import ServedData, Verdict
+from cluster.analysis.data_gate import DataVerdict, ServedData
 from cluster.model import steps
 from cluster.model.generation import Source
 from cluster.model.role_record import RoleRecord
@@ -53,7 +53,7 @@ def test_evidence_of_an_outdated_record(started, served, expected):
 
 def test_rollback_sets_newer_data_aside():
     rollback = replace(SECOND, number=4, source=Source.PREVIOUS, confirmed=False)
-    assert data_gate.judge(replace(OUTDATED, generation=rollback)) is Verdict.SET_ASIDE
+    assert data_gate.judge(replace(OUTDATED, generation=rollback)) is DataVerdict.SET_ASIDE
 
 
 @pytest.mark.parametrize("disk", [Disk("three"), Disk("two"), Disk("one"), Disk()])
@@ -70,7 +70,7 @@ def test_recover_records_the_newest_served_data():
     new = commit.generation
     assert (new.number, new.token, new.detail.first_revision) == (6, "three", 2000)
     assert new.confirmed
-    assert data_gate.judge(replace(seen, generation=new)) is Verdict.SERVE
+    assert data_gate.judge(replace(seen, generation=new)) is DataVerdict.SERVE
 
 
 def test_outdated_proposal_is_withdrawn():

@@ -30,8 +30,8 @@ class Unit:
 
     presented: str | None = None
     disk: frozenset[str] = frozenset()
-    writes: tuple[migration.Unit, dict[str, TrackedCA] | None] | None = None
-    reported: migration.Unit | None = None
+    writes: tuple[migration.PublishingUnit, dict[str, TrackedCA] | None] | None = None
+    reported: migration.PublishingUnit | None = None
     bundle: frozenset[str] = frozenset()
     alive: bool = True
     kept: bool = True  # The unit has not been removed from Juju.
@@ -99,7 +99,7 @@ class World:
         unit.disk = frozenset(
             {OURS, *tracked, *answered, *published, *filter(None, [unit.presented])}
         )
-        reported = migration.Unit(
+        reported = migration.PublishingUnit(
             name, unit.disk, frozenset(filter(None, [unit.presented])) - {OURS}
         )
         unit.writes = reported, tracked if leads else None
@@ -325,7 +325,7 @@ def test_switching_back_to_previous_ca_within_overlap_is_immediate():
 
 def test_future_timestamp_is_reset_to_current_time():
     tracked = {"vault": TrackedCA("vault", first_seen=9000, published_at=9000)}
-    unit = migration.Unit("etcd/0", published=frozenset({"vault"}))
+    unit = migration.PublishingUnit("etcd/0", published=frozenset({"vault"}))
     context = Context((unit,), True, (), overlap.Overlap(), 1000.0)
     tracked = migration.update_tracked(tracked, {"vault": "vault"}, context)
     assert tracked["vault"].published_at == 1000

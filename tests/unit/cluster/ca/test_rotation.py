@@ -15,7 +15,7 @@ from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import Disk, Etcd, Member, Service, Unit, View
 from support.any_record import replace
 
-Stage = rotation_record.Stage
+Stage = rotation_record.RotationStage
 NOW = 100_000.0
 PEER = Rotation("peer", "old", "new", since=NOW - 100)
 CLIENT = replace(PEER, domain="client")

@@ -8,7 +8,7 @@ from cluster import plan as planner
 from cluster.model import steps
 from cluster.model.generation import RemoteBackup, Rollback, Source, Survivor
 from cluster.model.repair import Repair
-from cluster.model.upgrade_record import Phase, Upgrade
+from cluster.model.upgrade_record import Upgrade, UpgradePhase
 from cluster.model.view import Alarm, Disk, Fault, Policy, RestartLock, Service, View
 from cluster.status import repairs
 from simulation.membership import check
@@ -88,8 +88,8 @@ def test_total_loss_recovery_is_recorded():
 
 
 def test_release_rollback_is_recorded():
-    rolling = Upgrade(1, "3.5.16-a", "3.5.35-b", Phase.ROLLING)
-    returning = replace(rolling, phase=Phase.RETURNING)
+    rolling = Upgrade(1, "3.5.16-a", "3.5.35-b", UpgradePhase.ROLLING)
+    returning = replace(rolling, phase=UpgradePhase.RETURNING)
     assert kind(view(upgrade=rolling), steps.Restart(rolling.to)) == ""
     assert kind(view(upgrade=returning), steps.Restart(rolling.previous)) == "release"
     assert kind(view(etcd=silent()), steps.SwitchBack(1, rolling.previous, "exits")) == "release"

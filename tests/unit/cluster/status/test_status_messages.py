@@ -9,7 +9,7 @@ import pytest
 
 from cluster.model.generation import Generation, Rollback, Source
 from cluster.model.role_record import RoleRecord
-from cluster.model.upgrade_record import Phase
+from cluster.model.upgrade_record import UpgradePhase
 from cluster.model.view import (
     Ahead,
     Alarm,
@@ -64,7 +64,7 @@ TYPICAL: dict[State, tuple[View, list[str]]] = {
         changed(view(etcd=ONE_DOWN), 2, alive=False),
         ["juju remove-unit --force etcd/2"],
     ),
-    State.UPGRADING: (in_phase(cluster(), Phase.ROLLING, 1), []),
+    State.UPGRADING: (in_phase(cluster(), UpgradePhase.ROLLING, 1), []),
     State.RESTORING: (view(proposal=replace(NEXT, source=Source.BACKUP)), []),
     State.ROLLED_BACK: (
         view(generation=replace(NEXT, source=Source.PREVIOUS, detail=ROLLBACK)),

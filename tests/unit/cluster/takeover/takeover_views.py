@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 from cluster.model.generation import Source
-from cluster.model.takeover_record import Phase, Takeover
+from cluster.model.takeover_record import Takeover, TakeoverPhase
 from cluster.model.view import Failure, Member, Policy, View
 from cluster.takeover import rules
 from support.any_record import replace
 from unit.cluster.views import changed, etcd, fresh, member, record, unit, view
 
-JOINING, REMOVING, SWITCHING, CANCELLING, CANCELLED = Phase
+JOINING, REMOVING, SWITCHING, CANCELLING, CANCELLED = TakeoverPhase
 TAKEOVER = Takeover(JOINING, 7, "3.5", ("https://old:2379",))
 
 
@@ -19,7 +19,7 @@ def old(number: int, **values: Any) -> Member:
     return member(10 + number, name=f"old{number}", **values)
 
 
-def during(phase: Phase, *members: int | Member, me: int = 0, **values: Any) -> View:
+def during(phase: TakeoverPhase, *members: int | Member, me: int = 0, **values: Any) -> View:
     """Return two units that have seen the phase. By default they serve alongside `old0`."""
     seen = etcd(me, *members or (old(0), 0, 1))
     listed = [m for m in seen.members if m.name.startswith("old")]

@@ -9,7 +9,7 @@ import pytest
 
 from cluster import plan as planner
 from cluster.model.steps import Commit, MoveLeader, RemoveMember, ScheduleReconcile
-from cluster.model.takeover_record import Phase
+from cluster.model.takeover_record import TakeoverPhase
 from cluster.model.view import Alarm, Disk, Failure, Policy, Service, View
 from cluster.modes import table
 from cluster.plan import State
@@ -193,7 +193,7 @@ STEPS = {
 
 
 @pytest.mark.parametrize("phase", [JOINING, REMOVING, CANCELLING])
-def test_leader_drops_the_endpoint_of_a_removed_member(phase: Phase):
+def test_leader_drops_the_endpoint_of_a_removed_member(phase: TakeoverPhase):
     (step,) = planner.decide(during(phase, old(0), old(1), 0, 1, etcd=etcd(0, old(1), 0, 1)))
     assert step.generation.takeover.endpoints == old(1).client_urls
 

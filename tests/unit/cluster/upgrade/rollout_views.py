@@ -12,7 +12,7 @@ from support.any_record import replace
 from unit.cluster import views
 
 OLD, NEW, NEXT = "3.5.35-a", "3.5.36-b", "3.6.16-c"
-Phase = upgrade_record.Phase
+Phase = upgrade_record.UpgradePhase
 
 
 def cluster(me: int = 0, to: str = NEW, **values: Any) -> View:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.model import steps
-from cluster.model.upgrade_record import Phase, Upgrade
+from cluster.model.upgrade_record import Upgrade, UpgradePhase
 from cluster.model.view import Policy, Releases, RestartLock, Unit, View
 from commands.members import upgrade as actions
 from relations.peer import schema
@@ -52,7 +52,7 @@ def test_marked_members_are_replaced_one_at_a_time(units: int, holder: int):
         machine.releases = Releases(V35, V36)
     Events(world).run(900)
     assert world.upgrade is not None
-    assert (world.upgrade.phase, world.upgrade.reason) == (Phase.FINISHED, "")
+    assert (world.upgrade.phase, world.upgrade.reason) == (UpgradePhase.FINISHED, "")
     assert {machine.ran for machine in world.machines.values()} == {V36}
     assert world.holder in world.member_ids()
     assert len(world.member_ids()) == units

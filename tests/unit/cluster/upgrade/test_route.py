@@ -6,7 +6,7 @@ import pytest
 
 from cluster import plan as planner
 from cluster.model import steps
-from cluster.model.upgrade_record import Phase, Upgrade
+from cluster.model.upgrade_record import Upgrade, UpgradePhase
 from cluster.model.view import Releases
 from cluster.upgrade import preflight, rollout
 from support.any_record import replace
@@ -69,7 +69,7 @@ def test_status_names_the_command_only_on_the_package():
 
 def after_first_upgrade(offered: str, data: str, **changes: object) -> tuple[steps.Step, ...]:
     """Return the leader's step when all members have run 3.5 for a while, on the way to 3.6."""
-    record = Upgrade(1, V34, V35, Phase.ROLLING, generation=1, goal=V36)
+    record = Upgrade(1, V34, V35, UpgradePhase.ROLLING, generation=1, goal=V36)
     view = cluster(V35, offered)
     view = replace(
         view,
@@ -91,7 +91,7 @@ def test_next_upgrade_follows_the_cluster_version(paused: bool):
 def test_route_ends_after_failure_or_new_goal(offered: str, reason: str):
     (step,) = after_first_upgrade(offered, "3.5.0", reason=reason)
     assert isinstance(step, steps.RecordUpgrade)
-    assert (step.record.number, step.record.phase) == (1, Phase.FINISHED)
+    assert (step.record.number, step.record.phase) == (1, UpgradePhase.FINISHED)
 
 
 @pytest.mark.parametrize(

@@ -138,7 +138,9 @@ def test_defrag_needs_space_for_a_copy(free: dict[str, int], room: bool):
     ],
 )
 def test_defrag_warns_if_it_blocked_clients(monkeypatch, cluster, stage, warns):
-    monkeypatch.setattr(defrag_request, "send", lambda *_: (defrag_request.Stage(stage), "why"))
+    monkeypatch.setattr(
+        defrag_request, "send", lambda *_: (defrag_request.DefragStage(stage), "why")
+    )
     warning = compact_defrag.describe_blocking(compact_defrag.defragment(cluster))
     assert ("etcd-0" in warning) == warns and "etcd-1" not in warning
 

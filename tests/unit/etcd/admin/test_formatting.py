@@ -6,7 +6,7 @@ import json
 
 from cluster.model.view import Member
 from etcd.admin import formatting
-from etcd.admin.formatting import Endpoints
+from etcd.admin.formatting import EndpointStatuses
 from etcd.client import responses
 from support.any_record import replace
 
@@ -18,7 +18,7 @@ STATUS = responses.EndpointStatus(
 
 def test_endpoint_table_shows_roles_and_errors():
     probes = (responses.Probe(STATUS.endpoint, STATUS), responses.Probe("x", None, "dead"))
-    *lines, error = Endpoints(probes).table().splitlines()
+    *lines, error = EndpointStatuses(probes).table().splitlines()
     assert len({len(line) for line in lines}) == 1
     assert lines[1].split("|")[1].strip() == "ENDPOINT"
     assert "| 20 kB" in lines[3] and "| leader " in lines[3]
@@ -36,12 +36,12 @@ def test_member_tables_fit_a_terminal():
     members = [Member(member_id, "etcd-10", (url,), (url,))] * 7
     zoned = formatting.member_table(members, {member_id: "eu-central-1a"})
     assert "etcd-10 in eu-central-1a" in zoned
-    assert max(map(len, f"{Endpoints(probes).table()}\n{zoned}".splitlines())) <= 120
+    assert max(map(len, f"{EndpointStatuses(probes).table()}\n{zoned}".splitlines())) <= 120
 
 
 def test_endpoint_table_shows_versions():
     new = replace(STATUS, version="3.6.8", storage_version="3.6.0")
-    table = Endpoints((responses.Probe(new.endpoint, new),), "3.5.0").table()
+    table = EndpointStatuses((responses.Probe(new.endpoint, new),), "3.5.0").table()
     assert "| 3.6.8   | 3.6.0 " in table and table.endswith("\ncluster version 3.5.0")
 
 
@@ -63,7 +63,7 @@ def test_table_cell_cannot_add_rows():
 def test_records_are_valid_json():
     follower = replace(STATUS, member_id=11)
     probes = tuple(responses.Probe(each.endpoint, each) for each in (STATUS, follower))
-    told = json.loads(formatting.to_json(Endpoints(probes, "3.5.0").records()))
+    told = json.loads(formatting.to_json(EndpointStatuses(probes, "3.5.0").records()))
     assert told[0]["is_leader"] and told[1]["member_id"] == "b" and not told[1]["is_leader"]
     assert told[0]["cluster_version"] == "3.5.0" and told[0]["storage_version"] == ""
     told = json.loads(formatting.to_json(formatting.member_records([MEMBER])))

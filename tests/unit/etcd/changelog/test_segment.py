@@ -27,7 +27,7 @@ HEADER = segment.Header(
 
 
 def written(path, *messages: bytes, after: int = 1):
-    writer = segment.Writer(path, 7, after)
+    writer = segment.SegmentWriter(path, 7, after)
     for at, message in enumerate(messages, 1):
         writer.add(at, message)
     return writer.finish(HEADER)
@@ -57,7 +57,7 @@ def test_empty_segment_records_its_position(tmp_path):
 
 
 def test_revision_may_put_and_delete_one_key(tmp_path):
-    writer = segment.Writer(tmp_path / "s", 7, 1)
+    writer = segment.SegmentWriter(tmp_path / "s", 7, 1)
     told = writer.add(1, response(deletion(2, b"a"), put(2, b"a"), deletion(2, b"a")))
     assert [change.deleted for change in told] == [True, False, True]
     writer.discard()
@@ -77,7 +77,7 @@ def test_revision_may_put_and_delete_one_key(tmp_path):
     ],
 )  # fmt: skip
 def test_writer_rejects_invalid_responses(tmp_path, message, kind, words):
-    writer = segment.Writer(tmp_path / "s", 7, 1)
+    writer = segment.SegmentWriter(tmp_path / "s", 7, 1)
     with pytest.raises(kind, match=words):
         writer.add(1, message)
     assert writer.last == 1
@@ -87,7 +87,7 @@ def test_writer_rejects_invalid_responses(tmp_path, message, kind, words):
 
 def test_writer_rejects_message_that_reader_would_reject(tmp_path, monkeypatch):
     monkeypatch.setattr(segment, "MAX_MESSAGE_SIZE", 400)
-    writer = segment.Writer(tmp_path / "t", 7, 1)
+    writer = segment.SegmentWriter(tmp_path / "t", 7, 1)
     with pytest.raises(errors.ArchiveError, match="after revision 1 is too large"):
         writer.add(1, response(put(2, b"a", b"x" * 300), put(2, b"b", b"x" * 300)))
     writer.discard()

@@ -7,7 +7,7 @@ import time
 import pytest
 
 from etcd.faults import crashes
-from etcd.faults.crashes import Crash, Entry
+from etcd.faults.crashes import Crash, JournalLine
 from etcd.server import service
 from keeper import crash_watch
 
@@ -30,7 +30,7 @@ REMOVED = (
 
 
 def parse(*lines: str) -> list[Crash]:
-    entries = [Entry(at, text) for at, text in enumerate(lines, 1)]
+    entries = [JournalLine(at, text) for at, text in enumerate(lines, 1)]
     events = [each for each in entries if "etcd.service" in each.text]
     return list(crashes.parse(events, [each for each in entries if each not in events]))
 

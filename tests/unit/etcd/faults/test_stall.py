@@ -12,7 +12,7 @@ from cluster.model.view import Fault
 from etcd.faults import fault_reports, stall
 from support.any_record import replace
 
-OLDER = stall.Sample(at=100.0, applied=50, syncs=((1.0, 100.0), (1.0, 100.0)))
+OLDER = stall.StallSample(at=100.0, applied=50, syncs=((1.0, 100.0), (1.0, 100.0)))
 
 
 @pytest.mark.parametrize(
@@ -62,7 +62,7 @@ def test_outdated_stall_report_is_ignored(tmp_path, monkeypatch, pid, age, in_di
     monkeypatch.setattr(fault_reports, "ready_pid", lambda: 7)
     monkeypatch.setattr(stall, "waits_for_disk", lambda _: in_disk_wait)
     monkeypatch.setattr(time, "monotonic", lambda: 1000.0)
-    report = fault_reports.Report(Fault.HUNG, pid=pid, at=1000.0 - age)
+    report = fault_reports.FaultReport(Fault.HUNG, pid=pid, at=1000.0 - age)
     fault_reports.write(fault_reports.STALL, report)
     assert fault_reports.current_stall() is expected
 

@@ -13,7 +13,7 @@ import errors
 from etcd import protowire
 from etcd.datadir import inspection
 from etcd.offline import etcdutl, integrity
-from etcd.server.exit_reason import Failure, FailureKind
+from etcd.server.exit_reason import ExitReason, FailureKind
 from etcd.storage import wal
 from fuzzing import targets
 from support.wal_files import log_of
@@ -29,7 +29,7 @@ def test_pipe_or_symlink_does_not_confirm_data_damage(tmp_path, kind, planted):
             os.mkfifo(path)
         else:
             path.symlink_to("/dev/zero")
-    assert not integrity.confirm_failure(Failure(kind, "x"), tmp_path, None)
+    assert not integrity.confirm_failure(ExitReason(kind, "x"), tmp_path, None)
 
 
 WHOLE = (
@@ -55,7 +55,7 @@ def test_memory_shortage_is_not_reported_as_damage(tmp_path, monkeypatch, ends):
     database.parent.mkdir(parents=True)
     database.write_bytes(gzip.decompress((targets.SEEDS / "snapshot.gz").read_bytes()))
     log_of(tmp_path, *WHOLE)
-    corrupt = Failure(FailureKind.CORRUPT, "its database is corrupt")
+    corrupt = ExitReason(FailureKind.CORRUPT, "its database is corrupt")
     monkeypatch.setattr(etcdutl, "program", lambda: ["/bin/sh", "-c", ends])
     with pytest.raises(errors.ToolError, match="Cannot check"):
         integrity.confirm_failure(corrupt, tmp_path, None)
@@ -72,7 +72,7 @@ def test_wal_damage_is_confirmed_without_etcdutl(tmp_path, monkeypatch):
         raise errors.ToolError("it Cannot check")
 
     monkeypatch.setattr(integrity, "is_database_damaged", lacks)
-    corrupt = Failure(FailureKind.CORRUPT, "its data is corrupt")
+    corrupt = ExitReason(FailureKind.CORRUPT, "its data is corrupt")
     with pytest.raises(errors.ToolError, match="Cannot check"):
         integrity.confirm_failure(corrupt, tmp_path, None)
     damaged = bytearray(log.read_bytes())

@@ -10,7 +10,7 @@ import pytest
 
 from etcd.offline import salvage, snapshot
 from etcd.server import temporary
-from etcd.storage.wal_tail import Request, Tail
+from etcd.storage.wal_tail import LoggedRequest, Tail
 
 if TYPE_CHECKING:
     import pathlib
@@ -45,6 +45,6 @@ def test_salvage_timeout_grows_with_size(
     monkeypatch.setattr(temporary, "run_on_copy", lambda _: contextlib.nullcontext(member))
     monkeypatch.setattr(snapshot, "check_free_space", lambda *_: None)
     monkeypatch.setattr(snapshot, "verify", lambda path: types.SimpleNamespace(path=path))
-    tail = Tail((Request(b"put", committed=True, writes_keys=True),))
+    tail = Tail((LoggedRequest(b"put", committed=True, writes_keys=True),))
     assert salvage.apply_tail(database, tail, tmp_path / "new.db").path.name == "new.db"
     assert given[0] >= 2 * reads, "the database is both read and written"

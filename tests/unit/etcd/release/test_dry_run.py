@@ -14,7 +14,7 @@ import errors
 from etcd.release import dry_run
 from etcd.server import config as etcd_config
 from etcd.server import service, temporary
-from etcd.server.temporary import Member
+from etcd.server.temporary import TemporaryMember
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -40,7 +40,7 @@ def test_dry_run_timeout_grows_with_size(
     monkeypatch.setattr(temporary, "start", lambda *_, **__: member)
     monkeypatch.setattr(dry_run, "_exercise", lambda _: None)
     monkeypatch.setattr(dry_run, "time", types.SimpleNamespace(monotonic=lambda: clock[0]))
-    config = etcd_config.Config("etcd-0", tmp_path, (3, 6, 16), (), (), (), ())
+    config = etcd_config.EtcdConfig("etcd-0", tmp_path, (3, 6, 16), (), (), (), ())
     assert "ready within 120 s" in dry_run._run_release(tmp_path, config, tmp_path)
     os.truncate(database, 8 * 10**9)
     assert dry_run._run_release(tmp_path, config, tmp_path) == ""
@@ -64,13 +64,13 @@ def test_only_a_crash_rejects_the_release(
         raise errors.UnreachableError("no member answered in time")
 
     monkeypatch.setattr(service, "version", lambda: (3, 6, 16))
-    monkeypatch.setattr(Member, "await_healthy", lambda *_: None)
+    monkeypatch.setattr(TemporaryMember, "await_healthy", lambda *_: None)
     monkeypatch.setattr(dry_run, "_exercise", use)
     program = tmp_path / "etcd"
     program.write_text(f"#!/bin/sh\n{does}\n")
     program.chmod(0o755)
     (tmp_path / "copy" / "data").mkdir(parents=True)
-    config = etcd_config.Config("etcd-0", tmp_path, (3, 6, 16), (), (), (), ())
+    config = etcd_config.EtcdConfig("etcd-0", tmp_path, (3, 6, 16), (), (), (), ())
     if found:
         assert found in dry_run._run_release(program, config, tmp_path / "copy")
         return

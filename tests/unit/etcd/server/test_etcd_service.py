@@ -20,13 +20,13 @@ from etcd.datadir.stamp import Stamp
 from etcd.server import config as etcd_config
 from etcd.server import config_check, exit_reason, hold, service
 from etcd.server.config import InitialClusterState
-from etcd.server.exit_reason import Failure, FailureKind
+from etcd.server.exit_reason import ExitReason, FailureKind
 from keeper import systemd_unit
 from machine import processes, systemd
 from support import start_script
 from support.any_record import replace
 
-CONFIG = etcd_config.Config(
+CONFIG = etcd_config.EtcdConfig(
     name="etcd-0",
     data_dir=pathlib.Path("/var/lib/etcd/current/etcd"),
     version=(3, 5, 16),
@@ -633,7 +633,7 @@ ENDED = [
 AGAIN = ["etcd.service: Scheduled restart job, restart counter is at 5.", STARTING]
 
 
-def told_by(machine, *lines: str) -> Failure | None:
+def told_by(machine, *lines: str) -> ExitReason | None:
     (machine / "journalctl.says").write_text("\n".join(lines))
     return exit_reason.read_last_failure()
 
@@ -715,7 +715,7 @@ def test_charm_servers_use_the_same_ciphers_as_etcd():
 )
 def test_rendered_config_is_stable(version, digest):
     """Any change to the file, even a comment, restarts every etcd during a refresh."""
-    config = etcd_config.Config(
+    config = etcd_config.EtcdConfig(
         name="etcd-0",
         data_dir=pathlib.Path("/var/lib/etcd/current/etcd"),
         version=version,

@@ -8,7 +8,7 @@ import pytest
 
 from etcd import protowire
 from etcd.storage import wal, wal_tail
-from etcd.storage.wal_tail import Problem
+from etcd.storage.wal_tail import LogProblem
 from support.wal_files import log_of
 
 
@@ -40,9 +40,9 @@ def summary(path, applied: int = 2):
         ([put(3), put(4), snapshot(2, term=2)], ([], None, 0)),
         ([put(3), put(4), snapshot(3, term=1)], (["1/3", "1/4"], None, 0)),
         ([put(3, kind=1), put(4, field=2), put(5, field=1301), put(6)], (["1/6"], None, 0)),
-        ([put(3), put(5), put(6)], (["1/3"], Problem.GAP, 3)),
-        ([put(2), snapshot(9, term=1)], ([], Problem.GAP, 7)),
-        ([put(1)], ([], Problem.BROKEN, 0)),
+        ([put(3), put(5), put(6)], (["1/3"], LogProblem.GAP, 3)),
+        ([put(2), snapshot(9, term=1)], ([], LogProblem.GAP, 7)),
+        ([put(1)], ([], LogProblem.BROKEN, 0)),
     ],
     ids=[
         "plain", "overruled", "overruled before the database", "snapshot from the leader",
@@ -60,7 +60,7 @@ def test_requests_after_the_commit_index_are_marked(tmp_path):
 
 @pytest.mark.parametrize(
     ("damaged", "expected"),
-    [(0, (["1/3", "1/4", "1/5"], None, 0)), (3, (["1/3"], Problem.BROKEN, 2))],
+    [(0, (["1/3", "1/4", "1/5"], None, 0)), (3, (["1/3"], LogProblem.BROKEN, 2))],
 )
 def test_wal_damage_matters_only_for_entries_newer_than_the_database(tmp_path, damaged, expected):
     path, _ = log_of(tmp_path, *map(put, range(1, 6)))
@@ -72,7 +72,7 @@ def test_wal_damage_matters_only_for_entries_newer_than_the_database(tmp_path, d
 def test_truncated_file_is_reported(tmp_path, extra):
     path, begins = log_of(tmp_path, put(3), put(4))
     os.truncate(path, begins[1] + extra)
-    assert summary(path) == (["1/3"], Problem.BROKEN, 0)
+    assert summary(path) == (["1/3"], LogProblem.BROKEN, 0)
 
 
 def test_zeroed_record_is_not_mistaken_for_end_of_wal(tmp_path):
@@ -80,4 +80,4 @@ def test_zeroed_record_is_not_mistaken_for_end_of_wal(tmp_path):
     with path.open("r+b") as file:
         file.seek(begins[1])
         file.write(bytes(begins[2] - begins[1]))
-    assert summary(path) == (["1/3"], Problem.BROKEN, 0)
+    assert summary(path) == (["1/3"], LogProblem.BROKEN, 0)

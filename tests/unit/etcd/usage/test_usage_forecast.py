@@ -6,7 +6,7 @@ import pytest
 
 from commands.diagnostics import usage
 from etcd.usage import forecast, tally, trend
-from etcd.usage.forecast import Forecast, Limits
+from etcd.usage.forecast import Forecast, SizeLimits
 from etcd.usage.tally import PrefixUsage
 
 
@@ -28,7 +28,7 @@ def test_key_is_grouped_by_prefix_and_depth(key, prefix, depth, group):
     assert tally.group_of(key, prefix, depth) == group
 
 
-def predict(written: int, grown: int, limits: Limits) -> Forecast:
+def predict(written: int, grown: int, limits: SizeLimits) -> Forecast:
     """Return the forecast for 1000 bytes of keys and a sample of one second and one revision."""
     total = PrefixUsage(b"", live_bytes=1000, written_bytes=written, grown_bytes=grown)
     return forecast.from_sample(total, 1.0, 1, 1000, limits)
@@ -49,11 +49,11 @@ def predict(written: int, grown: int, limits: Limits) -> Forecast:
     ],
 )
 def test_forecast_accounts_for_compaction(written, grown, options, expected):
-    assert predict(written, grown, Limits(101_000, *options)) == expected
+    assert predict(written, grown, SizeLimits(101_000, *options)) == expected
 
 
 def test_forecast_is_zero_above_the_quota():
-    assert predict(10, 10, Limits(500)).seconds == 0
+    assert predict(10, 10, SizeLimits(500)).seconds == 0
 
 
 def test_trend_covers_one_day_of_one_cluster(tmp_path):
@@ -73,7 +73,7 @@ def test_trend_covers_one_day_of_one_cluster(tmp_path):
     ("text", "seconds"), [("30", 30), (" 2 MIN", 120), ("1M", 60), ("off", 0)]
 )
 def test_sample_accepts_usual_spellings(text, seconds):
-    assert usage.Request(sample=text).sample_seconds() == seconds
+    assert usage.UsageRequest(sample=text).sample_seconds() == seconds
 
 
 @pytest.mark.parametrize(
@@ -82,4 +82,4 @@ def test_sample_accepts_usual_spellings(text, seconds):
 )
 def test_usage_rejects_bad_parameters_first(given, tmp_path):
     with pytest.raises(usage.RequestError):
-        usage.run(pytest.fail, tmp_path, usage.Request(**given))
+        usage.run(pytest.fail, tmp_path, usage.UsageRequest(**given))

@@ -171,12 +171,14 @@ def test_errors_name_the_path_given_by_the_operator(tmp_path, monkeypatch):
 
 def test_file_swapped_after_check_is_not_used(tmp_path):
     path = given(tmp_path)
-    fetched = fetch.fetch(fetch.File(str(path), sha256(GOOD), len(GOOD)), tmp_path / "fetched")
+    fetched = fetch.fetch(
+        fetch.FileSource(str(path), sha256(GOOD), len(GOOD)), tmp_path / "fetched"
+    )
     swap(path)
     assert fetched.path.read_bytes() == GOOD
     assert fetched.path.stat().st_mode & 0o077 == 0
     with pytest.raises(RemoteError):
-        fetch.fetch(fetch.File(str(path), sha256(GOOD), len(GOOD)), tmp_path / "fetched")
+        fetch.fetch(fetch.FileSource(str(path), sha256(GOOD), len(GOOD)), tmp_path / "fetched")
 
 
 def test_repeated_restore_needs_no_more_space(tmp_path, monkeypatch):
@@ -215,7 +217,7 @@ def test_non_regular_file_is_rejected(tmp_path, kind):
     else:
         path.write_bytes(GOOD * 2)  # it has grown since it was verified
     with pytest.raises(RemoteError):
-        fetch.fetch(fetch.File(str(path), sha256(GOOD), len(GOOD)), tmp_path / "fetched")
+        fetch.fetch(fetch.FileSource(str(path), sha256(GOOD), len(GOOD)), tmp_path / "fetched")
 
 
 def test_snapshot_names_do_not_collide(tmp_path):

@@ -107,7 +107,7 @@ def test_rejected_second_restore_keeps_serving_file_of_first_restore(served, mon
     def refuse(*_, **__):
         raise errors.DataError("a restore is under way already")
 
-    source = contextlib.nullcontext(restore_source.Source(DETAIL, ()))
+    source = contextlib.nullcontext(restore_source.RestoreSource(DETAIL, ()))
     monkeypatch.setattr(restore_source, "open_source", lambda *_: source)
     monkeypatch.setattr(restore, "_keep_authentication", lambda _, found: found)
     monkeypatch.setattr(propose, "build_proposal", refuse)

@@ -290,7 +290,9 @@ def test_new_etcd_option_takes_effect_only_when_changed(monkeypatch):
     """At its default, a new option must not restart etcd during a refresh."""
 
     def render(**values) -> dict:
-        config = etcd_config.Config("a", pathlib.Path("/"), (3, 5, 16), (), (), (), (), **values)
+        config = etcd_config.EtcdConfig(
+            "a", pathlib.Path("/"), (3, 5, 16), (), (), (), (), **values
+        )
         return yaml.safe_load(etcd_config.render(config))
 
     before = render(), Settings.parse(DEFAULTS).fingerprint

@@ -50,7 +50,7 @@ class Application:
             juju_exec, "schedule_hook", lambda _, unit, *__: self.woken.append(unit)
         )
 
-    def why_not(self, config: etcd_config.Config, _: pathlib.Path) -> str:
+    def why_not(self, config: etcd_config.EtcdConfig, _: pathlib.Path) -> str:
         self.tried.append(config.name)
         found = self.problems.get(config.name.replace("-", "/"), "")
         if isinstance(found, errors.EtcdError):
@@ -377,7 +377,7 @@ def test_valid_config_is_checked_once(application):
 def test_failed_restart_reverts_options(application, monkeypatch, kind, back):
     before = application.text("etcd/1")
     restarted = []
-    failure = exit_reason.Failure(kind, "something is wrong")
+    failure = exit_reason.ExitReason(kind, "something is wrong")
     monkeypatch.setattr(exit_reason, "read_last_failure", lambda: failure)
     monkeypatch.setattr(service, "state", lambda: Service.FAILED)
     monkeypatch.setattr(service, "restart", restarted.append)
@@ -403,7 +403,7 @@ def test_failure_with_agreed_options_blocks_no_unit(application, monkeypatch):
             if value == 500:
                 application.run(made)
     monkeypatch.setattr(service, "state", lambda: Service.FAILED)
-    failure = exit_reason.Failure(FailureKind.ADDRESS, TAKEN)
+    failure = exit_reason.ExitReason(FailureKind.ADDRESS, TAKEN)
     monkeypatch.setattr(exit_reason, "read_last_failure", lambda: failure)
     with application.hook("etcd/1") as made:
         config_rollout.revert_if_failed(made, 5.0)
@@ -415,7 +415,7 @@ def test_failure_with_agreed_options_blocks_no_unit(application, monkeypatch):
 def test_etcd_failure_does_not_reject_unchanged_options(application, monkeypatch):
     monkeypatch.setattr(service, "state", lambda: Service.FAILED)
     monkeypatch.setattr(
-        exit_reason, "read_last_failure", lambda: exit_reason.Failure(FailureKind.OTHER, "x")
+        exit_reason, "read_last_failure", lambda: exit_reason.ExitReason(FailureKind.OTHER, "x")
     )
     with application.hook("etcd/1") as made:
         config_rollout.revert_if_failed(made, 5.0)

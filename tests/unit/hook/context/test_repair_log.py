@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from cluster.maintenance.model import Report
+from cluster.maintenance.model import MaintenanceReport
 from cluster.model import repair
 from cluster.model.repair import Repair
 from cluster.model.view import Unit
@@ -76,7 +76,7 @@ def test_malformed_peer_log_is_ignored(node, text: str):
 
 
 def test_nospace_repair_is_recorded_once(node):
-    store.REPORT.write(Report(recoveries=(1234.5,)))
+    store.REPORT.write(MaintenanceReport(recoveries=(1234.5,)))
     repair_log.update(node)
     assert [(r.at, r.kind) for r in repair_log.update(node)] == [(1234, "nospace")]
 

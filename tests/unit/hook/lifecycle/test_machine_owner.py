@@ -35,8 +35,8 @@ if TYPE_CHECKING:
 
 CLAIM, CHECK = machine_owner.claim, machine_owner.check
 """As they are, and not as the other unit tests have them."""
-FIRST = machine_owner.Owner("uuid-1", "first", "etcd", "etcd/0")
-SECOND = machine_owner.Owner("uuid-1", "first", "other", "other/3")
+FIRST = machine_owner.MachineOwner("uuid-1", "first", "etcd", "etcd/0")
+SECOND = machine_owner.MachineOwner("uuid-1", "first", "other", "other/3")
 
 
 class Machine:
@@ -54,10 +54,10 @@ class Machine:
         for folder in (self.agents, self.root, self.etc, self.memory):
             folder.mkdir(parents=True)
 
-    def place(self, who: machine_owner.Owner) -> None:
+    def place(self, who: machine_owner.MachineOwner) -> None:
         (self.agents / who.agent_dir_name / "charm").mkdir(parents=True)
 
-    def take_away(self, who: machine_owner.Owner) -> None:
+    def take_away(self, who: machine_owner.MachineOwner) -> None:
         """Remove a unit as `remove-unit --force` does."""
         (self.agents / who.agent_dir_name / "charm").rmdir()
         (self.agents / who.agent_dir_name).rmdir()
@@ -99,7 +99,7 @@ def new() -> bool:
     return False
 
 
-def refusal(who: machine_owner.Owner, began=new) -> str:
+def refusal(who: machine_owner.MachineOwner, began=new) -> str:
     with pytest.raises(ForeignEtcdError) as caught:
         machine_owner.claim(who, began)
     assert "\n" not in str(caught.value)
@@ -123,7 +123,7 @@ def test_binaries_and_empty_dirs_are_no_etcd(machine: Machine):
 
 
 @pytest.mark.parametrize("second", [SECOND, replace(FIRST, unit="etcd/1")], ids=["other", "same"])
-def test_second_unit_is_rejected(machine: Machine, second: machine_owner.Owner):
+def test_second_unit_is_rejected(machine: Machine, second: machine_owner.MachineOwner):
     machine.place(FIRST)
     machine_owner.claim(FIRST, new)
     machine.place(second)
@@ -205,7 +205,7 @@ def test_same_application_takes_over(machine: Machine):
 @pytest.mark.parametrize(
     "second", [SECOND, replace(FIRST, model_uuid="uuid-2")], ids=["other", "same name"]
 )
-def test_orphaned_data_gets_working_advice(machine: Machine, second: machine_owner.Owner):
+def test_orphaned_data_gets_working_advice(machine: Machine, second: machine_owner.MachineOwner):
     machine_owner.claim(FIRST, new)
     machine.keep("db")
     machine.place(second)  # of the same path, where the units have one name
@@ -376,7 +376,7 @@ def test_removal_retains_data_for_root(machine: Machine, quiet: list[list[str]])
     assert str(kept) in after.unit_status.message
     assert any(str(kept) in line.message for line in context.juju_log)
     assert (kept / "current/etcd/member/snap/db").read_text() == "data"
-    assert machine_owner.Owner(**json.loads((kept / "owner.json").read_text())) == FIRST
+    assert machine_owner.MachineOwner(**json.loads((kept / "owner.json").read_text())) == FIRST
     assert [path.stat().st_mode & 0o777 for path in (kept.parent, kept)] == [0o700, 0o700]
     assert not machine.root.exists()
     assert not machine.record.parent.exists()

@@ -45,22 +45,22 @@ def stopped(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> list[str
     return found
 
 
-def upgraded(phase: upgrade_record.Phase) -> fake_unit.Peers:
+def upgraded(phase: upgrade_record.UpgradePhase) -> fake_unit.Peers:
     return fake_unit.Peers(upgraded=Upgrade(1, OLD, NEW, phase))
 
 
 @pytest.mark.parametrize(
     ("phase", "agreed", "expected"),
     [
-        (upgrade_record.Phase.ROLLING, "3.6.0", "3.6.0"),
-        (upgrade_record.Phase.ROLLING, "", ""),
-        (upgrade_record.Phase.FINISHED, "3.6.0", ""),
+        (upgrade_record.UpgradePhase.ROLLING, "3.6.0", "3.6.0"),
+        (upgrade_record.UpgradePhase.ROLLING, "", ""),
+        (upgrade_record.UpgradePhase.FINISHED, "3.6.0", ""),
     ],
 )
 def test_releases_report_cluster_version(
     tmp_path: pathlib.Path,
     stopped: list[str],
-    phase: upgrade_record.Phase,
+    phase: upgrade_record.UpgradePhase,
     agreed: str,
     expected: str,
 ) -> None:
@@ -71,7 +71,7 @@ def test_releases_report_cluster_version(
     database.write_bytes(b"no database")
     found = installed_releases.observe_releases(node)
     assert (found.active, found.previous, found.data) == (NEW, OLD, expected)
-    assert found.size == (11 if phase is upgrade_record.Phase.ROLLING else 0)
+    assert found.size == (11 if phase is upgrade_record.UpgradePhase.ROLLING else 0)
     assert not stopped
 
 
@@ -113,7 +113,7 @@ def test_rollback_needs_readable_data(
     """Otherwise the member could never start again: no upgrade begins while a member is down."""
     seen = {0: "3.5.0", 1: agreed}  # before it was stopped, and since
     online = types.SimpleNamespace(cluster_version=lambda: seen[min(len(stopped), 1)])
-    node = fake_unit.create(tmp_path, upgraded(upgrade_record.Phase.ROLLING), online=online)
+    node = fake_unit.create(tmp_path, upgraded(upgrade_record.UpgradePhase.ROLLING), online=online)
     monkeypatch.setattr(service, "start", lambda *_, **__: stopped.append("start"))
     monkeypatch.setattr(EtcdConfigurator, "configure", lambda *_, **__: False)
     step = steps.SwitchBack(1, OLD, "etcd was not ready within 60 s")
@@ -124,16 +124,16 @@ def test_rollback_needs_readable_data(
 
 
 def test_previous_release_is_kept_for_a_day(tmp_path: pathlib.Path, stopped: list[str]) -> None:
-    node = fake_unit.create(tmp_path, upgraded(upgrade_record.Phase.ROLLING))
+    node = fake_unit.create(tmp_path, upgraded(upgrade_record.UpgradePhase.ROLLING))
     node.root.path.mkdir()
     taken = node.root.path / installed_releases.SNAPSHOT_NAME
     taken.write_bytes(b"a snapshot")
     link = service.INSTALLED.with_name("etcd.before")
     long_ago = time.time() - 2 * installed_releases.RETENTION
     for phase, age, kept in (
-        (upgrade_record.Phase.ROLLING, long_ago, True),
-        (upgrade_record.Phase.FINISHED, time.time(), True),
-        (upgrade_record.Phase.FINISHED, long_ago, False),
+        (upgrade_record.UpgradePhase.ROLLING, long_ago, True),
+        (upgrade_record.UpgradePhase.FINISHED, time.time(), True),
+        (upgrade_record.UpgradePhase.FINISHED, long_ago, False),
     ):
         os.utime(link, (age, age), follow_symlinks=False)
         installed_releases.clean_up(fake_unit.create(tmp_path, upgraded(phase)))
@@ -164,7 +164,7 @@ def test_killed_dry_run_is_cleaned_up(
     tmp_path: pathlib.Path, stopped: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Two copies of a large database could fill the data disk."""
-    node = fake_unit.create(tmp_path, upgraded(upgrade_record.Phase.CHECKING))
+    node = fake_unit.create(tmp_path, upgraded(upgrade_record.UpgradePhase.CHECKING))
     left = [node.root.path / "rehearsal", node.root.path / "before-upgrade.db.part"]
 
     def killed() -> None:
@@ -184,7 +184,9 @@ def test_killed_dry_run_is_cleaned_up(
     upgrade.dry_run_release(node, record)
     assert node.state.me.upgrade_failure and "0 MiB free" in node.state.me.upgrade_failure.reason
     killed()
-    installed_releases.clean_up(fake_unit.create(tmp_path, upgraded(upgrade_record.Phase.FAILED)))
+    installed_releases.clean_up(
+        fake_unit.create(tmp_path, upgraded(upgrade_record.UpgradePhase.FAILED))
+    )
     assert not any(path.exists() for path in left)
 
 
@@ -197,7 +199,7 @@ def test_old_snapshot_is_deleted_for_space(
     tried: bool,
 ) -> None:
     """Otherwise the snapshot of an interrupted dry run would make the next one fail."""
-    node = fake_unit.create(tmp_path, upgraded(upgrade_record.Phase.CHECKING))
+    node = fake_unit.create(tmp_path, upgraded(upgrade_record.UpgradePhase.CHECKING))
     node.root.path.mkdir()
     taken = node.root.path / installed_releases.SNAPSHOT_NAME
     taken.touch()
@@ -227,7 +229,7 @@ def test_member_change_does_not_fail_release(
     tmp_path: pathlib.Path, stopped: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Copying a large database takes minutes, and the member list can change meanwhile."""
-    node = fake_unit.create(tmp_path, upgraded(upgrade_record.Phase.CHECKING))
+    node = fake_unit.create(tmp_path, upgraded(upgrade_record.UpgradePhase.CHECKING))
     listed = [Member(number, f"etcd-{number}", ()) for number in range(3)]
 
     def take(*_: object) -> object:
@@ -279,7 +281,7 @@ def test_snapshot_of_failed_upgrade_expires(
 ) -> None:
     """After a failed dry run, no machine has a previous release to take the age from."""
     monkeypatch.setattr(service, "INSTALLED", tmp_path / "lib" / "etcd")
-    node = fake_unit.create(tmp_path, upgraded(upgrade_record.Phase.FAILED))
+    node = fake_unit.create(tmp_path, upgraded(upgrade_record.UpgradePhase.FAILED))
     node.root.path.mkdir()
     taken = node.root.path / installed_releases.SNAPSHOT_NAME
     taken.write_bytes(b"a snapshot")
@@ -321,7 +323,7 @@ def test_log_rewrite_waits_for_large_database(
 
     online = types.SimpleNamespace(grant=lambda _: 1, revoke=lambda _: None)
     node = fake_unit.create(tmp_path, online=online)
-    config = etcd_config.Config("etcd-0", tmp_path, (3, 6, 16), (), (), (), ())
+    config = etcd_config.EtcdConfig("etcd-0", tmp_path, (3, 6, 16), (), (), (), ())
     monkeypatch.setattr(EtcdConfigurator, "config_for", lambda *_: config)
     monkeypatch.setattr(EtcdConfigurator, "configure", lambda _: False)
     monkeypatch.setattr(etcd_config, "ensure_config", lambda _: True)

@@ -181,7 +181,7 @@ def test_data_is_not_moved_to_storage_that_is_too_small(
     assert calls == ["stop", "start"]
     monkeypatch.setattr(run.config_rollout, "apply_options", lambda *_, **__: None)
     node, problem = run.configure_etcd(
-        node, run.Certificates(None, CertificateStatus(False), False, 0)
+        node, run.CertificateUpdate(None, CertificateStatus(False), False, 0)
     )
     assert node.move_to is None, "no move, and so no restart, is planned"
     assert str(node.root.path) in problem.message

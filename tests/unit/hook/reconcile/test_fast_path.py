@@ -13,7 +13,7 @@ from ops import testing
 
 import errors
 from backup import archiver_status, keeper_files, keeper_status
-from cluster.maintenance.model import Report
+from cluster.maintenance.model import MaintenanceReport
 from cluster.model.advisory import Advisory, Topic
 from cluster.model.view import Alarm, Etcd, Member, Service
 from etcd.datadir.root import DataRoot
@@ -126,7 +126,7 @@ def test_new_package_needs_reconcile(unit, monkeypatch):
 def test_lagging_archive_needs_reconcile(unit, monkeypatch, tmp_path):
     """Otherwise the status would stay active for up to an hour."""
     now = time.time()
-    behind = archiver_status.Status(at=now, interval=10.0, waiting_since=now - 900)
+    behind = archiver_status.ArchiverStatus(at=now, interval=10.0, waiting_since=now - 900)
     state_files.store(monkeypatch, tmp_path, archiver_status.FILE, behind)
     assert fast_path.status_if_unchanged() == ""
 
@@ -220,7 +220,7 @@ def test_other_event_invalidates_idle_record(unit, monkeypatch):
 
 def test_nospace_repair_needs_reconcile(unit, monkeypatch, tmp_path):
     """The alarm can come and go between two hooks, and the repair must still be recorded."""
-    report = Report(recoveries=(time.time() + 1,))
+    report = MaintenanceReport(recoveries=(time.time() + 1,))
     state_files.store(monkeypatch, tmp_path, maintenance_store.REPORT, report)
     assert fast_path.status_if_unchanged() == ""
 

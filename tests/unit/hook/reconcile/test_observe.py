@@ -19,7 +19,7 @@ from etcd.client import responses
 from etcd.datadir.root import DataRoot
 from etcd.offline import integrity
 from etcd.server import exit_reason, service
-from etcd.server.exit_reason import Failure, FailureKind
+from etcd.server.exit_reason import ExitReason, FailureKind
 from hook.backups.manager import Backups
 from hook.context import local_state
 from hook.reconcile import observe, publish
@@ -108,7 +108,7 @@ def test_clock_jump_does_not_advance_timers(unit, monkeypatch, ahead):
 def test_failed_data_check_is_not_cached(unit, monkeypatch, tmp_path):
     """The data counts as neither intact nor damaged, so it is left alone."""
     monkeypatch.setattr(local_state.DATA_CHECK_FILE, "path", tmp_path / "examined")
-    corrupt = Failure(FailureKind.CORRUPT, "its database is corrupt")
+    corrupt = ExitReason(FailureKind.CORRUPT, "its database is corrupt")
 
     def hindered(*_: object) -> bool:
         raise errors.ToolError("no memory")
@@ -123,7 +123,7 @@ def test_failed_data_check_is_not_cached(unit, monkeypatch, tmp_path):
 
 def test_old_data_check_cache_is_ignored(unit, monkeypatch, tmp_path):
     """An earlier revision may only have lacked the memory to read the data."""
-    corrupt = Failure(FailureKind.CORRUPT, "its database is corrupt")
+    corrupt = ExitReason(FailureKind.CORRUPT, "its database is corrupt")
     monkeypatch.setattr(
         local_state.DATA_CHECK_FILE, "path", tmp_path / local_state.DATA_CHECK_FILE.path.name
     )

@@ -211,7 +211,7 @@ def test_archiver_does_not_resume_from_unsigned_segment(archiving, store):
 def test_oversized_segment_is_ignored(store):
     """It would fill the disk that etcd writes to."""
     name = archive.Segment(7, 1, 5, 1.0, 2.0, "0" * 32).name
-    large = lsjson.Entry(name, 1 << 40, 1.0)
+    large = lsjson.RemoteObject(name, 1 << 40, 1.0)
     store.child = lambda _: store
     store.list = lambda _: (large,)
     assert archive.Archive(store, "here").list_segments() == ()

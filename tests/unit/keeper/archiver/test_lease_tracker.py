@@ -78,6 +78,6 @@ def test_more_leases_than_fit_in_a_header_are_all_recorded(tmp_path):
         tracker.fetch_batch()
     assert tracker.is_full
     for name in ("first", "second"):
-        segment.Writer(tmp_path / name, 7, 1).finish(tracker.move_to(HEADER))
+        segment.SegmentWriter(tmp_path / name, 7, 1).finish(tracker.move_to(HEADER))
         found |= segment.read_header_at(tmp_path / name).leases
     assert {int(lease, 16): ttl for lease, ttl in found.items()} == granted

@@ -162,13 +162,15 @@ def test_segment_header_stays_small_after_outage():
     ],
 )
 def test_status_is_summarised_for_health(status, words):
-    reported = archiver_status.Status(at=100.0, interval=1.0, **status)
+    reported = archiver_status.ArchiverStatus(at=100.0, interval=1.0, **status)
     assert re.search(words, reported.summary(100.0, Status()))
     assert reported.summary(time.time(), Status()) == "" and reported.problem_message(100.0) == ""
 
 
 def test_late_archive_shows_in_juju_status():
-    status = archiver_status.Status(at=1000.0, waiting_since=100.0, error="the store is away")
+    status = archiver_status.ArchiverStatus(
+        at=1000.0, waiting_since=100.0, error="the store is away"
+    )
     assert (
         status.problem_message(1000.0)
         == "The archive of changes is 15 min behind: the store is away"

@@ -62,7 +62,7 @@ def test_pruning_reports_restorable_window(scheduled, monkeypatch, second, days)
     monkeypatch.setattr(processes, "start", lambda *_, **__: started)
     status, now = scheduled.prune(archive_interval=1.0), scheduled.now
     assert round((now - status.window_since) / DAY) == days
-    archived = archiver_status.Status(at=now)
+    archived = archiver_status.ArchiverStatus(at=now)
     assert "without a gap" in archived.summary(now, status)
     page = metrics.render(scheduled.config, status, None, now, archived=archived)
     assert "\netcd_archive_window_seconds " in page

@@ -10,7 +10,7 @@ from backup.catalog.listing import Listing
 from backup.continuity.assessment import Stored, assess
 from backup.keeper_status import Status
 from keeper.backups import policy
-from keeper.backups.policy import Poll, Timers, Verifying, View
+from keeper.backups.policy import BackupView, Poll, Timers, Verifying
 from support import keeper_config, memory_store
 from support.any_record import replace
 
@@ -23,7 +23,7 @@ def decide(age: float, interval: float = 30.0, **changes) -> policy.Step:
     listing = Listing((memory_store.manifest(NOW - age, 5),))
     stored = assess(Stored("here", listing, has_keys=False), config.claimant, 7)
     poll, done = Poll(7, 9, "3.5.16", elected=True), (policy.ListFolder, policy.Supervise)
-    view = View(NOW, config, poll, stored, Status(), done=done)
+    view = BackupView(NOW, config, poll, stored, Status(), done=done)
     return policy.next_step(replace(view, **changes))
 
 

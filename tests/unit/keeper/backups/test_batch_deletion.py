@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 KEYS = Keys().rotated(time.time())
-PIN = pins.Pin("before the upgrade", "etcd/0", 1.0)
+PIN = pins.BackupPin("before the upgrade", "etcd/0", 1.0)
 
 
 def stored(store: memory_store.Store, count: int, keys: Keys | None = KEYS) -> list[str]:

@@ -9,11 +9,11 @@ import pytest
 
 from backup import keeper_files
 from backup.catalog.owner import Heartbeat
-from backup.catalog.pins import Pin
+from backup.catalog.pins import BackupPin
 from backup.catalog.write_access import Claimant
 from backup.continuity.assessment import Stored, assess
 from backup.remote.error_map import Kind, RemoteError
-from backup.remote.settings import Settings
+from backup.remote.settings import RemoteSettings
 from keeper.backups.replicator import Replicator
 from support import memory_store
 from support.any_record import replace
@@ -21,14 +21,14 @@ from support.memory_store import DAY
 from support.scheduled_unit import KEYS, Owner, build_copy_job
 
 OWNER = "here/snapshots/owner.json"
-SHARE = Settings(config="", path="/store")
-BUCKET = Settings(config="[s]\ntype = s3\n", path="s:bucket")
-SFTP = Settings(config="[s]\ntype = sftp\n", path="s:mounted")
+SHARE = RemoteSettings(config="", path="/store")
+BUCKET = RemoteSettings(config="[s]\ntype = s3\n", path="s:bucket")
+SFTP = RemoteSettings(config="[s]\ntype = sftp\n", path="s:mounted")
 
 
-def crypt(password: str) -> Settings:
+def crypt(password: str) -> RemoteSettings:
     wrapper = f"[c]\ntype = crypt\nremote = s:bucket\npassword = {password}\n"
-    return Settings(config=BUCKET.config + wrapper, path="c:")
+    return RemoteSettings(config=BUCKET.config + wrapper, path="c:")
 
 
 class ExpiringStore(memory_store.Store):
@@ -154,7 +154,7 @@ def test_previous_owner_does_not_regain_its_folder_when_the_owner_file_expires(s
 def test_pin_outlives_its_backup_and_keeps_the_copy(site):
     site.configure(retention="last=1")
     pinned = site.wait(0).newest
-    site.catalog.pin(pinned, Pin("audit", "etcd/0", site.now))
+    site.catalog.pin(pinned, BackupPin("audit", "etcd/0", site.now))
     site.store.times[f"here/snapshots/{pinned}.pin.json"] -= DAY  # Objects expire in any order.
     for days in (0, 10, 10, 9.5):
         site.wait(days)
@@ -168,7 +168,7 @@ def test_pin_outlives_its_backup_and_keeps_the_copy(site):
 
 def test_pin_is_renewed_although_the_keeper_restarts_and_writes_fail(site, monkeypatch):
     pinned = site.wait(0).newest
-    site.catalog.pin(pinned, Pin("audit", "etcd/0", site.now))
+    site.catalog.pin(pinned, BackupPin("audit", "etcd/0", site.now))
     name, put = f"here/snapshots/{pinned}.pin.json", ExpiringStore.put_bytes
 
     def reject_pins(store, name, data):

@@ -15,9 +15,9 @@ from backup.continuity import reverted
 from backup.continuity.missing import FolderMemory
 from backup.pitr.archive import Segment
 from backup.remote import error_map
-from backup.remote.settings import Settings
-from backup.standby.mirror import Point
-from backup.standby.survey import Survey
+from backup.remote.settings import RemoteSettings
+from backup.standby.mirror import MirrorPoint
+from backup.standby.survey import PrimarySurvey
 from keeper.backups.archiver_supervisor import ArchiverSupervisor
 from keeper.backups.replicator import Replicator
 from support import keeper_config, memory_store
@@ -80,7 +80,7 @@ def test_pruning_by_another_unit_is_no_loss(unit):
 def test_folder_keeps_its_identity_with_new_credentials(tmp_path):
     def name(endpoint: str, key: str) -> str:
         config = f"[s]\ntype = s3\nendpoint = {endpoint}\nsecret_access_key = {key}\n"
-        return FolderMemory(tmp_path, Settings(config=config, path="s:bucket"), "here").name
+        return FolderMemory(tmp_path, RemoteSettings(config=config, path="s:bucket"), "here").name
 
     assert name("one", "old") == name("one", "new") != name("two", "old")
 
@@ -160,12 +160,12 @@ def test_one_member_that_lost_writes_is_no_revert(monkeypatch, other, behind):
 
 
 def test_standby_reports_both_causes(unit):
-    point, catalog = Point(unit.backups[0]), memory_store.folder(unit.store, KEYS)
-    assert not Survey(catalog.read()).shortfall(point)
+    point, catalog = MirrorPoint(unit.backups[0]), memory_store.folder(unit.store, KEYS)
+    assert not PrimarySurvey(catalog.read()).shortfall(point)
     unit.reach(50)
-    assert "went back in time" in Survey(catalog.read()).shortfall(point)
+    assert "went back in time" in PrimarySurvey(catalog.read()).shortfall(point)
     unit.store.objects.clear()
-    assert "missing" in Survey(catalog.read()).shortfall(point)
+    assert "missing" in PrimarySurvey(catalog.read()).shortfall(point)
 
 
 def test_secondary_remote_records_a_revert_and_notices_an_unmount(unit, monkeypatch, tmp_path):

@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 
 from backup import keeper_files
-from backup.catalog.owner import Heartbeat, Owner
+from backup.catalog.owner import FolderOwner, Heartbeat
 from support import memory_store
 from support.any_record import replace
 from support.scheduled_unit import HOUR, Unit
 from unit.keeper.backups.replicated_remotes import Copied
 
 IDENTITY = {"application": "second", "model": "test", "model_uuid": "0123"}
-PRODUCTION = Owner("etcd", "prod", "7654", "abc", "theirs")
+PRODUCTION = FolderOwner("etcd", "prod", "7654", "abc", "theirs")
 
 
 def deploy(tmp_path, monkeypatch, **changes) -> Unit:
@@ -62,7 +62,7 @@ def test_secondary_folder_is_inherited_only_if_primary_is(
     remotes = Copied(tmp_path, monkeypatch)
     for store in (remotes.second, remotes.first)[: 1 + primary_inherited]:
         memory_store.add(store, 0, 10, cluster_id=0xABC, token="theirs")
-    heir = Owner(**IDENTITY, cluster_id="7", token="t")
+    heir = FolderOwner(**IDENTITY, cluster_id="7", token="t")
     memory_store.folder(remotes.first).write_owner(heir)
     memory_store.folder(remotes.second).write_owner(PRODUCTION)
     remotes.round(restored_from=PRODUCTION.cluster_id, **IDENTITY)

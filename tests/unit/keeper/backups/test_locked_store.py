@@ -65,7 +65,7 @@ def copied(
 def test_locked_pin_does_not_block_copies(store, second, config, tmp_path):
     pinned = memory_store.add(store, 1, 10)
     second.objects.update(store.objects)
-    memory_store.folder(second).pin(pinned.id, pins.Pin("before the upgrade", "etcd/0", 1.0))
+    memory_store.folder(second).pin(pinned.id, pins.BackupPin("before the upgrade", "etcd/0", 1.0))
     second.locked.append("here/")
     new = memory_store.add(store, 0, 100)
     assert copied(store, config, tmp_path)["uncopied"] == 0

@@ -295,7 +295,7 @@ def test_archive_lag_triggers_hook_at_start_and_end(unit):
     """Otherwise `juju status` would change only at the next `update-status`."""
     for behind in (False, True, True, False, False):
         since = unit.now - 900 if behind else 0.0
-        status = archiver_status.Status(at=unit.now, interval=10.0, waiting_since=since)
+        status = archiver_status.ArchiverStatus(at=unit.now, interval=10.0, waiting_since=since)
         (unit.folder / archiver_status.FILE.path.name).write_text(status.to_json())
         unit.advance(1)
     assert len(unit.hooks) == 2

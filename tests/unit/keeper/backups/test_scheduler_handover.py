@@ -69,7 +69,9 @@ def test_successor_closes_a_gap_that_it_finds_in_the_archive(unit, resumed, revi
 def test_archiver_gets_one_extra_backup(unit, request_):
     memory_store.add(unit.store, 0.001, 10)
     unit.reconfigure(archive_interval=10.0, retention="")
-    status = archiver_status.Status(**request_ | {"wanted": unit.now * request_.get("wanted", 0)})
+    status = archiver_status.ArchiverStatus(
+        **request_ | {"wanted": unit.now * request_.get("wanted", 0)}
+    )
     (unit.folder / archiver_status.FILE.path.name).write_text(status.to_json())
     unit.advance(600)
     assert [each.revision for each in unit.backups] == [100, 10]

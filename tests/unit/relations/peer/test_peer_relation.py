@@ -18,7 +18,7 @@ from backup.catalog.signing import Keys
 from cluster import leadership
 from cluster.model import generation, overlap
 from cluster.model.generation import Generation, InitialMember
-from cluster.model.rotation_record import Stage
+from cluster.model.rotation_record import RotationStage
 from cluster.model.view import Ahead, DiskFacts, Failure, Fault, ReleaseOffer, RestartLock, Unit
 from etcd.server import config as etcd_config
 from relations.peer import app_secrets, databags, goal_state, network, schema
@@ -407,18 +407,18 @@ def test_rotation_stage_reaches_every_unit(juju):
         before = peers.ensure_authorities()
         peers.rotate("client")
         (started_rotation,) = peers.rotations()
-        assert (started_rotation.domain, started_rotation.stage) == ("client", Stage.TRUST)
+        assert (started_rotation.domain, started_rotation.stage) == ("client", RotationStage.TRUST)
         assert peers.authorities_fingerprint() != before.fingerprint
     assert juju.out is not None
     with juju.hook(juju.out) as charm:
         peers = Peers(charm)
-        peers.rotate("client", Stage.PRESENT)  # a late request from a previous leader
+        peers.rotate("client", RotationStage.PRESENT)  # a late request from a previous leader
         assert peers.rotations() == (started_rotation,)
-        peers.rotate("client", Stage.TRUST)
+        peers.rotate("client", RotationStage.TRUST)
     with juju.hook(replace(juju.out, leader=False)) as charm:
         peers = Peers(charm)
         (advanced,) = peers.rotations()
-        assert advanced.stage is Stage.MIGRATE_CLIENTS
+        assert advanced.stage is RotationStage.MIGRATE_CLIENTS
         assert peers.authorities().rotations == (advanced,)
 
 

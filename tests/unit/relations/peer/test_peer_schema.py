@@ -13,7 +13,7 @@ from cluster.model.generation import (
     RemoteBackup,
     SourceDetail,
 )
-from cluster.model.takeover_record import Phase, Takeover
+from cluster.model.takeover_record import Takeover, TakeoverPhase
 from cluster.model.view import RestartLock
 from machine.untrusted import InputError
 from relations.peer import schema
@@ -61,7 +61,7 @@ def test_takeover_keeps_its_format(phase: str) -> None:
         sort_keys=True,
     )
     record = schema.decode_generation(stored)
-    assert record.takeover == Takeover(Phase[phase.upper()], 2**64 - 1, "3.5", endpoints)
+    assert record.takeover == Takeover(TakeoverPhase[phase.upper()], 2**64 - 1, "3.5", endpoints)
     written = json.loads(schema.encode_generation(record))
     assert written["takeover"].pop("index") == 0
     assert written == json.loads(stored)
