@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from benchmarks.support.shared_cluster import SharedCluster
 
-_TIME_GOALS = {64: 3.0, 1024: 1.2}  # by database size in MiB
+_TIME_GOALS = {64: 2.0, 1024: 1.2}  # by database size in MiB
 _DOWNTIME_GOAL = 3.0
 _FILE = "/home/ubuntu/manual.db"  # the snapshot on each machine, for a restore by hand
 _CURRENT, _NEW, _OLD = (f"/var/lib/etcd/{name}" for name in ("current/etcd", "manual", "saved"))

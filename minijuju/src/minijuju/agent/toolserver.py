@@ -127,6 +127,7 @@ class ToolServer:
             return body
 
         hook_context, services = found
+        services.log("DEBUG", "jujuc", f'running hook tool "{argv[0]}" for {context}')
         return hooktools.call(hook_context, argv, read, services)
 
     def _execute(self, argv: list[str], context: str) -> tuple[int, str, str]:
