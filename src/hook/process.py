@@ -8,11 +8,13 @@ from __future__ import annotations
 import contextlib
 import gc
 import os
+import time
 from collections.abc import Generator
 
 from machine import hook_lock
 
 _UNOBSERVED = ("-joined", "leader-settings-changed")
+_STARTED = time.monotonic()
 
 
 def prepare() -> None:
@@ -36,6 +38,7 @@ def running_ops() -> Generator[None]:
 
     from machine import files, journal_log
 
+    hook_lock.record_startup(time.monotonic() - _STARTED)
     # Keep the ops state database in memory. The charm stores nothing in it, and on a full disk it
     # would fail every hook.
     name = f"{os.environ['JUJU_UNIT_NAME'].replace('/', '-')}.db"

@@ -42,6 +42,14 @@ DUE = StateFile(
     default="",
     durability=Durability.IN_PLACE,
 )
+KILLED = StateFile(
+    files.MEMORY / "etcd-killed",
+    state_file.FLAG,
+    about="The charm is killing etcd on purpose, so systemd's report of a failure needs no hook.",
+    if_lost="One more hook runs.",
+    default="",
+    durability=Durability.IN_PLACE,
+)
 
 _KILL_SELF = '/usr/bin/python3 -Ic "import os; os.kill(os.getpid(), 9)"'
 """A command that kills its own process, so a shell that runs it with `exec` dies of a signal.
@@ -49,7 +57,8 @@ _KILL_SELF = '/usr/bin/python3 -Ic "import os; os.kill(os.getpid(), 9)"'
 `kill $$` would not work in a unit file, because systemd reads `$$` as `$`.
 """
 _START_ETCD_IF_HOOK_FAILED = (
-    '[ "$$SERVICE_RESULT" != success ] && sleep 60 && '
+    '[ "$$SERVICE_RESULT" != success ] && [ "$$SERVICE_RESULT" != exec-condition ] && '
+    "sleep 60 && "
     "{ systemctl --quiet is-failed etcd.service || "
     "systemctl show --property=InactiveExitTimestampMonotonic etcd.service | "
     "grep -qx InactiveExitTimestampMonotonic=0; } && "
@@ -111,6 +120,17 @@ def clear_requests() -> None:
     _remove(DUE)
 
 
+def expect_kill() -> None:
+    """Keep the next failure of etcd from running a hook. Call this before killing etcd."""
+    with contextlib.suppress(OSError):  # The failure then only costs a hook.
+        KILLED.write("")
+
+
+def expect_no_kill() -> None:
+    """Let every failure of etcd run a hook again, even if etcd exited before it was killed."""
+    _remove(KILLED)
+
+
 def _remove(request: StateFile[str, str]) -> None:
     with contextlib.suppress(OSError):  # A request that stays only costs a hook.
         request.remove()
@@ -130,21 +150,22 @@ def ensure_trigger_units(unit: str, charm_dir: pathlib.Path) -> bool:
     # systemd expands `%` and `$` in a command line.
     quoted = [shlex.quote(word).replace("%", "%%").replace("$", "$$") for word in words]
     run = f"Type=oneshot\nSyslogIdentifier=%N\nExecStart={program} {' '.join(quoted)}\n"
-    # Juju's agent runs the hook itself. `juju-exec` needs to write only to these directories.
-    juju = ["/var/lib/juju", "/var/log/juju"]
+    # Juju's agent runs the hook itself. Only `juju-exec` and the conditions write here.
+    writable = ["/var/lib/juju", "/var/log/juju", str(files.MEMORY)]
     head = "# Written by the charm; changes made here are lost.\n"
     units: dict[str, str] = {}
     units[FAILED_UNIT] = (
-        f"{head}[Unit]\nDescription=Run a hook of {unit} after etcd failed\n\n[Service]\n{run}"
+        f"{head}[Unit]\nDescription=Run a hook of {unit} after etcd failed\n\n[Service]\n"
+        f"ExecCondition=/bin/sh -c '! rm {KILLED} 2>/dev/null'\n{run}"
         f"ExecStopPost=-+/bin/sh -c '{_START_ETCD_IF_HOOK_FAILED}'\nTimeoutStopSec=120\n"
-        f"{sandbox.unit_settings(juju)}"
+        f"{sandbox.unit_settings(writable)}"
     )
     condition = shlex.join(processes.with_clean_environment(["sh", "-c", render_condition()]))
     # If the trigger file is created again while the hook runs, systemd runs another hook.
     units[WAKE_UNIT] = (
         f"{head}[Unit]\nDescription=Run a requested hook of {unit}\nStartLimitIntervalSec=0\n\n"
         f"[Service]\nExecCondition={condition}\n{run}"
-        f"{sandbox.unit_settings([*juju, str(files.MEMORY)])}"
+        f"{sandbox.unit_settings(writable)}"
     )
     units[WAKE_PATH_UNIT] = (
         f"{head}[Unit]\nDescription=Watch for requests to run a hook of {unit}\n\n"

@@ -19,7 +19,7 @@ from etcd.datadir import inspection, stamp
 from etcd.datadir.root import DataRoot
 from etcd.server import config as etcd_config
 from etcd.server import hold
-from machine import files, libraries, processes, state_file, systemd
+from machine import files, juju_exec, libraries, processes, state_file, systemd
 from machine.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -152,6 +152,7 @@ def start(wait: float = 0.0) -> bool:
     until = time.monotonic() + wait
     changed = state() is not Service.RUNNING
     if changed:
+        juju_exec.expect_no_kill()
         _systemctl("reset-failed", UNIT, check=False)
         if not wait:
             _systemctl("start", "--no-block", UNIT)
@@ -176,6 +177,7 @@ def stop(*, last: bool = False) -> bool:
     if changed and last:
         _systemctl("stop", "--no-block", UNIT, check=False)
         if not wait_until(lambda: not systemd.service_pids(UNIT), KILL_GRACE_SECONDS, 0.02):
+            juju_exec.expect_kill()
             _systemctl("kill", "--signal=KILL", UNIT, check=False)
     _systemctl("stop", UNIT, timeout=STOP_SECONDS + 30, check=changed)
     _systemctl("reset-failed", UNIT, check=False)

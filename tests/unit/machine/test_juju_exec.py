@@ -58,3 +58,15 @@ def test_request_waits_for_a_hook_that_may_serve_it(tmp_path, monkeypatch, reque
             juju_exec.clear_requests()
     assert condition.wait(60) == served
     assert not (tmp_path / request_name).exists()
+
+
+@pytest.mark.skipif(not shutil.which("flock"), reason="flock is not installed")
+@pytest.mark.parametrize(("startup", "pause"), [(0.1, 0.5), (1.7, 1.7), (60, 4.0)])
+def test_pause_after_a_hook_follows_its_startup_time(tmp_path, monkeypatch, startup, pause):
+    monkeypatch.setattr(hook_lock, "FILE", tmp_path / "lock")
+    hook_lock.FILE.touch()
+    hook_lock.record_startup(3.0)
+    hook_lock.record_startup(startup)
+    script = f'sleep() {{ echo "$@"; }}; {hook_lock.render_wait()}'
+    slept = subprocess.check_output(["sh", "-c", script], text=True)
+    assert sum(map(float, slept.split())) == pytest.approx(pause)

@@ -516,6 +516,7 @@ def test_unprivileged_trigger_uses_path_unit(commands, monkeypatch):
     ("result", "failed", "begun", "starts"),
     [
         ("success", True, 7, False),
+        ("exec-condition", True, 7, False),
         ("exit-code", False, 7, False),
         ("exit-code", True, 7, True),
         ("exit-code", False, 0, True),  # its disk was mounted too late at boot
