@@ -29,9 +29,9 @@ from backup.catalog.repository import Catalog
 from backup.comparison import BackupComparison
 from cluster.model.view import Member
 from etcd.changelog import last_write
-from etcd.changelog.last_write import LastWrite
 from etcd.client import responses, snapshot_pace
 from etcd.client.api import Client
+from etcd.client.responses import LastWrite
 from etcd.offline import snapshot as etcd_snapshot
 from etcd.storage import bbolt, bbolt_compact
 from etcd.storage.bbolt import FormatError

@@ -158,6 +158,8 @@ METRICS_PATH = "/metrics"
 _RELOAD_TIMEOUT = 120.0  # seconds within which a running keeper reads a new configuration
 
 
+MIRROR_FOLDER = "standby"
+"""The folder in `Config.workdir` that holds a standby's mirror."""
 DEFAULT_MEMORY = 1 << 30
 """The default of `Config.memory`, in bytes."""
 

@@ -15,8 +15,8 @@ from backup import schedule
 from backup.catalog.signing import Keys
 from cluster.analysis import revision_bump
 from cluster.model import versions
-from etcd.changelog.last_write import MAX_KEY_BYTES, LastWrite
 from etcd.client.comparison import HashKV
+from etcd.client.responses import MAX_LAST_KEY_BYTES, LastWrite
 from machine import codec, untrusted
 
 FORMAT = 1
@@ -193,7 +193,7 @@ _MANIFEST = codec.Codec(
         "stored_sha256": _HASH,
         "members": codec.Form(max_length=256, max_items=10_000),
         "damage": codec.Form(sanitize=True, max_length=_MAX_DAMAGE),
-        "key": codec.Form(re.compile("([0-9a-f]{2})+"), max_length=2 * MAX_KEY_BYTES),
+        "key": codec.Form(re.compile("([0-9a-f]{2})+"), max_length=2 * MAX_LAST_KEY_BYTES),
         "taken_at": codec.Form(maximum=MAX_TIMESTAMP),
         "verified_at": codec.Form(maximum=MAX_TIMESTAMP),
         "archive_verified_at": codec.Form(maximum=MAX_TIMESTAMP),

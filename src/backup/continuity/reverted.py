@@ -18,8 +18,8 @@ import errors
 from backup.catalog import write_access
 from backup.pitr.archive import Segment
 from etcd.changelog import last_write
-from etcd.changelog.last_write import LastWrite
 from etcd.client.api import Client
+from etcd.client.responses import LastWrite
 from values import juju_run
 
 if TYPE_CHECKING:

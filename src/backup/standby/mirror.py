@@ -15,6 +15,7 @@ import msgspec
 from msgspec import structs
 
 import errors
+from backup import keeper_files
 from backup.catalog import compression
 from backup.catalog.manifest import Manifest
 from backup.pitr import auth_history, lease_check, rebuild, recovery_points
@@ -27,7 +28,6 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Generator
 
-FOLDER = "standby"
 """The mirror's name in the keeper's working directory."""
 _CLOCK_MARGIN = 600.0  # seconds; a backup and a segment can come from different units
 
@@ -79,7 +79,7 @@ class Mirror:
     """The files `ID.db` and `ID.json` of a backup, and `CLUSTER/NAME.seg` of each segment."""
 
     def __init__(self, workdir: pathlib.Path) -> None:
-        self.path = workdir / FOLDER
+        self.path = workdir / keeper_files.MIRROR_FOLDER
 
     def segments(self) -> list[Segment]:
         """Return the segments of all clusters."""

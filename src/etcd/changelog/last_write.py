@@ -9,30 +9,19 @@ from __future__ import annotations
 
 import collections
 import hashlib
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 import errors
 from etcd import proto
 from etcd.changelog import replay, segment
 from etcd.client import responses
+from etcd.client.responses import LastWrite
 
 if TYPE_CHECKING:
     import pathlib
 
     from etcd.client.api import Client
     from etcd.storage import bbolt
-
-MAX_KEY_BYTES = 1024
-
-
-class LastWrite(NamedTuple):
-    """The key that was written last, in hexadecimal, and a digest of its value and metadata.
-
-    `digest` is "" if the write was a deletion.
-    """
-
-    key: str
-    digest: str
 
 
 def read_snapshot(file: bbolt.File) -> LastWrite | None:
@@ -83,6 +72,6 @@ def _from_row(row: bytes, *, deleted: bool) -> LastWrite | None:
         found = responses.parse_key_value(proto.parse(proto.KeyValue, row))
     except ValueError:  # The checks of the whole file report the damage.
         return None
-    if not 0 < len(found.key) <= MAX_KEY_BYTES:
+    if not 0 < len(found.key) <= responses.MAX_LAST_KEY_BYTES:
         return None
     return LastWrite(found.key.hex(), "" if deleted else digest(found))

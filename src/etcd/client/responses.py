@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
@@ -179,3 +179,17 @@ def parse_key_value(kv: proto.KeyValue) -> KeyValue:
 def defrag_lease(member_id: int) -> int:
     """Return the ID of the lease that exists while a keeper defragments this member."""
     return (member_id ^ int.from_bytes(b"defrag", "big")) >> 1  # Lease IDs have 63 bits.
+
+
+MAX_LAST_KEY_BYTES = 1024
+"""The longest key that a `LastWrite` may name."""
+
+
+class LastWrite(NamedTuple):
+    """The key that was written last, in hexadecimal, and a digest of its value and metadata.
+
+    `digest` is "" if the write was a deletion. See `etcd.changelog.last_write`.
+    """
+
+    key: str
+    digest: str

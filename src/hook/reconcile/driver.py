@@ -20,7 +20,6 @@ from etcd.release import install
 from etcd.server.first_start import StartError
 from hook.context import config_rollout, progress_status, repair_log
 from hook.reconcile import stop_guard
-from hook.restore import prepare, sharing
 from machine import disks, systemd
 
 if TYPE_CHECKING:
@@ -87,6 +86,8 @@ class Reconciler:
         # A record that this hook wrote counts only once Juju has stored it.
         stored = not any(step.ends_hook for step in ended.plan.steps)
         if stored and systemd.service_has_cgroup(peer_transfer.SHARE_UNIT):
+            from hook.restore import sharing  # Only a restore loads this.
+
             sharing.stop_share_if_unused(node)
         if self._start_failure:
             node.schedule_reconcile(SLOW)
@@ -154,7 +155,7 @@ class Reconciler:
             if isinstance(step, _STARTS) and isinstance(error, (StartError, OSError)):
                 self._start_failure = reason
             elif token := loop.bootstrap_token(step):
-                replay = isinstance(error, prepare.ReplayFailedError)
+                replay = isinstance(error, errors.ReplayFailedError)
                 node.state.update_me(failure=Failure(token, reason), replay_failed=replay)
             return reason or type(error).__name__
         if repair := repairs.from_step(view, step):

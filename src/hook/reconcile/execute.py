@@ -5,7 +5,6 @@ from __future__ import annotations
 import functools
 import logging
 import pathlib
-import shutil
 import time
 from typing import TYPE_CHECKING
 
@@ -17,17 +16,12 @@ from etcd.admin import hash_check, peer_links
 from etcd.datadir import inspection
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
-from etcd.release import downgrade
 from etcd.server import config as etcd_config
 from etcd.server import first_start, hold, service
 from etcd.server.config import InitialClusterState
-from hook.backups import archive_tail, initial_members, last_backup
+from hook.backups import initial_members
 from hook.context import config_rollout
-from hook.lifecycle import release_transfer, upgrade
-from hook.reconcile import hung_restarts, join_progress, observe
-from hook.restore import prepare, space_checks
-from hook.standby import orders
-from keeper.standby import primary
+from hook.reconcile import hung_restarts, join_progress
 from machine import files
 from machine.waiting import wait_until
 
@@ -42,7 +36,6 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 PROMOTE_INTERVAL = 0.05  # seconds between attempts to promote a learner
-DOWNGRADE_WAIT = 60.0  # seconds that a hook waits for etcd to downgrade its storage version
 YIELD_WAIT = 2.0  # seconds that a stalled raft leader gets to transfer leadership
 INITIAL_MEMBERS_WAIT = 5.0  # seconds that the Juju leader waits for the other restored members
 START_WAIT = 20  # seconds that a hook waits for a started etcd to become a member
@@ -70,7 +63,7 @@ class Executor:
 
     @functools.singledispatchmethod
     def do(self, step: steps.Step) -> None:
-        """Execute one step, with the handler below whose annotation names the step's type."""
+        """Execute one step, with the handler below that is registered for its type."""
         raise TypeError(f"no handler for {step!r}")
 
     @do.register
@@ -88,42 +81,12 @@ class Executor:
             self._node.peers.set_state("withdrawn", "")
 
     @do.register
-    def _confirm_promotion(self, step: steps.ConfirmPromotion) -> None:
-        orders.give(self._backups, step.promotion, self._node.application)
-        self.do(steps.Commit(step.generation))
-
-    @do.register
     def _record_role(self, step: steps.RecordRole) -> None:
         self._node.peers.set_role_record(step.record)
 
     @do.register
-    def _fence_member(self, step: steps.Fence) -> None:
-        try:
-            primary.write_fence(self._node.root, step.order, self._node.state.me.last_started)
-        finally:
-            service.stop(last=True)
-
-    @do.register
     def _unfence_member(self, step: steps.Unfence) -> None:
         self._node.root.unfence()
-
-    @do.register
-    def _prepare_restored_data(self, step: steps.Prepare) -> None:
-        proposal = step.proposal
-        initial_member = proposal.initial_member(self._node.unit)
-        if initial_member is None:
-            raise errors.DataError(
-                f"{self._node.unit} does not take part in this restore or recovery"
-            )
-        try:
-            if proposal.keep:
-                space_checks.check_retention_dir(self._node, proposal.keep)
-            prepare.prepare(self._node, proposal, initial_member, self._backups)
-        except (errors.EtcdError, OSError):
-            # Delete the partly restored data, because the failure may be due to a full disk.
-            self._node.root.discard_prepared(proposal.token)
-            raise
-        self._node.root.finish_prepare(proposal.token)
 
     @do.register
     def _stage_start(self, step: steps.StageStart) -> None:
@@ -141,14 +104,6 @@ class Executor:
     @do.register
     def _stop_etcd(self, step: steps.Stop) -> None:
         service.stop(last=step.last)
-
-    @do.register
-    def _take_last_backup(self, step: steps.TakeLastBackup) -> None:
-        verify = self._node.settings.recover_total_loss
-        try:
-            last_backup.take(self._backups, step.seconds, verify=verify)
-        finally:
-            self._node.local_state.expire_timer(step.TIMER)
 
     @do.register
     def _move_data_aside(self, step: steps.SetAside) -> None:
@@ -287,8 +242,7 @@ class Executor:
         if self._node.move_to is not None:
             self._move_data(self._node.move_to)
         if step.release:
-            upgrade.prepare_data(self._node, step.release)
-            upgrade.switch_release(step.release)
+            self._do_upgrade_step(step)
         # etcd's check at start-up stalls the other members, so skip it if the data was left alone.
         self._configure(compare=step.hung or moved)
         (service.start if step.release else service.restart)(wait=START_WAIT)
@@ -297,42 +251,13 @@ class Executor:
 
     @do.register
     def _roll_back_release(self, step: steps.SwitchBack) -> None:
-        upgrade.roll_back_release(self._node, step)
+        self._do_upgrade_step(step)
         self._configure()
         service.start(wait=START_WAIT)
 
     @do.register
-    def _switch_release(self, step: steps.Switch) -> None:
-        upgrade.switch_release(step.release)
-
-    @do.register
     def _request_release(self, step: steps.RequestRelease) -> None:
         self._node.state.update_me(requested_release=step.release)
-
-    @do.register
-    def _fetch_release(self, step: steps.FetchRelease) -> None:
-        release_transfer.fetch_release(self._node, step.offers)
-
-    @do.register
-    def _serve_release(self, step: steps.ServeRelease) -> None:
-        release_transfer.serve_release(self._node, step.release)
-
-    @do.register
-    def _stop_serving_release(self, step: steps.StopServingRelease) -> None:
-        release_transfer.stop_serving()
-
-    @do.register
-    def _dry_run_release(self, step: steps.DryRun) -> None:
-        upgrade.dry_run_release(self._node, step.record)
-
-    @do.register
-    def _enable_downgrade(self, step: steps.EnableDowngrade) -> None:
-        downgrade.downgrade_storage(self._node.client, step.version, DOWNGRADE_WAIT)
-
-    @do.register
-    def _cancel_downgrade(self, step: steps.CancelDowngrade) -> None:
-        with self._node.client() as client:
-            downgrade.cancel(client)
 
     @do.register
     def _record_upgrade(self, step: steps.RecordUpgrade) -> None:
@@ -443,21 +368,38 @@ class Executor:
         with self._node.client() as client:
             client.disarm(step.alarm)
 
-    @do.register
-    def _clean_up_after_restore(self, step: steps.Finish) -> None:
-        record = step.generation
-        for kept in self._node.root.list_retained():
-            # Handle only the data that this restore or recovery replaced. Leave alone any data
-            # that was moved aside by an earlier restore, or found on storage attached later.
-            if kept.stamp is None or kept.stamp.token != record.detail.previous_token:
-                continue
-            archive_tail.archive_tail(kept)
-            if record.skip_backup:
-                self._node.root.delete_retained(kept)
-            elif record.keep:
-                self._node.root.move_retained(kept, pathlib.Path(record.keep))
-        shutil.rmtree(self._node.download_dir, ignore_errors=True)
-        observe.FINISHED_FILE.inside(self._node.root.current).write(record.number)
+    # Everyday hooks have none of the following steps, so each subject imports its own code.
+
+    @do.register(steps.Prepare)
+    @do.register(steps.Finish)
+    @do.register(steps.TakeLastBackup)
+    def _do_backup_step(self, step: steps.Step) -> None:
+        from hook.reconcile import backup_steps
+
+        backup_steps.execute(self._node, self._backups, step)
+
+    @do.register(steps.DryRun)
+    @do.register(steps.EnableDowngrade)
+    @do.register(steps.CancelDowngrade)
+    @do.register(steps.Switch)
+    @do.register(steps.FetchRelease)
+    @do.register(steps.ServeRelease)
+    @do.register(steps.StopServingRelease)
+    def _do_upgrade_step(self, step: steps.Step) -> None:
+        from hook.reconcile import upgrade_steps
+
+        upgrade_steps.execute(self._node, step)
+
+    @do.register(steps.ConfirmPromotion)
+    @do.register(steps.Fence)
+    def _do_standby_step(self, step: steps.ConfirmPromotion | steps.Fence) -> None:
+        from hook.standby import orders
+
+        if isinstance(step, steps.Fence):
+            orders.obey(self._node, step)
+        else:
+            orders.give(self._backups, step.promotion, self._node.application)
+            self.do(steps.Commit(step.generation))
 
 
 def _try_promotion(client: Client, peer_url: str) -> bool:

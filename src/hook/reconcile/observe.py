@@ -17,7 +17,6 @@ from cluster.model.view import Disk, Etcd, Fault, Member, Service, View
 from cluster.rules import alarms, bootstrap
 from etcd.admin import peer_links, peer_port
 from etcd.faults import fault_reports
-from etcd.offline import integrity
 from etcd.server import exit_reason, hold, service
 from hook.backups import fencing, initial_members
 from hook.certificates import clock_skew, trust_state
@@ -325,6 +324,7 @@ def _diagnose_failure(node: Node, etcd: Etcd) -> ExitReason | None:
     failure = exit_reason.read_last_failure()
     if failure is None or not failure.blames_data:
         return failure
+    from etcd.offline import integrity  # Only damaged data needs these checks.
 
     listed = None if etcd.members is None else [member.id for member in etcd.members]
     key = f"{failure} {listed} {integrity.data_fingerprint(node.root.etcd_dir)}"

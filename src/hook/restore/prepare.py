@@ -43,10 +43,6 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 
-class ReplayFailedError(errors.EtcdError):
-    """A point in time cannot be prepared, because its archived changes cannot be replayed."""
-
-
 def prepare(
     node: Node, proposal: Generation, initial_member: InitialMember, backups: Backups | None = None
 ) -> None:
@@ -114,7 +110,7 @@ def _open_snapshot(
             space_checks.check_quota(node, snapshot.database_size(path))
         yield path, bump
     except fetch.ReplayError as error:
-        raise ReplayFailedError(str(error)) from error
+        raise errors.ReplayFailedError(str(error)) from error
     except (RemoteError, errors.BackupError) as error:
         raise errors.EtcdError(str(error)) from error
     finally:

@@ -12,11 +12,15 @@ from backup.remote.error_map import RemoteError
 from backup.standby import credentials, documents, follower
 from cluster.modes import promotion
 from errors import BackupError
+from etcd.server import service
+from keeper.standby.primary import write_fence
 from values import juju_run
 
 if TYPE_CHECKING:
     from cluster.model.role_record import Promotion, RoleRecord
+    from cluster.model.steps import Fence
     from hook.backups.manager import Backups
+    from hook.context.unit import Node
 
 log = logging.getLogger(__name__)
 
@@ -63,3 +67,11 @@ def give(backups: Backups, own: Promotion, application: str) -> None:
             f"Not promoted yet: {problem}. Retrying. After five minutes, you can override this: "
             f"see {juju_run.quoted(application, 'promote')}"
         )
+
+
+def obey(node: Node, step: Fence) -> None:
+    """On a replaced primary, fence this unit's data. Stop etcd even if that fails."""
+    try:
+        write_fence(node.root, step.order, node.state.me.last_started)
+    finally:
+        service.stop(last=True)

@@ -38,15 +38,12 @@ def record_export(model: ops.Model, node: Node, folder: str) -> Export:
 
 
 def write_update(model: ops.Model, node: Node, folder: str) -> None:
-    """Write the update on the leader of a primary, and remove it on any other unit.
+    """On the leader of a primary, write the update.
 
     Raises:
         OSError: the file cannot be written.
     """
     file = keeper_files.STANDBY_UPDATE
-    if not (node.peers.is_leader() and node.peers.state().get(EXPORT_KEY)):
-        file.remove()
-        return
     current = record_export(model, node, folder)
     if not current.keys:
         return  # Juju cannot find their secret now.

@@ -5,12 +5,11 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
+from backup import keeper_files
 from backup.standby import credentials
 from backup.standby import status as standby_status
-from backup.standby.mirror import Mirror
 from backup.standby.status import StandbyStatus
-from hook.backups.manager import BackupProblem
-from hook.standby import export, publishing
+from hook.backups.manager import EXPORT_KEY, BackupProblem
 from machine import files
 
 if TYPE_CHECKING:
@@ -18,7 +17,6 @@ if TYPE_CHECKING:
 
     from hook.backups.manager import Backups
     from hook.context.unit import Node, PreparedNode
-    from relations.peer.relation import Peers
 
 READY, WAITING, BLOCKED = "standby", "standby-waiting", "standby-blocked"
 """The reason keys of a standby's status."""
@@ -30,37 +28,21 @@ def configure(model: ops.Model, node: PreparedNode, backups: Backups) -> BackupP
     Raises:
         OSError: a file cannot be written.
     """
-    publishing.write_update(model, node, backups.folder)
+    # An application that is neither a primary nor a standby does not load their code.
+    if node.peers.is_leader() and node.peers.state().get(EXPORT_KEY):
+        from hook.standby import publishing
+
+        publishing.write_update(model, node, backups.folder)
+    else:
+        keeper_files.STANDBY_UPDATE.remove()
     if node.runs("follow_primary"):
-        problem = _follow_primary(model, node, backups)
+        from hook.standby import following
+
+        problem = following.follow_primary(model, node, backups)
         return BackupProblem(f"Standby: {problem}", reason=BLOCKED) if problem else None
     if _serves_restored_cluster(node):
         _remove_standby_files(backups)
     return None
-
-
-def _follow_primary(model: ops.Model, node: PreparedNode, backups: Backups) -> str:
-    """Tell the keeper which primary to follow. Return what blocks the standby, or ""."""
-    if node.ready and not node.root.path.is_dir():
-        node.root.ensure()  # The keeper's sandbox can write there only if it exists at its start.
-    _record_role(node.peers, export.followed_folder(node.peers))
-    try:
-        primary = export.read(model, node).primary
-    except export.ExportError as error:  # The keeper continues with the previous export.
-        return str(error)
-    _record_role(node.peers, primary.folder)
-
-    if export.followed_folder(node.peers):  # No mirror may exist before the role is stored.
-        credentials.FILE.write(primary)
-    elif disks := [unit.name for unit in node.peers.units() if unit.token]:
-        return f"{disks[0]} has the data of a cluster. Remove that unit, or reset {export.OPTION}"
-    return backups.refusal
-
-
-def _record_role(peers: Peers, folder: str) -> None:
-    """On the leader, store the role, unless attached disks give the application its own data."""
-    if folder and peers.is_leader() and not any(unit.token for unit in peers.units()):
-        peers.set_role_record(peers.role_record().follow(folder))
 
 
 def _serves_restored_cluster(node: Node) -> bool:
@@ -78,7 +60,7 @@ def _serves_restored_cluster(node: Node) -> bool:
 def _remove_standby_files(backups: Backups) -> None:
     credentials.FILE.remove()
     standby_status.FILE.remove()
-    files.remove(Mirror(backups.workdir).path)
+    files.remove(backups.workdir / keeper_files.MIRROR_FOLDER)
 
 
 def describe(found: StandbyStatus, now: float = 0.0) -> tuple[str, str]:

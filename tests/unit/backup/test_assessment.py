@@ -14,7 +14,7 @@ from backup.continuity.assessment import Stored, assess
 from backup.pitr import archive
 from backup.pitr.archive import Segment
 from backup.verify import InconclusiveError, Verification
-from etcd.changelog.last_write import LastWrite
+from etcd.client.responses import LastWrite
 from support import memory_store
 from support.any_record import replace
 

@@ -87,7 +87,7 @@ def test_failed_archive_replay_falls_back_to_the_backup(tmp_path, monkeypatch):
     monkeypatch.setattr(rebuild, "rebuild", damaged)
     initial_member = generation.InitialMember("etcd/0", "https://198.18.0.1:2380")
     proposal = Generation(1, "x", generation.Source.BACKUP, (initial_member,), found)
-    with pytest.raises(prepare.ReplayFailedError) as caught:
+    with pytest.raises(errors.ReplayFailedError) as caught:
         prepare.prepare(mine.node, proposal, initial_member, mine)
     peers.published = Unit("etcd/0", failure=Failure("x", str(caught.value)))
     assert RestoreSources(mine)._latest_source(RestoreSources(mine)._assess()).revision == 20, (

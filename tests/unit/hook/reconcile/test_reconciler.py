@@ -20,7 +20,7 @@ from etcd.server.first_start import StartError
 from hook.context import local_state, repair_log
 from hook.reconcile import driver
 from hook.reconcile.driver import Reconciler, RemovalBlockedError
-from hook.restore import prepare, sharing
+from hook.restore import sharing
 from support import fake_unit
 from unit.cluster.views import record
 
@@ -116,13 +116,13 @@ def test_failed_bootstrap_step_is_published(hook, message):
     )
 
 
-@pytest.mark.parametrize("kind", [prepare.ReplayFailedError, errors.DataError])
+@pytest.mark.parametrize("kind", [errors.ReplayFailedError, errors.DataError])
 def test_replay_failure_is_flagged(hook, kind):
     def fail(_: object) -> None:
         raise kind("why")
 
     hook.run(Plan((steps.Adopt(TOKEN),), planner.State.HEALTHY, ""), fail)
-    assert hook.node.peers.published.replay_failed is (kind is prepare.ReplayFailedError)
+    assert hook.node.peers.published.replay_failed is (kind is errors.ReplayFailedError)
 
 
 def test_boundary_callback_runs_before_and_after_each_step(hook, monkeypatch):

@@ -1,0 +1,70 @@
+"""Executes the planner's steps that read or write backups: for a restore, or a removal."""
+
+from __future__ import annotations
+
+import pathlib
+import shutil
+from typing import TYPE_CHECKING
+
+import errors
+from cluster.model import steps
+from hook.backups import archive_tail, last_backup
+from hook.reconcile import observe
+from hook.restore import prepare, space_checks
+
+if TYPE_CHECKING:
+    from hook.backups.manager import Backups
+    from hook.context.unit import Node
+
+
+def execute(node: Node, backups: Backups, step: steps.Step) -> None:
+    """Execute one step."""
+    match step:
+        case steps.Prepare():
+            _prepare_restored_data(node, backups, step)
+        case steps.Finish():
+            _clean_up_after_restore(node, step)
+        case steps.TakeLastBackup():
+            _take_last_backup(node, backups, step)
+        case _:
+            raise TypeError(f"no handler for {step!r}")
+
+
+def _prepare_restored_data(node: Node, backups: Backups, step: steps.Prepare) -> None:
+    proposal = step.proposal
+    initial_member = proposal.initial_member(node.unit)
+    if initial_member is None:
+        raise errors.DataError(f"{node.unit} does not take part in this restore or recovery")
+    try:
+        if proposal.keep:
+            space_checks.check_retention_dir(node, proposal.keep)
+        prepare.prepare(node, proposal, initial_member, backups)
+    except (errors.EtcdError, OSError):
+        # Delete the partly restored data, because the failure may be due to a full disk.
+        node.root.discard_prepared(proposal.token)
+        raise
+    node.root.finish_prepare(proposal.token)
+
+
+def _clean_up_after_restore(node: Node, step: steps.Finish) -> None:
+    record = step.generation
+    for kept in node.root.list_retained():
+        # Handle only the data that this restore or recovery replaced. Leave alone any data
+        # that was moved aside by an earlier restore, or found on storage attached later.
+        if kept.stamp is None or kept.stamp.token != record.detail.previous_token:
+            continue
+        archive_tail.archive_tail(kept)
+        if record.skip_backup:
+            node.root.delete_retained(kept)
+        elif record.keep:
+            node.root.move_retained(kept, pathlib.Path(record.keep))
+    shutil.rmtree(node.download_dir, ignore_errors=True)
+    observe.FINISHED_FILE.inside(node.root.current).write(record.number)
+
+
+def _take_last_backup(node: Node, backups: Backups, step: steps.TakeLastBackup) -> None:
+    verify = node.settings.recover_total_loss
+    try:
+        last_backup.take(backups, step.seconds, verify=verify)
+    finally:
+        node.local_state.expire_timer(step.TIMER)

@@ -1,0 +1,39 @@
+"""On a standby: stores the role, and gives the keeper the primary's export."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from backup.standby import credentials
+from hook.standby import export
+
+if TYPE_CHECKING:
+    import ops
+
+    from hook.backups.manager import Backups
+    from hook.context.unit import PreparedNode
+    from relations.peer.relation import Peers
+
+
+def follow_primary(model: ops.Model, node: PreparedNode, backups: Backups) -> str:
+    """Configure the keeper to follow the primary. Return what blocks the standby, or ""."""
+    if node.ready and not node.root.path.is_dir():
+        node.root.ensure()  # The keeper's sandbox can write there only if it exists at its start.
+    _record_role(node.peers, export.followed_folder(node.peers))
+    try:
+        primary = export.read(model, node).primary
+    except export.ExportError as error:  # The keeper continues with the previous export.
+        return str(error)
+    _record_role(node.peers, primary.folder)
+
+    if export.followed_folder(node.peers):  # No mirror may exist before the role is stored.
+        credentials.FILE.write(primary)
+    elif disks := [unit.name for unit in node.peers.units() if unit.token]:
+        return f"{disks[0]} has the data of a cluster. Remove that unit, or reset {export.OPTION}"
+    return backups.refusal
+
+
+def _record_role(peers: Peers, folder: str) -> None:
+    """On the leader, store the role, unless attached disks give the application its own data."""
+    if folder and peers.is_leader() and not any(unit.token for unit in peers.units()):
+        peers.set_role_record(peers.role_record().follow(folder))
