@@ -156,15 +156,14 @@ def ensure_trigger_units(unit: str, charm_dir: pathlib.Path) -> bool:
     units: dict[str, str] = {}
     units[FAILED_UNIT] = (
         f"{head}[Unit]\nDescription=Run a hook of {unit} after etcd failed\n\n[Service]\n"
-        f"ExecCondition=/bin/sh -c '! rm {KILLED} 2>/dev/null'\n{run}"
+        f"ExecCondition={_shell(f'! rm {KILLED} 2>/dev/null')}\n{run}"
         f"ExecStopPost=-+/bin/sh -c '{_START_ETCD_IF_HOOK_FAILED}'\nTimeoutStopSec=120\n"
         f"{sandbox.unit_settings(writable)}"
     )
-    condition = shlex.join(processes.with_clean_environment(["sh", "-c", render_condition()]))
     # If the trigger file is created again while the hook runs, systemd runs another hook.
     units[WAKE_UNIT] = (
         f"{head}[Unit]\nDescription=Run a requested hook of {unit}\nStartLimitIntervalSec=0\n\n"
-        f"[Service]\nExecCondition={condition}\n{run}"
+        f"[Service]\nExecCondition={_shell(render_condition())}\n{run}"
         f"{sandbox.unit_settings(writable)}"
     )
     units[WAKE_PATH_UNIT] = (
@@ -175,6 +174,11 @@ def ensure_trigger_units(unit: str, charm_dir: pathlib.Path) -> bool:
     if changed:
         systemd.systemctl("restart", WAKE_PATH_UNIT)
     return changed
+
+
+def _shell(script: str) -> str:
+    """Return a command line for a systemd unit that runs `script`, which must have no `$`."""
+    return shlex.join(processes.with_clean_environment(["sh", "-c", script]))
 
 
 def run_hook(

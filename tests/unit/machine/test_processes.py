@@ -216,7 +216,7 @@ def test_systemd_units_clear_their_environment(tmp_path, monkeypatch):
         for command in ran
         if command[0] == "systemd-run"
     ]
-    assert len(starts) == 8 + len(list(removal.cleanup_commands()))
+    assert len(starts) == 9 + len(list(removal.cleanup_commands()))
     for start in starts:
         assert start.startswith(("/usr/bin/env -i ", "/usr/bin/env PATH=")), start
     for name in ("LD_PRELOAD", "LD_LIBRARY_PATH"):
