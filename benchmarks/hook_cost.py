@@ -54,7 +54,8 @@ def _log_calls(calls: list[tuple[str, str, str]]) -> None:
 
 
 def _measure_imports(cluster: Cluster) -> Figure:
-    script = "; ".join(_TIME_IMPORT.format(module=name) for name in ("charm", "ops") * _ROUNDS)
+    modules = ("charm, hook.run", "ops") * _ROUNDS
+    script = "; ".join(_TIME_IMPORT.format(module=name) for name in modules)
     times = [float(line) for line in cluster.juju.exec(script, unit="etcd/0").stdout.split()]
     return Figure(
         "CPU time to import a full reconcile",

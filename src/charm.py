@@ -21,7 +21,7 @@ import ops
 from etcd.datadir import root as data_root
 from etcd.datadir.root import DataRoot
 from etcd.server import service
-from hook import advisories, failures, run, unit_status
+from hook import advisories, failures, unit_status
 from hook.backups.manager import Backups
 from hook.certificates import operator_clients
 from hook.context import config_rollout, deployment
@@ -224,6 +224,8 @@ class EtcdCharm(ops.CharmBase):
 
     def reconcile(self, node: Node, recover: str | None = None) -> None:
         """Run a full reconcile and keep the resulting status. See `hook.run`."""
+        from hook import run  # A quiet `update-status` and most actions do not load this.
+
         self._status = run.run(self, node, recover)
         install.report_version(self.unit)
 

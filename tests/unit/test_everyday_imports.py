@@ -29,9 +29,9 @@ SLOW_PACKAGES = ("charmhelpers", "cryptography", "etcd3", "grpc", "jinja2")
 
 
 def test_charm_loads_no_rare_subject():
-    script = "import charm, sys; print(*sys.modules)"
+    script = "import charm, hook.run, sys; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", script], cwd=SRC, text=True).split()
-    assert "hook.run" in loaded
+    assert "hook.reconcile.execute" in loaded
     assert [name for name in loaded if name.startswith(RARE_SUBJECTS + SLOW_PACKAGES)] == []
 
 

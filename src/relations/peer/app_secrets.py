@@ -16,38 +16,51 @@ AUTHORITIES = "authorities"
 """The label of the secret that holds the cluster's CAs."""
 
 
-def read(charm: ops.CharmBase, label: str) -> dict[str, str] | None:
-    """Return the newest content of a secret, or None if it does not exist.
+class AppSecrets:
+    """The application's secrets during one hook.
 
-    Raises:
-        PeerError: the secret may exist, but Juju cannot provide it now.
+    Each read is two hook tools and a call to the secret backend, so a secret that exists is read
+    once. Like the databags that hold its fingerprint, it then stays the same until the hook ends.
     """
-    try:
+
+    def __init__(self, charm: ops.CharmBase):
+        self._charm = charm
+        self._known: dict[str, tuple[ops.Secret, dict[str, str]]] = {}
+
+    def read(self, label: str) -> dict[str, str] | None:
+        """Return the newest content of a secret, or None if it does not exist.
+
+        Raises:
+            PeerError: the secret may exist, but Juju cannot provide it now.
+        """
+        if label not in self._known:
+            try:
+                with _backend_errors(label):
+                    secret = self._charm.model.get_secret(label=label)
+                    self._known[label] = (secret, secret.get_content(refresh=True))
+            except ops.SecretNotFoundError:
+                return None
+        return dict(self._known[label][1])
+
+    def write(self, label: str, content: dict[str, str]) -> bool:
+        """Create or update a secret, and return whether it changed. Leader only.
+
+        `label` must be unique within the application. Each key of `content` has at least three
+        lower-case letters, digits or dashes.
+
+        Raises:
+            PeerError: Juju cannot read or write the secret now.
+        """
+        stored = self.read(label)
+        if stored == content:
+            return False
         with _backend_errors(label):
-            secret = charm.model.get_secret(label=label)
-            return dict(secret.get_content(refresh=True))
-    except ops.SecretNotFoundError:
-        return None
-
-
-def write(charm: ops.CharmBase, label: str, content: dict[str, str]) -> bool:
-    """Create or update a secret, and return whether it changed. Leader only.
-
-    `label` must be unique within the application. Each key of `content` has at least three
-    lower-case letters, digits or dashes.
-
-    Raises:
-        PeerError: Juju cannot read or write the secret now.
-    """
-    with _backend_errors(label):
-        try:
-            secret = charm.model.get_secret(label=label)
-            if secret.get_content(refresh=True) == content:
-                return False
-        except ops.SecretNotFoundError:
-            charm.app.add_secret(content, label=label)
-            return True
-        secret.set_content(content)
+            if stored is None:
+                secret = self._charm.app.add_secret(content, label=label)
+            else:
+                secret = self._known[label][0]
+                secret.set_content(content)
+        self._known[label] = (secret, dict(content))
         return True
 
 

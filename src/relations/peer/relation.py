@@ -9,7 +9,6 @@ JSON object under the key `extras`. The module `schema` defines the formats.
 
 from __future__ import annotations
 
-import functools
 import json
 import logging
 import re
@@ -73,8 +72,9 @@ class Peers:
         self._bags = Databags(charm, endpoint)
         self._goals: dict[str, str] | None = None
         self._unjoined: dict[str, dict[str, str]] = {}
-        self.secret = functools.partial(app_secrets.read, charm)
-        self.set_secret = functools.partial(app_secrets.write, charm)
+        secrets = app_secrets.AppSecrets(charm)
+        self.secret = secrets.read
+        self.set_secret = secrets.write
         self.tracking_leadership = self._bags.tracking_leadership
 
     @property
