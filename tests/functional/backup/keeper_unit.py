@@ -49,7 +49,7 @@ class Unit:
 
     def change(self, **changes) -> None:
         """Change some fields of the configuration that was written last."""
-        self.write(replace(keeper_files.Config.read(self.folder / "keeper.json"), **changes))
+        self.write(replace(keeper_files.CONFIG.at(self.folder / "keeper.json").load(), **changes))
 
     def list_again(self) -> None:
         """Have the next step list the remote, as a change of the configuration does."""

@@ -62,7 +62,7 @@ class PlanFindings(msgspec.Struct):
 
 
 class Planner:
-    """Decides which keys an undelete restores or skips, and records them in a `UndeletePlan`."""
+    """Decides which keys an undelete restores or skips, and records them in an `UndeletePlan`."""
 
     def __init__(
         self, plan: UndeletePlan, selection: Selection, source: Client, cluster: Client

@@ -32,9 +32,7 @@ if TYPE_CHECKING:
     from etcd.client.api import Client
 
 _MAX_NAMED = 20  # the most restored keys that an `UndeleteOutcome` lists by name
-_MAX_NAMED_SKIPPED = (
-    1000  # the most skipped keys that an `UndeleteOutcome` lists by name, per reason
-)
+_MAX_NAMED_SKIPPED = 1000  # the most skipped keys that it lists by name, per reason
 _ROW_OVERHEAD = 50  # minimum bytes per key in etcd's database, in addition to name and value
 
 
