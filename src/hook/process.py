@@ -14,6 +14,7 @@ from collections.abc import Generator
 from machine import hook_lock
 
 _UNOBSERVED = ("-joined", "leader-settings-changed")
+_OBJECTS_PER_COLLECTION = 50_000  # With Python's default, importing gRPC starts many collections.
 _STARTED = time.monotonic()
 
 
@@ -44,8 +45,10 @@ def running_ops() -> Generator[None]:
     name = f"{os.environ['JUJU_UNIT_NAME'].replace('/', '-')}.db"
     files.keep_in_memory(pathlib.Path(".unit-state.db"), name)
     journal_log.copy_records("hook.reconcile")  # for the `report` action
-    gc.freeze()  # Keep the garbage collector from scanning the imported modules, also at exit.
+    gc.freeze()  # Keep the garbage collector from scanning the imported modules.
+    gc.set_threshold(_OBJECTS_PER_COLLECTION)
     gc.enable()
     yield
+    gc.freeze()  # The same at exit, for the modules that were imported late.
     if os.environ.get("JUJU_DISPATCH_PATH") == "hooks/remove":
         files.remove_from_memory(name)

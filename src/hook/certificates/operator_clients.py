@@ -122,7 +122,8 @@ def certificate_states(
     The state is `believed` (trusted), `revoked`, or `replaced` if its CA has been rotated out.
     With `expired`, those that expired in the last month are included, with their last state.
     """
-    if (authorities := node.peers.authorities()) is None:
+    certificates = issued_certificates(node, expired=expired)
+    if not certificates or (authorities := node.peers.authorities()) is None:
         return []
     revoked = revoked_serials(node)
     ours = inventory.details(authorities.client.copies)
@@ -138,7 +139,7 @@ def certificate_states(
         current = cert.signer in trusted_cas if cert.signer else cert.issued_at >= created
         return "believed" if current or standby else "replaced"
 
-    return [(cert, state(cert)) for cert in issued_certificates(node, expired=expired)]
+    return [(cert, state(cert)) for cert in certificates]
 
 
 def revoke_certificates(node: Node, serial: str, name: str) -> tuple[IssuedCertificate, ...]:

@@ -97,6 +97,7 @@ def encode_generation(record: Generation) -> str:
     return json.dumps(fields, sort_keys=True)
 
 
+@functools.lru_cache(maxsize=8)  # A hook asks for the same few records dozens of times.
 def decode_generation(text: str) -> Generation:
     """Parse a generation (one start of the cluster from some data) from its databag value.
 
