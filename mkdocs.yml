@@ -116,4 +116,5 @@ nav:
       - contributing/backups.md
       - contributing/internals.md
       - contributing/formats.md
+      - contributing/state-files.md
       - contributing/publishing.md

@@ -373,6 +373,28 @@ def lifetime_table() -> Iterator[str]:
     yield table(lifetimes.COLUMNS, lifetimes.ROWS)
 
 
+def state_file_tables() -> Iterator[str]:
+    """Yield a table of the state files in each top folder."""
+    import state_declarations
+
+    rows = collections.defaultdict(list)
+    for name, file in state_declarations.find_all().items():
+        folder = pathlib.Path(*file.path.parts[: 3 if file.path.parts[1] in ("etc", "run") else 4])
+        strict = " If it is only unreadable, that is an error." if file.strict else ""
+        rows[folder].append(
+            (
+                f"`{file.path.relative_to(folder)}`",
+                f"{file.about} Declared as `{name}`.",
+                f"{file.format.name}, {file.mode:o}, {file.durability.value}",
+                file.if_lost + strict,
+            )
+        )
+    columns = ("File", "Contents", "Format, mode, written", "If missing or damaged")
+    for folder in sorted(rows):
+        yield f"## `{folder}/`"
+        yield table(columns, sorted(rows[folder]))
+
+
 PAGES = {
     "actions": actions,
     "modes": modes,
@@ -384,6 +406,7 @@ PAGES = {
     "limits": limit_tables,
     "lifetimes": lifetime_table,
     "../contributing/internals": keeper_tasks,
+    "../contributing/state-files": state_file_tables,
 }
 
 if __name__ == "__main__":

@@ -8,6 +8,7 @@ import re
 
 import markdown
 import pytest
+import state_declarations
 import yaml
 
 from backup.restore import peer_transfer
@@ -27,6 +28,7 @@ assert _spec
 assert _spec.loader
 reference = importlib.util.module_from_spec(_spec)
 _spec.loader.exec_module(reference)
+state_declarations.find_all()  # before fixtures move some of the files
 
 
 @pytest.mark.parametrize("name", reference.PAGES)
