@@ -7,11 +7,10 @@ compete with the restore for Juju's machine lock.
 
 from __future__ import annotations
 
-import time
-
 import errors
 from etcd.server import service
 from hook.lifecycle.admin_command import AdminConfig, RestoreProgress
+from machine.waiting import wait_until
 
 _POLL = 1.0  # seconds
 
@@ -56,10 +55,11 @@ def wait(number: int, timeout: float) -> None:
         NotRestoredError: the restore failed.
         WaitTimeoutError: `timeout` seconds have passed.
     """
-    deadline = time.monotonic() + timeout
-    while not is_confirmed(AdminConfig.read().progress, number) or service.blocks_clients():
-        if time.monotonic() >= deadline:
-            raise WaitTimeoutError(
-                f"the restore is not finished after {timeout:.0f} s. It continues: see juju status"
-            )
-        time.sleep(_POLL)
+
+    def is_finished() -> bool:
+        return is_confirmed(AdminConfig.read().progress, number) and not service.blocks_clients()
+
+    if not wait_until(is_finished, timeout, _POLL):
+        raise WaitTimeoutError(
+            f"the restore is not finished after {timeout:.0f} s. It continues: see juju status"
+        )

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 import errors
 from cluster.access.model import CHARM_PREFIX
 from machine import untrusted
+from machine.waiting import wait_until
 
 if TYPE_CHECKING:
     from etcd.client.api import Client
@@ -45,14 +46,17 @@ def send(client: Client, member_id: int, timeout: float) -> tuple[DefragStage, s
     """
     lease = client.grant(_TTL)
     began = time.monotonic()
+
+    def poll() -> tuple[DefragStage, str] | None:
+        with contextlib.suppress(errors.EtcdError):  # The member is restarting.
+            client.keep_alive(lease)
+            return _read_outcome(client, _key(member_id), time.monotonic() - began)
+        return None
+
     try:
         client.put(_key(member_id), DefragStage.REQUESTED.value, lease)
-        while (waited := time.monotonic() - began) < timeout:
-            time.sleep(_POLL_INTERVAL)
-            with contextlib.suppress(errors.EtcdError):  # The member is restarting.
-                client.keep_alive(lease)
-                if outcome := _read_outcome(client, _key(member_id), waited):
-                    return outcome
+        if outcome := wait_until(poll, timeout, _POLL_INTERVAL):
+            return outcome
         return DefragStage.FAILED, f"its etcd-keeper reported no result within {timeout:.0f} s"
     finally:
         with contextlib.suppress(errors.EtcdError):

@@ -18,6 +18,7 @@ from etcd.client.comparison import compare_revisions
 from etcd.client.transport import Transport, normalize_url, time_left
 from machine import files, untrusted
 from machine.untrusted import InputError
+from machine.waiting import wait_until
 from tls.pem_files import TLSFiles
 
 if TYPE_CHECKING:
@@ -572,16 +573,16 @@ class Client:
             self.transport.send(endpoint, "Maintenance/MoveLeader", request, timeout)
             return True
 
-        moved = _retry_while_unstable(attempt, deadline)
-        while moved:
+        def has_moved() -> bool:
             with contextlib.suppress(errors.EtcdError):
-                if self.leader() == to:
-                    break
-            if time.monotonic() > until:
-                raise errors.NoQuorumError(
-                    f"member {to:x} did not become leader within {deadline:.0f} s"
-                )
-            time.sleep(0.05)
+                return self.leader() == to
+            return False
+
+        moved = _retry_while_unstable(attempt, deadline)
+        if moved and not wait_until(has_moved, until - time.monotonic(), 0.05):
+            raise errors.NoQuorumError(
+                f"member {to:x} did not become leader within {deadline:.0f} s"
+            )
         return moved
 
     def _find_endpoint(self, member_id: int) -> str:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import functools
 import time
 from typing import TYPE_CHECKING
 
 from etcd.admin import peer_port
 from etcd.server import config as etcd_config
+from machine.waiting import wait_until
 from tls.generation_uri import GenerationId
 
 if TYPE_CHECKING:
@@ -28,8 +30,9 @@ def all_started(node: Node, wait: float = 0.0) -> bool:
     tls = etcd_config.tls_files("peer", node.certificates.path("peer").parent)
     until = time.monotonic() + wait
     for initial_member in record.initial_members:
-        while not peer_port.has_started(initial_member.peer_url, wanted, tls):
-            if time.monotonic() >= until:
-                return False
-            time.sleep(_POLL)
+        has_started = functools.partial(
+            peer_port.has_started, initial_member.peer_url, wanted, tls
+        )
+        if not wait_until(has_started, until - time.monotonic(), _POLL):
+            return False
     return True

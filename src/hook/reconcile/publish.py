@@ -14,6 +14,7 @@ from hook.certificates import trust_state
 from hook.context import configurator
 from hook.reconcile import hung_restarts
 from machine import untrusted
+from machine.waiting import wait_until
 
 if TYPE_CHECKING:
     from cluster.model.view import Disk, Etcd, Failure, Releases
@@ -106,13 +107,12 @@ def _is_cut_off(node: Node, etcd: Etcd) -> bool:
     units = {unit.member_id: unit for unit in node.peers.units()}
     moved = {m.id for m in etcd.members if m.id in units and queries.has_moved(m, units[m.id])}
     healthy = {m.id for m in etcd.members if m.healthy} - {etcd.local_id} - moved
-    until = time.monotonic() + (0 if node.state.me.cut_off else DIAL_WAIT)
-    while True:
-        try:
-            missing = healthy - connected.connected_peers(node.local_url, node.current_admin_tls())
-        except OSError as error:
-            log.debug("Cannot determine which peers etcd is connected to: %s", error)
-            return node.state.me.cut_off
-        if not missing or time.monotonic() > until:
-            return bool(missing)
-        time.sleep(0.2)
+
+    def is_connected() -> bool:
+        return healthy <= connected.connected_peers(node.local_url, node.current_admin_tls())
+
+    try:
+        return not wait_until(is_connected, 0 if node.state.me.cut_off else DIAL_WAIT)
+    except OSError as error:
+        log.debug("Cannot determine which peers etcd is connected to: %s", error)
+        return node.state.me.cut_off

@@ -48,7 +48,7 @@ from keeper.archiver.recorder import RecordingUploader
 from keeper.archiver.spool import Spool
 from keeper.archiver.start import MAX_LAG_REVISIONS, ArchivePosition, Base
 from machine import processes, untrusted
-from machine.waiting import Backoff
+from machine.waiting import Backoff, wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -169,12 +169,12 @@ class Archiver:
         Call this from another thread than `run`. Segments that are not uploaded in time stay in
         the spool, from where the keeper uploads them.
         """
+
+        def is_drained() -> bool:
+            return not self._unwritten and bool(self._spool.idle or self._spool.error)
+
         self._stopping.set()
-        deadline = time.monotonic() + _DRAIN
-        while time.monotonic() < deadline:
-            if not self._unwritten and (self._spool.idle or self._spool.error):
-                return
-            time.sleep(_BATCH_DELAY / 2)
+        wait_until(is_drained, _DRAIN, _BATCH_DELAY / 2)
 
     def _choose_start(self) -> int:
         """Wait until the spool has room, and return the revision after which to watch.

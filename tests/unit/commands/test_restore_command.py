@@ -35,7 +35,7 @@ from hook.lifecycle.admin_command import AdminConfig, RestoreProgress
 from hook.reconcile import fast_path
 from hook.restore import prepare, sharing, space_checks
 from hook.restore.space_checks import QuotaError
-from machine import juju_exec
+from machine import juju_exec, waiting
 from support import fake_unit
 from support.any_record import replace
 from support.snapshot_archives import SNAPSHOT, tar
@@ -321,9 +321,7 @@ def test_admin_wait_exit_code_reflects_restore_outcome(
 ):
     charm.progress = RestoreProgress(1, confirmed=True, proposed=2)
     later = [RestoreProgress(2), progress]
-    monkeypatch.setattr(
-        restore_wait.time, "sleep", lambda _: setattr(charm, "progress", later.pop(0))
-    )
+    monkeypatch.setattr(waiting.time, "sleep", lambda _: setattr(charm, "progress", later.pop(0)))
     assert admin("restore latest --wait") == code
     assert not later and progress.reason in capsys.readouterr().err
 

@@ -14,6 +14,7 @@ from backup.admin.operations import Operations
 from backup.admin.undelete import deletion
 from backup.admin.undelete.selection import Selection
 from errors import BackupError
+from machine.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable
@@ -143,16 +144,16 @@ class ClusterHistory:
         Stop waiting if the archive appears to have stalled. Do not wait if it has no segment,
         because it may be turned off.
         """
-        deadline = time.monotonic() + _ARCHIVE_DELAY
+
+        def has_arrived_or_stalled() -> bool:
+            segments = backups.archive().list_segments(self.cluster_id)
+            ended = max((segment.ended for segment in segments), default=0.0)
+            return any(map(is_enough, segments)) or time.time() - ended > _ARCHIVE_DELAY
+
         with progress.phase("Waiting for the archive"), contextlib.suppress(errors.Error):
             # Errors are suppressed here, because the caller reads the archive next and reports any
             # error then.
-            while time.monotonic() < deadline:
-                segments = backups.archive().list_segments(self.cluster_id)
-                ended = max((segment.ended for segment in segments), default=0.0)
-                if any(map(is_enough, segments)) or time.time() - ended > _ARCHIVE_DELAY:
-                    return
-                time.sleep(_POLL_INTERVAL)
+            wait_until(has_arrived_or_stalled, _ARCHIVE_DELAY, _POLL_INTERVAL)
 
     @functools.cached_property
     def cluster_id(self) -> int:
