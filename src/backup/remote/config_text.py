@@ -1,21 +1,33 @@
-"""Correct the slips in an rclone configuration whose meaning is certain, and name the others.
+"""Find the slips in an rclone configuration, and correct them where that is safe.
 
 rclone ignores an option that it does not know, and takes ordinary quotes as part of a value. Both
-end in an error from the store that does not mention the configuration. A line that needs no
-correction stays as it is. No message quotes a value, which may be a secret.
+end in an error from the store that does not mention the configuration.
+
+A configuration with such a slip may also work, and have backups in the place that it really names.
+So it is corrected only if rclone is certain to reject it (`is_unusable`). Otherwise it is used as
+it was typed, and `find_slip` names the slip. No message quotes a value, which may be a secret.
 """
 
 from __future__ import annotations
 
 import difflib
 import re
+from typing import TYPE_CHECKING
 
 import msgspec
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 _SECTION = re.compile(r"\[(.*)\]")
 _OPTION = re.compile(r"(?:export\s+)?([\w-]+)\s*[=:]\s*(.*)")
 _QUOTED = re.compile(r"""(?:"([^"]*)"|'([^']*)'|\u201c([^"]*)\u201d)[,;]?(?:\s+[#;].*)?""")
 _COMMENT = re.compile(r"\s[#;].*")
+_RARE_SYNTAX = re.compile(r'^[ \t]*"|"""|`|%\(', re.MULTILINE)
+"""rclone's own quotes and substitutions, which this module does not interpret."""
+_RCLONE_QUOTES = ("`", '"""')
+_TYPE = re.compile(r"[a-z0-9 ]+")
+_WRAPPERS = ("alias", "cache", "chunker", "compress", "crypt", "hasher")
 _KEYS = ("access_key_id", "secret_access_key")
 _PUBLIC = ("type", "provider", "endpoint", "region", "env_auth")
 """Options whose value has no spaces, so a comment that follows it can safely be removed."""
@@ -41,9 +53,27 @@ class _Option(msgspec.Struct):
     value: str
 
 
+def is_unusable(text: str, remotes: Sequence[str]) -> bool:
+    """Return True only if rclone is certain to reject a remote, whatever the store would accept.
+
+    `remotes` is `RemoteSettings.remote_names`.
+    """
+    lines = (line.strip() for line in text.split("\n"))
+    sections = _read_sections([line for line in lines if not line.startswith("export")])
+    for remote in remotes:
+        if not _is_understood(text, remote):
+            return False
+        values = _values(sections.get(remote, []))
+        if _is_rejected(values):
+            return True
+        if values["type"] not in _WRAPPERS:  # Any other type ignores the option `remote`.
+            return False
+    return False
+
+
 def correct(text: str) -> str:
     """Return a configuration without stray quotes, comments, indents and other tools' names."""
-    lines = [line.strip() for line in text.split("\n")]
+    lines = [line.strip() for line in re.split("[\r\n]", text)]
     for options in _read_sections(lines).values():
         missing = set(_REQUIRED) - _values(options).keys()
         for option in options:
@@ -60,9 +90,23 @@ def correct(text: str) -> str:
     return "\n".join(lines)
 
 
+def find_slip(text: str, remote: str) -> str:
+    """Return what rclone probably reads differently than the operator meant it, or ""."""
+    typed = _read_section(text, remote) or []
+    meant = {option.line: option for option in _read_section(correct(text), remote) or []}
+    where = f"the section [{remote}] of rclone-config"
+    for option in typed:
+        corrected = meant.get(option.line, option)
+        if corrected.name != option.name:
+            return f"{where} has the unknown option {option.name}. Write {corrected.name}"
+        if corrected.value != option.value and not option.value.startswith(_RCLONE_QUOTES):
+            return f"{where} has quotes or a comment in the value of {option.name}. Remove them"
+    return find_problem(text, remote) if _is_understood(text, remote) else ""
+
+
 def find_problem(text: str, remote: str) -> str:
-    """Return why a section of a corrected configuration cannot work, or "" if it may."""
-    options = _read_sections(text.split("\n")).get(remote)
+    """Return a slip in a section that `correct` cannot correct, or ""."""
+    options = _read_section(text, remote)
     if options is None:
         return ""
     values = _values(options)
@@ -79,6 +123,27 @@ def find_problem(text: str, remote: str) -> str:
         if missing in keys and any(map(values.get, keys)):
             return f"{where} has no {missing}. Give both access_key_id and secret_access_key"
     return ""
+
+
+def _is_understood(text: str, remote: str) -> bool:
+    """Return whether rclone reads the section as this module does. `[a.b]` inherits from `[a]`."""
+    return "." not in remote and not _RARE_SYNTAX.search(text)
+
+
+def _is_rejected(values: dict[str, str]) -> bool:
+    """Return whether rclone rejects a remote with these options before it sends any request."""
+    backend = values.get("type", "")
+    if backend == "crypt":
+        return not values.get("password")
+    if backend == "s3":
+        keys = [name for name in _KEYS if values.get(name)]
+        lacks_key = len(keys) == 1 and values.get("env_auth", "") in ("", "false")
+        return lacks_key or _QUOTED.fullmatch(values.get("endpoint", "")) is not None
+    return not _TYPE.fullmatch(backend)
+
+
+def _read_section(text: str, remote: str) -> list[_Option] | None:
+    return _read_sections([line.strip() for line in re.split("[\r\n]", text)]).get(remote)
 
 
 def _read_sections(lines: list[str]) -> dict[str, list[_Option]]:

@@ -277,7 +277,11 @@ class Process:
                 "In rclone-config, define a remote of type `google cloud storage` with a service "
                 "account, and point backup-remote at that remote",
             )
-        return error_map.to_error(self.location, code, stderr, self.settings.config, listed=listed)
+        config = self.settings.config
+        error = error_map.to_error(self.location, code, stderr, config, listed=listed)
+        if slip := self.settings.slip:
+            error.args = (f"{error}. Perhaps that is because {slip}",)
+        return error
 
 
 def _without_stats(lines: list[bytes], on_stats: Callable[[int], object] | None) -> bytes:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import configparser
+import contextlib
+import functools
 import hashlib
 import itertools
 import re
@@ -99,6 +101,12 @@ class RemoteSettings(records.Redacted, frozen=True):
         names = self.remote_names
         options = self._remotes[names[-1]] if names else {}
         return {} if options.get("remote") else options
+
+    @property
+    def slip(self) -> str:
+        """A message about a probable slip in the sections that are in use, or ""."""
+        slips = (config_text.find_slip(self.config, name) for name in self.remote_names)
+        return next(filter(None, slips), "")
 
     @property
     def uses_google_s3(self) -> bool:
@@ -298,18 +306,24 @@ def from_config(
     """Return the settings for any rclone remote.
 
     `path` is the `backup-remote` option, and `config` comes from the `rclone-config` secret.
-    For `environment`, see `variables`. For `bandwidth`, see `RemoteSettings`.
+    For `environment`, see `variables`. For `bandwidth`, see `RemoteSettings`. A configuration that
+    may work is never changed or rejected for a slip (see `config_text`).
 
     Raises:
         RemoteError: of kind CONFIG.
     """
-    config = re.sub(r"\r\n?", "\n", config.removeprefix("\ufeff"))
-    settings = RemoteSettings(
-        config=config_text.correct(config) if len(config) <= _MAX_CONFIG else config,
+    config = config.removeprefix("\ufeff").replace("\r\n", "\n")
+    build = functools.partial(
+        RemoteSettings,
         path=path.strip(),
         bandwidth=bandwidth.strip(),
         environment=variables.parse(environment),
     )
+    with contextlib.suppress(RemoteError):  # A correction may help. If not, it is raised below.
+        as_typed = build(config)
+        if not config_text.is_unusable(config, as_typed.remote_names):
+            return as_typed
+    settings = build(config_text.correct(config) if len(config) <= _MAX_CONFIG else config)
     for name in settings.remote_names:
         if problem := config_text.find_problem(settings.config, name):
             raise RemoteError(error_map.Kind.CONFIG, problem)
