@@ -22,6 +22,7 @@ import errors
 from cluster.analysis import routing
 from machine import files, juju_exec, state_file
 from machine.state_file import StateFile
+from machine.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable
@@ -122,20 +123,18 @@ def _open_request(member: str) -> Generator[IO[str]]:
 
 
 def _await_answer(member: str) -> None:
-    until = time.monotonic() + ANSWER_WAIT
-    while time.monotonic() < until:
-        answer = ANSWER_FILE.read()
-        if answer is None:
-            return  # The load balancer was removed meanwhile.
-        if member in answer.split():
-            time.sleep(routing.DRAIN_DELAY)
-            return
-        time.sleep(_POLL_INTERVAL)
-    log.warning(
-        "%s may still receive connections from the load balancer: the Juju leader did not "
-        "confirm its removal in time",
-        member,
-    )
+    def is_answered() -> bool:
+        answer = ANSWER_FILE.read()  # None if the load balancer was removed meanwhile
+        return answer is None or member in answer.split()
+
+    if not wait_until(is_answered, ANSWER_WAIT, _POLL_INTERVAL):
+        log.warning(
+            "%s may still receive connections from the load balancer: the Juju leader did not "
+            "confirm its removal in time",
+            member,
+        )
+    elif is_balanced():
+        time.sleep(routing.DRAIN_DELAY)
 
 
 def _trigger_hook() -> None:

@@ -13,6 +13,7 @@ from cluster.model import generation
 from cluster.model.view import KnownVoters
 from machine import codec, files, state_file
 from machine.state_file import Durability, StateFile
+from machine.waiting import wait_until
 
 TIMERS_FILE = StateFile(
     files.MEMORY / "since.json",
@@ -193,19 +194,17 @@ class LocalState:
                 `MOUNT_WAIT`.
             errors.UnreadableError: the record of earlier mounts cannot be read now.
         """
-        until = time.monotonic() + (0 if MISSING_MOUNT_FILE.read() == place else MOUNT_WAIT)
-        while not files.is_mount(place):
-            if self._mounted.read() != place:
-                aside = (files.list_directory(place / name, "") for name in ("prepared", "kept"))
-                return place if files.is_folder(place / "current") or any(aside) else None
-            if time.monotonic() >= until:
-                with contextlib.suppress(OSError):
-                    MISSING_MOUNT_FILE.write(place)
-                raise errors.DataError(
-                    f"This unit's storage is not mounted at {place}. Nothing was changed, and "
-                    f"the charm will retry. {advice}"
-                )
-            time.sleep(0.5)
+        if not files.is_mount(place) and self._mounted.read() != place:
+            aside = (files.list_directory(place / name, "") for name in ("prepared", "kept"))
+            return place if files.is_folder(place / "current") or any(aside) else None
+        wait = 0 if MISSING_MOUNT_FILE.read() == place else MOUNT_WAIT
+        if not wait_until(lambda: files.is_mount(place), wait, 0.5):
+            with contextlib.suppress(OSError):
+                MISSING_MOUNT_FILE.write(place)
+            raise errors.DataError(
+                f"This unit's storage is not mounted at {place}. Nothing was changed, and "
+                f"the charm will retry. {advice}"
+            )
         with contextlib.suppress(OSError):
             MISSING_MOUNT_FILE.remove()
             self._mounted.write(place)

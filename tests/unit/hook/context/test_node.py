@@ -85,8 +85,8 @@ def test_only_first_hook_waits_for_storage(tmp_path, monkeypatch):
     monkeypatch.setattr(local_state, "STATE_DIR", tmp_path / "notes")
     monkeypatch.setattr(local_state.MISSING_MOUNT_FILE, "path", tmp_path / "missed")
     slept: list[float] = []
-    monkeypatch.setattr(local_state.time, "sleep", slept.append)
-    monkeypatch.setattr(local_state.time, "monotonic", lambda: 1000.0 + sum(slept))
+    monkeypatch.setattr(time, "sleep", slept.append)
+    monkeypatch.setattr(time, "monotonic", lambda: 1000.0 + sum(slept))
     waited: list[float] = []
     for mounted in (True, False, False, True, False):
         slept.clear()
