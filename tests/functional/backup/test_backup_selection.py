@@ -112,7 +112,7 @@ def test_failing_first_remote_is_not_used(unit, fails):
 
 
 def test_current_remote_is_kept_after_a_failed_check(unit, fails):
-    unit.remote = fails.settings
+    keeper_files.REMOTE.write(fails.settings)
     problem = unit.configure(fails)
     assert problem is not None and problem.message.startswith("Backups are not running: ")
     assert unit.remote == fails.settings
