@@ -25,7 +25,7 @@ _CLIENTS = ("clients-small", "clients-medium", "busy-hour", "defrag", "idle-keep
 PUBLISHED = (
     *_CLIENTS,
     *("many-keys", "usage-undelete", "backup-restore", "verified-backup", "verify"),
-    *("keeper-memory", "remote-traffic", "restore", "restore-s3"),
+    *("keeper-memory", "remote-traffic", "restore", "restore-s3", "hook-cost"),
 )
 """The benchmarks that help to choose or size a cluster. The others only print their figures."""
 _SIZING = (50_000, 500_000, 2_000_000)  # numbers of keys
@@ -107,11 +107,20 @@ timed from when it has its packages until it is a voter. `undelete` uses the clu
 downloads it, restores it with `etcdutl`, starts etcd and hashes its keys. A client makes 20 writes
 a second during each backup of 500,000 keys.
 
+**Hooks.** The import times are medians of 15 alternating runs on a unit. They leave out gRPC,
+`cryptography` and `jinja2`, which a hook loads when it needs them. Hook tools are counted in
+Juju's debug log.
+
 **The keeper's memory** is the private resident memory of the keeper and its children, sampled ten
 times a second. It leaves out the page cache, and a verification's `etcdutl` and temporary etcd. In
 `keeper-memory`, the archive is off and values have 16 bytes.
 """
 _CAUSES = """\
+**A hook's imports** are mostly the reading and running of the charm's 290 everyday modules. No
+module takes more than 2% of the time. Most hook tools are called once for each endpoint or unit.
+`goal-state` is repeated on purpose after each query of etcd's members, and `relation-set` for each
+changed key.
+
 **An idle keeper** mostly pays for TLS. Its checks connect again regularly, to find the faults that
 a new client would meet.
 
@@ -120,7 +129,8 @@ reads no member. A scheduled backup is slower on purpose.
 
 **A small restore** waits for Juju. Six hooks must run one after the other: the action, the
 preparation, one for each other unit's report, the switch to the new data, and the opening to
-clients. A large file is also copied and verified, and each unit checks every page of its copy.
+clients. Each takes about a second of CPU time on each of three units, which share the host's cores
+here. A large file is also copied and verified, and each unit checks every page of its copy.
 
 **The outage of a restore** lasts until the leader has published its confirmation, and the units
 have read it. That is the price of a rollback that loses no write. It also includes an election,
