@@ -33,7 +33,7 @@ EXTERNAL_CALLERS = {
     "get_prefix": "the clients of the tests and benchmarks",
 }
 """Names that are used only from outside the Python code in src/, each with its caller."""
-_REGISTERS = re.compile(r"registry\.|\w+\.register$")  # decorators
+_REGISTERS = re.compile(r"registry\.|\w+\.register\b")  # decorators
 _MAX_STRING_LENGTH = 200  # characters; longer strings are not searched for names
 
 
