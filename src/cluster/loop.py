@@ -287,7 +287,7 @@ def _needs_follow_up(plan: Plan) -> bool:
     return any(not g.confirmed for g in committed)
 
 
-def bootstrap_token(step: steps.Step) -> str:
+def token_being_started(step: steps.Step) -> str:
     """Return the token of the new cluster whose data the step prepares or starts.
 
     Return "" for any other step. If a step with a token fails, the unit publishes the failure, so

@@ -16,11 +16,12 @@
 No client can reach an unconfirmed generation, so a rollback never loses an acknowledged write. A
 confirmed generation is never rolled back. The units' part of step 3 is in `local_member`.
 
-Clients are blocked in one of two ways. A restored member first starts "on hold": it rejects every
-connection to its client port, and can be opened without a restart. The leader confirms as soon as
-the peer ports show that all initial members have reached a quorum. If that takes too long, the
-charm must query etcd to find out why. Each unit then restarts its member so that it accepts only
-the charm's certificates, and later restarts it again to let clients in.
+Until the confirmation, a restored member blocks clients in one of two ways:
+
+- It starts "on hold", and rejects every connection to its client port, even the charm's. The
+  leader learns of the quorum from the peer ports. Opening such a member needs no restart.
+- If no confirmation comes in time, the charm must query etcd to find out why. `end_hold` restarts
+  the member so that it accepts only the charm's certificates. Opening it takes another restart.
 """
 
 from __future__ import annotations

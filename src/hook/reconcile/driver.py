@@ -154,7 +154,7 @@ class Reconciler:
             reason = disks.explain(error)
             if isinstance(step, _STARTS) and isinstance(error, (StartError, OSError)):
                 self._start_failure = reason
-            elif token := loop.bootstrap_token(step):
+            elif token := loop.token_being_started(step):
                 replay = isinstance(error, errors.ReplayFailedError)
                 node.state.update_me(failure=Failure(token, reason), replay_failed=replay)
             return reason or type(error).__name__

@@ -1107,7 +1107,7 @@ class World:
             self.log(f"{machine.name} refused: {error}")
             if machine.current is None:
                 machine.last_started = begun
-            if token := loop.bootstrap_token(step):
+            if token := loop.token_being_started(step):
                 hook.me = replace(hook.me, failure=Failure(token, str(error)))
             return str(error)
         if isinstance(step, steps.Restart):

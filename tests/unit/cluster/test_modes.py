@@ -78,7 +78,7 @@ def test_every_phase_is_declared_and_every_row_is_used():
 
 def test_every_keeper_task_is_declared():
     text = (SOURCE / "keeper/service.py").read_text()
-    assert set(re.findall(r'(?: |Task)\("([a-z-]+)"', text)) == table.TASKS.keys()
+    assert set(re.findall(r'(?: |Task)\(\s*"([a-z-]+)"', text)) == table.TASKS.keys()
 
 
 def test_mixed_histories_pass():
