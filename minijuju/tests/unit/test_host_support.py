@@ -159,9 +159,8 @@ def test_second_image_build_waits_for_the_first(
 def test_image_is_readable_despite_umask(
     monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path
 ) -> None:
-    monkeypatch.setattr(package_sources, "for_image", lambda _: [])
     monkeypatch.setattr(image_builder._Builder, "bootstrap", lambda self: _unpack(self._root))
-    for step in ("install", "fill_repository", "configure"):
+    for step in ("fill_repository", "configure"):
         monkeypatch.setattr(image_builder._Builder, step, lambda _: None)
     before = os.umask(0o077)
     try:
@@ -183,10 +182,10 @@ def test_failed_build_leaves_only_its_log(
     monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path
 ) -> None:
     def full(self: image_builder._Builder) -> None:
-        system.write(self._root, "debootstrap/debootstrap.log", "all that it said\n")
+        _unpack(self._root)
+        self._log.write_text("all that it said\n")
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr(package_sources, "for_image", lambda _: [])
     monkeypatch.setattr(image_builder._Builder, "bootstrap", full)
     with pytest.raises(system.Error, match="No space left on device"):
         recipe = image_recipe.Recipe("debian", "trixie", "amd64")

@@ -30,6 +30,18 @@ The namespace inherits these mounts, and would otherwise keep the disks in use.
 """
 
 
+def isolate(script: str = 'exec "$@"') -> list[str]:
+    """Return a command prefix that runs a command in its own mount and process namespaces.
+
+    Args:
+        script: the shell commands that start the command, which is in `"$@"`.
+    """
+    return [
+        "unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc",
+        "--propagation", "private", "--", "sh", "-ec", f"{UNMOUNT_MACHINES}\n{script}", "sh",
+    ]  # fmt: skip
+
+
 def chroot(
     root: pathlib.Path,
     *,
@@ -49,7 +61,7 @@ def chroot(
         binds: maps paths inside the root to the host's files or directories to mount there.
         cwd: the working directory inside the root.
     """
-    lines = ["set -e", UNMOUNT_MACHINES]
+    lines: list[str] = []
     top = str(root)
     if lower:
         top = f"{root}.view"
@@ -70,10 +82,7 @@ def chroot(
             f"[ -e {target} ] || : > {target}; fi; mount --rbind {source} {target}"
         )
     lines.append(f'exec chroot {quoted} sh -c \'cd "$0" && exec "$@"\' {shlex.quote(cwd)} "$@"')
-    return [
-        "unshare", "--mount", "--pid", "--fork", "--kill-child", "--propagation", "private",
-        "--", "sh", "-c", "\n".join(lines), "sh",
-    ]  # fmt: skip
+    return isolate("\n".join(lines))
 
 
 @dataclasses.dataclass(frozen=True)

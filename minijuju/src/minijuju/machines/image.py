@@ -1,7 +1,7 @@
 """The machine image: a root directory that all machines share. It is built once and cached.
 
-The image is a debootstrap of the host's distribution with systemd. It includes a local apt
-repository, so that machines can install packages without an external network.
+The image is a minimal installation of the host's distribution, with systemd. It includes a local
+apt repository, so that machines can install packages without an external network.
 
 From a shell, run `python -m minijuju.machines.image` with `ensure`, `path`, or `run [--bind
 HOST:INSIDE] -- COMMAND`.
@@ -121,6 +121,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except system.Error as error:
         print(f"ERROR {error}", file=sys.stderr)
         return 1
+    except KeyboardInterrupt:
+        print("ERROR Interrupted. No partial image was kept.", file=sys.stderr)
+        return 130
 
 
 if __name__ == "__main__":

@@ -28,6 +28,7 @@ REPOSITORY = "/usr/share/minijuju/repository"
 """The path of the local apt repository in a machine."""
 Progress = Callable[[str], None]
 _BASE_PACKAGES = (
+    "adduser",
     "ca-certificates",
     "curl",
     "dbus",
@@ -90,13 +91,11 @@ path-exclude=/usr/share/locale/*
 path-include=/usr/share/locale/locale.alias
 """
 _PHASES = (
-    ("I: Configuring the base system", "configuring the system"),
-    ("I: Unpacking the base system", "unpacking the system"),
-    ("I: Configuring required packages", "configuring the core packages"),
-    ("I: Extracting ", "unpacking the core packages"),
-    ("I: Retrieving ", "downloading packages"),
+    ("I: installing remaining packages", "installing the system"),
+    ("I: extracting archives", "installing the core packages"),
+    ("I: running apt-get update", "downloading packages"),
 )
-"""The debootstrap output that starts each phase, and our progress message. Last phase first."""
+"""The mmdebstrap output that starts each phase, and our progress message. Last phase first."""
 _NETWORK_UNIT = """\
 [Unit]
 Description=Addresses of this machine
@@ -152,13 +151,9 @@ def build(recipe: image_recipe.Recipe, target: pathlib.Path, progress: Progress)
     before = os.umask(0o022)
     try:
         progress(
-            f"Building the machine image ({recipe.distribution} {recipe.suite}); this takes a few "
-            "minutes"
+            f"Building the machine image ({recipe.distribution} {recipe.suite}; first run only)"
         )
         builder.bootstrap()
-        if recipe.packages:
-            progress(f"Installing {' '.join(recipe.packages)} in the image")
-        builder.install()
         if recipe.repository:
             progress(
                 f"Downloading packages for the image's repository: {' '.join(recipe.repository)}"
@@ -168,11 +163,6 @@ def build(recipe: image_recipe.Recipe, target: pathlib.Path, progress: Progress)
         (part / "recipe.json").write_text(json.dumps(dataclasses.asdict(recipe), indent=2) + "\n")
         part.rename(target)
     except (system.CommandError, subprocess.SubprocessError, OSError) as error:
-        inner = part / "root/debootstrap/debootstrap.log"
-        details = inner.read_bytes() if inner.exists() else b""
-        shutil.rmtree(part, ignore_errors=True)  # This also frees space for the log.
-        with log.open("ab") as file:
-            file.write(details)
         raise system.Error(
             f"The machine image could not be built (log: {log}): {error}"
         ) from error
@@ -184,7 +174,7 @@ def build(recipe: image_recipe.Recipe, target: pathlib.Path, progress: Progress)
 
 @contextlib.contextmanager
 def _report_phases(log: pathlib.Path, progress: Progress) -> Generator[None]:
-    """Watch debootstrap's log, and report each new phase through `progress`."""
+    """Watch mmdebstrap's log, and report each new phase through `progress`."""
     ended = threading.Event()
 
     def watch() -> None:
@@ -219,28 +209,29 @@ class _Builder:
         self._progress = progress
         self._root = root
         self._log = log
-        self._sources = package_sources.for_image(recipe)
 
     def bootstrap(self) -> None:
-        """Install the distribution's base system and our base packages."""
+        """Install the distribution's base system, our base packages and the project's packages."""
+        recipe = self._recipe
         system.write(self._root, "etc/dpkg/dpkg.cfg.d/minijuju", _DPKG_CONFIGURATION)
-        release = self._recipe
-        options = ["--variant=minbase", f"--arch={release.architecture}"]
-        options.append(f"--components={','.join(package_sources.components(release))}")
-        options.append(f"--include={','.join(_BASE_PACKAGES)}")
-        env = package_sources.proxies()
-        command = ["debootstrap", *options, release.suite, str(self._root), self._sources[0].uri]
-        private = ["unshare", "--mount", "--fork", "--kill-child", "--propagation", "private"]
-        shell = ["sh", "-c", f'{build_root.UNMOUNT_MACHINES}\nexec "$@"', "sh"]
+        package_sources.copy_settings(self._root)  # mmdebstrap's apt reads them from there.
+        command = [
+            "mmdebstrap",
+            "--verbose",
+            "--mode=root",
+            "--variant=minbase",
+            f"--architectures={recipe.architecture}",
+            f"--keyring=/usr/share/keyrings/{recipe.distribution}-archive-keyring.gpg",
+            f"--include={','.join([*_BASE_PACKAGES, *recipe.packages])}",
+            "--skip=check/empty",
+            "--skip=cleanup/apt",  # `fill_repository` needs apt's indexes.
+            recipe.suite,
+            str(self._root),
+            *package_sources.list_lines(recipe),
+        ]
+        # The namespaces take mmdebstrap's mounts and processes with them, however it ends.
         with _report_phases(self._log, self._progress):
-            system.run(*private, "--", *shell, *command, timeout=1800, env=env, log=self._log)
-
-    def install(self) -> None:
-        """Install the project's packages from the host's mirror."""
-        package_sources.connect(self._root, self._recipe)
-        self._in_image("apt-get", "update", "-q")
-        if self._recipe.packages:
-            self._in_image("apt-get", "install", "-yq", *self._recipe.packages)
+            system.run(*build_root.isolate(), *command, timeout=1800, log=self._log)
 
     def fill_repository(self) -> None:
         """Fill the image's local apt repository with the packages that the recipe lists for it.

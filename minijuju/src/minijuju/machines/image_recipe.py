@@ -25,7 +25,7 @@ try:
 except ModuleNotFoundError:  # Python 3.10
     import tomli as tomllib  # pyright: ignore[reportMissingImports]
 
-SCHEMA = 3
+SCHEMA = 4
 """Part of every recipe's digest. Increment it when the builder changes, to force a rebuild."""
 DEBIAN_SUITE = "trixie"
 DEFAULT_REPOSITORY = (

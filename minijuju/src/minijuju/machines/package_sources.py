@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 import pathlib
-import shlex
 import shutil
 
 from minijuju.machines import image_recipe, system
@@ -24,13 +23,23 @@ _CONNECTION = ("etc/apt/sources.list.d/build.list", "etc/apt/apt.conf.d/99build"
 
 
 def connect(root: pathlib.Path, recipe: image_recipe.Recipe) -> None:
-    """Prepare a root directory for apt: copy in the host's mirrors and name servers.
+    """Prepare a root directory for apt: give it the host's mirrors and settings."""
+    copy_settings(root)
+    system.write(root, _CONNECTION[0], "\n".join(list_lines(recipe)) + "\n")
+    system.write(root, "etc/apt/sources.list", "")
+
+
+def list_lines(recipe: image_recipe.Recipe) -> list[str]:
+    """Return an image's sources as the lines of a `sources.list`."""
+    return [f"deb {source.uri} {source.suite} {source.component}" for source in for_image(recipe)]
+
+
+def copy_settings(root: pathlib.Path) -> None:
+    """Copy the host's name servers and apt's download settings into a root directory.
 
     Also prevent packages from starting services when they are installed.
     """
-    lines = [f"deb {source.uri} {source.suite} {source.component}" for source in for_image(recipe)]
     configuration, files = _apt_transport()
-    system.write(root, _CONNECTION[0], "\n".join(lines) + "\n")
     system.write(root, _CONNECTION[1], configuration)
     system.write(root, "etc/apt/apt.conf.d/90minijuju", _APT_CONFIGURATION)
     system.write(root, _CONNECTION[2], "#!/bin/sh\nexit 101\n", 0o755)
@@ -39,13 +48,12 @@ def connect(root: pathlib.Path, recipe: image_recipe.Recipe) -> None:
         if not inside.exists():
             inside.parent.mkdir(parents=True, exist_ok=True)
             shutil.copy2(file, inside)
-    (root / "etc/apt/sources.list").write_text("")
     (root / "etc/resolv.conf").unlink(missing_ok=True)
     shutil.copyfile("/etc/resolv.conf", root / "etc/resolv.conf")
 
 
 def disconnect(root: pathlib.Path) -> None:
-    """Undo `connect`, and delete apt's indexes, downloads and logs."""
+    """Undo `connect` or `copy_settings`, and delete apt's indexes, downloads and logs."""
     _, files = _apt_transport()
     for name in _CONNECTION:
         (root / name).unlink(missing_ok=True)
@@ -78,17 +86,6 @@ def for_image(recipe: image_recipe.Recipe) -> list[Source]:
             f"Cannot find a package mirror: apt has no source for {host or 'this release'}."
         )
     return found
-
-
-def proxies() -> dict[str, str]:
-    """Return the proxies of the host's apt as environment variables for debootstrap."""
-    env: dict[str, str] = {}
-    for scheme in ("http", "https"):
-        shell = system.run("apt-config", "shell", "PROXY", f"Acquire::{scheme}::Proxy")
-        value = shlex.split(shell.strip().removeprefix("PROXY=") or "''")[0]
-        if value and value != "DIRECT":
-            env[f"{scheme}_proxy"] = value
-    return env
 
 
 def components(recipe: image_recipe.Recipe) -> list[str]:

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 TOOLS = {
     "systemd-nspawn": "systemd-container",
-    "debootstrap": "debootstrap",
+    "mmdebstrap": "mmdebstrap",
     "nft": "nftables",
     "ip": "iproute2",
     "bridge": "iproute2",
