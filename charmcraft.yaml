@@ -22,6 +22,7 @@ parts:
       # packages with native code, so that the build needs no C or Rust compiler.
       - PIP_NO_BINARY: ":none:"
       - PIP_ONLY_BINARY: "cffi,cryptography,google-crc32c,grpcio,markupsafe,msgspec,protobuf,pyyaml"
+      - PIP_COMPILE: "false" # override-build compiles only the modules that the charm keeps
     # Copy only the inputs of the build. The default copies the whole checkout, and fails on the
     # sockets that the tests and the demo leave in build/.
     override-pull: |
@@ -36,9 +37,6 @@ parts:
       printf '%s\n' 'home = /usr/bin' 'include-system-site-packages = false' >"$CRAFT_PART_INSTALL/venv/pyvenv.cfg"
       cp --archive LICENSE icon.svg "$CRAFT_PART_INSTALL/"
 
-      # Build the etcd releases that requirements/etcd/ pins, and add them to the charm.
-      python3 scripts/releases.py copy "$CRAFT_PART_INSTALL/releases" "$CRAFT_ARCH_BUILD_FOR"
-
       # Every unit downloads the charm, so remove unused packages, tests, C sources and type stubs.
       site=$(echo "$CRAFT_PART_INSTALL"/venv/lib/python3.*/site-packages)
       rm -rf "$site"/{charmhelpers/contrib,netaddr,pbr,pkg_resources}*
@@ -46,14 +44,18 @@ parts:
       find "$site" -depth \( -name '*.exe' -o -name '*.pyi' -o -name '*.c' -o -name '*.h' -o -name '*.pxd' -o -name '*.pyx' \) -delete
       find "$CRAFT_PART_INSTALL" -path "$CRAFT_PART_INSTALL/venv" -prune -o -name __pycache__ -prune -exec rm -rf {} +
 
-      # List what remains in a software bill of materials.
-      python3 scripts/sbom.py "$CRAFT_PART_INSTALL" "$CRAFT_ARCH_BUILD_FOR"
-
       # Compile the Python modules, so that hooks start sooner. Juju changes modification times when
       # it unpacks a charm, which invalidates ordinary bytecode, so use hash-based bytecode. Python
       # checks the hashes only for src/, which an operator may edit while debugging.
       python3 -m compileall -q --invalidation-mode checked-hash "$CRAFT_PART_INSTALL/src"
       python3 -m compileall -q -f --invalidation-mode unchecked-hash "$site" || true
+
+      # Build the etcd releases that requirements/etcd/ pins, and add them to the charm. This comes
+      # late, because it waits if another process is already building them.
+      python3 scripts/releases.py copy "$CRAFT_PART_INSTALL/releases" "$CRAFT_ARCH_BUILD_FOR"
+
+      # List the charm's contents in a software bill of materials.
+      python3 scripts/sbom.py "$CRAFT_PART_INSTALL" "$CRAFT_ARCH_BUILD_FOR"
 
       # Some of the charm's processes do not run as root. Let them read every file, even if the
       # checkout was made with a strict umask.

@@ -1,4 +1,7 @@
-"""The demo: deploy three units of etcd on this machine, and use them step by step."""
+"""The demo: deploy three units of etcd on this machine, and use them step by step.
+
+This starts before .venv exists, so it imports only the standard library.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,6 @@ import contextlib
 import fcntl
 import json
 import os
-import pathlib
 import shlex
 import shutil
 import signal
@@ -15,15 +17,24 @@ import subprocess
 import sys
 import tarfile
 import time
-from collections.abc import Callable, Iterator
 from typing import Any
 
-ROOT = pathlib.Path(__file__).resolve().parents[1]
-DEMO = ROOT / "build" / "demo"
-HOME = DEMO / "home"
-LOG = DEMO / "demo.log"
-JUJU = DEMO / "bin" / "juju"
-CLIENT = DEMO / "client"
+from runner import (
+    CLIENT,
+    DEMO,
+    HOME,
+    JUJU,
+    LOG,
+    ROOT,
+    TRANSCRIPT,
+    Demo,
+    DemoError,
+    Units,
+    wait_for,
+)
+
+PYTHON = str(ROOT / ".venv/bin/python")
+TEST_CHARMS = "tests/support/charms"
 MODEL = "demo"
 UNITS = 3
 HEALTHY = f"Healthy with {UNITS} known peers"
@@ -34,191 +45,75 @@ MINIJUJU_HOME={home} JUJU_MODEL={model} exec {minijuju} "$@"
 """
 HEALTHY_SECONDS = 600
 RESTORE_SECONDS = 600
-QUIET_SECONDS = 10
-"""Seconds without output after which the demo reports that it is still waiting."""
-
-
-class DemoError(Exception):
-    """A step failed. The message says why."""
-
-
-class Demo:
-    """One run of the demo, with numbered steps and a log of every command."""
-
-    def __init__(self) -> None:
-        self.begun = time.monotonic()
-        self.step = "getting ready"
-        self._count = 0
-
-    def tell(self, text: str) -> None:
-        """Print a message with the elapsed time, and log it."""
-        line = f"[{time.monotonic() - self.begun:4.0f} s] {text}"
-        print(line, flush=True)
-        self.note(line)
-
-    def note(self, text: str) -> None:
-        """Write to the log only."""
-        with LOG.open("a") as log:
-            log.write(text.rstrip("\n") + "\n")
-
-    @contextlib.contextmanager
-    def doing(self, text: str) -> Iterator[None]:
-        """Announce a numbered step, which the block then performs."""
-        self._count += 1
-        self.step = text
-        self.tell(f"{self._count:2}. {text}")
-        yield
-
-    def shell(self, *argv: str, timeout: float = 60, cwd: pathlib.Path = ROOT) -> str:
-        """Run a command on this machine, and return its stdout.
-
-        Raises:
-            DemoError: the command failed or timed out.
-        """
-        shown = shlex.join(argv)
-        self.note(f"$ {shown}")
-        env = {**os.environ, "PATH": f"{JUJU.parent}:{os.environ['PATH']}"}
-        try:
-            done = subprocess.run(
-                argv, cwd=cwd, env=env, timeout=timeout, capture_output=True, text=True,
-                check=False, stdin=subprocess.DEVNULL,
-            )  # fmt: skip
-        except subprocess.TimeoutExpired:
-            raise DemoError(f"`{shown}` timed out after {timeout:g} s") from None
-        self.note(done.stdout + done.stderr)
-        if done.returncode:
-            lines = (done.stderr or done.stdout).strip().splitlines()
-            raise DemoError(f"`{shown}` failed: {lines[-1] if lines else done.returncode}")
-        return done.stdout
-
-    def stream(self, *argv: str, timeout: float = 1800) -> str:
-        """Run a command whose standard error is its progress; return its standard output."""
-        self.note(f"$ {shlex.join(argv)}")
-        process = subprocess.Popen(
-            argv, cwd=ROOT, text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-            stdin=subprocess.DEVNULL,
-        )  # fmt: skip
-        assert process.stdout is not None
-        assert process.stderr is not None
-        last = ""
-        deadline = time.monotonic() + timeout
-        for line in process.stderr:
-            last = line.strip() or last
-            self.tell(f"    {line.rstrip()}")
-            if time.monotonic() > deadline:
-                process.kill()
-                raise DemoError(f"`{shlex.join(argv)}` timed out after {timeout:g} s")
-        output = process.stdout.read()
-        if process.wait(timeout=60):
-            raise DemoError(last.removeprefix("ERROR "))
-        return output
-
-    def juju(self, *argv: str, timeout: float = 120) -> str:
-        """Run a `juju` command against the demo's controller."""
-        return self.shell(str(JUJU), *argv, timeout=timeout)
-
-    def status(self) -> dict[str, Any]:
-        """Return the parsed output of `juju status`."""
-        return json.loads(self.juju("status", "--format", "json"))
-
-    def units(self) -> dict[str, Any]:
-        """Return the status of each etcd unit."""
-        return self.status()["applications"].get("etcd", {}).get("units", {})
-
-    def action(self, unit: str, name: str, *params: str) -> dict[str, Any]:
-        """Run an action and return its results.
-
-        Raises:
-            DemoError: it did not complete.
-        """
-        words = ["run", "--format", "json", "--wait", "5m", unit, name, *params]
-        answer = json.loads(self.juju(*words, timeout=330) or "{}")
-        task = next(iter(answer.values()), {})
-        if task.get("status") != "completed":
-            raise DemoError(f"action {name} on {unit}: {task.get('message') or 'no result'}")
-        return task.get("results", {})
-
-    def etcdctl(self, *argv: str) -> str:
-        """Run etcdctl on this machine, using only the issued credentials."""
-        binary = str(ROOT / "build/etcd-bundled/etcdctl")
-        words = [binary, "--dial-timeout=5s", "--command-timeout=10s", *argv]
-        return self.shell("bash", "-c", '. ./env && exec "$0" "$@"', *words, cwd=CLIENT)
-
-    def until(self, wanted: Callable[[], bool], seconds: float, what: str) -> None:
-        """Wait until `wanted()` is true, and print each change of a unit's status meanwhile.
-
-        Raises:
-            DemoError: the wait timed out, or a unit is in error.
-        """
-        deadline = time.monotonic() + seconds
-        seen: dict[str, str] = {}
-        last_output = time.monotonic()
-        while True:
-            busy: list[str] = []
-            for name, unit in sorted(self.units().items()):
-                workload, agent = unit["workload-status"], unit["juju-status"]
-                now = f"{workload['current']}: {workload.get('message', '')}".rstrip(": ")
-                if seen.get(name) != now:
-                    self.tell(f"    {name} {now}")
-                    seen[name] = now
-                    last_output = time.monotonic()
-                if workload["current"] == "error":
-                    raise DemoError(f"{name}: {workload.get('message')}")
-                if agent["current"] == "executing":
-                    busy.append(f"{name} {agent.get('message', '')}")
-            if time.monotonic() - last_output > QUIET_SECONDS:
-                self.tell(f"    still waiting: {', '.join(busy) or 'no hook is running'}")
-                last_output = time.monotonic()
-            if wanted():
-                return
-            if time.monotonic() > deadline:
-                states = "; ".join(f"{name} {state}" for name, state in sorted(seen.items()))
-                raise DemoError(f"Timed out after {seconds:g} s waiting for {what} ({states})")
-            time.sleep(1)
-
-    def healthy(self) -> bool:
-        """Return whether every unit is idle and reports a healthy cluster."""
-        units = self.units().values()
-        return len(units) == UNITS and all(
-            unit["workload-status"]["current"] == "active"
-            and unit["workload-status"].get("message", "").partition(";")[0] == HEALTHY
-            and unit["juju-status"]["current"] == "idle"
-            for unit in units
-        )
+APP_KEYS = {"/app/colour": "blue", "/app/replicas": "3"}
 
 
 def up(demo: Demo) -> None:
     """Run all steps of the demo."""
-    if HOME.exists():
-        with demo.doing("Removing the previous demo"):
-            take_down(demo)
-    with demo.doing("Packing the charm with charmcraft (skipped if nothing changed)"):
-        charm = demo.stream(sys.executable, "scripts/pack.py", "--demo").strip()
-        folder = DEMO / "charms"
-        folder.mkdir(exist_ok=True)
-        easyrsa = demo.shell(
-            sys.executable,
-            "tests/support/charms/pack.py",
-            "tests/support/charms/easyrsa",
-            str(folder),
-        ).strip()
+    charm = prepare(demo)
     with demo.doing(f"Deploying etcd with {UNITS} units, and EasyRSA as its CA"):
-        _shim()
-        demo.juju("add-model", MODEL, timeout=180)
-        demo.juju("deploy", charm, "etcd", "--num-units", str(UNITS), timeout=180)
-        demo.juju("deploy", easyrsa, "easyrsa", timeout=180)
+        machines = ",".join(map(str, range(UNITS)))
+        demo.juju("deploy", charm, "etcd", "-n", str(UNITS), "--to", machines, timeout=180)
         demo.juju("integrate", "etcd:certificates", "easyrsa")
     with demo.doing(f"Waiting until every unit reports `{HEALTHY}`"):
-        demo.until(demo.healthy, HEALTHY_SECONDS, "a healthy cluster")
+        demo.until(is_healthy, HEALTHY_SECONDS, "a healthy cluster")
+        demo.show("juju status etcd", as_client=False)
     credentials(demo)
     put_and_get(demo)
+    delete_and_undelete(demo)
     snapshot_and_restore(demo)
     print_summary(demo)
 
 
+def prepare(demo: Demo) -> str:
+    """Build what is not cached, start the machines, and return the path of the packed charm.
+
+    etcd compiles during all other steps, at a low priority so that it delays none of them.
+    charmcraft needs etcd only at its end, and then waits for the lock on that build.
+    """
+    build = [sys.executable, "scripts/releases.py", "default"]
+    with demo.start("nice", "env", "PYTHONPATH=minijuju/src", *build) as etcd:
+        with (
+            demo.doing("Installing the tools and building the machine image (first run only)"),
+            demo.start("scripts/setup", "demo") as setup,
+        ):
+            wait_for(setup)  # Not etcd too: its failure must not interrupt apt on this host.
+        if HOME.exists():
+            with demo.doing("Removing the previous demo"):
+                take_down(demo)
+        with (
+            demo.doing("Starting the machines, and packing the charm if it has changed"),
+            demo.start(PYTHON, "scripts/pack.py", "--demo") as pack,
+        ):
+            start_machines(demo)
+            wait_for(etcd, pack)
+            return pack.last_line
+
+
+def start_machines(demo: Demo) -> None:
+    """Create the model with a machine for each unit, and deploy EasyRSA on one more."""
+    _shim()
+    demo.juju("add-model", MODEL, timeout=180)
+    demo.juju("add-machine", "-n", str(UNITS))
+    folder = DEMO / "charms"
+    folder.mkdir(exist_ok=True)
+    easyrsa = demo.shell(PYTHON, f"{TEST_CHARMS}/pack.py", f"{TEST_CHARMS}/easyrsa", str(folder))
+    demo.juju("deploy", easyrsa.strip(), "easyrsa", timeout=180)
+
+
+def is_healthy(units: Units) -> bool:
+    """Return whether every unit is idle and reports a healthy cluster."""
+    return len(units) == UNITS and all(
+        unit["workload-status"]["current"] == "active"
+        and unit["workload-status"].get("message", "").partition(";")[0] == HEALTHY
+        and unit["juju-status"]["current"] == "idle"
+        for unit in units.values()
+    )
+
+
 def _shim() -> None:
     JUJU.parent.mkdir(parents=True, exist_ok=True)
-    minijuju = pathlib.Path(sys.executable).parent / "minijuju"
+    minijuju = ROOT / ".venv/bin/minijuju"
     words = {"home": HOME, "model": MODEL, "minijuju": minijuju}
     JUJU.write_text(SHIM.format(**{key: shlex.quote(str(word)) for key, word in words.items()}))
     JUJU.chmod(0o755)
@@ -246,14 +141,27 @@ def put_and_get(demo: Demo) -> None:
     """Write and read over TLS from this machine."""
     with demo.doing("Writing and reading a key over TLS with these credentials"):
         demo.etcdctl("put", "greeting", "hello")
-        demo.tell(f"    etcdctl put greeting hello; etcdctl get greeting: {read(demo)!r}")
-        if read(demo) != "hello":
-            raise DemoError(f"the key greeting holds {read(demo)!r} and not 'hello'")
+        value = read(demo)
+        demo.tell(f"    etcdctl put greeting hello; etcdctl get greeting: {value!r}")
+        if value != "hello":
+            raise DemoError(f"the key greeting holds {value!r} and not 'hello'")
 
 
 def read(demo: Demo, key: str = "greeting") -> str:
     """Return a key's value, read from this machine."""
     return demo.etcdctl("get", "--print-value-only", key).strip()
+
+
+def delete_and_undelete(demo: Demo) -> None:
+    """Delete a prefix, bring it back, and check the result."""
+    with demo.doing("Deleting a prefix by mistake, and bringing it back with undelete"):
+        for key, value in APP_KEYS.items():
+            demo.etcdctl("put", key, value)
+        demo.show("etcdctl del --prefix /app/")
+        demo.show("juju run etcd/leader undelete prefix=/app/ confirm=true --wait=5m")
+        words = demo.show("etcdctl get --prefix /app/").split()
+        if words != [word for pair in APP_KEYS.items() for word in pair]:
+            raise DemoError("undelete did not bring back the keys under /app/")
 
 
 def snapshot_and_restore(demo: Demo) -> None:
@@ -270,7 +178,7 @@ def snapshot_and_restore(demo: Demo) -> None:
     with demo.doing("Restoring the snapshot on all members"):
         demo.action(leader, "restore", f"path={taken['path']}")
         demo.until(
-            lambda: restored(demo, before["cluster"]) and demo.healthy(),
+            lambda units: is_healthy(units) and restored(demo, before["cluster"]),
             RESTORE_SECONDS,
             "the restored cluster",
         )
@@ -284,8 +192,7 @@ def snapshot_and_restore(demo: Demo) -> None:
             raise DemoError(f"the members are {', '.join(after['names'])}")
         demo.tell(f"    greeting is {read(demo)!r} again, and the key later is gone")
         demo.tell(f"    members: {', '.join(after['names'])}")
-        table = demo.etcdctl("endpoint", "status", "--cluster", "-w", "table")
-        print(table.rstrip(), flush=True)
+        print(demo.etcdctl("endpoint", "health", "--cluster", "-w", "table").rstrip(), flush=True)
 
 
 def restored(demo: Demo, old_cluster: int) -> bool:
@@ -335,7 +242,7 @@ def failed(demo: Demo, reason: str) -> None:
                 (DEMO / f"{name}.txt").write_text(demo.juju(*words))
         with contextlib.suppress(OSError):
             shutil.copy(HOME / "daemon.log", DEMO)
-    logs = f"{LOG}, and debug-log.txt in the same folder"
+    logs = f"{LOG}, and debug-log.txt in the same folder" if HOME.exists() else LOG
     if os.environ.get("DEMO_KEEP"):
         print(f"      The model was kept because DEMO_KEEP is set. Log: {logs}", file=sys.stderr)
         return
@@ -351,7 +258,10 @@ def main() -> int:
     parser = argparse.ArgumentParser(description="Start or remove the demo.")
     parser.add_argument("verb", choices=["up", "down"])
     verb = parser.parse_args().verb
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    # Jobs have their own process groups, so they stop only if this process lives to stop them.
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.default_int_handler)
+    (ROOT / "build").mkdir(exist_ok=True)
     with (ROOT / "build" / "demo.lock").open("w") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -380,6 +290,7 @@ def bring_up() -> int:
     """Run `demo up`, and return the exit code."""
     DEMO.mkdir(parents=True, exist_ok=True)
     LOG.write_text("")
+    TRANSCRIPT.write_text("")
     demo = Demo()
     try:
         up(demo)

@@ -64,7 +64,9 @@ class Toolchain:
             "GOPATH": str(self.cache),
             "GOCACHE": str(self.cache / "compiled"),
             "GOFLAGS": "-modcacherw",  # Let `rm -r` delete the cache.
-            "GOGC": "400",  # Let the compiler trade memory for time.
+            # Let the compiler trade memory for time: it collects garbage only near the limit.
+            "GOGC": "off",
+            "GOMEMLIMIT": "1GiB",
             "PATH": f"{self.root / 'bin'}:{os.environ.get('PATH', os.defpath)}",
         }
 

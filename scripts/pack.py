@@ -2,7 +2,8 @@
 
 A packed virtual environment fits only the Python that built it. So charmcraft runs in a writable
 copy of the image that minijuju's machines use. The result is put in the charm's own directory.
-charmcraft finds the bundled etcd releases in this machine's cache, which `scripts/setup` fills.
+charmcraft finds the bundled etcd releases in this machine's cache. If another process is still
+building one, as in the demo, charmcraft waits for it.
 
 Juju 4.0 rejects a refresh to a charm that has new endpoints. `--without-new-endpoints` writes a
 copy of a charm without those endpoints. With this option, the input may also be a packed .charm
@@ -62,7 +63,7 @@ set -e
 [ -x /opt/charmcraft/bin/charmcraft ] || {
     rm -rf /opt/charmcraft/*
     /usr/bin/python3 -m venv --system-site-packages /opt/charmcraft
-    /opt/charmcraft/bin/pip install --quiet "$0"
+    /opt/charmcraft/bin/pip install --quiet --no-compile "$0"
 }
 ln -sf /opt/charmcraft/bin/craftctl /usr/local/bin/
 # The image has no pip of its own, and charmcraft's python plugin runs the system's.
@@ -215,12 +216,14 @@ def _build(
         "/opt/charmcraft": tools,
     }
     command = ["bash", "-c", TOOL, CHARMCRAFT, f"{platform(recipe)}:{recipe.architecture}"]
-    with (
-        log.open("wb") as output,
-        build_root.writable(root, directory=BUILD / f"root-{recipe.digest}") as build,
-    ):
-        env = {"PIP_FIND_LINKS": "", "XDG_RUNTIME_DIR": "/run"}
-        done = build.run(command, binds=binds, env=env, stdout=output, stderr=subprocess.STDOUT)
+    overlay = BUILD / f"root-{recipe.digest}"
+    env = {"PIP_FIND_LINKS": "", "XDG_RUNTIME_DIR": "/run"}
+    try:
+        with log.open("wb") as file, build_root.writable(root, directory=overlay) as build:
+            done = build.run(command, binds=binds, env=env, stdout=file, stderr=subprocess.STDOUT)
+    except BaseException:
+        shutil.rmtree(overlay, ignore_errors=True)  # apt may have been stopped halfway in it.
+        raise
     made = sorted(project.glob("*.charm"))
     if done.returncode or not made:
         tail = "\n".join(log.read_text(errors="replace").splitlines()[-15:])
@@ -302,6 +305,9 @@ def main() -> int:
     except system.Error as error:
         _say(f"ERROR {error}")
         return 1
+    except KeyboardInterrupt:
+        _say("ERROR Packing was interrupted.")
+        return 130
     return 0
 
 

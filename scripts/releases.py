@@ -255,6 +255,9 @@ def main() -> int:
     except BuildError as error:
         print(f"ERROR {error}", file=sys.stderr)
         return 1
+    except KeyboardInterrupt:
+        print("ERROR The build of etcd was interrupted.", file=sys.stderr)
+        return 130
     return 0
 
 
