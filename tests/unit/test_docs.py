@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib.util
+import json
 import pathlib
 import re
 
@@ -55,6 +56,36 @@ def test_cheat_sheet_names_the_actions_that_preview():
         (row,) = [row for row in rows if f"you add `{parameter}=true` |" in row]
         expected = {name for name, each in actions.items() if parameter in each.get("params", {})}
         assert set(re.findall(r"`([\w-]+)`", row)) == expected
+
+
+def test_readme_figures_are_the_recorded_ones_of_one_host():
+    results = json.loads((ROOT / "benchmarks/results.json").read_text())
+    hosts = set()
+
+    def figure(name: str, keys: int = 0) -> int:
+        [found] = [
+            r for r in results if (r["figure"]["name"], r["figure"]["keys"]) == (name, keys)
+        ]
+        hosts.add(found["hardware"])
+        return round(found["figure"]["value"])
+
+    failed = figure("medium / A busy hour / Failed at a change of leader")
+    millions = figure("medium / A busy hour / Requests") / 1e6
+    assert figure("medium / A busy hour / Failed otherwise") == 0
+    expected = [
+        f"{failed} of {millions:.1f} million requests failed",
+        f"{figure('Backup to S3', 500_000)} s on demand",
+        f"{figure('Scheduled backup, which is rate-limited', 500_000)} s with the rate limit",
+        f"{figure('`undelete` of a namespace with 1% of the keys', 500_000)} s, while",
+    ]
+    for keys in (50_000, 500_000):
+        total = figure("Restore of three members from a file", keys)
+        outage = figure("Time without writes during a restore", keys)
+        expected.append(f"{total} s, including an **outage of {outage} s**")
+    readme = (ROOT / "README.md").read_text()
+    assert [text for text in expected if text not in readme] == []
+    [host] = hosts
+    assert host in " ".join(readme.split())
 
 
 def test_runbooks_match_the_alerts():

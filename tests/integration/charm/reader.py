@@ -17,6 +17,7 @@ import re
 import shutil
 import subprocess
 
+import bucket
 import jubilant
 from cluster_under_test import Cluster, eventually
 
@@ -74,6 +75,18 @@ class Shell:
     def repeat(self, commands: str, pattern: str) -> None:
         """Run a block until its output matches."""
         eventually(lambda: re.search(pattern, self.run(commands, check=False)), 240, every=10)
+
+
+def provide_bucket(juju: jubilant.Juju, page: str, home: pathlib.Path) -> None:
+    """Serve `my-bucket` from the model's first machine, and write a page's rclone.conf for it."""
+    machine, address = bucket.serve(juju)
+    juju.ssh(machine, f"sudo mkdir {bucket.ROOT}/my-bucket")
+    config = re.findall(r"(?s)```ini\n(\[store\].*?)```", (DOCS / page).read_text())[0]
+    # For the provider AWS, rclone would put the bucket into the host name.
+    values = {"AWS": "Other", "REGION": "us-east-1", "KEY_ID": "ACCESSKEY", "SECRET": "SECRETKEY"}
+    for placeholder, value in values.items():
+        config = config.replace(f"= {placeholder}\n", f"= {value}\n")
+    (home / "rclone.conf").write_text(f"{config}endpoint = http://{address}:{bucket.PORT}\n")
 
 
 def find_preview(action: str) -> str:

@@ -6,12 +6,11 @@ The tests continue each other, in order. `test_standby.py` runs the table's `pro
 from __future__ import annotations
 
 import json
-import re
 
 import bucket
 import pytest
 from cluster_under_test import Cluster
-from reader import DOCS, Shell, find_preview, follow
+from reader import Shell, find_preview, follow, provide_bucket
 
 pytestmark = [pytest.mark.slow, pytest.mark.minijuju, pytest.mark.timeout(1800)]
 
@@ -23,15 +22,8 @@ BUCKET = f"{bucket.ROOT}/my-bucket"
 @pytest.fixture(scope="module")
 def shell(juju, etcd_charm, tmp_path_factory) -> Shell:
     """A shell with the guide's rclone.conf, which points at a bucket in the model."""
-    _, address = bucket.serve(juju)
-    juju.ssh(STORE, f"sudo mkdir {BUCKET}")
-    config = re.findall(r"(?s)```ini\n(\[store\].*?)```", (DOCS / GUIDE).read_text())[0]
-    # For the provider AWS, rclone would put the bucket into the host name.
-    values = {"AWS": "Other", "REGION": "us-east-1", "KEY_ID": "ACCESSKEY", "SECRET": "SECRETKEY"}
-    for placeholder, value in values.items():
-        config = config.replace(f"= {placeholder}\n", f"= {value}\n")
     home = tmp_path_factory.mktemp("reader")
-    (home / "rclone.conf").write_text(f"{config}endpoint = http://{address}:{bucket.PORT}\n")
+    provide_bucket(juju, GUIDE, home)
     return Shell(juju, home, etcd_charm)
 
 
