@@ -25,7 +25,7 @@ _CLIENTS = ("clients-small", "clients-medium", "busy-hour", "defrag", "idle-keep
 PUBLISHED = (
     *_CLIENTS,
     *("many-keys", "usage-undelete", "backup-restore", "verified-backup", "verify"),
-    *("keeper-memory", "remote-traffic", "restore", "restore-s3", "hook-cost"),
+    *("keeper-memory", "remote-traffic", "restore", "restore-s3", "hook-cost", "first-demo"),
 )
 """The benchmarks that help to choose or size a cluster. The others only print their figures."""
 _SIZING = (50_000, 500_000, 2_000_000)  # numbers of keys
@@ -110,6 +110,9 @@ a second during each backup of 500,000 keys.
 **Hooks.** The import times are medians of 15 alternating runs on a unit. They leave out gRPC,
 `cryptography` and `jinja2`, which a hook loads when it needs them. Hook tools are counted in
 Juju's debug log.
+
+**The first demo** runs once, in a fresh clone with empty caches. The host already has its apt
+packages, and downloads come from a cache on the local network.
 
 **The keeper's memory** is the private resident memory of the keeper and its children, sampled ten
 times a second. It leaves out the page cache, and a verification's `etcdutl` and temporary etcd. In
