@@ -112,7 +112,7 @@ a second during each backup of 500,000 keys.
 Juju's debug log.
 
 **The first demo** runs once, in a fresh clone with empty caches. The host already has its apt
-packages, and downloads come from a cache on the local network.
+packages. The recorded run downloaded the rest from a package cache, so a slow network adds time.
 
 **The keeper's memory** is the private resident memory of the keeper and its children, sampled ten
 times a second. It leaves out the page cache, and a verification's `etcdutl` and temporary etcd. In
