@@ -102,9 +102,11 @@ def test_judge_reports_only_real_violations(traffic, cluster, tmp_path) -> None:
     replace(cluster, traffic, tmp_path / "snapshot.db")
     hurt(cluster, 1, 3.0)
     history = traffic.stop()
+    saved = tmp_path / "history.jsonl"
+    saved.write_text("".join(history.lines()))
     patient = judge.Bounds(deaf=60, accepted=60)  # a busy machine delays events
     found = [f for f in judge.judge(history, patient).findings if f.verdict not in own_faults()]
-    assert found == []
+    assert found == [], f"The history is in {saved}."
     clusters = {o.header.cluster_id for o in history.operations if o.header}
     assert len(clusters) == 2
     for name, (alter, verdict) in corruptions.ALL.items():

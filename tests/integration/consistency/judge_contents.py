@@ -78,10 +78,16 @@ class Unseen:
         for times in self._times.values():
             times.sort()
         self._used: dict[tuple[str, bool], int] = collections.Counter()
+        self._deleted: set[str] = set()
 
-    def deletes(self, key: str, at: float) -> bool:
-        """Use one unseen deletion of `key` sent before `at`. Return False if there is none."""
-        return self._use(key, True, 1, at)
+    def deletes(self, kv: records.KV, at: float) -> bool:
+        """Use one unseen deletion of `kv`, sent before `at`. Return False if there is none.
+
+        A cluster and its restored copy can both lack `kv` because of the same deletion.
+        """
+        if kv.value in self._deleted or self._use(kv.key, True, 1, at):
+            self._deleted.add(kv.value)
+        return kv.value in self._deleted
 
     def puts(self, key: str, number: int, at: float) -> bool:
         """Use `number` unseen puts to `key` sent before `at`. Return False if there are fewer."""
@@ -203,7 +209,7 @@ class Replay:
                 return False
             if had is not None:
                 free -= 1
-                if free < 0 or not (had.lease or self.unseen.deletes(kv.key, at)):
+                if free < 0 or not (had.lease or self.unseen.deletes(had, at)):
                     return False
         return 0 <= missing <= free and self.unseen.puts(kv.key, missing, at)
 
@@ -245,7 +251,7 @@ class Replay:
         """Return whether an unseen deletion can have removed `key`. If so, apply it."""
         if had is None or not self.spans.free(had.mod_revision, upto):
             return False
-        if not had.lease and not self.unseen.deletes(key, at):
+        if not had.lease and not self.unseen.deletes(had, at):
             return False
         self._set(key, upto, None)
         return True

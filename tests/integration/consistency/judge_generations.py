@@ -202,7 +202,9 @@ class Basis:
             for key in cluster.writes[revision].changes:
                 self.own.setdefault(key, revision)
         self.shown: dict[str, records.KV | None] = {}
+        self.shown_time: dict[str, float] = {}
         self.full_at: int | None = None
+        self.full_time = math.inf
         self._reconstruct()
 
     def _reconstruct(self) -> None:
@@ -211,9 +213,9 @@ class Basis:
         for revision, view in sorted(views, key=lambda pair: pair[0]):
             for key, kv in view.items:
                 if key not in self.shown and self._untouched(key, revision):
-                    self.shown[key] = kv
+                    self.shown[key], self.shown_time[key] = kv, view.at
             if view.full and self.full_at is None:
-                self.full_at = revision
+                self.full_at, self.full_time = revision, view.at
 
     def _untouched(self, key: str, revision: int) -> bool:
         return self.own.get(key, revision + 1) > revision
@@ -276,19 +278,41 @@ class Basis:
             else:
                 continue
             was = state.get(key)
-            if was != shown and not self._deleted_unseen(parent, cut, was, shown):
+            gone = was is not None and shown is None
+            if gone and (self._deleted_after(was) or self._deleted_before(parent, cut, was)):
+                continue
+            if was != shown:
                 differs.append(f"{key} is {_describe(shown)}, and was {_describe(was)}")
         return differs
 
-    def _deleted_unseen(
-        self, parent: Cluster, cut: int, was: records.KV | None, shown: records.KV | None
-    ) -> bool:
-        """Return whether an unanswered deletion may explain that a restored key is missing."""
-        if shown is not None or was is None:
-            return False
+    def _deleted_before(self, parent: Cluster, cut: int, was: records.KV) -> bool:
+        """Return whether `parent` may have deleted a key, unseen, before the revision `cut`."""
         if not self.spans[parent.place].free(was.mod_revision, cut):
             return False
-        return bool(was.lease) or self.unseen.deletes(was.key, self.cluster.first)
+        return bool(was.lease) or self.unseen.deletes(was, self.cluster.first)
+
+    def _deleted_after(self, was: records.KV) -> bool:
+        """Return whether this cluster may have deleted a key before any client saw it there.
+
+        That needs a request after the older clusters fell silent. A lease that merely expired is
+        no excuse, or else a restore that drops leased keys would pass.
+        """
+        earlier = self.facts.clusters[: self.cluster.place]
+        silent = max(at for c in earlier for at, _ in c.answers if at <= self.cluster.first)
+        seen = self.shown_time.get(was.key, self.full_time)
+        return any(
+            silent < o.invoked < seen and self._may_delete(o, was)
+            for o in self.facts.history.operations
+        )
+
+    def _may_delete(self, o: records.Operation, kv: records.KV) -> bool:
+        """Return whether an operation may have deleted `kv` without being a known write."""
+        unknown = o.outcome is records.Outcome.UNKNOWN
+        if o.kind is records.Kind.LEASE_REVOKE:
+            here = o.header is not None and o.header.cluster_id == self.cluster.id
+            return o.key == str(kv.lease) and (unknown or here)
+        deletes = o.kind is records.Kind.DELETE and o.key == kv.key
+        return deletes and unknown and o.value not in self.facts.found
 
     def _lost(self, undone: collections.abc.Container[int]) -> list[Finding]:
         """Report acknowledged writes that are missing although their loss was not announced."""

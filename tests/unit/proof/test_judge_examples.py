@@ -177,6 +177,37 @@ def test_unacknowledged_deletion_may_precede_restore() -> None:
     assert verdicts(*given, UNSEEN, taken, both) == {Verdict.BASIS}
 
 
+def test_unacknowledged_deletion_may_be_seen_before_and_after_restore() -> None:
+    other = kv("2", 4, key="/p/b")
+    given = put(0.0, 2, "1"), put(3.0, 4, "2", None, key="/p/b"), announce(10.0, 4)
+    later = put(4.0, 5, "3", None, key="/p/c"), op(Kind.GET, 5.0, 5)
+    assert verdicts(*given, UNSEEN, *later, read(20.0, 1000, other, cluster=B)) == set()
+
+
+def test_unacknowledged_deletion_may_follow_restore() -> None:
+    given = put(0.0, 2, "1"), announce(10.0, 2), probe(11.0, 1000, B)
+    deletion = dataclasses.replace(UNSEEN, invoked=12.0)
+    assert verdicts(*given, deletion, read(20.0, 1001, cluster=B)) == set()
+    assert verdicts(*given, deletion, op(Kind.GET, 20.0, 1001, B)) == set()
+    assert verdicts(*given, read(20.0, 1001, cluster=B)) == {Verdict.BASIS}
+    assert verdicts(*given, deletion, read(11.5, 1001, cluster=B)) == {Verdict.BASIS}
+
+
+def test_restored_key_may_go_with_its_revoked_lease() -> None:
+    given = put(0.0, 2, "1", lease=7), announce(10.0, 2)
+    empty = read(20.0, 1001, cluster=B)
+
+    def basis(*revocations) -> bool:
+        return Verdict.BASIS in verdicts(*given, *revocations, empty)
+
+    assert not basis(op(Kind.LEASE_REVOKE, 12.0, 1001, B, key="7"))
+    assert not basis(op(Kind.LEASE_REVOKE, 12.0, key="7"))  # no response
+    assert basis()
+    assert basis(op(Kind.LEASE_REVOKE, 12.0, 1001, B, key="8"))
+    assert basis(op(Kind.LEASE_REVOKE, 5.0, 3, A, key="7"))  # The restore undoes this one.
+    assert basis(op(Kind.LEASE_REVOKE, 30.0, 1002, B, key="7"))
+
+
 @pytest.mark.parametrize("action", ["recover", "archive"])
 def test_recovery_may_keep_more_than_announced(action: str) -> None:
     more = read(20.0, 1000, THIRD, cluster=B)
