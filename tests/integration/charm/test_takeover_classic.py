@@ -136,7 +136,8 @@ class Migration:
         """Leave EasyRSA and upgrade etcd. Return the output of the checks."""
         for words in ("drop-old-ca", "remove-relation", "etcd-source"):
             self.run(words)
-        all_say(self.new, "is available but not in use")
+        # The leader shows a more urgent advisory, about EasyRSA's CA.
+        eventually(lambda: "is available but not in use" in " ".join(messages(self.new)), 240)
         check = self.take("upgrade")
 
         def passed() -> str:
