@@ -64,6 +64,10 @@ def listing(cluster: Cluster) -> str:
     return cluster.run("list-backups").results["backups"]
 
 
+def problems(cluster: Cluster) -> str:
+    return cluster.run("list-backups").results.get("problems", "")
+
+
 def one_sentence(text: str) -> str:
     assert "\n" not in text, text
     assert "Traceback" not in text, text
@@ -225,9 +229,9 @@ def test_damaged_backups_are_reported(
     store(cluster, "echo hello > notes.txt; echo '{}' > 20200101T000000Z-g1-r1-abcdef.json")
     # The server caches listings for a while, as some object stores do.
     cluster.shell(STORE, "systemctl restart s3")
-    eventually(lambda: "notes.txt" in listing(cluster), timeout=60)
+    eventually(lambda: "notes.txt" in problems(cluster), timeout=60)
 
-    told = listing(cluster).splitlines()
+    told = problems(cluster).split("; ")
     for about, words in (
         (headless, "has no manifest"),
         (lonely, "is missing"),
