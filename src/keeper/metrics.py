@@ -191,7 +191,7 @@ def _cluster(seen: EtcdMetrics) -> Iterator[str]:
 def _crashes(recent: Sequence[crashes.Crash]) -> Iterator[str]:
     text = "How often this unit's etcd crashed in the last day."
     yield _gauge("etcd_charm_crashes", text, len(recent))
-    text = "Unix time of the last of those crashes, with its cause. Absent if there was none."
+    text = "Unix time and cause of etcd's latest crash. Absent after a day without a crash."
     last = {each.cause[:_MAX_ERROR_LENGTH]: each.at for each in recent[-1:]}
     yield _labelled("etcd_charm_last_crash_timestamp_seconds", text, "cause", last)
 

@@ -16,12 +16,13 @@ OBSERVER = pathlib.Path(__file__).parents[2] / "support" / "charms" / "observer"
 NOT_EXPORTED = {
     "etcd_charm_data_check_problem",
     "etcd_charm_deadline_days",
+    "etcd_charm_last_crash_timestamp_seconds",
     "etcd_standby_export_outdated",
     "etcd_standby_interval_seconds",
     "etcd_standby_lag_seconds",
     "etcd_standby_problem",
 }
-"""The alerts' metrics that exist only with an overdue check, an announced expiry, or a standby."""
+"""The alerts' metrics that need an overdue check, an announced expiry, a crash or a standby."""
 KEEP_DOWN = "/run/systemd/system/etcd.service.d/keep-down.conf"
 
 
