@@ -42,13 +42,13 @@ def cluster(juju, etcd_charm, s3_charm) -> Cluster:
 
 def relate(cluster: Cluster) -> None:
     """Relate the S3 charm unless it is already related."""
-    if not told(cluster, "leader"):
+    if not remote_settings(cluster, "leader"):
         cluster.juju.integrate("etcd:s3-credentials", "s3:s3-credentials")
-    eventually(lambda: told(cluster, "leader").get("path") == "s3:backups")
+    eventually(lambda: remote_settings(cluster, "leader").get("path") == "s3:backups")
     cluster.wait_healthy(UNITS)
 
 
-def told(cluster: Cluster, unit: str) -> dict:
+def remote_settings(cluster: Cluster, unit: str) -> dict:
     """Return a unit's `remote.json`, or {} if it has none."""
     name = cluster.leader() if unit == "leader" else unit
     return json.loads(
@@ -75,7 +75,7 @@ def one_sentence(text: str) -> str:
 
 
 def keys_in(cluster: Cluster) -> set[str]:
-    return {told(cluster, unit).get("config", "") for unit in cluster.units()}
+    return {remote_settings(cluster, unit).get("config", "") for unit in cluster.units()}
 
 
 def fault(cluster: Cluster, name: str) -> None:
@@ -124,7 +124,7 @@ def test_backups_continue_after_key_rotation(cluster: Cluster, schema: int):
     assert cluster.shell(cluster.leader(), "stat -c %a /etc/etcd/remote.json").strip() == "600"
 
     cluster.juju.remove_relation("etcd:s3-credentials", "s3:s3-credentials")
-    eventually(lambda: not any(told(cluster, unit) for unit in cluster.units()))
+    eventually(lambda: not any(remote_settings(cluster, unit) for unit in cluster.units()))
     cluster.wait_healthy(UNITS)
     assert "s3-credentials" in one_sentence(cluster.refusal("create-backup"))
 
@@ -198,7 +198,7 @@ def test_virtual_hosted_style_bucket_works(cluster: Cluster):
     cluster.juju.config("s3", {"uri-style": "host"})
     eventually(
         lambda: all(
-            "force_path_style = false" in told(cluster, unit).get("config", "")
+            "force_path_style = false" in remote_settings(cluster, unit).get("config", "")
             for unit in cluster.units()
         )
     )
@@ -231,7 +231,7 @@ def test_damaged_backups_are_reported(
     cluster.shell(STORE, "systemctl restart s3")
     eventually(lambda: "notes.txt" in problems(cluster), timeout=60)
 
-    told = problems(cluster).split("; ")
+    reported = problems(cluster).split("; ")
     for about, words in (
         (headless, "has no manifest"),
         (lonely, "is missing"),
@@ -239,7 +239,7 @@ def test_damaged_backups_are_reported(
         ("notes.txt", "ignored"),
         ("20200101T000000Z", "manifest"),
     ):
-        assert any(about in line and words in line for line in told), (about, told)
+        assert any(about in line and words in line for line in reported), (about, reported)
     before = cluster.members(cluster.leader())["header"]["cluster_id"]
     for broken in (headless, lonely, short):
         assert broken in one_sentence(cluster.refusal("restore", backup_id=broken))

@@ -85,6 +85,7 @@ def test_full_disks_are_named_until_they_have_room(cluster, tmp_path):
 
     def is_named_everywhere() -> bool:
         messages = {name: u.workload_status.message for name, u in cluster.units().items()}
+        # A status may suggest `recover` only for a machine that is lost for good.
         unconditional = [message.partition("lost for good")[0] for message in messages.values()]
         assert not any("recover`" in message for message in unconditional), messages
         assert all("the disk is full" in messages[name] for name in full), messages

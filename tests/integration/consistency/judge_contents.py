@@ -78,16 +78,16 @@ class Unseen:
         for times in self._times.values():
             times.sort()
         self._used: dict[tuple[str, bool], int] = collections.Counter()
-        self._deleted: set[str] = set()
+        self._deleted_values: set[str] = set()
 
     def deletes(self, kv: records.KV, at: float) -> bool:
         """Use one unseen deletion of `kv`, sent before `at`. Return False if there is none.
 
         A cluster and its restored copy can both lack `kv` because of the same deletion.
         """
-        if kv.value in self._deleted or self._use(kv.key, True, 1, at):
-            self._deleted.add(kv.value)
-        return kv.value in self._deleted
+        if kv.value in self._deleted_values or self._use(kv.key, True, 1, at):
+            self._deleted_values.add(kv.value)
+        return kv.value in self._deleted_values
 
     def puts(self, key: str, number: int, at: float) -> bool:
         """Use `number` unseen puts to `key` sent before `at`. Return False if there are fewer."""

@@ -202,9 +202,9 @@ class Basis:
             for key in cluster.writes[revision].changes:
                 self.own.setdefault(key, revision)
         self.shown: dict[str, records.KV | None] = {}
-        self.shown_time: dict[str, float] = {}
+        self.shown_time: dict[str, float] = {}  # When a client first saw each key of `shown`.
         self.full_at: int | None = None
-        self.full_time = math.inf
+        self.full_time = math.inf  # When a client saw all keys, at the revision `full_at`.
         self._reconstruct()
 
     def _reconstruct(self) -> None:
@@ -279,29 +279,31 @@ class Basis:
                 continue
             was = state.get(key)
             gone = was is not None and shown is None
-            if gone and (self._deleted_after(was) or self._deleted_before(parent, cut, was)):
+            if gone and (
+                self._deleted_after_restore(was) or self._deleted_before_restore(parent, cut, was)
+            ):
                 continue
             if was != shown:
                 differs.append(f"{key} is {_describe(shown)}, and was {_describe(was)}")
         return differs
 
-    def _deleted_before(self, parent: Cluster, cut: int, was: records.KV) -> bool:
+    def _deleted_before_restore(self, parent: Cluster, cut: int, was: records.KV) -> bool:
         """Return whether `parent` may have deleted a key, unseen, before the revision `cut`."""
         if not self.spans[parent.place].free(was.mod_revision, cut):
             return False
         return bool(was.lease) or self.unseen.deletes(was, self.cluster.first)
 
-    def _deleted_after(self, was: records.KV) -> bool:
+    def _deleted_after_restore(self, was: records.KV) -> bool:
         """Return whether this cluster may have deleted a key before any client saw it there.
 
-        That needs a request after the older clusters fell silent. A lease that merely expired is
-        no excuse, or else a restore that drops leased keys would pass.
+        That needs a request after the older clusters' last response. The expiry of a lease does
+        not count, or else a restore that drops leased keys would pass.
         """
         earlier = self.facts.clusters[: self.cluster.place]
-        silent = max(at for c in earlier for at, _ in c.answers if at <= self.cluster.first)
-        seen = self.shown_time.get(was.key, self.full_time)
+        start = max(at for c in earlier for at, _ in c.answers if at <= self.cluster.first)
+        end = self.shown_time.get(was.key, self.full_time)
         return any(
-            silent < o.invoked < seen and self._may_delete(o, was)
+            start < o.invoked < end and self._may_delete(o, was)
             for o in self.facts.history.operations
         )
 

@@ -177,7 +177,7 @@ def test_unacknowledged_deletion_may_precede_restore() -> None:
     assert verdicts(*given, UNSEEN, taken, both) == {Verdict.BASIS}
 
 
-def test_unacknowledged_deletion_may_be_seen_before_and_after_restore() -> None:
+def test_unacknowledged_deletion_explains_missing_key_in_both_clusters() -> None:
     other = kv("2", 4, key="/p/b")
     given = put(0.0, 2, "1"), put(3.0, 4, "2", None, key="/p/b"), announce(10.0, 4)
     later = put(4.0, 5, "3", None, key="/p/c"), op(Kind.GET, 5.0, 5)
@@ -193,19 +193,19 @@ def test_unacknowledged_deletion_may_follow_restore() -> None:
     assert verdicts(*given, deletion, read(11.5, 1001, cluster=B)) == {Verdict.BASIS}
 
 
-def test_restored_key_may_go_with_its_revoked_lease() -> None:
+def test_restored_key_may_be_deleted_by_revoking_its_lease() -> None:
     given = put(0.0, 2, "1", lease=7), announce(10.0, 2)
     empty = read(20.0, 1001, cluster=B)
 
-    def basis(*revocations) -> bool:
+    def is_rejected(*revocations) -> bool:
         return Verdict.BASIS in verdicts(*given, *revocations, empty)
 
-    assert not basis(op(Kind.LEASE_REVOKE, 12.0, 1001, B, key="7"))
-    assert not basis(op(Kind.LEASE_REVOKE, 12.0, key="7"))  # no response
-    assert basis()
-    assert basis(op(Kind.LEASE_REVOKE, 12.0, 1001, B, key="8"))
-    assert basis(op(Kind.LEASE_REVOKE, 5.0, 3, A, key="7"))  # The restore undoes this one.
-    assert basis(op(Kind.LEASE_REVOKE, 30.0, 1002, B, key="7"))
+    assert not is_rejected(op(Kind.LEASE_REVOKE, 12.0, 1001, B, key="7"))
+    assert not is_rejected(op(Kind.LEASE_REVOKE, 12.0, key="7"))  # no response
+    assert is_rejected()
+    assert is_rejected(op(Kind.LEASE_REVOKE, 12.0, 1001, B, key="8"))
+    assert is_rejected(op(Kind.LEASE_REVOKE, 5.0, 3, A, key="7"))  # undone by the restore
+    assert is_rejected(op(Kind.LEASE_REVOKE, 30.0, 1002, B, key="7"))
 
 
 @pytest.mark.parametrize("action", ["recover", "archive"])
