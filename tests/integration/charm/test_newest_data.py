@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 
 import bucket
 import pytest
@@ -42,9 +43,12 @@ def await_archive(cluster: Cluster) -> None:
     eventually(lambda: json.loads(cluster.shell(unit, read))["stored"] >= revision, every=3)
 
 
-def restore_command(message: str) -> list[str]:
+def preview(cluster: Cluster, message: str) -> list[str]:
+    """Run the dry run that a status names, and return the arguments of the command it prints."""
     (command,) = re.findall(r"`juju (run \S+ restore[^`]*)`", message)
-    return [*command.split(), "--wait=5m"]
+    assert "dry-run=true" in command
+    (task,) = json.loads(cluster.juju.cli(*command.split(), "--format=json")).values()
+    return shlex.split(task["results"]["run"])[1:]
 
 
 def test_command_in_status_restores_every_archived_write(cluster):
@@ -56,7 +60,7 @@ def test_command_in_status_restores_every_archived_write(cluster):
     message = cluster.says(unit, "/leader restore", 400)
     plain = cluster.run("restore", backup_id="latest", dry_run=True).results
 
-    print(message, plain, cluster.juju.cli(*restore_command(message)), sep="\n")
+    cluster.juju.cli(*preview(cluster, message))
 
     assert count_keys(cluster.wait_healthy(1), "/archived/") == KEYS
     assert int(plain["left-out"]) >= KEYS and "time=latest" in plain["warning"]
@@ -78,10 +82,9 @@ def test_reverted_cluster_leaves_its_backups_alone_until_restored(cluster):
     health = cluster.run("health").results["backups"]
     assert "went back in time" in health and "at most" not in health
 
-    dry_run = restore_command(message)
-    print(message, health, cluster.juju.cli(*dry_run), sep="\n")
+    restore = preview(cluster, message)
     assert count_keys(cluster, "/fork/") == 2 * KEYS
-    cluster.juju.cli(*(word for word in dry_run if word != "dry-run=true"))
+    cluster.juju.cli(*restore)
     cluster.wait_healthy(1)
     assert (count_keys(cluster, "/lost/"), count_keys(cluster, "/fork/")) == (KEYS, 0)
     await_archive(cluster)
