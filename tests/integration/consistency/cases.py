@@ -267,9 +267,16 @@ def no_data_left(lab: labs.Lab) -> None:
         if "no unit has" in said.lower():
             lab.complain(f"{unit} reports total loss during the recovery: {said}")
     lab.release(survivor)
-    # The pause was longer than the deadline, so the leader may have withdrawn the generation.
-    if lab.within(150, lambda: lab.cluster.says(survivor, "etcd/leader recover", 5)):
-        lab.recover(survivor)
+
+    def suggests_retry() -> bool:
+        # The status from before the recovery also suggests recover, until the paused hook ends.
+        said = lab.cluster.units()[survivor].workload_status.message
+        return "etcd/leader recover" in said and "was rolled back" in said
+
+    # The pause was longer than the deadline, so the leader may roll the recovery back.
+    lab.within(CONFIRM + 180, lambda: lab.record()["confirmed"] or suggests_retry())
+    if suggests_retry() and not lab.recover(survivor):
+        lab.complain("recover was rejected although the status suggests it")
     lab.settle(3, 240)
     lab.pass_time(5)
 
