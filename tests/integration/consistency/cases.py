@@ -269,14 +269,15 @@ def no_data_left(lab: labs.Lab) -> None:
     lab.release(survivor)
 
     def suggests_retry() -> bool:
-        # The status from before the recovery also suggests recover, until the paused hook ends.
-        said = lab.cluster.units()[survivor].workload_status.message
-        return "etcd/leader recover" in said and "was rolled back" in said
+        # Only the status at the end of the paused hook describes the rollback.
+        unit = lab.cluster.units()[survivor]
+        idle = unit.juju_status.current == "idle"
+        return idle and "etcd/leader recover" in unit.workload_status.message
 
     # The pause was longer than the deadline, so the leader may roll the recovery back.
     lab.within(CONFIRM + 180, lambda: lab.record()["confirmed"] or suggests_retry())
-    if suggests_retry() and not lab.recover(survivor):
-        lab.complain("recover was rejected although the status suggests it")
+    if not lab.record()["confirmed"] and not lab.recover(survivor):
+        lab.complain("recover was rejected after the rollback")
     lab.settle(3, 240)
     lab.pass_time(5)
 
