@@ -43,7 +43,7 @@ def await_archive(cluster: Cluster) -> None:
     eventually(lambda: json.loads(cluster.shell(unit, read))["stored"] >= revision, every=3)
 
 
-def preview(cluster: Cluster, message: str) -> list[str]:
+def preview_restore(cluster: Cluster, message: str) -> list[str]:
     """Run the dry run that a status names, and return the arguments of the command it prints."""
     (command,) = re.findall(r"`juju (run \S+ restore[^`]*)`", message)
     assert "dry-run=true" in command
@@ -60,7 +60,7 @@ def test_command_in_status_restores_every_archived_write(cluster):
     message = cluster.says(unit, "/leader restore", 400)
     plain = cluster.run("restore", backup_id="latest", dry_run=True).results
 
-    cluster.juju.cli(*preview(cluster, message))
+    cluster.juju.cli(*preview_restore(cluster, message))
 
     assert count_keys(cluster.wait_healthy(1), "/archived/") == KEYS
     assert int(plain["left-out"]) >= KEYS and "time=latest" in plain["warning"]
@@ -82,7 +82,7 @@ def test_reverted_cluster_leaves_its_backups_alone_until_restored(cluster):
     health = cluster.run("health").results["backups"]
     assert "went back in time" in health and "at most" not in health
 
-    restore = preview(cluster, message)
+    restore = preview_restore(cluster, message)
     assert count_keys(cluster, "/fork/") == 2 * KEYS
     cluster.juju.cli(*restore)
     cluster.wait_healthy(1)

@@ -269,7 +269,7 @@ def no_data_left(lab: labs.Lab) -> None:
     lab.release(survivor)
 
     def suggests_retry() -> bool:
-        # Only the status at the end of the paused hook describes the rollback.
+        # While the released hook runs, the status can suggest recover before it is accepted.
         unit = lab.cluster.units()[survivor]
         idle = unit.juju_status.current == "idle"
         return idle and "etcd/leader recover" in unit.workload_status.message
