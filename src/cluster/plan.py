@@ -11,6 +11,7 @@ import functools
 from typing import TYPE_CHECKING
 
 import msgspec
+from msgspec import structs
 
 from cluster import pause
 from cluster.analysis import data_gate, queries
@@ -19,7 +20,7 @@ from cluster.ca import rotation
 from cluster.model import generation
 from cluster.model.advisory import Advisory
 from cluster.model.mode import Mode, Stage
-from cluster.model.steps import ScheduleReconcile, Steps, TakeLastBackup
+from cluster.model.steps import Commit, Propose, ScheduleReconcile, Steps, TakeLastBackup
 from cluster.model.takeover_record import TakeoverPhase
 from cluster.model.view import View
 from cluster.modes import promotion
@@ -196,12 +197,27 @@ def plan(view: View) -> Plan:
     """Return this unit's next steps and status."""
     steps = decide(view)
     keys = timer_keys(view)
-    state, message = messages.describe(view)
+    state, message = messages.describe(_with_new_record(view, steps))
     withheld = pause.list_withheld(view, _rules) if view.mode.paused else ()
     if not steps and not view.dying and _needs_polling(view, state):
         steps = (ScheduleReconcile(SLOW),) if withheld else _schedule_poll(view, state)
     advice = advisories.list_advisories(view) if state is State.HEALTHY else ()
     return Plan(steps, state, message, keys, withheld, advice)
+
+
+def _with_new_record(view: View, steps: Steps) -> View:
+    """Return the view as it will be once the steps have started a restore, recovery or rollback.
+
+    Such a step ends the hook, so its plan sets the status. A status from before the step could
+    still suggest `recover` or `restore`, which are refused from then on.
+    """
+    match steps:
+        case (Propose(proposal=generation.Generation() as proposal),):
+            return structs.replace(view, proposal=proposal)
+        case (Commit(generation=record),) if record.rollback_reason:
+            return structs.replace(view, generation=record)
+        case _:
+            return view
 
 
 def _needs_polling(view: View, state: State) -> bool:

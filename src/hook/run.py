@@ -203,9 +203,6 @@ def run_planner(
         reconciler = Reconciler(node, observer, executor, charm.unit)
         plan, view = reconciler.reconcile(recover)
     if recover is not None and node.peers.proposal() is not None:
-        # The plan's status is from before the proposal, and would still ask for `recover`.
-        message = f"Preparing the recovery from {recover}"
-        plan = structs.replace(plan, state=State.RECOVERING, message=message)
         node.schedule_reconcile_exactly(0)
     etcd = view.etcd
     before = view.generation

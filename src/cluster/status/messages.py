@@ -385,10 +385,12 @@ def _check_restore(view: View) -> Status | None:
             f"Recovering the cluster from the data of {unit}", waiting
         )
     if generation.source is Source.PREVIOUS:
-        reason = generation.rollback_reason
-        return (
-            State.ROLLED_BACK,
-            f"Restore or recovery failed, returning to the old data: {reason}",
+        # Old data without quorum is never confirmed. `recover` must still wait for the timeout,
+        # because a unit that has not put its data back yet may have the newest.
+        deadline = _confirm_deadline(view, generation)
+        return State.ROLLED_BACK, _sentences(
+            f"Restore or recovery failed, returning to the old data: {generation.rollback_reason}",
+            f"Waiting for the units{deadline}" if deadline else "",
         )
     return None
 
@@ -413,6 +415,13 @@ def _deadline(view: View, seconds: float) -> str:
     return f", at most until {_time_in(view, seconds)}"
 
 
+def _confirm_deadline(view: View, generation: Generation) -> str:
+    """Return `_deadline` for the generation's confirmation, or "" if that is not slow yet."""
+    waited = view.elapsed(queries.confirm_timer_key(generation))
+    left = queries.confirm_timeout(generation, view.policy) - waited
+    return _deadline(view, left) if waited > view.policy.quorum_wait else ""
+
+
 def _time_in(view: View, seconds: float) -> str:
     return wording.format_time(view.now + seconds, "%H:%M:%S")
 
@@ -422,10 +431,8 @@ def _describe_confirm_wait(view: View, generation: Generation) -> str:
 
     A lost machine never reports that it has stopped, so the message says how to remove its unit.
     """
-    waited = view.elapsed(queries.confirm_timer_key(generation))
-    slow = waited > view.policy.quorum_wait
-    left = queries.confirm_timeout(generation, view.policy) - waited
-    deadline = _deadline(view, left) if slow else ""
+    deadline = _confirm_deadline(view, generation)
+    slow = bool(deadline)
     if serving := ", ".join(view.old_members_serving):
         return f"Waiting for {serving} to stop serving the old data{deadline}"
     old = restore.units_on_old_data(view)

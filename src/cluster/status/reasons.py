@@ -155,9 +155,11 @@ REASONS: Mapping[str, Reason] = {
     "rolled-back": Reason(
         "maintenance",
         ("Restore or recovery failed, returning to the old data: …",),
-        "The new cluster failed, or did not become healthy in time. No client has reached it.",
+        "The new cluster failed, or did not become healthy in time. No client has reached it. If "
+        "the old data has no quorum, this status lasts five minutes, so that all units can put "
+        "their data back.",
         "",
-        "Fix the cause, and try again.",
+        "Fix the cause, and try again when the status has changed.",
     ),
     "quorum-lost": Reason(
         "blocked",

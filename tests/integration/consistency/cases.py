@@ -269,15 +269,14 @@ def no_data_left(lab: labs.Lab) -> None:
     lab.release(survivor)
 
     def suggests_retry() -> bool:
-        # While the released hook runs, the status can suggest recover before it is accepted.
-        unit = lab.cluster.units()[survivor]
-        idle = unit.juju_status.current == "idle"
-        return idle and "etcd/leader recover" in unit.workload_status.message
+        # The status from before the recovery also suggests recover, until the paused hook ends.
+        said = lab.cluster.units()[survivor].workload_status.message
+        return "etcd/leader recover" in said and "was rolled back" in said
 
     # The pause was longer than the deadline, so the leader may roll the recovery back.
     lab.within(CONFIRM + 180, lambda: lab.record()["confirmed"] or suggests_retry())
-    if not lab.record()["confirmed"] and not lab.recover(survivor):
-        lab.complain("recover was rejected after the rollback")
+    if suggests_retry() and not lab.recover(survivor):
+        lab.complain("recover was rejected although the status suggests it")
     lab.settle(3, 240)
     lab.pass_time(5)
 

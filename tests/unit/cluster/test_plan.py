@@ -532,6 +532,14 @@ class TestRestore:
     def test_confirmation_timeout_rolls_back_restore(self) -> None:
         assert do(self.committed(timers=(("confirm:2", 10_000.0 - 301),))) == ["Commit"]
 
+    def test_hook_that_rolls_back_suggests_no_refused_command(self) -> None:
+        timers = (("confirm:2", 10_000.0 - 301), ("silent:2", 10_000.0 - 301))
+        late = self.committed(timers=timers, disk=Disk("two", retained=("one",)), etcd=silent())
+        found = planner.plan(late)
+        assert do(late) == ["Commit"]
+        assert found.state is planner.State.ROLLED_BACK
+        assert "`" not in found.message
+
     def test_large_backup_delays_rollback(self) -> None:
         """Otherwise a large backup could never be restored."""
         late = self.committed(timers=(("confirm:2", 10_000.0 - 600),))
@@ -1140,6 +1148,13 @@ class TestQuorumLost:
         assert isinstance(propose, steps.Propose)
         assert propose.proposal is not None
         assert propose.proposal.initial_members == initial_members(2)
+
+    def test_hook_that_proposes_a_recovery_reports_it(self) -> None:
+        lost = view(etcd=silent(), timers=(("silent:1", 10_000.0 - 61),))
+        assert "etcd/leader recover" in planner.plan(lost).message
+        found = planner.plan(replace(lost, recover="etcd/2"))
+        assert found.state is planner.State.RECOVERING
+        assert found.message == "Preparing the recovery from etcd/2"
 
     def test_recover_is_ignored_with_quorum(self) -> None:
         assert do(view(recover="etcd/2")) == []

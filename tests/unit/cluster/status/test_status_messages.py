@@ -180,6 +180,15 @@ def test_restore_status_names_deadline_only_of_a_slow_wait(seen, waited: int, de
     assert re.findall(r"[\d:]+ UTC", message) == deadline
 
 
+@pytest.mark.parametrize(("waited", "deadline"), [(20, []), (100, ["02:50:00 UTC"])])
+def test_rollback_status_names_deadline_only_of_a_slow_wait(waited: int, deadline: list):
+    back = replace(NEXT, source=Source.PREVIOUS, detail=ROLLBACK)
+    timers = (("confirm:2", 10_000.0 - waited),)
+    state, message = messages.describe(view(generation=back, etcd=silent(), timers=timers))
+    assert state is State.ROLLED_BACK
+    assert re.findall(r"[\d:]+ UTC", message) == deadline
+
+
 def test_preparation_status_names_late_unit_and_deadline():
     timers = (("proposal:two", 9_900.0), ("ready:two", 9_910.0))
     waiting = view(proposal=RESTORED, disk=Disk("one", prepared=("two",)), timers=timers)
