@@ -69,7 +69,7 @@ def await_blocked(cluster: Cluster, cause: str, unit: str = UNIT) -> str:
 
 def follow(cluster: Cluster, message: str, program: str) -> str:
     """Run the command for `program` that a message suggests, and return its output."""
-    return cluster.shell(UNIT, re.findall(f"`({program} [^`]+)`", message)[0])
+    return cluster.shell(UNIT, re.findall(f"`(sudo {program} [^`]+)`", message)[0])
 
 
 def assert_nothing_lost(cluster: Cluster, count: int) -> None:
