@@ -197,7 +197,7 @@ def plan(view: View) -> Plan:
     """Return this unit's next steps and status."""
     steps = decide(view)
     keys = timer_keys(view)
-    state, message = messages.describe(_with_new_record(view, steps))
+    state, message = messages.describe(_view_for_status(view, steps))
     withheld = pause.list_withheld(view, _rules) if view.mode.paused else ()
     if not steps and not view.dying and _needs_polling(view, state):
         steps = (ScheduleReconcile(SLOW),) if withheld else _schedule_poll(view, state)
@@ -205,10 +205,10 @@ def plan(view: View) -> Plan:
     return Plan(steps, state, message, keys, withheld, advice)
 
 
-def _with_new_record(view: View, steps: Steps) -> View:
-    """Return the view as it will be once the steps have started a restore, recovery or rollback.
+def _view_for_status(view: View, steps: Steps) -> View:
+    """Return the view, including any restore, recovery or rollback that the steps start.
 
-    Such a step ends the hook, so its plan sets the status. A status from before the step could
+    The hook ends after such a step without planning again. A status from before the step could
     still suggest `recover` or `restore`, which are refused from then on.
     """
     match steps:

@@ -387,7 +387,7 @@ def _check_restore(view: View) -> Status | None:
     if generation.source is Source.PREVIOUS:
         # Old data without quorum is never confirmed. `recover` must still wait for the timeout,
         # because a unit that has not put its data back yet may have the newest.
-        deadline = _confirm_deadline(view, generation)
+        deadline = _describe_confirm_deadline(view, generation)
         return State.ROLLED_BACK, _sentences(
             f"Restore or recovery failed, returning to the old data: {generation.rollback_reason}",
             f"Waiting for the units{deadline}" if deadline else "",
@@ -415,8 +415,8 @@ def _deadline(view: View, seconds: float) -> str:
     return f", at most until {_time_in(view, seconds)}"
 
 
-def _confirm_deadline(view: View, generation: Generation) -> str:
-    """Return `_deadline` for the generation's confirmation, or "" if that is not slow yet."""
+def _describe_confirm_deadline(view: View, generation: Generation) -> str:
+    """Return ", at most until TIME" once the wait for confirmation is slow, and "" before."""
     waited = view.elapsed(queries.confirm_timer_key(generation))
     left = queries.confirm_timeout(generation, view.policy) - waited
     return _deadline(view, left) if waited > view.policy.quorum_wait else ""
@@ -431,7 +431,7 @@ def _describe_confirm_wait(view: View, generation: Generation) -> str:
 
     A lost machine never reports that it has stopped, so the message says how to remove its unit.
     """
-    deadline = _confirm_deadline(view, generation)
+    deadline = _describe_confirm_deadline(view, generation)
     slow = bool(deadline)
     if serving := ", ".join(view.old_members_serving):
         return f"Waiting for {serving} to stop serving the old data{deadline}"
