@@ -36,11 +36,15 @@ if TYPE_CHECKING:
 
 SPACE_MARGIN = 256 << 20  # bytes for new WAL files, of the member and of its copy
 READY_TIMEOUT = 120.0  # seconds for etcd to start, in addition to the time to read its database
+COPY_RATE = 32 << 20
+"""Bytes per second for taking the snapshot and for copying files.
+
+All members do this at once, including the raft leader. If its disk is slow, short leases expire.
+"""
 _WRITES = 3
 _KEY = b"\0etcd-charm/rehearsal"
 _RAFT_SNAPSHOT_NAME = re.compile(r"[0-9a-f]{16}-[0-9a-f]{16}\.snap")  # term and index
 _ZEROS = bytes(64 << 10)
-_COPY_RATE = 128 << 20  # bytes per second
 _LARGEST_SNAPSHOT = 64 << 20  # bytes; a raft snapshot holds the membership but no keys
 
 
@@ -197,9 +201,6 @@ def _copy(
         and not (member / "snap" / earlier_raft_snapshot[0]).exists()
     ):
         (member / "snap" / earlier_raft_snapshot[0]).write_bytes(earlier_raft_snapshot[1])
-    _copy_sparse(snapshot_file, member / "snap" / "db")
-    with (member / "snap" / "db").open("r+b") as database:
-        database.truncate(snapshot_file.stat().st_size - snapshot_hash.TRAILER)
     (member / "wal").mkdir()
     for path in wal.log_files(data_dir):
         with contextlib.suppress(FileNotFoundError):
@@ -212,6 +213,10 @@ def _copy(
             "during the copy"
         )
     _truncate_wal(logs, applied)
+    # The database is last, because a busy member soon deletes its old WAL files.
+    _copy_sparse(snapshot_file, member / "snap" / "db")
+    with (member / "snap" / "db").open("r+b") as database:
+        database.truncate(snapshot_file.stat().st_size - snapshot_hash.TRAILER)
 
 
 def _truncate_wal(logs: list[pathlib.Path], applied: int) -> None:
@@ -247,7 +252,7 @@ def _copy_sparse(source: pathlib.Path, target: pathlib.Path) -> None:
                 made.seek(len(block), os.SEEK_CUR)
             else:
                 made.write(block)
-                time.sleep(len(block) / _COPY_RATE)
+                time.sleep(len(block) / COPY_RATE)
         made.truncate()
 
 

@@ -16,6 +16,7 @@ from cluster.model import steps, upgrade_record, versions
 from cluster.model.view import Failure, Member
 from cluster.upgrade import removal_marks
 from cluster.upgrade.preflight import UpgradeCheck
+from etcd.client import snapshot_pace
 from etcd.client.api import Client
 from etcd.datadir import inspection, root
 from etcd.offline import snapshot
@@ -184,8 +185,12 @@ def _take_snapshot(
     """Take the pre-upgrade snapshot. Return its members, raft snapshot and SHA-256."""
     members = online.members().members
     begins = dry_run.raft_snapshot(node.root.etcd_dir)
+    saved = node.root.path / installed_releases.SNAPSHOT_NAME
     with create.snapshot_lock():
-        taken = online.snapshot(node.root.path / installed_releases.SNAPSHOT_NAME, node.local_url)
+        pacer = snapshot_pace.Pacer(
+            online, node.local_url, dry_run.COPY_RATE, saved.parent, must_finish=True
+        )
+        taken = online.snapshot(saved, node.local_url, progress=pacer.advance)
     if online.members().members != members:  # The snapshot's member list is out of date.
         raise errors.DataError("the member list changed while the database was being copied")
     return members, begins, taken.sha256

@@ -105,6 +105,26 @@ def test_copy_keeps_earlier_raft_snapshot(
     assert (found.name, found.read_bytes()) == (old.name, b"raft's")
 
 
+def test_wal_survives_a_slow_copy_of_the_database(tmp_path, monkeypatch):
+    """A busy member deletes old WAL files while a large database is copied."""
+    log, taken = tmp_path / "data/member/wal" / f"{0:016x}-{0:016x}.wal", tmp_path / "taken.db"
+    log.parent.mkdir(parents=True)
+    log.touch()
+    taken.write_bytes(b"x" * (32 << 20))
+    pauses = []
+
+    def sleep(seconds):
+        pauses.append(seconds)
+        log.unlink(missing_ok=True)
+
+    base = types.SimpleNamespace(bucket=lambda _: None, get=lambda *_: bytes(8))
+    monkeypatch.setattr(dry_run.bbolt, "File", lambda _: contextlib.nullcontext(base))
+    monkeypatch.setattr(dry_run, "time", types.SimpleNamespace(sleep=sleep))
+    dry_run._copy(tmp_path / "data", taken, tmp_path / "copy", ("", b""))
+    assert (tmp_path / "copy/member/wal" / log.name).exists()
+    assert sum(pauses) == pytest.approx(1.0)
+
+
 def test_oversized_raft_snapshot_is_rejected(
     tmp_path: pathlib.Path,
 ) -> None:

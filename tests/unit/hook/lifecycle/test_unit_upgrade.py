@@ -16,6 +16,7 @@ from backup import create
 from cluster.model import steps, upgrade_record
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import Member
+from etcd.client import snapshot_stream
 from etcd.offline import snapshot
 from etcd.release import dry_run, staging
 from etcd.server import config as etcd_config
@@ -190,6 +191,40 @@ def test_killed_dry_run_is_cleaned_up(
     assert not any(path.exists() for path in left)
 
 
+def fake_member(monkeypatch, size, take, listed=()):
+    """Connect the dry run to a member whose database has `size` bytes, and a quota of 8 GiB."""
+    online = types.SimpleNamespace(
+        status=lambda *_: types.SimpleNamespace(db_size=size, db_in_use=size),
+        metrics=lambda _: f"etcd_server_quota_backend_bytes {8 << 30}\n",
+        members=lambda: types.SimpleNamespace(members=tuple(listed)),
+        snapshot=take,
+    )
+    monkeypatch.setattr(upgrade, "Client", lambda *_: contextlib.nullcontext(online))
+
+
+class TakenError(Exception):
+    """Ends a dry run at its snapshot."""
+
+
+def test_snapshot_of_a_dry_run_is_rate_limited(tmp_path, stopped, monkeypatch):
+    """All members take it at once, and the raft leader must still renew leases."""
+    node = fake_unit.create(tmp_path, upgraded(upgrade_record.UpgradePhase.CHECKING))
+    pauses = []
+
+    def take(*_, progress):
+        progress(320 << 20)
+        raise TakenError
+
+    fake_member(monkeypatch, 320 << 20, take)
+    monkeypatch.setattr(files, "free_bytes", lambda _: 1 << 40)
+    monkeypatch.setattr(create, "snapshot_lock", contextlib.nullcontext)
+    clock = types.SimpleNamespace(monotonic=lambda: 0.0, sleep=pauses.append)
+    monkeypatch.setattr(snapshot_stream, "time", clock)
+    with pytest.raises(TakenError):
+        upgrade.dry_run_release(node, node.peers.upgrade())
+    assert pauses == [10.0]
+
+
 @pytest.mark.parametrize(("free", "tried"), [(1 << 30, True), (1 << 20, False)])
 def test_old_snapshot_is_deleted_for_space(
     tmp_path: pathlib.Path,
@@ -205,18 +240,10 @@ def test_old_snapshot_is_deleted_for_space(
     taken.touch()
     os.truncate(taken, 1 << 30)
 
-    class TakenError(Exception):
-        """A snapshot is taken."""
-
-    def take(*_: object) -> None:
+    def take(*_: object, **__: object) -> None:
         raise TakenError
 
-    online = types.SimpleNamespace(
-        status=lambda _: types.SimpleNamespace(db_size=800 << 20),
-        members=lambda: types.SimpleNamespace(members=()),
-        snapshot=take,
-    )
-    monkeypatch.setattr(upgrade, "Client", lambda *_: contextlib.nullcontext(online))
+    fake_member(monkeypatch, 800 << 20, take)
     monkeypatch.setattr(files, "free_bytes", lambda _: free + (0 if taken.exists() else 1 << 30))
     record = node.peers.upgrade()
     assert record is not None
@@ -232,19 +259,14 @@ def test_member_change_does_not_fail_release(
     node = fake_unit.create(tmp_path, upgraded(upgrade_record.UpgradePhase.CHECKING))
     listed = [Member(number, f"etcd-{number}", ()) for number in range(3)]
 
-    def take(*_: object) -> object:
+    def take(*_: object, **__: object) -> object:
         listed.pop()
         return types.SimpleNamespace(sha256="")
 
     def misread(_: object, members: tuple[Member, ...]) -> list[str]:
         return [] if len(members) == 3 else ["etcd-2, which was removed"]
 
-    online = types.SimpleNamespace(
-        status=lambda _: types.SimpleNamespace(db_size=1),
-        members=lambda: types.SimpleNamespace(members=tuple(listed)),
-        snapshot=take,
-    )
-    monkeypatch.setattr(upgrade, "Client", lambda *_: contextlib.nullcontext(online))
+    fake_member(monkeypatch, 1, take, listed)
     monkeypatch.setattr(files, "free_bytes", lambda _: 1 << 40)
     monkeypatch.setattr(create, "snapshot_lock", contextlib.nullcontext)
     verified = types.SimpleNamespace(auth_enabled=False)
