@@ -36,11 +36,11 @@ if TYPE_CHECKING:
 
 SPACE_MARGIN = 256 << 20  # bytes for new WAL files, of the member and of its copy
 READY_TIMEOUT = 120.0  # seconds for etcd to start, in addition to the time to read its database
-COPY_RATE = 32 << 20
-"""Bytes per second for taking the snapshot and for copying files.
-
-All members do this at once, including the raft leader. If its disk is slow, short leases expire.
-"""
+# Rate limits, in bytes per second. All members do a dry run at once, and short leases expire if
+# that slows the raft leader. The snapshot's limit is higher, because a busy member grows and
+# deletes old WAL files meanwhile.
+SNAPSHOT_RATE = 64 << 20
+_COPY_RATE = 32 << 20
 _WRITES = 3
 _KEY = b"\0etcd-charm/rehearsal"
 _RAFT_SNAPSHOT_NAME = re.compile(r"[0-9a-f]{16}-[0-9a-f]{16}\.snap")  # term and index
@@ -252,7 +252,7 @@ def _copy_sparse(source: pathlib.Path, target: pathlib.Path) -> None:
                 made.seek(len(block), os.SEEK_CUR)
             else:
                 made.write(block)
-                time.sleep(len(block) / COPY_RATE)
+                time.sleep(len(block) / _COPY_RATE)
         made.truncate()
 
 

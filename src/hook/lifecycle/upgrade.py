@@ -188,7 +188,7 @@ def _take_snapshot(
     saved = node.root.path / installed_releases.SNAPSHOT_NAME
     with create.snapshot_lock():
         pacer = snapshot_pace.Pacer(
-            online, node.local_url, dry_run.COPY_RATE, saved.parent, must_finish=True
+            online, node.local_url, dry_run.SNAPSHOT_RATE, saved.parent, must_finish=True
         )
         taken = online.snapshot(saved, node.local_url, progress=pacer.advance)
     if online.members().members != members:  # The snapshot's member list is out of date.
