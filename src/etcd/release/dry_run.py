@@ -37,8 +37,8 @@ if TYPE_CHECKING:
 SPACE_MARGIN = 256 << 20  # bytes for new WAL files, of the member and of its copy
 READY_TIMEOUT = 120.0  # seconds for etcd to start, in addition to the time to read its database
 # Rate limits, in bytes per second. All members do a dry run at once, and short leases expire if
-# that slows the raft leader. The snapshot's limit is higher, because a busy member grows and
-# deletes old WAL files meanwhile.
+# that slows the raft leader. The snapshot's limit is higher: while it runs, a busy member's
+# database grows, and the member may delete WAL files that the dry run has yet to copy.
 SNAPSHOT_RATE = 64 << 20
 _COPY_RATE = 32 << 20
 _WRITES = 3
@@ -213,7 +213,7 @@ def _copy(
             "during the copy"
         )
     _truncate_wal(logs, applied)
-    # The database is last, because a busy member soon deletes its old WAL files.
+    # Copy the database last. It takes longest, and the member may delete WAL files meanwhile.
     _copy_sparse(snapshot_file, member / "snap" / "db")
     with (member / "snap" / "db").open("r+b") as database:
         database.truncate(snapshot_file.stat().st_size - snapshot_hash.TRAILER)
