@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from typing import TYPE_CHECKING
 
@@ -103,6 +104,9 @@ def test_recovery_retries_after_full_disk(cluster: Cluster, tmp_path: pathlib.Pa
         cluster.remove_dead(*dead)  # The hooks for the departures must run on the full disk.
         words = cluster.says(survivor, "recovery was cancelled and changed nothing", timeout=400)
         assert "the disk is full" in words
-        assert "juju run" not in words  # Freeing space is enough, and a restore would lose writes.
+        diagnosis = cluster.refusal("health", survivor)
+        assert "the disk is full" in diagnosis
+        # Freeing space is enough, and a restore would lose writes.
+        assert set(re.findall(r"juju run \S+ ([\w-]+)", f"{words} {diagnosis}")) <= {"health"}
         assert cluster.shell(survivor, "ls /var/lib/etcd/prepared") == ""
     cluster.check(1, load, timeout=600)
