@@ -106,7 +106,8 @@ def test_recovery_retries_after_full_disk(cluster: Cluster, tmp_path: pathlib.Pa
         assert "the disk is full" in words
         diagnosis = cluster.run("health", survivor).results["summary"]
         assert "the disk is full" in diagnosis
+        suggested_actions = set(re.findall(r"juju run \S+ ([\w-]+)", f"{words} {diagnosis}"))
         # Freeing space is enough, and a restore would lose writes.
-        assert set(re.findall(r"juju run \S+ ([\w-]+)", f"{words} {diagnosis}")) <= {"health"}
+        assert suggested_actions <= {"health"}
         assert cluster.shell(survivor, "ls /var/lib/etcd/prepared") == ""
     cluster.check(1, load, timeout=600)

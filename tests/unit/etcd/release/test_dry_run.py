@@ -122,7 +122,7 @@ def test_wal_survives_a_slow_copy_of_the_database(tmp_path, monkeypatch):
     monkeypatch.setattr(dry_run, "time", types.SimpleNamespace(sleep=sleep))
     dry_run._copy(tmp_path / "data", taken, tmp_path / "copy", ("", b""))
     assert (tmp_path / "copy/member/wal" / log.name).exists()
-    assert sum(pauses) == pytest.approx(1.0)
+    assert sum(pauses) == pytest.approx(1.0)  # 32 MiB at 32 MiB/s
 
 
 def test_oversized_raft_snapshot_is_rejected(

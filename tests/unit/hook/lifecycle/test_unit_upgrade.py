@@ -222,7 +222,7 @@ def test_snapshot_of_a_dry_run_is_rate_limited(tmp_path, stopped, monkeypatch):
     monkeypatch.setattr(snapshot_stream, "time", clock)
     with pytest.raises(TakenError):
         upgrade.dry_run_release(node, node.peers.upgrade())
-    assert pauses == [5.0]
+    assert pauses == [5.0]  # 320 MiB at 64 MiB/s
 
 
 @pytest.mark.parametrize(("free", "tried"), [(1 << 30, True), (1 << 20, False)])
