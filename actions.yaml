@@ -77,7 +77,7 @@ restore:
       description: |
         "latest" restores all that can be recovered: the best backup, plus any archived changes. Or
         give a date and time with a zone (2026-12-18T19:00:00Z), a Unix time, or an age such as 10m.
-        Without archive=true, it must be the time of a backup or a local snapshot.
+        Without the archive, it must be the time of a backup or a local snapshot.
     revision:
       type: integer
       minimum: 1
@@ -629,7 +629,7 @@ create-backup:
 list-backups:
   description: List the backups, snapshots and times that can be restored.
   x-help: |
-    List the backups and all units' local snapshots, newest first, and with archive=true, the times
+    List the backups and all units' local snapshots, newest first, and with the archive, the times
     that can be restored. With format=json, the result backups has every detail of the remote's
     backups, or else of this unit's local snapshots, and local-snapshots names the other local
     snapshots.
@@ -651,7 +651,7 @@ preview:
   description: Show the changes just before and after a point in time.
   x-help: |
     Show the changes just before and after a point in time, to find the last revision before a
-    mistake. It needs archive=true. If you know the keys but not the time, use history.
+    mistake. It needs the archive. If you know the keys but not the time, use history.
   params:
     time:
       type: [string, number]
@@ -659,7 +659,7 @@ preview:
       x-allow-empty: [revision]
       description: |
         The point in time: a date and time with a zone (2026-12-18T19:00:00Z), a Unix time, or an
-        age such as 10m. Without archive=true, it must be the time of a backup or a local snapshot.
+        age such as 10m. Without the archive, it must be the time of a backup or a local snapshot.
         list-backups shows the available times.
     revision:
       type: integer
@@ -688,7 +688,7 @@ preview:
 history:
   description: Show the most recent changes to keys.
   x-help: |
-    Show the most recent changes to keys. It needs archive=true. The result truncated says whether
+    Show the most recent changes to keys. It needs the archive. The result truncated says whether
     count left out earlier ones. For the net difference, use diff-backup.
   params:
     prefix:
@@ -734,7 +734,7 @@ diff-backup:
       x-allow-empty: [revision, path]
       description: |
         The point in time: a date and time with a zone (2026-12-18T19:00:00Z), a Unix time, or an
-        age such as 10m. Without archive=true, it must be the time of a backup or a local snapshot.
+        age such as 10m. Without the archive, it must be the time of a backup or a local snapshot.
         list-backups shows the available times.
     revision:
       type: integer
@@ -788,7 +788,7 @@ undelete:
       x-allow-empty: [revision]
       description: |
         The point in time: a date and time with a zone (2026-12-18T19:00:00Z), a Unix time, or an
-        age such as 10m. Without archive=true, it must be the time of a backup or a local snapshot.
+        age such as 10m. Without the archive, it must be the time of a backup or a local snapshot.
         list-backups shows the available times.
     revision:
       type: integer
@@ -885,7 +885,7 @@ export-credentials:
   description: Put the keys that a standby needs into a Juju secret.
   x-help: |
     Put what a standby needs into a Juju secret, which gives full access to this cluster. Leader
-    only. From now on, this cluster stops if its standby is promoted. It needs archive=true. Returns
+    only. From now on, this cluster stops if its standby is promoted. It needs the archive. Returns
     secret-id, folder and copy.cmd (which saves the secret to a file). Run it again after `rotate-ca
     domain=client`.
   additionalProperties: false

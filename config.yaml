@@ -158,10 +158,10 @@ options:
       backups are always kept.
   archive:
     type: boolean
-    default: false
+    default: true
     description: |
-      Whether to upload every change to the backup storage, so that you can restore any time or
-      revision. Scheduled backups must be on.
+      Whether to upload every change to the remote, so that you can restore any time or revision.
+      The archive runs only with a remote and scheduled backups.
   archive-interval:
     type: string
     default: 10s
@@ -320,7 +320,7 @@ options:
     description: |
       Whether to compact, defragment and disarm NOSPACE when the database is full, and to free space
       before a disk that is smaller than the quota is full. The charm keeps the history that
-      auto-compaction-retention covers or, if that is off, as much as fits. With archive=true, it
+      auto-compaction-retention covers or, if that is off, as much as fits. With the archive, it
       discards only archived history. If false, writes stay blocked until you run compact, defrag
       and alarm-disarm.
   recover-quorum-loss:

@@ -120,7 +120,7 @@ def _deploy_both(units: int) -> Iterator[tuple[str, _Side, _Side]]:
             deployment.deploy_with_bucket(units, config)
         )
         juju = archived.juju
-        juju.deploy(deployment.charm_file(), "plain", num_units=units)
+        juju.deploy(deployment.charm_file(), "plain", num_units=units, config={"archive": False})
         bucket.use(juju, address, "plain")
         plain = Cluster(juju, "plain").wait_healthy(units, timeout=deployment.TIMEOUT)
         _lower_priority_of_bucket(juju, machine)

@@ -3,9 +3,6 @@
 #
 #   juju deploy ./bundle.yaml --overlay ./overlays/backups.yaml
 applications:
-  etcd:
-    options:
-      archive: true
   s3-integrator:
     charm: s3-integrator
     channel: 1/stable

@@ -59,7 +59,11 @@ def deploy(units: int, resources: dict[str, str] | None = None) -> Iterator[Clus
 def deploy_with_bucket(
     units: int, config: dict[str, str | bool]
 ) -> Iterator[tuple[Cluster, str, str]]:
-    """Yield a healthy cluster with S3 backups, the bucket's machine, and its address."""
+    """Yield a healthy cluster with S3 backups, the bucket's machine, and its address.
+
+    The archive is off unless `config` turns it on, so that each benchmark has only its own load.
+    """
+    config = {"archive": False, **config}
     with temporary_model() as juju:
         machine, address = bucket.serve(juju)
         log(f"Deploying {units} units")

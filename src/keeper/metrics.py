@@ -154,7 +154,8 @@ def render(
         families += [*_unit(config, now), *_maintenance(maintenance or MaintenanceReport(), now)]
         if interval:
             families += _backups(config, status, now)
-        if interval and config.archive_interval:
+        # An application that may not write to its folder has an alert for that, and no archive.
+        if interval and config.archive_interval and not status.write_denial:
             families += _archive(config, status, archived or archiver_status.ArchiverStatus(), now)
     return "".join([*families, *(_cluster(seen) if seen else ())])
 

@@ -263,8 +263,8 @@ def _needing_archive(backups: operations.Operations) -> Generator[None]:
     except (errors.BackupError, RemoteError) as error:
         if backups.is_local_only:
             raise errors.BackupError(
-                "This command needs the change archive, and so a remote for backups and the "
-                "option archive=true. Without them, undelete still finds deleted keys, and "
+                "This command needs the change archive, and so a remote for backups. "
+                "Without one, undelete still finds deleted keys, and "
                 "diff-backup compares the cluster with a revision from list-backups"
             ) from error
         if not backups.local.read().manifests:

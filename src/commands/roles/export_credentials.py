@@ -21,13 +21,12 @@ def _export_credentials(host: ActionHost) -> dict[str, Any]:
     host.require_leader()
     node = host.node
     backups = host.charm.build_backups(host.node)
-    settings = node.settings
     if backups.refusal:
         raise ActionError(f"Nothing was exported, because {backups.refusal}")
-    if not (settings.archive and settings.archive_interval and settings.backup_interval):
+    if not backups.archives:
         raise ActionError(
-            "A standby needs scheduled backups and the archive. Nothing was exported. Check "
-            f"backup-interval, and run `juju config {node.application} archive=true`"
+            "A standby needs scheduled backups and the archive. Nothing was exported. Turn on "
+            "whichever of backup-interval, archive and archive-interval is off"
         )
     complete = publishing.record_export(host.charm.model, node, backups.folder)
     export = complete.bounded()

@@ -241,6 +241,11 @@ class Backups:
         return self._chosen.state is selection.RemoteState.OFF
 
     @property
+    def archives(self) -> bool:
+        """Whether the archive runs. It needs a remote and scheduled backups."""
+        return self.node.settings.archives and not self.is_off
+
+    @property
     def refusal(self) -> str:
         """Why there is no usable remote, or "" if there is one."""
         return "" if self._chosen.settings else self._chosen.message or keeper_files.NO_REMOTE
@@ -286,7 +291,7 @@ class Backups:
             claimant=self.claimant,
             compact=node.settings.backup_compact,
             archive_retention=node.settings.archive_retention,
-            archives=node.settings.archive,
+            archives=self.archives,
             copy=self.secondary_remote(),
             cluster=worker.Cluster(
                 node.unit_endpoints() or node.endpoints(), node.local_url, node.current_admin_tls()
@@ -356,7 +361,7 @@ class Backups:
             restored_from=claimant.continues,
             owner_wrote_at=claimant.owner_wrote_at,
             compact=settings.backup_compact,
-            archive_interval=settings.archive_interval if settings.archive else 0.0,
+            archive_interval=settings.archive_interval if self.archives else 0.0,
             archive_retention=settings.archive_retention,
             unavailable_reason=self.refusal,
             local_snapshot_interval=settings.local_snapshot_interval,

@@ -25,7 +25,8 @@ if TYPE_CHECKING:
 _PLAUSIBLE_SECONDS = 300
 """A schedule's bare number from here on, such as 3600, was probably meant as seconds."""
 _NEED_REMOTE = (
-    "archive",
+    "archive-interval",
+    "archive-retention",
     "rclone-config",
     "backup-interval",
     "backup-retention",
@@ -160,11 +161,8 @@ def _list_idle_backups(settings: Settings, deployment: Deployment) -> Iterator[_
     if not settings.archive:
         yield (
             ("archive-interval", "archive-retention"),
-            f"on new changes, because the archive is off. Run `{config} archive=true`",
+            f"on new changes, because the archive is off. Run `{config} --reset archive`",
         )
-    for name in ("backup-interval", "archive-interval"):
-        if not getattr(settings, name.replace("-", "_")):
-            yield ("archive",), f"while {name} is off. Run `{config} --reset {name}`"
 
 
 def _list_idle_others(settings: Settings, deployment: Deployment) -> Iterator[_Idle]:

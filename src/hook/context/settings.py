@@ -130,7 +130,7 @@ class Settings(EtcdOptions, records.Redacted, records.PartlyCompared, frozen=Tru
     local_snapshot_cron: str = options.text(
         "local-snapshot-interval", "6h", lambda text: schedule.Schedule.parse(text).cron
     )
-    archive: bool = options.plain("archive", False)
+    archive: bool = options.plain("archive", True)
     archive_interval: float = options.text(
         "archive-interval", "10s", _archive_interval, may_be_empty=True
     )
@@ -215,6 +215,11 @@ class Settings(EtcdOptions, records.Redacted, records.PartlyCompared, frozen=Tru
     def sans(self, unit: str, hostname: str) -> tuple[str, ...]:
         """Return `extra_sans` for a unit, such as `etcd/0`, and the host name of its machine."""
         return tuple(sans.expand(entry, unit, hostname) for entry in self.extra_sans)
+
+    @property
+    def archives(self) -> bool:
+        """Whether the archive runs, provided that there is a remote."""
+        return bool(self.archive and self.archive_interval and self.backup_interval)
 
     @property
     def has_default_etcd_options(self) -> bool:

@@ -90,6 +90,14 @@ def test_restore_rehearsal_writes_nothing_to_the_remote(production, configured, 
     assert modification_times(production.remote.settings.local_folders[0]) == before
 
 
+@pytest.mark.parametrize(("interval", "expected"), [(3600.0, 10.0), (0.0, 0.0)])
+def test_archive_runs_by_default_except_on_a_drill(production, configured, interval, expected):
+    backups, _ = deploy(production, interval)
+    backups.configure_keeper()
+    manager.Backups(backups.node, selection.OFF, archive_site.FOLDER).configure_keeper()
+    assert [each.archive_interval for each in configured] == [expected, 0.0]
+
+
 def test_restored_application_does_not_take_folder_from_running_owner(production, configured):
     backups, peers = deploy(production, interval=3600.0)
     detail, _ = RestoreSources(backups).select_backup("latest")

@@ -111,10 +111,12 @@ def sites(juju, etcd_charm, tmp_path_factory):
 
 
 def test_standby_proves_itself_and_serves_nobody(sites: Sites):
-    assert "archive=true" in sites.primary.refusal("export-credentials")
+    sites.primary.juju.config("etcd", {"archive": False})
+    assert "needs scheduled backups and the archive" in sites.primary.refusal("export-credentials")
+    sites.primary.juju.config("etcd", reset="archive")
     sites.follow("Export the credentials", "Deploy the standby")
     bucket.use(sites.standby.juju, sites.second, "standby")
-    sites.standby.juju.config("standby", {"archive": True, "authentication": True})
+    sites.standby.juju.config("standby", {"authentication": True})
     sites.follow("Check the standby")
     assert set(sites.standby.everywhere("systemctl is-active etcd || true").values()) == {
         "inactive"

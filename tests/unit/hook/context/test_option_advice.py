@@ -17,7 +17,6 @@ DECLARED = yaml.safe_load((pathlib.Path(__file__).parents[4] / "config.yaml").re
 ]
 DEFAULTS = {name: each["default"] for name, each in DECLARED.items() if "default" in each}
 REMOTE = {"backup-remote": "vault:etcd"}
-ARCHIVE = {**REMOTE, "archive": True}
 
 WORK_ALONE = {
     "port": 3379,
@@ -49,6 +48,7 @@ WORK_ALONE = {
     "authentication": True,
     "etcd-source": "package",
     "upgrade-policy": "minor",
+    "archive": False,
     "paused": True,
     "recover-nospace": False,
     "recover-quorum-loss": True,
@@ -67,9 +67,8 @@ IDLE_ALONE = {
     "backup-compact": (True, REMOTE, {}),
     "cluster-name": ("prod", REMOTE, {}),
     "recover-total-loss": (True, REMOTE, {}),
-    "archive": (True, REMOTE, {}),
-    "archive-interval": ("1s", ARCHIVE, {}),
-    "archive-retention": ("1d", ARCHIVE, {}),
+    "archive-interval": ("1s", REMOTE, {}),
+    "archive-retention": ("1d", REMOTE, {}),
     "s3-encryption": ("AES256", {}, {"related": ["s3-credentials"]}),
     "auto-compaction-mode": ("revision", {"auto-compaction-retention": "1000"}, {}),
     "certificate-key-type": ("ec", {}, {"related": ["certificates"]}),
@@ -121,10 +120,13 @@ def test_option_without_effect_is_named_until_it_has_one(name):
 @pytest.mark.parametrize(
     ("options", "facts", "named"),
     [
-        ({"archive": True, "rclone-config": "secret:a"}, {}, "archive and rclone-config have"),
+        (
+            {"cluster-name": "a", "rclone-config": "secret:a"},
+            {},
+            "rclone-config and cluster-name have",
+        ),
         ({"rclone-config": "secret:a"}, {"related": ["s3-credentials"]}, "rclone-config has"),
-        ({**ARCHIVE, "backup-interval": "off"}, {}, "archive has"),
-        ({**ARCHIVE, "archive-interval": "0"}, {}, "archive has"),
+        ({**REMOTE, "archive": False, "archive-interval": "1s"}, {}, "archive-interval has"),
         ({**REMOTE, "local-snapshot-interval": "1h"}, {}, "local-snapshot-interval has"),
         ({**REMOTE, "s3-encryption": "AES256"}, {}, "s3-encryption has"),
         ({"auto-defrag": False, "auto-defrag-window": "Sat"}, {}, "auto-defrag-window has"),
@@ -142,6 +144,8 @@ def test_option_that_another_setting_disables_is_named(options, facts, named):
         {"backup-interval": "off"},
         {"backup-interval": "60min"},
         {"archive-interval": "off"},
+        REMOTE,
+        {**REMOTE, "backup-interval": "off", "cluster-name": "production"},
         {"trust-client-authority": False},
         {**REMOTE, "local-snapshot-interval": "off"},
     ],
