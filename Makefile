@@ -13,7 +13,7 @@ CHECK :=
 BACKUP_CHECK :=
 BENCH :=
 # Only the benchmark `upgrade` needs other etcd releases, which take long to build.
-BENCH_NEEDS_RELEASES = $(filter upgrade o,$(or $(filter-out --%,$(BENCH)),upgrade))
+BENCH_NEEDS_RELEASES = $(filter upgrade,$(or $(filter-out --%,$(BENCH)),upgrade))
 PROOF :=
 NAME :=
 ALLOW_OUTDATED :=

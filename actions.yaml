@@ -631,8 +631,7 @@ list-backups:
   x-help: |
     List the backups and all units' local snapshots, newest first, and with the archive, the times
     that can be restored. With format=json, the result backups has every detail of the remote's
-    backups, or else of this unit's local snapshots, and local-snapshots names the other local
-    snapshots.
+    backups, or without a remote, of the local snapshots, this unit's first.
   params:
     cluster-name:
       type: string
@@ -758,8 +757,7 @@ diff-backup:
       default: ""
       x-allow-empty: true
       description: |
-        A snapshot on this unit, in any format that restore accepts. With time or revision, path
-        instead means save-to.
+        A snapshot on this unit, in any format that restore accepts.
     save-to:
       type: string
       default: ""

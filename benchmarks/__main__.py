@@ -37,9 +37,9 @@ def select(words: Sequence[str]) -> list[Benchmark | SharedBenchmark]:
     """Return the benchmarks that `words` name, each once; all of them if there are no words.
 
     Raises:
-        ValueError: a word is not a benchmark's name, group or one-letter alias.
+        ValueError: a word is not a benchmark's name or group.
     """
-    known = {key: [each] for each in BENCHMARKS for key in (each.name, *each.letters)}
+    known = {each.name: [each] for each in BENCHMARKS}
     for each in BENCHMARKS:
         if group := _group_of(each):
             known.setdefault(group, []).append(each)
@@ -150,7 +150,7 @@ def main(words: list[str]) -> int:
     options = _parse_arguments(words)
     if options.names == ["list"]:
         for each in BENCHMARKS:
-            print(f"{each.name:<16}{', '.join(each.letters) or _group_of(each):<9}{each.summary}")
+            print(f"{each.name:<16}{_group_of(each):<9}{each.summary}")
         return 0
     if options.names == ["page"]:
         page.write()

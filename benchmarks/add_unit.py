@@ -75,4 +75,4 @@ def _add_by_hand(cluster: Cluster, unit: str) -> float:
     return seconds
 
 
-BENCHMARKS = (SharedBenchmark("add-unit", "adding one member", measure, "e"),)
+BENCHMARKS = (SharedBenchmark("add-unit", "adding one member", measure),)

@@ -195,18 +195,16 @@ BENCHMARKS = (
         functools.partial(measure, 3, 1000, 15, watch=True),
     ),
     Benchmark(
-        "archive", "the archive at 1,000 writes a second", functools.partial(measure, 3, 1000), "p"
+        "archive", "the archive at 1,000 writes a second", functools.partial(measure, 3, 1000)
     ),
     Benchmark(
         "archive-light",
         "the archive at 100 writes a second",
         functools.partial(measure, 3, 100),
-        "q",
     ),
     Benchmark(
         "archive-single",
         "the archive of a single member",
         functools.partial(measure, 1, 1000),
-        "r",
     ),
 )

@@ -104,4 +104,4 @@ def _time_action(cluster: Cluster, unit: str) -> float:
         return seconds()
 
 
-BENCHMARKS = (Benchmark("backup", "a backup: time, memory and write latency", measure, "h"),)
+BENCHMARKS = (Benchmark("backup", "a backup: time, memory and write latency", measure),)

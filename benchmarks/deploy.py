@@ -48,4 +48,4 @@ def _deploy() -> tuple[float, float, float]:
             return healthy - installed, idle - installed, manual.seconds
 
 
-BENCHMARKS = (Benchmark("deploy", "deploying three units", measure, "a"),)
+BENCHMARKS = (Benchmark("deploy", "deploying three units", measure),)

@@ -104,6 +104,6 @@ def _count_hooks(cluster: Cluster) -> int:
 
 
 BENCHMARKS = (
-    Benchmark("hook-count", "hooks that run in growing to nine units", measure, "g"),
+    Benchmark("hook-count", "hooks that run in growing to nine units", measure),
     Benchmark("everyday-hooks", "hooks in a deployment and a restore", measure_everyday),
 )

@@ -96,4 +96,4 @@ def _boot_container() -> float:
     return elapsed
 
 
-BENCHMARKS = (Benchmark("minijuju", "a hook tool call and a machine start", measure, "kl"),)
+BENCHMARKS = (Benchmark("minijuju", "a hook tool call and a machine start", measure),)

@@ -149,4 +149,4 @@ def _time_etcdutl_restore(path: pathlib.Path) -> float:
         return seconds()
 
 
-BENCHMARKS = (Benchmark("point-in-time", "building a snapshot for one revision", measure, "m"),)
+BENCHMARKS = (Benchmark("point-in-time", "building a snapshot for one revision", measure),)

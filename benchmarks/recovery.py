@@ -106,6 +106,6 @@ def measure_total_loss(shared: SharedCluster) -> Iterator[Figure]:
 BENCHMARKS = (
     SharedBenchmark("recover", "`recover` after a loss of quorum", measure_quorum_loss, once=True),
     SharedBenchmark(
-        "total-loss", "recovery after all disks are lost", measure_total_loss, "j", True
+        "total-loss", "recovery after all disks are lost", measure_total_loss, once=True
     ),
 )

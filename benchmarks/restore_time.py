@@ -167,8 +167,6 @@ def _restore_by_hand(
 
 
 BENCHMARKS = (
-    SharedBenchmark(
-        "restore", "a restore from a file: time, downtime, memory", measure_file, "cd"
-    ),
-    SharedBenchmark("restore-s3", "a restore from S3", measure_s3, "i"),
+    SharedBenchmark("restore", "a restore from a file: time, downtime, memory", measure_file),
+    SharedBenchmark("restore-s3", "a restore from S3", measure_s3),
 )

@@ -83,4 +83,4 @@ def _renew(cluster: Cluster) -> int:
     return sum(after[unit] != old for unit, old in started.items())
 
 
-BENCHMARKS = (Benchmark("rotate-ca", "certificate renewal and CA rotation", measure, "n"),)
+BENCHMARKS = (Benchmark("rotate-ca", "certificate renewal and CA rotation", measure),)

@@ -57,6 +57,4 @@ def _pack_empty_charm(folder: pathlib.Path) -> pathlib.Path:
     return path
 
 
-BENCHMARKS = (
-    Benchmark("update-status", "one update-status hook, and an idle keeper", measure, "b"),
-)
+BENCHMARKS = (Benchmark("update-status", "one update-status hook, and an idle keeper", measure),)

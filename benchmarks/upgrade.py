@@ -182,4 +182,4 @@ def _change_by_hand(manual: ManualCluster, release: str, *, is_downgrade: bool) 
     return _Change(seconds, load.longest_gap(began), load.unanswered, len(failures))
 
 
-BENCHMARKS = (Benchmark("upgrade", "an etcd upgrade and downgrade under load", measure, "o"),)
+BENCHMARKS = (Benchmark("upgrade", "an etcd upgrade and downgrade under load", measure),)

@@ -91,6 +91,4 @@ def _remove_leader(cluster: Cluster) -> None:
     cluster.wait_healthy(_UNITS - 1)
 
 
-BENCHMARKS = (
-    Benchmark("write-gaps", "time without writes in a restart or removal", measure, "f"),
-)
+BENCHMARKS = (Benchmark("write-gaps", "time without writes in a restart or removal", measure),)

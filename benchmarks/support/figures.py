@@ -106,7 +106,6 @@ class Benchmark:
         name: the name that selects the benchmark on the command line.
         summary: what the benchmark measures, for `make bench BENCH=list`.
         measure: the function that runs the benchmark and yields its figures.
-        letters: one-letter aliases for `name`, one per character. New benchmarks need none.
         partial: another benchmark includes this one, so it runs only if it is named.
         group: a name that selects this benchmark together with others, or "".
     """
@@ -114,7 +113,6 @@ class Benchmark:
     name: str
     summary: str
     measure: Callable[[], Iterator[Figure]]
-    letters: str = ""
     partial: bool = False
     group: str = ""
 

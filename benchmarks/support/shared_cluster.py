@@ -105,14 +105,12 @@ class SharedBenchmark:
         name: the name that selects the benchmark on the command line.
         summary: what the benchmark measures, for `make bench BENCH=list`.
         measure: the function that runs the benchmark at the cluster's current database size.
-        letters: one-letter aliases for `name`, one per character. New benchmarks need none.
         once: whether to run the benchmark only at the smallest database size.
     """
 
     name: str
     summary: str
     measure: Callable[[SharedCluster], Iterator[Figure]]
-    letters: str = ""
     once: bool = False
 
 

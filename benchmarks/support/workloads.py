@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import dataclasses
-import json
 import os
+import re
 import time
 from typing import TYPE_CHECKING
 
@@ -81,11 +81,13 @@ def count_archive_gaps(shared: SharedCluster) -> int:
     cluster, unit = shared.cluster, shared.cluster.leader()
     revision = cluster.status(unit)["header"]["revision"]
 
-    def read_if_complete() -> dict[str, list[str]] | None:
-        found = json.loads(cluster.run("list-backups", unit, format="json").results["backups"])[0]
-        return found if any(w["last-revision"] >= revision for w in found["recoverable"]) else None
+    def read_if_complete() -> dict[str, str] | None:
+        found = cluster.run("list-backups", unit).results
+        revisions = re.findall(r"revision (\d+)", found.get("recoverable", ""))
+        return found if revisions and int(revisions[-1]) >= revision else None
 
-    gaps = eventually(read_if_complete, deployment.TIMEOUT, every=5)["gaps"]
-    for gap in gaps:
-        log(gap)
-    return len(gaps)
+    found = eventually(read_if_complete, deployment.TIMEOUT, every=5)
+    if not found.get("gaps"):
+        return 0
+    log(found["gaps"])
+    return int(found["recoverable"].split()[-2])  # It ends in "1 gap" or "2 gaps".

@@ -389,6 +389,10 @@ def main(argv: Sequence[str] | None = None) -> int:
         sys.stderr.write("etcd-admin: interrupted. An operation that has started may continue\n")
         return _INTERRUPTED
     output = formatting.to_json(result.data) if args.output == "json" else result.text
+    if args.output == "json" and output.startswith("["):
+        # A JSON array has no place for facts about the whole list, such as that it is truncated.
+        facts = (f"{key}: {value}" for key, value in result.results.items() if value)
+        sys.stderr.writelines(f"{untrusted.printable(fact)}\n" for fact in facts)
     try:
         sys.stdout.write(untrusted.printable(output, len(output), lines=True) + "\n")
         sys.stdout.flush()

@@ -1,4 +1,4 @@
-"""`make bench` selects benchmarks by name or by letter."""
+"""`make bench` selects benchmarks by name or by group."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ def cli(monkeypatch):
     return importlib.import_module("benchmarks.__main__")
 
 
-def test_names_and_letters_select_each_benchmark_once(cli):
-    selected = cli.select(["c", "d", "restore", "e"])
+def test_names_select_each_benchmark_once(cli):
+    selected = cli.select(["restore", "restore", "add-unit"])
     assert [each.name for each in selected] == ["restore", "add-unit"]
 
 
@@ -23,14 +23,6 @@ def test_clients_selects_its_parts(cli):
     selected = {each.name for each in cli.select(["clients"])}
     assert selected == {"clients-small", "clients-medium", "defrag", "idle-keepers"}
     assert selected < set(cli.page.PUBLISHED) < {each.name for each in cli.BENCHMARKS}
-
-
-def test_released_names_and_letters_are_accepted(cli):
-    names = (
-        "deploy update-status restore add-unit write-gaps hook-count backup restore-s3 total-loss "
-        "minijuju point-in-time rotate-ca upgrade archive archive-light archive-single"
-    )
-    assert cli.select("abcdefghijklmnopqr") == cli.select(names.split())
 
 
 def test_no_name_selects_every_benchmark_once(cli):

@@ -101,23 +101,6 @@ def format_backups(*listings: Listing) -> str:
     return "\n".join([table if rows else "no backups", *map(formatting.wrap, notes)])
 
 
-def format_local_files(listing: Listing) -> str:
-    """Return a wide table of local snapshots with their files, for scripts."""
-    columns = (*_FIRST_COLUMNS, "LOCAL FILE", "UNIT", "ETCD", "CLUSTER", "PROVEN AT")
-    cells = [
-        (
-            *_Row(listing, each).first_cells,
-            listing.local[each.id].path,
-            listing.local[each.id].unit,
-            each.etcd_version,
-            f"{each.cluster_id:x}",
-            manifest.format_time(each.verified_at) if each.verified_at else "-",
-        )
-        for each in listing.manifests
-    ]
-    return formatting.format_table(columns, cells)
-
-
 def _merge_newest_first(listings: Iterable[Listing]) -> list[_Row]:
     """Merge the backups by time, but keep the order within a remote's folder or a unit's disk.
 

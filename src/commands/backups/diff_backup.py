@@ -27,7 +27,11 @@ def diff_backup(
     host: Host, prefix: str, count: int, path: str, save_to: str, revision: int = 0, time: str = ""
 ) -> CommandResult:
     """Show which keys were added, changed or deleted since a point in time or a snapshot."""
-    path, save_to = resolve_diff_paths(revision, time, path, save_to)
+    if bool(path) == bool(revision or time):
+        raise BackupError(
+            "Give one thing to compare the cluster with: a time, a revision, or the path of a "
+            "snapshot file. To write the differences to a new file, use save-to"
+        )
     if path:  # Comparing with a snapshot file needs no backup remote.
         return file_diff(host.client, host.root.path / "backup", path, prefix, count, save_to)
     backups = host.backups()
@@ -63,28 +67,6 @@ def _compare(
         return diff.summarise(found, count, save_to)
 
 
-def resolve_diff_paths(revision: int, time_text: str, path: str, save_to: str) -> tuple[str, str]:
-    """Return the path of the snapshot to compare, and the path to save the differences to.
-
-    Either path is "" if it does not apply. If a time or a revision is given, the `path` parameter
-    is an alias of `save-to`. Otherwise `path` is the snapshot to compare.
-
-    Raises:
-        BackupError: the parameters contradict each other, or name nothing to compare.
-    """
-    if not revision and not time_text:
-        if not path:
-            raise BackupError("Nothing to compare. Give a time, a revision, or a snapshot's path")
-        return path, save_to
-    if path and (save_to or pathlib.Path(path).exists()):
-        raise BackupError(
-            "Give only one thing to compare the cluster with: the snapshot file in path, or a "
-            "time or revision. To write the differences to a new file, use save-to. Nothing was "
-            "changed"
-        )
-    return "", path or save_to
-
-
 def _diff_result(outcome: DiffSummary, source: str, revision: int, saved_to: str) -> CommandResult:
     rows = [(each.change, tables.decode_key(each.key)) for each in outcome.first]
     counts = {what: outcome.counts[what] for what in ("added", "changed", "deleted")}
@@ -92,8 +74,8 @@ def _diff_result(outcome: DiffSummary, source: str, revision: int, saved_to: str
     text = f"Since revision {revision}: {text}. That revision was read from {source}"
     text += f". The full list is in {saved_to}" if saved_to else ""
     truncated = len(rows) < sum(counts.values())
-    summary = {"counts": counts, "moment-revision": revision, "truncated": truncated}
-    records = tables.with_summary([{"what": what, "key": key} for what, key in rows], summary)
-    results = {**{what: str(number) for what, number in counts.items()}, "moment": text}
+    records = [{"what": what, "key": key} for what, key in rows]
+    results = {what: str(number) for what, number in counts.items()}
+    results |= {"moment": text, "revision": str(revision), "truncated": str(truncated).lower()}
     table = formatting.format_table(("CHANGE", "KEY"), rows)
     return CommandResult(f"{table}\n{formatting.wrap(text)}", records, results, "differences")

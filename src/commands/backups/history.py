@@ -20,6 +20,4 @@ def history(host: Host, prefix: str, since: str, count: int, cluster_name: str) 
         text += (
             ". Earlier changes are left out. To see them, increase count or give a longer prefix"
         )
-    return tables.changes_result(
-        changes, text, {"truncated": str(truncated).lower()}, {"truncated": truncated}
-    )
+    return tables.changes_result(changes, text, {"truncated": str(truncated).lower()})

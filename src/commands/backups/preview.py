@@ -16,4 +16,4 @@ def preview(
     """Show the changes around a point in time."""
     newest, changes = restore_target.preview(host.backups(), revision, time, count, cluster_name)
     text = f"The newest revision at that point in time is {newest}"
-    return tables.changes_result(changes, text, {"moment": text}, {"moment-revision": newest})
+    return tables.changes_result(changes, text, {"moment": text, "revision": str(newest)})

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from backup.catalog import manifest
 from backup.pitr.history import ArchivedChange
@@ -14,12 +14,9 @@ if TYPE_CHECKING:
 
 
 def changes_result(
-    changes: Iterable[ArchivedChange],
-    text: str,
-    results: Mapping[str, str],
-    summary: Mapping[str, Any],
+    changes: Iterable[ArchivedChange], text: str, results: Mapping[str, str]
 ) -> CommandResult:
-    """Return a table of archived changes, and then `text`. For `summary`, see `with_summary`."""
+    """Return a table of archived changes, and then `text`."""
     rows = [
         (
             str(each.revision),
@@ -31,24 +28,11 @@ def changes_result(
     ]
     columns = ("REVISION", "TIME", "CHANGE", "KEY")
     names = ("revision", "at", "what", "key")
-    records = [dict[str, Any](zip(names, row, strict=True)) for row in rows]
+    records = [dict(zip(names, row, strict=True)) for row in rows]
     table = formatting.format_table(columns, rows)
-    return CommandResult(
-        f"{table}\n{formatting.wrap(text)}", with_summary(records, summary), results, "changes"
-    )
+    return CommandResult(f"{table}\n{formatting.wrap(text)}", records, results, "changes")
 
 
 def decode_key(key: bytes) -> str:
     """Return a key as text, with escapes for bytes that are not UTF-8."""
     return key.decode(errors="backslashreplace")
-
-
-def with_summary(
-    records: list[dict[str, Any]], summary: Mapping[str, Any]
-) -> list[dict[str, Any]]:
-    """Return `records` with the fields of `summary` added to the first record.
-
-    `summary` describes the whole list. It cannot go at the top level of the JSON output, because
-    existing programs expect that output to be a list of records.
-    """
-    return [{**records[0], **summary}, *records[1:]] if records else records

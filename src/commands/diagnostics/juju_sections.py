@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any
 
 import msgspec
-from msgspec import structs
 
 from commands.diagnostics import redaction
 from etcd.admin import formatting
@@ -18,26 +16,6 @@ if TYPE_CHECKING:
     from commands.framework.action_base import CharmInterface
 
 _STATUS_TIMEOUT = 60.0  # seconds
-# Maps a field to its key in `juju/peers.json`. These keys are released, so they must not change.
-_REPORT_KEYS = {
-    "by_operator": "ordered",
-    "checked_upgrade": "fit",
-    "extra_state": "carries",
-    "first_revision": "high",
-    "initial_members": "founders",
-    "known_token": "heard",
-    "no_quorum": "unanswered",
-    "presented_cas": "shows",
-    "previous": "before",
-    "previous_release": "before",
-    "rejected_options": "refused",
-    "release_offer": "lends",
-    "released_lock": "turn_done",
-    "requested_release": "borrows",
-    "retained": "kept",
-    "trusted_cas": "believes",
-    "upgrade_failure": "unfit",
-}
 
 
 def for_charm(charm: CharmInterface) -> Sections:
@@ -93,15 +71,5 @@ def _peers(charm: CharmInterface) -> str:
         "restart-lock": peers.restart_lock(),
         **{unit.name: unit for unit in peers.units()},
     }
-    plain = {name: _with_report_keys(record) for name, record in records.items()}
-    return json.dumps(redaction.clean_record(plain), indent=2, default=str)
-
-
-def _with_report_keys(value: Any) -> Any:
-    """Return `value` with each record in it as a dict, under the keys that the report uses."""
-    if isinstance(value, msgspec.Struct):
-        fields = structs.asdict(value).items()
-        return {_REPORT_KEYS.get(name, name): _with_report_keys(each) for name, each in fields}
-    if isinstance(value, tuple | list):
-        return [_with_report_keys(each) for each in cast("Sequence[Any]", value)]
-    return value
+    plain = msgspec.to_builtins(records, enc_hook=str)
+    return json.dumps(redaction.clean_record(plain), indent=2)

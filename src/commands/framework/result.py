@@ -25,7 +25,6 @@ class CommandResult(msgspec.Struct, frozen=True):
         results: additional results of the action.
         output_key: the result key that holds the table or the JSON, or "" if the action has none.
         ok: False if the operation found a problem. `etcd-admin` then exits with code 1.
-        json_results: results that replace those in `results` with `format=json`.
     """
 
     text: str
@@ -33,7 +32,6 @@ class CommandResult(msgspec.Struct, frozen=True):
     results: Mapping[str, Any] = msgspec.field(default_factory=dict[str, Any])
     output_key: str = ""
     ok: bool = True
-    json_results: Mapping[str, Any] = msgspec.field(default_factory=dict[str, Any])
 
     def as_results(self, form: str | None = None) -> dict[str, Any]:
         """Return the action's results. `form` is the action's `format` parameter."""
@@ -41,7 +39,7 @@ class CommandResult(msgspec.Struct, frozen=True):
         if form == "json" and len(text) > _LONG_JSON:
             text = json.dumps(self.data, separators=(",", ":"), sort_keys=True)
         output = {self.output_key: text} if self.output_key else {}
-        return {**output, **self.results, **(self.json_results if form == "json" else {})}
+        return {**output, **self.results}
 
 
 def member_result(member: Member, key: str, text: str) -> CommandResult:

@@ -300,8 +300,6 @@ class Health(msgspec.Struct, frozen=True):
                     found[f"endpoint.{label}.storage-version"] = status.storage_version
         for name, days in self.certificate_days.items():
             found[f"certificate-days.{name}"] = str(days)
-        if advice := self.version_advice:
-            found["version-advice"] = advice
         if self.memory and self.memory.total:
             found["memory"] = str(self.memory.total)
         if self.cause:

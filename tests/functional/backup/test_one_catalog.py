@@ -214,18 +214,18 @@ def test_list_shows_local_snapshots_but_never_as_remote_backups(leader, remote):
         return
     results = leader.run("list-backups", {"format": "json"})
     listed = [(r["id"], r["path"]) for r in json.loads(results["backups"]) if r.get("local")]
-    assert listed == ([(own.id, str(own.path))] if remote == "OFF" else [])
-    assert str(other.path) in results["local-snapshots"] and own.id in str(results)
+    both = [(own.id, str(own.path)), (other.id, str(other.path))]
+    assert listed == (both if remote == "OFF" else [])
     results = leader.run("list-backups")
     assert own.id in results["backups"] and other.id in results["backups"]
-    assert other.id in results["local-snapshots"]
 
 
 def test_list_works_on_a_unit_without_a_snapshot(leader):
     assert leader.run("list-backups")["backups"].startswith("no backups")
     other = leader.give_to_other_unit("full")
     assert other.id in leader.run("list-backups")["backups"]
-    assert json.loads(leader.run("list-backups", {"format": "json"})["backups"]) == []
+    (record,) = json.loads(leader.run("list-backups", {"format": "json"})["backups"])
+    assert (record["id"], record["unit"]) == (other.id, "etcd/1")
 
 
 @pytest.mark.parametrize("remote", MOSTLY_SLOW)

@@ -220,8 +220,8 @@ def test_diff_compares_tarball_with_the_cluster(cluster, online, tmp_path):
     answer = diff_backup.file_diff(
         lambda: contextlib.nullcontext(online), tmp_path / "work", str(tarball), "", 2, str(saved)
     )
-    assert answer.data[0]["counts"] == {"added": 1, "changed": 1, "deleted": 1}
-    assert answer.data[0]["truncated"] is True
+    assert [answer.results[what] for what in ("added", "changed", "deleted")] == ["1"] * 3
+    assert answer.results["truncated"] == "true"
     keys = [base64.b64decode(json.loads(line)["key"]) for line in saved.read_text().splitlines()]
     assert keys == [b"moved/1", b"moved/2", b"moved/new"]
 

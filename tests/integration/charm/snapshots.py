@@ -17,7 +17,8 @@ def await_count(cluster: Cluster, unit: str, count: int = 1) -> list[dict]:
         eventually(lambda: count_folders() >= count, timeout=240, every=3)
     finally:
         print(cluster.shell(unit, "journalctl -u etcd-keeper -n 30 --no-pager"))
-    return json.loads(cluster.run("list-backups", unit, format="json").results["backups"])
+    listed = json.loads(cluster.run("list-backups", unit, format="json").results["backups"])
+    return [each for each in listed if each.get("unit", unit) == unit]
 
 
 def take(cluster: Cluster, unit: str) -> dict:

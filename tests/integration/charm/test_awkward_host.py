@@ -212,7 +212,7 @@ def test_packaged_etcd_is_pointed_to_the_bundled_release(juju_model, etcd_charm)
         juju.deploy(etcd_charm, "etcd", config={"etcd-source": "package"})
         cluster = Cluster(juju).wait_healthy(1)
         cluster.put("key", "value")
-        advice = cluster.run("health").results["version-advice"]
+        advice = cluster.run("health").results["advisories"]
         assert "attach" not in advice
         assert "`juju run etcd/leader upgrade`" in advice
         juju.config("etcd", {"etcd-source": "bundled"})
@@ -220,4 +220,4 @@ def test_packaged_etcd_is_pointed_to_the_bundled_release(juju_model, etcd_charm)
         cluster.run("upgrade", confirm=True)
         eventually(lambda: f"{cluster.status(UNIT)['version']} is available" in advice, 300, 5)
         assert_nothing_lost(cluster, 1)
-        assert "version-advice" not in cluster.run("health").results
+        assert advice != cluster.run("health").results.get("advisories")

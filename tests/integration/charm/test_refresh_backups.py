@@ -30,7 +30,7 @@ def test_everything_that_was_stored_can_be_restored(juju, etcd_charm):
 
     released_charms.refresh(cluster, etcd_charm)
     released_charms.check_refreshed(cluster)
-    assert local in cluster.run("list-backups").results["local-snapshots"]
+    assert local in cluster.run("list-backups").results["backups"]
     for value, source in {
         "in a local snapshot": {"backup_id": local},
         "in the archive": {"revision": revision},

@@ -40,7 +40,7 @@ def test_advice_for_etcd_3_4(monkeypatch, packaged, staged, advice):
     monkeypatch.setattr(Health, "version", "3.4.30")
     remedy = health_command.describe_upgrade("3.4.30", "my-db")
     health = Health((), None, None, (), (), (), upgrade_remedy=remedy)
-    assert advice in health.to_results()["version-advice"]
+    assert advice in health.version_advice
 
 
 URLS = [f"https://198.18.0.{n}:2379" for n in range(3)]

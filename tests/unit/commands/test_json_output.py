@@ -1,4 +1,4 @@
-"""JSON output carries the facts that are printed around a table, and is still a list."""
+"""JSON output is a list of records. The facts about the whole list are results of their own."""
 
 from __future__ import annotations
 
@@ -14,7 +14,9 @@ from backup.catalog.manifest import Manifest
 from backup.pitr import archive
 from backup.pitr.history import ArchivedChange
 from backup.pitr.recovery_points import RecoveryPoints
+from commands import etcd_admin
 from commands.backups import history, list_backups
+from commands.framework.result import CommandResult
 from support import fake_host
 
 
@@ -40,12 +42,10 @@ def test_backup_list_has_windows_gaps_and_problems(monkeypatch, tmp_path):
     answer = list_backups.list_backups(host, "")
     records = json.loads(answer.as_results("json")["backups"])
     assert [record["id"] for record in records] == [m.id for m in taken]
-    windows = [
-        (each["first-revision"], each["last-revision"]) for each in records[0]["recoverable"]
-    ]
-    assert windows == [(10, 20), (50, 50)]
-    (gap,) = records[0]["gaps"]
-    assert gap in answer.results["gaps"] and records[0]["problems"] == ["a problem"]
+    assert records[0].keys() == records[1].keys()
+    assert "(revision 10)" in answer.results["recoverable"]
+    assert answer.results["recoverable"].endswith("(revision 50), 1 gap")
+    assert answer.results["gaps"] and answer.results["problems"] == "a problem"
 
 
 @pytest.mark.parametrize(("count", "truncated"), [(2, True), (3, False), (4, False)])
@@ -56,5 +56,12 @@ def test_history_reports_whether_it_was_truncated(monkeypatch, count, truncated)
     )
     answer = history.history(fake_host.create(), "", "1d", count, "")
     assert [record["revision"] for record in answer.data] == ["1", "2", "3"][-count:]
-    assert answer.data[0]["truncated"] is truncated
     assert answer.results["truncated"] == str(truncated).lower()
+
+
+def test_etcd_admin_prints_facts_about_a_list_on_standard_error(monkeypatch, capsys):
+    result = CommandResult("table", [{"key": "a"}], {"truncated": "true", "gaps": ""})
+    monkeypatch.setattr(etcd_admin, "_run_command", lambda _: result)
+    assert etcd_admin.main(["-o", "json", "history", "/"]) == 0
+    printed = capsys.readouterr()
+    assert (json.loads(printed.out), printed.err) == ([{"key": "a"}], "truncated: true\n")

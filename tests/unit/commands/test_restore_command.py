@@ -350,17 +350,8 @@ def test_output_option_is_accepted_anywhere(typed):
 
 
 @pytest.mark.parametrize(
-    ("given", "paths"),
-    [
-        ((0, "", "/old.db", ""), ("/old.db", "")),
-        ((0, "", "/old.db", "/new"), ("/old.db", "/new")),
-        ((5, "", "/new", ""), ("", "/new")),
-        ((0, "10m", "", "/new"), ("", "/new")),
-        ((5, "", __file__, ""), None),
-        ((5, "", "/a", "/b"), None),
-        ((0, "", "", "/new"), None),
-    ],
+    "given", [{"path": ""}, {"path": "/new", "revision": 5}, {"path": "/new", "time": "10m"}]
 )
-def test_diff_treats_path_as_snapshot_if_no_point_in_time_is_given(given, paths):
-    with contextlib.nullcontext() if paths else pytest.raises(errors.Error):
-        assert diff_backup.resolve_diff_paths(*given) == paths
+def test_diff_needs_one_thing_to_compare_with(given):
+    with pytest.raises(errors.BackupError, match="save-to"):
+        diff_backup.diff_backup(None, prefix="", count=1, save_to="", **given)
