@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import logging
 import urllib.parse
 from typing import TYPE_CHECKING, Any
@@ -10,8 +9,6 @@ from typing import TYPE_CHECKING, Any
 import ops
 from msgspec import structs
 
-import errors
-from backup.pitr import auth_history
 from backup.restore import firewall, peer_transfer
 from cluster.model.generation import RemoteBackup, SharedFile, UnitSnapshot
 from cluster.modes import table
@@ -19,9 +16,7 @@ from commands.framework import parameters, registry
 from commands.framework.action_base import ActionError, ActionHost, CharmInterface
 from commands.recovery import restore_params, restore_source
 from commands.recovery.restore_source import RestoreSource
-from etcd.offline import snapshot
-from etcd.storage import bbolt
-from hook.access import record as access_record
+from hook.access import restores
 from hook.backups.sources import RestoreSources
 from hook.lifecycle import admin_command
 from hook.reconcile import fast_path
@@ -33,7 +28,7 @@ from values.action_params import format_params
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from cluster.model.generation import Generation, Snapshot
+    from cluster.model.generation import Generation
     from hook.context.unit import Node
 
 
@@ -47,21 +42,9 @@ _STATE_NOTES = {
     ),
     "alarms": "the restored data has an active alarm, which the charm disarms after the restore",
 }
-_AUTH_OFF = (
-    "Every client with a trusted certificate will have full access. After the restore, check the "
-    "users and run `etcdctl auth enable`"
-)
-_AUTH_TURNS_OFF = (
-    "WARNING: this restore turns authentication off, because it is off in the restored data. "
-    f"{_AUTH_OFF}"
-)
-_AUTH_MAY_TURN_OFF = (
-    "WARNING: authentication is off in the restored data. It may have been on until now, but etcd "
-    f"does not respond, so the charm cannot check. {_AUTH_OFF}"
-)
 _AUTH_KEPT = (
-    "authentication is off in the restored data, but the charm keeps it on. etcd denies a client "
-    "access until the leader has created that client's user again, a few seconds after the restore"
+    "authentication is off in the restored data, but the charm keeps it on. The leader creates "
+    "the charm's users again within seconds. Create again any that you added by hand since"
 )
 _UNSIGNED = (
     "the backup's manifest was not signed by this application, so check that the restored data is "
@@ -114,7 +97,7 @@ def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:
         blocked = _describe_firewall(proposal)
         if blocked and params.get("dry-run"):
             raise ActionError(f"The dry run found that {blocked}. Nothing was changed")
-        warnings = (blocked, lost, *source.warnings, authentication_warning(node, source.detail))
+        warnings = (blocked, lost, *source.warnings)
         warning = "; ".join(filter(None, warnings))
         if params.get("dry-run") or params.get(admin_command.PREVIEW_KEY):
             results = _results(source, proposal, warning, "nothing was changed yet")
@@ -126,6 +109,7 @@ def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:
     # Make the next update-status hook do a full reconcile. Otherwise it could set the status back
     # to active.
     fast_path.invalidate()
+    restores.manage_users_if_turned_on(node, source.detail)
     charm.peers.set_proposal(proposal)
     charm.peers.set_state("withdrawn", "")
     # A script that waits for active must not see the status from before the restore.
@@ -160,21 +144,12 @@ def _describe_firewall(proposal: Generation) -> str:
 
 
 def _keep_authentication(node: Node, source: RestoreSource) -> RestoreSource:
-    """Return the source, changed so that authentication stays on if the charm manages it.
-
-    If authentication were turned on only after the restore, every client could access all keys
-    until then.
-    """
-    detail = source.detail
-    managed = node.settings.authentication
-    if managed is None:
-        managed = bool(access_record.read_record(node.peers).managed_since)
-    if not managed or auth_history.AUTHENTICATION in detail.extra_state:
-        return source
-    detail = structs.replace(
-        detail, extra_state=auth_history.with_authentication(detail.extra_state)
-    )
-    return structs.replace(source, detail=detail, notes=(*source.notes, _AUTH_KEPT))
+    """Return the source with the state of authentication that the restore must leave."""
+    before = source.detail
+    detail = structs.replace(before, extra_state=restores.extra_state_after(node, before))
+    kept = restores.has_authentication(detail) and not restores.has_authentication(before)
+    notes = (*source.notes, _AUTH_KEPT) if kept else source.notes
+    return structs.replace(source, detail=detail, notes=notes)
 
 
 def _results(
@@ -207,30 +182,3 @@ def _results(
     if warning:
         results["warning"] = warning
     return results
-
-
-def authentication_warning(node: Node, detail: Snapshot) -> str:
-    """Return a warning if restoring `detail` turns authentication off, or may do so."""
-    if "authentication" in detail.extra_state.split(",") or node.peers.generation() is None:
-        return ""
-    enabled = _is_authentication_on(node)
-    if enabled is None:
-        return _AUTH_MAY_TURN_OFF
-    return _AUTH_TURNS_OFF if enabled else ""
-
-
-def _is_authentication_on(node: Node) -> bool | None:
-    """Return whether the current cluster has authentication enabled, None if that is unknown.
-
-    If etcd does not respond, the peer relation and this unit's database are consulted. Both may be
-    out of date, so they can make the result True, but never False.
-    """
-    with contextlib.suppress(errors.EtcdError), node.client() as client:
-        return client.auth_enabled()
-    if node.peers.state().get("authentication") == "on":
-        return True
-    database = node.root.etcd_dir / "member" / "snap" / "db"
-    with contextlib.suppress(OSError, ValueError), bbolt.File(database) as file:
-        if "authentication" in snapshot.read_extra_state(file):
-            return True
-    return None

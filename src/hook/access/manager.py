@@ -18,6 +18,7 @@ from cluster.access import admission
 from cluster.access import plan as access_plan
 from cluster.access.accounts import AuthOperation
 from cluster.access.model import DB_USER, AccessView, AuthStore
+from cluster.model.mode import RESTORES
 from cluster.model.overlap import describe_unconfirmed
 from etcd.client import auth
 from etcd.offline import trust_check
@@ -195,6 +196,9 @@ class _Reconcile:
         Reading users and roles is costly, because each read goes through the raft log. So if
         authentication is off and the charm needs no user, they are not read, and an empty store is
         returned.
+
+        During a restore, a store with authentication off counts as unreadable. It may be that of
+        the old data, and would erase the decision of `restores.manage_users_if_turned_on`.
         """
         members = self._node.members
         minors = {member.version.rpartition(".")[0] for member in members or () if member.version}
@@ -205,7 +209,11 @@ class _Reconcile:
         in_use = in_use or any(client.limited or client.gateway for client in view.clients)
         try:
             with self._node.client() as client:
-                return auth.read_store(client) if in_use or client.auth_enabled() else AuthStore()
+                if client.auth_enabled():
+                    return auth.read_store(client)
+                if self._node.mode.has(*RESTORES):
+                    return None
+                return auth.read_store(client) if in_use else AuthStore()
         except errors.EtcdError as error:
             self._defer(error)
             return None

@@ -23,12 +23,12 @@ from cluster.model.generation import (
     Snapshot,
 )
 from commands.backups import diff_backup
-from commands.recovery import restore
 from etcd.offline import snapshot
 from etcd.server import config as etcd_config
 from etcd.server import service
 from etcd.server.config import InitialClusterState
 from etcd.storage import bbolt
+from hook.access import restores
 from hook.context.settings import Settings
 from hook.lifecycle import admin_command
 from hook.restore import local_file, prepare, propose, sharing
@@ -255,20 +255,20 @@ def test_restore_can_turn_authentication_on(cluster, node, tmp_path, packed):
 
 
 @pytest.mark.slow
-def test_restore_warns_only_if_it_would_turn_authentication_off(cluster, node):
-    without_auth = Snapshot()
-    assert not restore.authentication_warning(node, without_auth)
-    cluster.etcdctl("user", "add", "root:secret")
-    cluster.etcdctl("role", "add", "root")
-    cluster.etcdctl("user", "grant-role", "root", "root")
-    cluster.etcdctl("auth", "enable")
-    while_running = restore.authentication_warning(node, without_auth)
-    assert while_running
-    assert not restore.authentication_warning(node, Snapshot(extra_state="authentication"))
+def test_restore_keeps_authentication_that_was_enabled_by_hand(cluster, node):
+    def after(extra_state="alarms"):
+        return restores.extra_state_after(node, Snapshot(extra_state=extra_state))
+
+    assert after() == "alarms"
+    for command in ("user add root:secret", "auth enable"):
+        cluster.etcdctl(*command.split())
+    assert after() == "authentication,alarms"
     cluster.nodes[0].stop()
     node.online = None
     shutil.copytree(cluster.nodes[0].data_dir, node.root.etcd_dir)
-    assert restore.authentication_warning(node, without_auth) == while_running
+    assert after() == "authentication,alarms"
+    node.state.settings = Settings(authentication=False)
+    assert after() == after("authentication,alarms") == "alarms"
 
 
 def test_etcdctl_works_after_sourcing_its_settings(cluster, online, tmp_path, monkeypatch):

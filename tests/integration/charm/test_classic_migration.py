@@ -124,7 +124,7 @@ def test_flyadmin_alias_runs_classic_commands(cluster: Cluster):
     assert "nothing to recover" in cluster.shell(unit, "flyadmin recover", ok=False)
 
 
-def test_restore_warns_when_it_turns_authentication_off(cluster: Cluster, tarball: pathlib.Path):
+def test_restore_keeps_authentication_on(cluster: Cluster, tarball: pathlib.Path):
     """With three units, the leader also has to serve the unpacked database to the others."""
     unit = cluster.leader()
     cluster.juju.scp(str(tarball), f"{unit}:{ON_UNIT}")
@@ -135,8 +135,8 @@ def test_restore_warns_when_it_turns_authentication_off(cluster: Cluster, tarbal
     results = json.loads(
         cluster.shell(unit, f"etcd-admin -o json restore --path {ON_UNIT} --wait")
     )
-    assert (results["outcome"], results["authentication"]) == ("restored", "off")
-    assert "turns authentication off" in results["warning"]
+    assert (results["outcome"], results["authentication"]) == ("restored", "on")
+    assert cluster.etcdctl(unit, "user list").split() == ["root"]
     assert cluster.get("later", unit) == "" and moved_keys(cluster, unit) == KEYS
     cluster.wait_healthy(3)
     assert len(cluster.hashes()) == 1

@@ -148,22 +148,25 @@ def test_two_sources_are_rejected(charm):
 
 @pytest.mark.parametrize("params", [*STORED, {}])
 @pytest.mark.parametrize("enabled", [True, False, None])
-def test_turning_authentication_off_is_reported(charm, params, enabled):
+def test_authentication_enabled_by_hand_stays_on(charm, params, enabled):
     if enabled is None:
         charm.build_node().online = None
     else:
         charm.build_node().online.auth_enabled = lambda: enabled
     results = run(charm, params)
-    assert results["authentication"] == "off"
-    assert ("warning" in results) is (enabled is not False)
-    assert results["message"].startswith(results.get("warning", ""))
+    assert results["authentication"] == ("on" if enabled else "off") and "warning" not in results
+    assert ("authentication" in charm.peers.proposal().detail.extra_state) is bool(enabled)
 
 
-def test_keeping_authentication_on_gives_no_warning(charm):
-    charm.build_node().online.auth_enabled = lambda: True
+@pytest.mark.parametrize("enabled", [True, False])
+def test_charm_manages_users_only_if_the_restore_turns_authentication_on(charm, enabled):
+    records: list[str] = []
+    charm.peers.set_client_access = records.append
+    charm.build_node().online.auth_enabled = lambda: enabled
     charm.detail = replace(charm.detail, extra_state="authentication,alarms")
     results = run(charm, {"backup-id": "latest"})
     assert results["authentication"] == "on" and "warning" not in results
+    assert any(json.loads(each)["managed_since"] for each in records) is not enabled
 
 
 @pytest.mark.parametrize("params", [*STORED, {}])
