@@ -25,10 +25,11 @@ config = keeper_files.CONFIG.load()
 # A shorter interval than the default raises the rate limits, which is harder on clients. The
 # folder is separate, or the real keeper would verify the backup a second time.
 _BACK_UP = """\
-from keeper.backups import scheduler, verifier
+from keeper import host
+from keeper.backups import verifier
 config = structs.replace(config, workdir="/var/lib/etcd/due", folder="due", interval=600)
 with worker.cluster_from_config(config).client() as client:
-    manifest = scheduler.back_up(config, client, config.root())
+    manifest = host.Etcd().back_up(config, client, config.root())
 verifier.verify_backup(config, config.catalog(config.root()), manifest)
 """
 _LOCAL_SNAPSHOT = """\

@@ -16,14 +16,14 @@ FILE = "/tmp/scheduler.py"
 _SCHEDULER = """\
 import pathlib
 from msgspec import structs
-from keeper.backups import scheduler
+from keeper import host
 from backup import keeper_files, worker
 while True:
     interval = float(pathlib.Path("/tmp/due").read_text())
     config = keeper_files.CONFIG.load()
     config = structs.replace(config, workdir="/var/lib/etcd/due", interval=interval)
     with worker.cluster_from_config(config).client() as client:
-        manifest = scheduler.back_up(config, client, config.root())
+        manifest = host.Etcd().back_up(config, client, config.root())
     pathlib.Path("/tmp/done").write_text(manifest.id)
 """
 KEEPER_PRIORITY = (

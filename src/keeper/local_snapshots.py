@@ -11,14 +11,13 @@ import logging
 import math
 import pathlib
 import shutil
-import time
 from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec import structs
 
 import errors
-from backup import create, keeper_files, keeper_status, schedule, worker
+from backup import create, keeper_files, keeper_status, schedule
 from backup.keeper_status import LocalStatus
 from backup.local import policy
 from backup.local.store import LocalSnapshot, LocalStore
@@ -28,11 +27,10 @@ from cluster.maintenance.model import Hold
 from etcd.admin import lease_locks
 from etcd.client import metrics
 from etcd.client.api import Client
-from etcd.datadir.root import DataRoot
-from etcd.offline import snapshot
-from keeper.backups import changes, pauses
+from keeper.backups import changes
+from keeper.host import REAL, Host
 from keeper.maintenance import store as maintenance_store
-from machine import files, processes, writeback
+from machine import files
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -61,7 +59,6 @@ class SnapshotPaths(msgspec.Struct, frozen=True):
     instructions: pathlib.Path = maintenance_store.INSTRUCTIONS.path
     status: pathlib.Path = keeper_status.FILE.path
     changed: pathlib.Path = keeper_files.SNAPSHOTS_CHANGED.path
-    lock: pathlib.Path = create.LOCK
 
 
 class LocalSnapshots:
@@ -73,8 +70,13 @@ class LocalSnapshots:
     """
 
     def __init__(
-        self, paths: SnapshotPaths, trigger_hook: Callable[[], object] = lambda: None
+        self,
+        paths: SnapshotPaths,
+        trigger_hook: Callable[[], object] = lambda: None,
+        host: Host = REAL,
     ) -> None:
+        self._etcd = host.etcd
+        self._clock = host.clock
         self._paths = paths
         self._trigger_hook = trigger_hook
         self._database_size = 0  # bytes, or 0 if this unit's member is not serving
@@ -100,7 +102,7 @@ class LocalSnapshots:
             else:
                 self._succeed()
                 if config.remote and status.verified_id and not self._is_restoring():
-                    _delete_superseded(store)
+                    _delete_superseded(store, self._clock.time())
         except _CancelledError:
             log.info("Cancelled a local snapshot, because an operation on the cluster has begun")
         except (errors.EtcdError, RemoteError, OSError) as error:
@@ -116,7 +118,7 @@ class LocalSnapshots:
         if str(error) != before.local_error:
             log.warning("Local snapshots are failing: %s", error)
         failures = self._progress.failures + 1
-        self._progress = schedule.ScheduleProgress(failed_at=time.time(), failures=failures)
+        self._progress = schedule.ScheduleProgress(failed_at=self._clock.time(), failures=failures)
         stuck = before.local_stuck or failures >= _LASTING or isinstance(error, errors.TargetError)
         self.status = LocalStatus(str(error), stuck)
 
@@ -141,10 +143,10 @@ class LocalSnapshots:
         if not (snapshots := store.read()) or self._is_restoring():
             self._short_since = math.inf
             return
-        now = time.monotonic()
+        now = self._clock.monotonic()
         disk = shutil.disk_usage(config.data_root)
         if now - self._measured_at >= _STATUS_INTERVAL:
-            self._database_size = _measure_database(config)
+            self._database_size = self._measure_database(config)
             self._measured_at = now
         needed = policy.reserve(disk.total, self._database_size)
         # An operation may use the reserve for as long as it takes.
@@ -155,26 +157,25 @@ class LocalSnapshots:
             goals.append(needed)
         sizes = [each.manifest.stored_size for each in snapshots]
         for each in reversed(snapshots[policy.count_to_keep(sizes, disk.free, goals) :]):
-            if each is snapshots[0] and not _measure_database(config):
+            if each is snapshots[0] and not self._measure_database(config):
                 break  # This may be the last good copy of the data.
             log.warning("Deleting the snapshot %s, because the data disk is filling up", each.id)
             each.delete()
 
     def _take_if_due(self, config: Config, store: LocalStore) -> None:
-        root = DataRoot(config.data_root)
-        now = time.time()
-        stamp = root.stamp()
+        now = self._clock.time()
+        token = self._etcd.served_token(config)
         snapshots = store.read()
-        if stamp is None or root.blocks_clients() or self._is_restoring():
+        if token is None or self._is_restoring():
             return
         # A snapshot from before a restore does not protect the current data.
-        last = next((s.manifest for s in snapshots[:1] if s.manifest.token == stamp.token), None)
-        if now < self._due_at(config, last, stamp.token, now):
+        last = next((s.manifest for s in snapshots[:1] if s.manifest.token == token), None)
+        if now < self._due_at(config, last, token, now):
             if not self._progress.failures:
                 self._succeed(self._progress.unchanged_at)
             return
-        self._due_since = min(self._due_since, time.monotonic())
-        with Client([config.local], config.tls) as client:
+        self._due_since = min(self._due_since, self._clock.monotonic())
+        with self._etcd.connect_local(config) as client:
             try:
                 status = client.status(config.local)
                 if self._must_wait(client, status):
@@ -182,9 +183,9 @@ class LocalSnapshots:
             except errors.EtcdError as error:
                 # The unit's status reports a member that is not serving. But it may be only the
                 # keeper that cannot connect.
-                overdue = time.monotonic() - self._due_since > _MAX_WAIT
+                overdue = self._clock.monotonic() - self._due_since > _MAX_WAIT
                 if overdue and not (
-                    isinstance(error, errors.NoQuorumError) or pauses.is_member_down()
+                    isinstance(error, errors.NoQuorumError) or self._etcd.is_down()
                 ):
                     raise
                 return
@@ -202,12 +203,12 @@ class LocalSnapshots:
         """Return the Unix time at which the snapshot after `last` is due."""
         progress = self._progress
         if last:
-            stale = time.monotonic() - self._sampled_at >= _STATUS_INTERVAL
+            stale = self._clock.monotonic() - self._sampled_at >= _STATUS_INTERVAL
             if stale and self._first_data.is_awaited(last):
-                self._sampled_at = time.monotonic()
+                self._sampled_at = self._clock.monotonic()
                 with (
                     contextlib.suppress(errors.EtcdError),
-                    Client([config.local], config.tls) as client,
+                    self._etcd.connect_local(config) as client,
                 ):
                     self._first_data.poll(client, last, now)
             unsaved = self._first_data.unsaved_since(last)
@@ -218,17 +219,16 @@ class LocalSnapshots:
         """Return whether another member, or an operation on the cluster, goes first."""
         voters = [member for member in client.members().members if not member.learner]
         position = next((n for n, m in enumerate(voters) if m.id == status.member_id), None)
-        if position is None or not policy.may_start(position, len(voters), time.time()):
+        if position is None or not policy.may_start(position, len(voters), self._clock.time()):
             return True
-        if time.monotonic() - self._due_since > _MAX_WAIT:
+        if self._clock.monotonic() - self._due_since > _MAX_WAIT:
             return False
         if self._read_hold() in _OPERATIONS or client.granted_ttl(lease_locks.DEFRAG.lease):
             return True
         return any(_is_busy(client, url) for member in voters for url in member.client_urls[:1])
 
     def _take(self, config: Config, client: Client, store: LocalStore, size: int) -> LocalSnapshot:
-        workdir = pathlib.Path(config.workdir)  # The scheduler may clear `own_workdir`.
-        create.remove_stale_directories(workdir)
+        create.remove_stale_directories(pathlib.Path(config.workdir))
         disk = shutil.disk_usage(config.data_root)
         hold = self._read_hold()
         needed, margin = policy.space_to_take(disk.total, size)
@@ -244,53 +244,26 @@ class LocalSnapshots:
             if files.missing_bytes(config.data_root, 0, margin):
                 raise errors.TargetError(f"{config.data_root} is nearly full. Free some space")
 
-        rate = schedule.rate_limits(size, config.local_snapshot_interval).read
-        with (
-            writeback.flush_steadily(workdir),
-            create.stage_snapshot(
-                client,
-                worker.cluster_from_config(config),
-                workdir,
-                create.Origin(config.unit, config.data_root, config.highest_revision),
-                pace=rate,
-                progress=lambda _: give_way(),
-                lock=self._paths.lock,
-                lock_timeout=0.0,
-            ) as (manifest, path),
-        ):
-            _check_pages(path)
-            give_way()
-            # Always compress: `backup.restore.fetch` relies on that.
-            method = "zstd" if processes.which("zstd") else "gzip"
-            gap = _read_schedule(config).shortest_gap
-            return store.add(*create.compress_snapshot(manifest, path, method), gap)
+        with self._etcd.stage_local_snapshot(config, client, size, give_way) as staged:
+            return store.add(*staged, _read_schedule(config).shortest_gap)
+
+    def _measure_database(self, config: Config) -> int:
+        """Return the bytes of this member's database, or 0 if the member is not serving."""
+        with contextlib.suppress(errors.EtcdError), self._etcd.connect_local(config) as client:
+            status = client.status(config.local)
+            return status.db_size if status.leader else 0
+        return 0
 
 
 def _read_schedule(config: Config) -> schedule.Schedule:
     return schedule.Schedule(config.local_snapshot_interval, config.local_snapshot_cron)
 
 
-def _delete_superseded(store: LocalStore) -> None:
+def _delete_superseded(store: LocalStore, now: float) -> None:
     for each in store.read():
-        if time.time() - each.manifest.taken_at > policy.MAX_AGE_WITH_REMOTE:
+        if now - each.manifest.taken_at > policy.MAX_AGE_WITH_REMOTE:
             log.info("Deleting the snapshot %s, because the remote has backups", each.id)
             each.delete()
-
-
-def _check_pages(path: pathlib.Path) -> None:
-    """Raise `errors.BadHashError` if a snapshot's pages are damaged."""
-    try:
-        snapshot.check_pages(path)
-    except errors.ToolError as error:  # A large database may exceed the keeper's memory limit.
-        log.warning("Only the SHA-256 of the new local snapshot was checked: %s", error)
-
-
-def _measure_database(config: Config) -> int:
-    """Return the bytes of this member's database, or 0 if the member is not serving."""
-    with contextlib.suppress(errors.EtcdError), Client([config.local], config.tls) as client:
-        status = client.status(config.local)
-        return status.db_size if status.leader else 0
-    return 0
 
 
 def _is_busy(client: Client, url: str) -> bool:

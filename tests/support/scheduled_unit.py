@@ -16,7 +16,7 @@ from backup import keeper_files, keeper_status, worker
 from backup.catalog.signing import Keys
 from backup.continuity.assessment import Stored, assess
 from backup.verify import InconclusiveError, Verification
-from keeper.backups import scheduler
+from keeper import host
 from keeper.backups.replicator import CopyJob
 from keeper.backups.scheduler import BackupScheduler
 from support import keeper_config, memory_store
@@ -116,7 +116,10 @@ class Unit:
         monkeypatch.setattr(time, "time", lambda: self.now)
         monkeypatch.setattr(time, "monotonic", lambda: self.now - self.jumped)
         monkeypatch.setattr(keeper_files.Config, "root", lambda _: self.store)
-        monkeypatch.setattr(scheduler, "back_up", lambda *_: self.take())
+        self.member = host.Etcd(folder / "lock")
+        self.member.back_up = lambda *_: self.take()
+        self.member.blocks_clients = lambda: self.closed
+        self.member.is_down = lambda: self.down
         monkeypatch.setattr(worker, "verify_backup", self.fake_verify)
         config = keeper_config.build(folder=folder, interval=6 * HOUR)
         (folder / "config").write_text(config.to_json())
@@ -125,12 +128,11 @@ class Unit:
 
     def start(self) -> None:
         """Replace the scheduler with a new one."""
-        places = (self.folder / name for name in ("config", "status", "cache", "lock"))
+        places = (self.folder / name for name in ("config", "status", "cache"))
         self.keeper = BackupScheduler(
             lambda: self.hooks.append(keeper_status.FILE.at(self.folder / "status").read()),
             *places,
-            closed=lambda: self.closed,
-            down=lambda: self.down,
+            host.Host(etcd=self.member),
         )
         self.keeper._election = self.etcd  # type: ignore[assignment]
 

@@ -14,7 +14,6 @@ from __future__ import annotations
 import logging
 import math
 import shutil
-import time
 from typing import TYPE_CHECKING
 
 import background
@@ -22,6 +21,7 @@ from backup import keeper_files
 from backup.pitr import archive
 from backup.remote.error_map import RemoteError
 from keeper.archiver import spool
+from keeper.host import REAL, Host
 
 if TYPE_CHECKING:
     import pathlib
@@ -36,7 +36,8 @@ _SEGMENTS = "*/*.seg"
 class Outbox:
     """A folder of finished segments, laid out like the archive."""
 
-    def __init__(self, folder: pathlib.Path) -> None:
+    def __init__(self, folder: pathlib.Path, host: Host = REAL) -> None:
+        self._host = host
         self._folder = folder
         self._task = background.Task("archive-outbox")
         self._retry_at = -math.inf
@@ -61,12 +62,12 @@ class Outbox:
         """Start uploading in the background, if there are segments and no upload is running."""
         if not any(self._folder.glob(_SEGMENTS)):
             self._task.stop(0)
-        elif not self._task.running and time.monotonic() >= self._retry_at:
+        elif not self._task.running and self._host.clock.monotonic() >= self._retry_at:
             self._task.start(lambda: self._send(config), on_error=lambda _: self._back_off())
 
     def _send(self, config: keeper_files.Config) -> None:
         try:
-            remote = archive.Archive(config.root(), config.folder).remote
+            remote = archive.Archive(self._host.store.primary(config), config.folder).remote
             spool.Spool(self._folder, remote).upload_waiting()
         except (RemoteError, OSError) as error:
             log.warning(
@@ -75,4 +76,4 @@ class Outbox:
             self._back_off()
 
     def _back_off(self) -> None:
-        self._retry_at = time.monotonic() + _RETRY
+        self._retry_at = self._host.clock.monotonic() + _RETRY

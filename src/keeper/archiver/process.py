@@ -26,19 +26,17 @@ import pathlib
 import shutil
 import sys
 import threading
-import time
 from typing import TYPE_CHECKING
 
 from msgspec import structs
 
 import background
 import errors
-from backup import archiver_status, keeper_files, source, worker
+from backup import archiver_status, keeper_files, source
 from backup.pitr import archive, journal
-from backup.remote.daemon import Uploader
 from backup.remote.error_map import RemoteError
 from cluster.maintenance import blocking
-from etcd.changelog import auth, leases, segment, watch_stream
+from etcd.changelog import auth, leases, segment
 from etcd.changelog.events import OversizedError
 from etcd.changelog.segment import SegmentWriter
 from keeper.archiver import backlog, hasher, poller, start
@@ -47,6 +45,7 @@ from keeper.archiver.poller import Poller
 from keeper.archiver.recorder import RecordingUploader
 from keeper.archiver.spool import Spool
 from keeper.archiver.start import MAX_LAG_REVISIONS, ArchivePosition, Base
+from keeper.host import REAL, Host
 from machine import processes, untrusted
 from machine.waiting import Backoff, wait_until
 
@@ -84,6 +83,7 @@ class Archiver:
         folder: pathlib.Path,
         base: Base,
         publish: Callable[[archiver_status.ArchiverStatus], object],
+        host: Host = REAL,
     ) -> None:
         """Connect to etcd and open the spool in `folder`.
 
@@ -93,12 +93,13 @@ class Archiver:
             errors.EtcdError: this unit's member does not respond.
             RemoteError: the remote's settings cannot be read.
         """
-        cluster = worker.cluster_from_config(config)
+        cluster = host.etcd.cluster(config)
+        self._host = host
         self._config = config
         self._keys = config.signing_keys()
-        self._remote = archive.Archive(config.root(), config.folder)
+        self._remote = archive.Archive(host.store.primary(config), config.folder)
         uploader = RecordingUploader(
-            Uploader(self._remote.remote),
+            host.store.uploader(self._remote.remote),
             journal.FILE.beside(folder).path,
             self._keys if config.export_fingerprint else None,
         )
@@ -151,17 +152,21 @@ class Archiver:
         background.Task("archive-hash").repeat(self._hasher.step, 0.0, hasher.RETRY)
         backoff = Backoff(*_RETRY)
         for endpoint in itertools.cycle(self._endpoints):
-            began = time.monotonic()
-            try:
-                self._watch(self._choose_start(), endpoint)
-            except _ERRORS as error:
-                log.warning("Archiving was interrupted, and will be retried: %s", error)
-                self._behind = self._behind or isinstance(error, OversizedError)
-                self._report(str(error))
-            if time.monotonic() - began > _IDLE_INTERVAL:
+            began = self._host.clock.monotonic()
+            self.follow(endpoint)
+            if self._host.clock.monotonic() - began > _IDLE_INTERVAL:
                 backoff.reset()
             if self._stopping.wait(backoff.next_delay()):
                 return
+
+    def follow(self, endpoint: str) -> None:
+        """Archive one member's changes until its stream ends. Report any error in the status."""
+        try:
+            self._watch(self._choose_start(), endpoint)
+        except _ERRORS as error:
+            log.warning("Archiving was interrupted, and will be retried: %s", error)
+            self._behind = self._behind or isinstance(error, OversizedError)
+            self._report(str(error))
 
     def drain(self) -> None:
         """Stop archiving, and wait until all changes up to now are on the remote.
@@ -186,11 +191,11 @@ class Archiver:
         while self._spool.is_full():
             self._catch_up = (0, 0)
             self._report("" if self._spool.error else _NO_SPACE)
-            time.sleep(_RETRY[0])
+            self._host.clock.sleep(_RETRY[0])
         self._identify_cluster()
         end = ArchivePosition(self._last, self._until) if self._last else self._archive_end()
         self._head = self._client.revision()
-        now = time.time()
+        now = self._host.clock.time()
         chosen = start.choose_start(end, self._base, self._head, self._can_watch, now)
         self._last = chosen.last
         self._until = chosen.until
@@ -228,9 +233,7 @@ class Archiver:
         if self._client.status().cluster_id != cluster_id:
             raise errors.UnreachableError("a restore or a recovery has replaced the cluster")
         if self._stamp is source.UNKNOWN:
-            self._stamp = source.read_stamp(
-                self._client, config.local, config.data_root, cluster_id
-            )
+            self._stamp = self._host.etcd.read_stamp(config, self._client, cluster_id)
 
     def _archive_end(self) -> ArchivePosition:
         """Return where the archive ends, including the spool.
@@ -291,9 +294,9 @@ class Archiver:
             OSError: a segment cannot be written.
         """
         if self._catch_up[0] != after:
-            self._catch_up = (after, time.time_ns())
+            self._catch_up = (after, self._host.clock.time_ns())
         writer = self._open_segment(after)
-        stream = watch_stream.WatchStream(endpoint, self._config.tls, after + 1)
+        stream = self._host.etcd.watch(self._config, endpoint, after)
         whole = False
         self._unwritten = True
         try:
@@ -316,7 +319,7 @@ class Archiver:
                         return
                     writer = self._open_segment(self._last)
                 if stream.waited > _BLOCKED_READ and writer.last >= self._poller.head:
-                    time.sleep(_BATCH_DELAY)
+                    self._host.clock.sleep(_BATCH_DELAY)
         except errors.EtcdError:
             if whole and writer.last > self._last:
                 self._finish_segment(writer)  # the changes received so far are valid
@@ -353,7 +356,7 @@ class Archiver:
             return False
         self._check_not_compacted()
         # The watch has made progress, so restart the time limit for catching up.
-        self._catch_up = (writer.last, time.time_ns())
+        self._catch_up = (writer.last, self._host.clock.time_ns())
         return True
 
     def _check_not_compacted(self) -> None:
@@ -368,25 +371,27 @@ class Archiver:
             )
 
     def _open_segment(self, after: int) -> SegmentWriter:
-        self._began = time.monotonic()
+        self._began = self._host.clock.monotonic()
         self._arrivals.pop(0, None)
         # The previous segment's end time may come from a clock that was ahead, so cap it at now.
-        self._until = min(self._until, time.time())
-        return SegmentWriter(self._spool.folder / "next", self._here.cluster_id, after)
+        self._until = min(self._until, self._host.clock.time())
+        return self._host.etcd.open_segment(
+            self._spool.folder / "next", self._here.cluster_id, after
+        )
 
     def _add_response(self, writer: SegmentWriter, message: bytes) -> bool:
         """Add a watch response to the segment, and return whether it contains changes."""
-        found = writer.add(time.time_ns(), message)
+        found = writer.add(self._host.clock.time_ns(), message)
         if found:
-            self._arrivals.setdefault(0, time.time())
+            self._arrivals.setdefault(0, self._host.clock.time())
         if len(found) >= _HUGE_REVISION and found[-_HUGE_REVISION].revision == writer.last:
-            self._huge_at = time.time_ns()
+            self._huge_at = self._host.clock.time_ns()
         self._leases.track(change.lease for change in found)
         return bool(found)
 
     def _segment_due(self, writer: SegmentWriter) -> bool:
         """Return whether to finish the segment. A slow remote gets fewer, larger segments."""
-        age = time.monotonic() - self._began
+        age = self._host.clock.monotonic() - self._began
         interval = self._config.archive_interval
         if self._is_full(writer):
             return True
@@ -428,7 +433,7 @@ class Archiver:
         until = max(seen, self._until)
         name = archive.Segment(
             header.cluster_id, header.first, header.last, self._until, until, sha256[:32]
-        ).signed(self._keys, time.time())
+        ).signed(self._keys, self._host.clock.time())
         if 0 in self._arrivals:
             self._arrivals[header.last] = self._arrivals.pop(0)
         self._spool.add(name, self._spool.folder / "next")
@@ -442,9 +447,9 @@ class Archiver:
         Raises:
             errors.GapError: the watch is so far behind that a snapshot costs etcd less.
         """
-        if time.monotonic() - self._checked_at < poller.POLL_INTERVAL:
+        if self._host.clock.monotonic() - self._checked_at < poller.POLL_INTERVAL:
             return
-        self._checked_at = time.monotonic()
+        self._checked_at = self._host.clock.monotonic()
         behind = self._poller.head - received
         since = max(self._catch_up[1], self._huge_at)
         lagging = behind > MAX_LAG_REVISIONS or self._poller.is_lagging(received, since)
@@ -465,7 +470,7 @@ class Archiver:
         users_changed = before.revision not in (0, self._auth.revision) and self._auth.revision
         if users_changed or before.enabled != self._auth.enabled:
             self._header_due = True
-            self.status = structs.replace(self.status, wanted=time.time())
+            self.status = structs.replace(self.status, wanted=self._host.clock.time())
             self._publish_status()
 
     def _report(self, error: str) -> None:
@@ -479,7 +484,7 @@ class Archiver:
         self._arrivals = {
             last: at for last, at in self._arrivals.items() if not 0 < last <= stored
         }
-        now = time.time()
+        now = self._host.clock.time()
         self.status = structs.replace(
             self.status,
             at=now,

@@ -12,6 +12,7 @@ from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from keeper.backups.policy import ArchiveSummary
 from keeper.backups.retention import UnreadableManifests
+from keeper.host import REAL, Host
 
 if TYPE_CHECKING:
     import pathlib
@@ -25,7 +26,8 @@ log = logging.getLogger("etcd-keeper")
 class ArchivePruner:
     """Remembers the archive between calls, with the help of the archiver's journal."""
 
-    def __init__(self, journal_file: pathlib.Path) -> None:
+    def __init__(self, journal_file: pathlib.Path, host: Host = REAL) -> None:
+        self._clock = host.clock
         self._uploads = journal.Reader(journal_file)
         self._archived = journal.CachedListing()
         self._unread = UnreadableManifests()
@@ -39,7 +41,7 @@ class ArchivePruner:
         Raises:
             RemoteError: the remote fails, or a needed backup has been deleted.
         """
-        awaited = self._unread.blocking_id(folder.listing.unreadable)
+        awaited = self._unread.blocking_id(folder.listing.unreadable, self._clock.monotonic())
         recorded = archive.Archive(remote, config.folder, keys=config.signing_keys())
         self._archived.add(self._uploads.take_new())
         found = folder.with_segments(self._archived.segments(recorded))

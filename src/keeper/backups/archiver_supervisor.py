@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-import json
 import logging
-import time
 from typing import TYPE_CHECKING
 
 from msgspec import structs
@@ -16,33 +14,36 @@ from backup.catalog.manifest import Manifest
 from backup.pitr import journal
 from keeper.archiver import outbox
 from keeper.archiver.start import Base
-from keeper.backups.handover import SuccessorWatch
-from machine import processes
+from keeper.host import REAL, Host
 
 if TYPE_CHECKING:
     import pathlib
-    import subprocess
+
+    from keeper.archiver.child import ArchiverProcess
 
 
 log = logging.getLogger("etcd-keeper")
 
-_STOP_TIMEOUT = 10.0  # seconds that the archiver has to exit
 _STABLE_AFTER = 120.0  # seconds that a restarted archiver must run before it counts as working
 
 
 class ArchiverSupervisor:
     """Runs one archiver process while this unit is elected to take backups."""
 
-    def __init__(self, status: pathlib.Path = archiver_status.FILE.path) -> None:
+    def __init__(
+        self, status: pathlib.Path = archiver_status.FILE.path, host: Host = REAL
+    ) -> None:
         """Create the supervisor. The archiver is started by `ensure`.
 
         Args:
             status: the archiver's status file. The same path without the file extension is the
                 directory in which segments wait to be uploaded.
+            host: what the archiver works with.
         """
+        self._etcd = host.etcd
+        self._clock = host.clock
         self._status = archiver_status.FILE.at(status)
-        self._process: subprocess.Popen[bytes] | None = None
-        self._watch: SuccessorWatch | None = None
+        self._process: ArchiverProcess | None = None
         self._config: keeper_files.Config | None = None  # that of the running archiver
         self._task = background.Task("archiver")
         self._started_at = 0.0  # the monotonic time at which the current process started
@@ -50,7 +51,7 @@ class ArchiverSupervisor:
         self._spool = status.with_suffix("")
         self._journal = journal.FILE.beside(status).path
         journal.discard(self._journal)
-        self._outbox = outbox.Outbox(status.with_name(keeper_files.OUTBOX.name))
+        self._outbox = outbox.Outbox(status.with_name(keeper_files.OUTBOX.name), host)
 
     @property
     def status(self) -> archiver_status.ArchiverStatus | None:
@@ -62,12 +63,12 @@ class ArchiverSupervisor:
 
         The archiver can continue from `base`, the cluster's newest sound backup. None stops it.
         """
-        if self._watch and self._watch.fired:  # The archiver did not exit by a fault.
+        if self._process and self._process.is_replaced:  # The archiver did not exit by a fault.
             self.close()
         wanted = config if base and config.archive_interval else None
-        ended = self._process is not None and self._process.poll() is not None
+        ended = self._process is not None and self._process.has_exited
         if wanted == self._config and not ended:
-            if time.monotonic() - self._started_at > _STABLE_AFTER:
+            if self._clock.monotonic() - self._started_at > _STABLE_AFTER:
                 self._task.record_success()
             return False
         if wanted == self._config:
@@ -75,12 +76,15 @@ class ArchiverSupervisor:
             self._stop_process()
         else:
             self.close()
-            self._wanted_since = time.time()
+            self._wanted_since = self._clock.time()
         if base is None or wanted is None:
             return False
-        self._start(wanted, base)
-        if (process := self._process) is not None:
-            self._watch = SuccessorWatch(config, lambda: _end(process))
+        self._process = self._etcd.start_archiver(
+            wanted, Base.from_manifest(base), self._status.path
+        )
+        self._started_at = self._clock.monotonic()
+        self._config = config
+        log.info("Started the archiver on this unit")
         return True
 
     def upload_leftovers(self, config: keeper_files.Config) -> None:
@@ -110,34 +114,13 @@ class ArchiverSupervisor:
             before = archiver_status.ArchiverStatus(at=self._wanted_since, wanted=before.wanted)
         status = structs.replace(
             before,
-            at=time.time(),
+            at=self._clock.time(),
             waiting_since=before.waiting_since or before.at,
             error=before.error
             or f"{why}. Run `journalctl -u etcd-keeper` on this unit to see why",
         )
         with contextlib.suppress(OSError):  # the disk may be full, which must not stop backups
             self._status.write(status)
-
-    def _start(self, config: keeper_files.Config, base: Manifest) -> None:
-        self._process = processes.start(
-            processes.python("keeper.archiver"),
-            stdin=processes.PIPE,
-            stderr=None,
-            environment=processes.MALLOC_SETTINGS,
-            session=True,
-        )
-        self._started_at = time.monotonic()
-        settings = {
-            "config": config.to_json(),
-            "status": str(self._status),
-            "spool": str(self._spool),
-            "base": Base.from_manifest(base),
-        }
-        assert self._process.stdin  # noqa: S101
-        self._process.stdin.write(json.dumps(settings).encode() + b"\n")
-        self._process.stdin.flush()
-        self._config = config
-        log.info("Started the archiver on this unit")
 
     def close(self) -> None:
         """Stop the archiver. Closing its standard input makes it upload its last segment."""
@@ -151,25 +134,11 @@ class ArchiverSupervisor:
     def _stop_process(self) -> None:
         process = self._process
         self._process = self._config = None
-        if self._watch:
-            self._watch.close()
-            self._watch = None
         if process is None:
             return
-        _end(process)
+        process.stop()
         journal.discard(self._journal)
 
     def status_message(self, now: float) -> str:
         """Return the archive's problem for `juju status`, or "" if there is none."""
         return self._status.read().problem_message(now)
-
-
-def _end(process: subprocess.Popen[bytes]) -> None:
-    """Let an archiver upload its last segment, and then kill it and its children."""
-    assert process.stdin  # noqa: S101
-    if process.stdin.closed:  # Another thread has done so, and the process ID may be in use again.
-        process.wait()
-        return
-    with contextlib.suppress(OSError):
-        process.stdin.close()
-    processes.kill_session(process, _STOP_TIMEOUT)

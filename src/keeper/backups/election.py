@@ -20,7 +20,7 @@ from etcd.client import election, responses
 from etcd.client.api import Client
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
 
 KEY = election.KEEPER_KEY
@@ -70,7 +70,11 @@ class BackupElection:
             the election. 0 for the first unit, and whenever the election works.
     """
 
-    def __init__(self) -> None:
+    def __init__(
+        self,
+        cluster_of: Callable[[keeper_files.Config], worker.Cluster] = worker.cluster_from_config,
+    ) -> None:
+        self._cluster_of = cluster_of
         self._client: Client | None = None
         self._election_client: Client | None = None
         self._election: election.Election | None = None
@@ -107,7 +111,7 @@ class BackupElection:
         self._takeover_of = config.application if config.takeover else ""
         if self._client is None or now - self._connected_at > _RECONNECT:
             self.disconnect()
-            cluster = worker.cluster_from_config(config)
+            cluster = self._cluster_of(config)
             self._client = cluster.client()
             self._election_client = cluster.client()
             if self._election is None:

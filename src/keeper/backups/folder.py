@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import logging
 import pathlib
-import time
 from typing import TYPE_CHECKING
 
 from msgspec import structs
 
-from backup import create, worker
+from backup import create
 from backup.catalog.owner import Heartbeat
 from backup.continuity import reverted
 from backup.continuity.assessment import Assessment, Stored, assess
@@ -28,6 +27,7 @@ if TYPE_CHECKING:
     from backup.keeper_files import Config
     from backup.remote import rclone
     from etcd.client.api import Client
+    from keeper.host import Host
 
 log = logging.getLogger("etcd-keeper")
 
@@ -43,13 +43,19 @@ class BackupFolder:
     """
 
     def __init__(
-        self, config: Config, cluster_id: int, cache: pathlib.Path, memories: pathlib.Path
+        self,
+        config: Config,
+        cluster_id: int,
+        cache: pathlib.Path,
+        memories: pathlib.Path,
+        host: Host,
     ) -> None:
         """Create the view. `cache` holds manifests, and `memories` the files of `FolderMemory`."""
         self.config = config
         self.cluster_id = cluster_id
-        self.remote: rclone.Remote = config.root()
+        self.remote: rclone.Remote = host.store.primary(config)
         self.assessment: Assessment | None = None
+        self._host = host
         self._cache = cache
         self._memory = FolderMemory(memories, self.remote.settings, config.folder)
         self._archive_compared = False
@@ -104,7 +110,7 @@ class BackupFolder:
 
     def send_heartbeat(self, period: float) -> None:
         """Record that the owner is running, and does so again after `period` seconds."""
-        self._catalog.write_heartbeat(Heartbeat(float(int(time.time())), period))
+        self._catalog.write_heartbeat(Heartbeat(float(int(self._host.clock.time())), period))
 
     def add(self, manifest: Manifest) -> None:
         """Include a backup that this unit has just stored."""
@@ -114,7 +120,9 @@ class BackupFolder:
         """Delete backups and leftovers. Return why the store does not permit that, or ""."""
         listing = self._listing
         catalog = self._catalog
-        removed, error = retention.delete_backups(catalog, listing, ids, self.config.interval)
+        removed, error = retention.delete_backups(
+            catalog, listing, ids, self.config.interval, self._host.clock
+        )
         self._use(listing.without(removed))
         catalog.delete_leftovers(listing.leftovers)
         return error
@@ -167,7 +175,7 @@ class BackupFolder:
             return True
         tips = reverted.find_backup_tips(listing, self.cluster_id)
         archive_tips = None if self._archive_compared else self._read_archive_tips()
-        cluster = worker.cluster_from_config(self.config)
+        cluster = self._host.etcd.cluster(self.config)
         found = reverted.is_reverted(client, cluster, [*tips, *(archive_tips or ())])
         self._archive_compared |= archive_tips is not None and not found
         return found

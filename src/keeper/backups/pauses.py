@@ -4,9 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster.model.view import Fault
-from etcd.faults import fault_reports
-
 if TYPE_CHECKING:
     from backup.keeper_files import Config
 
@@ -18,12 +15,6 @@ OUTAGE = "backups are paused until this unit's etcd responds and the cluster has
 NO_KEYS = "backups are paused until the Juju leader has shared the keys that sign them"
 ALL = (CLOSED, DIVERGED, OUTAGE, NO_KEYS)
 _KEYS_WAIT = 600.0  # seconds after which an unsigned backup is better than none
-
-
-def is_member_down() -> bool:
-    """Return whether this unit's etcd is stopped, still starting, or stalled."""
-    stalled = fault_reports.current_stall() is not Fault.NONE
-    return stalled or not fault_reports.ready_pid()
 
 
 def awaits_keys(config: Config, uptime: float) -> bool:

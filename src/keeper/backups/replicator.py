@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import functools
 import logging
-import time
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -32,6 +31,7 @@ from keeper.backups import retention
 from keeper.backups.retention import UnreadableManifests
 from keeper.backups.segment_copier import Archives, SegmentCopier, staging_folder
 from keeper.backups.status import CopyStatus
+from keeper.host import REAL, Host
 
 if TYPE_CHECKING:
     import pathlib
@@ -64,12 +64,14 @@ class CopyJob(msgspec.Struct, frozen=True):
 class Replicator:
     """Starts rounds of copying, and remembers the result of the last round."""
 
-    def __init__(self, cache: pathlib.Path) -> None:
+    def __init__(self, cache: pathlib.Path, host: Host = REAL) -> None:
         """Create the replicator, which caches the secondary remote's manifests in `cache`.
 
         The archiver's journal is next to that directory.
         """
-        self._segments = SegmentCopier(journal.FILE.beside(cache).path)
+        self._host = host
+        self._clock = host.clock
+        self._segments = SegmentCopier(journal.FILE.beside(cache).path, host.store)
         self._sync_at = 0.0  # the monotonic time until which a round copies only new segments
         self._cache = cache
         self._task = background.Task("secondary-copy")
@@ -106,7 +108,7 @@ class Replicator:
 
     def _run_round(self, job: CopyJob) -> None:
         """Run one round, record its result, and schedule the next round."""
-        began = time.monotonic()
+        began = self._clock.monotonic()
         try:
             brief = job.elected and job.config.export_fingerprint and began < self._sync_at
             if brief and not self._more and self._segments.copy_new(job.config):
@@ -123,20 +125,24 @@ class Replicator:
             delay = _LIST_INTERVAL
             if job.config.export_fingerprint and job.elected:
                 # A standby may follow the copy. Spend at most half of the time on keeping up.
-                delay = min(delay, max(job.config.archive_interval, time.monotonic() - began))
-            self._next = time.time() + (0.0 if self._more else delay)
+                delay = min(
+                    delay, max(job.config.archive_interval, self._clock.monotonic() - began)
+                )
+            self._next = self._clock.time() + (0.0 if self._more else delay)
 
     def _fail(self, job: CopyJob, message: str) -> None:
         self._failures = self._failures + 1
         self._sync_at = 0.0
         self._segments.forget()
-        self._next = schedule.next_retry_time(time.time(), self._failures, job.config.interval)
+        self._next = schedule.next_retry_time(
+            self._clock.time(), self._failures, job.config.interval
+        )
         self._status = structs.replace(self._status, copy_error=message)
 
     def _sync(self, job: CopyJob) -> CopyStatus:
         """List the copies. If elected, also copy the next backup or segments, and prune."""
         config = job.config
-        remote = job.config.copy_root()
+        remote = self._host.store.secondary(config)
         if remote is None:
             return CopyStatus()
         catalog = config.catalog(remote, self._cache)
@@ -154,7 +160,7 @@ class Replicator:
             copies = self._assess(job, remote, _sync_owner_and_pins(job, catalog, copies))
         primary = primary.without({m.id for m in primary.manifests if m.cluster_id in forked})
         lacking = secondary.backups_to_copy(
-            primary, copies.listing, config.retention_policy, time.time(), bool(config.keys)
+            primary, copies.listing, config.retention_policy, self._clock.time(), bool(config.keys)
         )
         damaged = self._recently_damaged(lacking)
         missing = tuple(manifest for manifest in lacking if manifest.id not in damaged)
@@ -209,14 +215,17 @@ class Replicator:
         """
         config = job.config
         listing = copies.listing
-        restoring = retention.restore_in_progress(config)
-        keep_old = bool(self._unread.blocking_id(listing.unreadable)) or restoring
+        restoring = self._host.etcd.is_restoring(config)
+        keep_old = (
+            bool(self._unread.blocking_id(listing.unreadable, self._clock.monotonic()))
+            or restoring
+        )
         changes, copied = self._segments.sync(config, remote, copies, archives, keep_old)
         self._more = 0 < copied < len(changes.missing)
-        expired = listing.expired_ids(config.retention_policy, time.time())
+        expired = listing.expired_ids(config.retention_policy, self._clock.time())
         expired = frozenset[str]() if restoring else expired - changes.needed - job.needed
         catalog = config.catalog(remote, self._cache)
-        removed, _ = retention.delete_backups(catalog, listing, expired)
+        removed, _ = retention.delete_backups(catalog, listing, expired, clock=self._clock)
         catalog.delete_leftovers(listing.leftovers)
         return listing.without(removed)
 
@@ -226,26 +235,28 @@ class Replicator:
         Only `lacking`, the backups that the secondary remote does not have yet, are considered.
         A damaged backup is not tried again until `_DAMAGED_RETRY` seconds have passed.
         """
-        since = time.time() - _DAMAGED_RETRY
+        since = self._clock.time() - _DAMAGED_RETRY
         found = self._damaged
         return {m.id: found[m.id][1] for m in lacking if m.id in found and found[m.id][0] > since}
 
     def _copy_backup(self, job: CopyJob, remote: rclone.Remote, manifest: Manifest) -> None:
         """Copy one backup with `_copy`, and remember it if it turns out to be damaged or gone."""
+        primary = self._host.store.primary(job.config)
         try:
-            _copy(job, remote, manifest)
+            _copy(job, primary, remote, manifest)
         except RemoteError as error:
             if error.kind is error_map.Kind.CORRUPT:
-                self._damaged[manifest.id] = time.time(), str(error)
-            elif error.kind is error_map.Kind.NOT_FOUND and _is_deleted(job.config, manifest):
-                self._damaged[manifest.id] = time.time(), ""  # Retention was faster.
+                self._damaged[manifest.id] = self._clock.time(), str(error)
+            elif error.kind is error_map.Kind.NOT_FOUND and _is_deleted(
+                primary.child(job.config.folder), manifest
+            ):
+                self._damaged[manifest.id] = self._clock.time(), ""  # Retention was faster.
                 return
             raise
 
 
-def _is_deleted(config: keeper_files.Config, manifest: Manifest) -> bool:
-    folder = config.root().child(config.folder).child(SNAPSHOTS)
-    return folder.find(f"{manifest.id}.json") is None
+def _is_deleted(folder: rclone.Remote, manifest: Manifest) -> bool:
+    return folder.child(SNAPSHOTS).find(f"{manifest.id}.json") is None
 
 
 def _find_forks(
@@ -293,7 +304,7 @@ def _sync_owner_and_pins(job: CopyJob, catalog: Catalog, found: Assessment) -> L
     return structs.replace(copies, pins=pins)
 
 
-def _copy(job: CopyJob, remote: rclone.Remote, manifest: Manifest) -> None:
+def _copy(job: CopyJob, primary: rclone.Remote, remote: rclone.Remote, manifest: Manifest) -> None:
     """Copy one backup byte for byte to the secondary remote.
 
     Raises:
@@ -303,7 +314,7 @@ def _copy(job: CopyJob, remote: rclone.Remote, manifest: Manifest) -> None:
     pace = schedule.rate_limits(manifest.stored_size, config.interval).transfer
     with staging_folder(config, manifest.stored_size, manifest.id) as folder:
         path = folder / manifest.file
-        config.catalog(config.root().with_rate_limit(pace)).get(manifest, path)
+        config.catalog(primary.with_rate_limit(pace)).get(manifest, path)
         found = compression.digest(path)
         if (found.size, found.sha256) != (manifest.stored_size, manifest.stored_sha256):
             raise RemoteError(

@@ -7,24 +7,19 @@ import math
 import time
 from typing import TYPE_CHECKING
 
-from backup import keeper_files
 from backup.catalog.listing import Listing
 from backup.catalog.repository import Catalog
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
-from cluster.model.mode import RESTORES
-from etcd.datadir.root import DataRoot
-from keeper import mode_file
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
 
+    from keeper.host import Clock
+
 
 log = logging.getLogger("etcd-keeper")
 
-# The longest time, in seconds, that a restore is assumed to need to download and prepare its
-# snapshot. It allows for the largest database over a slow link.
-_RESTORE_TIMEOUT = 6 * 3600.0
 _MIN_TIME_LIMIT = 10.0  # seconds that pruning may take, however short the backup interval is
 _UNREADABLE_GRACE = 86400.0  # seconds for which an unreadable manifest blocks archive pruning
 _MAX_LOCKED = 3  # consecutive locked backups after which pruning stops
@@ -44,23 +39,17 @@ class UnreadableManifests:
     def __init__(self) -> None:
         self._since: dict[str, float] = {}  # backup ID to monotonic time first seen unreadable
 
-    def blocking_id(self, ids: Iterable[str]) -> str:
+    def blocking_id(self, ids: Iterable[str], now: float) -> str:
         """Record which backups have unreadable manifests, and return one that blocks pruning.
 
         A backup blocks pruning of the archive for `_UNREADABLE_GRACE` seconds after it is first
-        seen to be unreadable. Return its ID, or "" if no backup blocks pruning.
+        seen to be unreadable. Return its ID, or "" if no backup blocks pruning. `now` is on the
+        monotonic clock.
         """
-        now = time.monotonic()
         self._since = {each: self._since.get(each, now) for each in ids}
         return min(
             (i for i, since in self._since.items() if now - since < _UNREADABLE_GRACE), default=""
         )
-
-
-def restore_in_progress(config: keeper_files.Config) -> bool:
-    """Return whether a restore is being prepared, so that units may still download backups."""
-    proposed = mode_file.read().mode.has(*RESTORES)
-    return proposed or DataRoot(config.data_root).is_preparing(_RESTORE_TIMEOUT)
 
 
 def delete_backups(
@@ -68,6 +57,7 @@ def delete_backups(
     listing: Listing,
     expired: Collection[str],
     every: float = 0.0,
+    clock: Clock = time,
 ) -> tuple[set[str], str]:
     """Delete backups, oldest first.
 
@@ -84,13 +74,13 @@ def delete_backups(
     """
     removed: set[str] = set()
     locked = 0
-    deadline = time.monotonic() + (max(every / 4, _MIN_TIME_LIMIT) if every else math.inf)
+    deadline = clock.monotonic() + (max(every / 4, _MIN_TIME_LIMIT) if every else math.inf)
     waiting = [m for m in listing.manifests[::-1] if m.id in expired]
     batching = True
     for next_index, manifest in enumerate(waiting, 1):
         if manifest.id in removed:
             continue
-        if time.monotonic() > deadline:
+        if clock.monotonic() > deadline:
             left = len(expired) - len(removed)
             log.info("%d more expired backups will be deleted after the next backup", left)
             break

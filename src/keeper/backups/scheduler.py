@@ -12,30 +12,23 @@ import logging
 import operator
 import pathlib
 import shutil
-import time
 from typing import TYPE_CHECKING
 
 from msgspec import structs
 
 import background
 import errors
-from backup import archiver_status, create, keeper_files, keeper_status, schedule, worker
-from backup.catalog.manifest import Manifest
+from backup import archiver_status, keeper_files, keeper_status, schedule
 from backup.keeper_status import LocalStatus
 from backup.pitr import auth_history, journal
-from backup.remote import rclone
 from backup.remote.error_map import RemoteError
-from cluster.model.view import Fault
 from etcd.changelog import auth
 from etcd.client.api import Client
-from etcd.faults import fault_reports
-from etcd.server import service
 from keeper.backups import (
     changes,
     handover,
     pauses,
     policy,
-    retention,
     root_access,
     shared_checks,
     verifier,
@@ -49,7 +42,7 @@ from keeper.backups.policy import POLL_INTERVAL, ArchiveSummary, BackupView, Pol
 from keeper.backups.replicator import CopyJob, Replicator
 from keeper.backups.status_writer import StatusWriter
 from keeper.backups.verifier import Verifier
-from machine import writeback
+from keeper.host import REAL, Host
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
@@ -57,41 +50,9 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("etcd-keeper")
 
-_DEFRAG_WAIT = 600.0  # seconds that a backup waits for a defragmentation of this member
 _MAX_BACKOFF = 60.0  # longest wait after an error, in seconds
 _CLOCK_STEP = 10.0  # seconds; the clock of a machine that resumes from a snapshot jumps further
 _ERRORS = (errors.EtcdError, RemoteError, OSError)
-
-
-def back_up(
-    config: keeper_files.Config,
-    client: Client,
-    remote: rclone.Remote,
-    cache: pathlib.Path | None = None,
-    lock: pathlib.Path = create.LOCK,
-    compare: bool = True,
-) -> Manifest:
-    """Take a scheduled backup, rate-limited to keep its effect on etcd's writes small.
-
-    Raises:
-        errors.EtcdError: the snapshot failed.
-        RemoteError: the upload failed.
-    """
-    pace = schedule.rate_limits(client.status(config.local).db_size, config.interval)
-    with writeback.flush_steadily(config.own_workdir):
-        return create.create_backup(
-            client,
-            worker.cluster_from_config(config),
-            config.catalog(remote.with_rate_limit(pace.transfer), cache),
-            config.own_workdir,
-            create.Origin(config.unit, config.data_root, config.highest_revision),
-            pace=pace.read,
-            say=log.info,
-            lock=lock,
-            lock_timeout=_DEFRAG_WAIT,
-            compact=config.compact,
-            comparison_wait=config.interval if compare else 0.0,
-        )
 
 
 class BackupScheduler:
@@ -103,33 +64,30 @@ class BackupScheduler:
         config: pathlib.Path = keeper_files.CONFIG.path,
         status: pathlib.Path = keeper_status.FILE.path,
         cache: pathlib.Path = keeper_files.MANIFEST_CACHE,
-        lock: pathlib.Path = create.LOCK,
-        closed: Callable[[], bool] = service.blocks_clients,
-        down: Callable[[], bool] = pauses.is_member_down,
+        host: Host = REAL,
         local_status: Callable[[], LocalStatus | None] = lambda: None,
     ) -> None:
         """Create the scheduler.
 
-        `closed` returns whether this unit's etcd blocks clients, which includes the keeper. `down`
-        returns whether it cannot be expected to respond. `keeper_files` describes the files.
-        `local_status` returns the state of the local snapshots, or None if it is not known yet.
+        `keeper_files` describes the files. `local_status` returns the state of the local
+        snapshots, or None if it is not known yet.
         """
         self._trigger_hook = trigger_hook
         self._config_file = config
         self._status_file = status
         self._cache = cache
-        self._lock = lock
-        self._closed = closed
-        self._down = down
+        self._host = host
+        self._etcd = host.etcd
+        self._clock = host.clock
         self._local_status = local_status
-        self._started_at = time.time()
+        self._started_at = self._clock.time()
 
         self._writer = StatusWriter(status)
-        self._election = BackupElection()
-        self._archiver = ArchiverSupervisor(archiver_status.FILE.beside(status).path)
-        self._pruner = ArchivePruner(journal.FILE.beside(status).path)
-        self._replicator = Replicator(cache.with_name("copies"))
-        self._verifier = Verifier(journal.FILE.beside(status).path)
+        self._election = BackupElection(host.etcd.cluster)
+        self._archiver = ArchiverSupervisor(archiver_status.FILE.beside(status).path, host)
+        self._pruner = ArchivePruner(journal.FILE.beside(status).path, host)
+        self._replicator = Replicator(cache.with_name("copies"), host)
+        self._verifier = Verifier(journal.FILE.beside(status).path, host)
         self._first_data = changes.FirstData()
         self._root_watch = root_access.RootWatch(trigger_hook)
 
@@ -138,7 +96,7 @@ class BackupScheduler:
         self._archive = ArchiveSummary()
         self._reported: tuple[object, ...] = (None,)  # the inputs of `_report_folder`
         self._timers = Timers()
-        self._clock_offset = time.time() - time.monotonic()
+        self._clock_offset = self._clock.time() - self._clock.monotonic()
         self.status = structs.replace(keeper_status.FILE.at(status).read(), listed_at=0.0)
 
     def step(self) -> float:
@@ -169,7 +127,7 @@ class BackupScheduler:
     def _run(self) -> float:
         self._check_clock()
         config = self._read_config()
-        now = time.time()
+        now = self._clock.time()
         self._root_watch.check(config.data_root if config else None)
         if config is None or config.off:
             self.close()
@@ -178,12 +136,12 @@ class BackupScheduler:
         if self.status.generation not in (0, config.generation):
             self._verifier.close()
         self.status = statuses.follow_generation(self.status, config.generation, now)
-        if self._closed():
+        if self._etcd.blocks_clients():
             self._archiver.close()
             self._verifier.close()
             self._election.disconnect()
             return self._pause(pauses.CLOSED)
-        if fault_reports.DATA.read().fault is Fault.DIVERGED:
+        if self._etcd.is_diverged():
             self.close()
             return self._pause(pauses.DIVERGED)
         if pauses.awaits_keys(config, abs(now - self._started_at)):
@@ -195,7 +153,7 @@ class BackupScheduler:
         return self._run_steps(client, poll) if poll else self._pause(pauses.OUTAGE)
 
     def _check_clock(self) -> None:
-        offset = time.time() - time.monotonic()
+        offset = self._clock.time() - self._clock.monotonic()
         jump = offset - self._clock_offset
         self._clock_offset = offset
         if jump > _CLOCK_STEP:
@@ -239,20 +197,22 @@ class BackupScheduler:
         elected = blocked = False
         if policy.may_campaign(folder.assessment):
             joining = config.archive_interval and not self._timers.elected_at and len(voters) > 1
-            stale = time.time() - self._timers.listed_at > policy.RECENT
+            stale = self._clock.time() - self._timers.listed_at > policy.RECENT
             if joining and stale and not self._election.elected_member():
                 # Only a unit that can reach the remote may displace another unit's archiver.
                 self._read_folder(folder, client)
-            elected, blocked = self._election.run_election(voters, here, time.time())
+            elected, blocked = self._election.run_election(voters, here, self._clock.time())
             if joining and elected:
-                time.sleep(handover.DELAY)
+                self._clock.sleep(handover.DELAY)
         else:
             self._election.resign()
-        self._set_timers(elected_at=(self._timers.elected_at or time.time()) if elected else 0.0)
+        self._set_timers(
+            elected_at=(self._timers.elected_at or self._clock.time()) if elected else 0.0
+        )
         self._collect_reports()
         if elected and folder.assessment and (newest := folder.assessment.newest):
             with contextlib.suppress(errors.EtcdError):  # This must not prevent a backup.
-                self._first_data.poll(client, newest, time.time())
+                self._first_data.poll(client, newest, self._clock.time())
         return Poll(
             cluster_id=here.cluster_id,
             revision=client.revision(),
@@ -268,7 +228,7 @@ class BackupScheduler:
         if self._folder is None or not self._folder.is_for(config, cluster_id):
             self._verifier.close()
             memories = self._status_file.with_name(keeper_files.FOLDERS.name)
-            folder = BackupFolder(config, cluster_id, self._cache, memories)
+            folder = BackupFolder(config, cluster_id, self._cache, memories, self._host)
             if self._folder:
                 folder.continue_from(self._folder)
             self._folder = folder
@@ -279,7 +239,7 @@ class BackupScheduler:
     def _collect_reports(self) -> None:
         """Put the news from the election and from the verifier into the status."""
         if forged := self._election.take_forged_value():
-            now = time.time()
+            now = self._clock.time()
             self.status = structs.replace(self.status, forged_value=forged, forged_at=now)
         if ended := self._verifier.take_result():
             # A verification that could not finish does not clear an earlier failure.
@@ -299,7 +259,7 @@ class BackupScheduler:
         found = self._folder.assessment
         last = found.current[0] if found and found.current else None
         return BackupView(
-            now=time.time(),
+            now=self._clock.time(),
             config=config,
             poll=poll,
             folder=found,
@@ -309,7 +269,7 @@ class BackupScheduler:
             archive=self._archive,
             verifying=self._verifier.state,
             first_data_at=self._first_data.unsaved_since(last) if last else 0.0,
-            restoring=poll.elected and retention.restore_in_progress(config),
+            restoring=poll.elected and self._etcd.is_restoring(config),
             auth_changed=auth_changed,
             done=done,
         )
@@ -386,7 +346,7 @@ class BackupScheduler:
                 raise AssertionError(step)
 
     def _read_folder(self, folder: BackupFolder, client: Client) -> None:
-        began = time.time()
+        began = self._clock.time()
         folder.read(client)
         self._set_timers(listed_at=began)
 
@@ -410,10 +370,12 @@ class BackupScheduler:
             self._publish(structs.replace(self.status, inconclusive_error=cancelled))
         with self._attempting_backup():
             config = folder.config
-            manifest = back_up(config, client, folder.remote, self._cache, self._lock, compare)
+            manifest = self._etcd.back_up(config, client, folder.remote, self._cache, compare)
         log.info("Stored backup %s in %.1f s", manifest.id, manifest.duration)
         folder.add(manifest)
-        self._set_timers(backup_failed_at=0.0, uncompared_at=0.0 if compare else time.time())
+        self._set_timers(
+            backup_failed_at=0.0, uncompared_at=0.0 if compare else self._clock.time()
+        )
         self.status = statuses.succeed(self.status)
 
     @contextlib.contextmanager
@@ -421,7 +383,7 @@ class BackupScheduler:
         try:
             yield
         except Exception:
-            self._set_timers(backup_failed_at=time.time())
+            self._set_timers(backup_failed_at=self._clock.time())
             raise
 
     def _set_timers(self, **times: float) -> None:
@@ -461,12 +423,12 @@ class BackupScheduler:
         """
         if isinstance(error, errors.NoQuorumError) and not self._timers.backup_failed_at:
             return True
-        return isinstance(error, errors.EtcdError) and self._down()
+        return isinstance(error, errors.EtcdError) and self._etcd.is_down()
 
     def _pause(self, reason: str) -> float:
         """Report why no backup can be attempted, and return the seconds until the next step."""
         self._set_timers(backup_failed_at=0.0)
-        self._publish(statuses.pause(self.status, reason, time.time()))
+        self._publish(statuses.pause(self.status, reason, self._clock.time()))
         return POLL_INTERVAL
 
     def _fail(self, message: str) -> None:
@@ -475,7 +437,7 @@ class BackupScheduler:
 
     def _publish(self, status: keeper_files.Status) -> None:
         """Write the status, and trigger a hook if a problem has appeared or cleared."""
-        now = time.time()
+        now = self._clock.time()
         unit = self._config.unit if self._config else status.unit
         local = self._local_status() or LocalStatus(status.local_error, status.local_stuck)
         self.status = structs.replace(

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Generator, Iterable
 
     from backup.continuity.assessment import Assessment
+    from keeper.host import Store
 
 log = logging.getLogger("etcd-keeper")
 
@@ -36,7 +37,8 @@ class Archives(NamedTuple):
 class SegmentCopier:
     """Remembers both archives between rounds. Its methods raise `RemoteError` and `OSError`."""
 
-    def __init__(self, journal_file: pathlib.Path) -> None:
+    def __init__(self, journal_file: pathlib.Path, store: Store) -> None:
+        self._store = store
         self._uploads = journal.Reader(journal_file)
         self._recorded = journal.CachedListing()
         self._copied = journal.CachedListing()
@@ -57,7 +59,9 @@ class SegmentCopier:
         """Return the segments on both remotes. `remote` is the secondary one."""
         keys = config.signing_keys()
         self._take_uploads()
-        primary = self._recorded.segments(Archive(config.root(), config.folder, keys=keys))
+        primary = self._recorded.segments(
+            Archive(self._store.primary(config), config.folder, keys=keys)
+        )
         copy = Archive(remote, config.folder, keys=keys)
         return Archives(primary, self._copied.segments(copy), copy)
 
@@ -91,7 +95,7 @@ class SegmentCopier:
     def copy_new(self, config: keeper_files.Config) -> bool:
         """Copy the archiver's uploads since the last round. Return False if `sync` is needed."""
         new = self._take_uploads()
-        remote = config.copy_root()
+        remote = self._store.secondary(config)
         if new is None or remote is None:
             return False
         copied = self._copy(config, remote, ArchiveDiff(frozenset(), new, ()))
@@ -112,7 +116,7 @@ class SegmentCopier:
         for batch in changes.next_batches:
             size = sum(segment.size for segment in batch)
             pace = schedule.rate_limits(size, config.interval).transfer
-            source = Archive(config.root().with_rate_limit(pace), config.folder)
+            source = Archive(self._store.primary(config).with_rate_limit(pace), config.folder)
             with staging_folder(config, size, "archive segments") as folder:
                 if intact := source.download_intact(batch, folder):
                     Archive(remote.with_rate_limit(pace), config.folder).upload_all(intact, folder)

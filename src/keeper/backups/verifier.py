@@ -10,7 +10,6 @@ from __future__ import annotations
 import contextlib
 import logging
 import shutil
-import time
 from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec import structs
@@ -27,7 +26,8 @@ from backup.remote import rclone
 from backup.remote.error_map import RemoteError
 from backup.verify import InconclusiveError, VerificationError
 from keeper.backups.policy import Verifying
-from machine import files, writeback
+from keeper.host import REAL, Host
+from machine import files
 from machine.waiting import Backoff
 
 if TYPE_CHECKING:
@@ -59,7 +59,8 @@ class Verifier:
             until the result is taken.
     """
 
-    def __init__(self, journal_file: pathlib.Path | None = None) -> None:
+    def __init__(self, journal_file: pathlib.Path | None = None, host: Host = REAL) -> None:
+        self._host = host
         self._journal = journal_file
         self.state = Verifying()
         self._backoff = Backoff(*_BACKOFF)
@@ -134,13 +135,15 @@ class Verifier:
             config.own_workdir.mkdir(mode=0o700, parents=True, exist_ok=True)
             needed = _COPIES * (manifest.full_size or manifest.size)
             self._disk_tight = bool(files.space_problem(config.own_workdir, needed))
-            root = config.root()
+            root = self._host.store.primary(config)
             catalog = config.catalog(root)
-            verified = verify_backup(config, catalog, manifest, self._track_child)
+            verified = verify_backup(config, catalog, manifest, self._track_child, self._host)
             if config.archive_interval:
                 listing = listing.with_backup(verified)
                 recent = journal.read(self._journal) if self._journal else ()
-                verify_archive(config, root, catalog, listing, verified, self._track_child, recent)
+                verify_archive(
+                    config, root, catalog, listing, verified, self._track_child, recent, self._host
+                )
         except (errors.EtcdError, RemoteError, OSError) as error:
             if not self._cancelled:  # `close` has already logged a cancellation
                 log.warning("Cannot verify backup %s: %s", manifest.id, error)
@@ -164,7 +167,7 @@ class Verifier:
 
         Each attempt downloads the whole backup, and the cause of the failure may be permanent.
         """
-        not_before = time.time() + self._backoff.next_delay()
+        not_before = self._host.clock.time() + self._backoff.next_delay()
         self.state = structs.replace(self.state, attempted_id="", not_before=not_before)
 
 
@@ -179,6 +182,7 @@ def verify_backup(
     catalog: Catalog,
     manifest: Manifest,
     started: worker.Started | None = None,
+    host: Host = REAL,
 ) -> Manifest:
     """Restore a backup into a temporary etcd, and record the result in its manifest.
 
@@ -188,22 +192,18 @@ def verify_backup(
         errors.EtcdError: the backup is bad, or the verification could not run.
         RemoteError: the manifest cannot be updated.
     """
-    began = time.monotonic()
-    folder = config.own_workdir
+    began = host.clock.monotonic()
     try:
-        with writeback.flush_steadily(config.own_workdir):
-            found = worker.verify_backup(
-                config, manifest, folder / "proof-fetched", folder / "proof", started
-            )
+        found = host.etcd.verify_backup(config, manifest, started)
     except VerificationError as error:
         with contextlib.suppress(RemoteError):  # Some stores never overwrite an object.
             catalog.update_manifest(manifest.with_damage(error))
         raise
     finally:
         remove_work_files(config)
-    verified = found.record(manifest, time.time())
+    verified = found.record(manifest, host.clock.time())
     catalog.update_manifest(verified)
-    log.info("Verified backup %s in %.1f s", manifest.id, time.monotonic() - began)
+    log.info("Verified backup %s in %.1f s", manifest.id, host.clock.monotonic() - began)
     if not verified.compared:
         log.warning("Backup %s was only restored, and not compared with the members", manifest.id)
     return verified
@@ -217,6 +217,7 @@ def verify_archive(
     manifest: Manifest,
     started: worker.Started | None = None,
     recent: tuple[archive.Segment, ...] = (),
+    host: Host = REAL,
 ) -> Manifest:
     """Roll the previous backup forward to a verified backup, and check that their data is equal.
 
@@ -231,7 +232,7 @@ def verify_archive(
     """
     ours = [m for m in listing.manifests if m.id in listing.authentic or not config.keys]
     if _revision_already_verified(ours, manifest):
-        return _mark_archive_verified(catalog, manifest)
+        return _mark_archive_verified(catalog, manifest, host.clock.time())
     recorded = archive.Archive(remote, config.folder, keys=config.signing_keys())
     target = manifest.revision, manifest.cluster_id
     plan = RecoveryPoints(listing, recent).plan_roll_forward(*target)
@@ -245,13 +246,9 @@ def verify_archive(
             manifest.id,
         )
         return manifest
-    began = time.monotonic()
-    folder = config.own_workdir / "proof-fetched"
+    began = host.clock.monotonic()
     try:
-        with writeback.flush_steadily(config.own_workdir):
-            worker.verify_archive(
-                config, plan.base, plan.segments, manifest, folder, plan.cost, started
-            )
+        host.etcd.verify_archive(config, plan, manifest, started)
     except VerificationError as error:
         if set(plan.segments) <= set(recorded.list_segments(manifest.cluster_id)):
             raise
@@ -259,8 +256,10 @@ def verify_archive(
         raise InconclusiveError(gone) from error
     finally:
         remove_work_files(config)
-    log.info("Verified the archive up to %s in %.1f s", manifest.id, time.monotonic() - began)
-    return _mark_archive_verified(catalog, manifest)
+    log.info(
+        "Verified the archive up to %s in %.1f s", manifest.id, host.clock.monotonic() - began
+    )
+    return _mark_archive_verified(catalog, manifest, host.clock.time())
 
 
 def _revision_already_verified(ours: Sequence[Manifest], manifest: Manifest) -> bool:
@@ -274,7 +273,7 @@ def _revision_already_verified(ours: Sequence[Manifest], manifest: Manifest) -> 
     return any(m.archive_verified_at is not None for m in same)
 
 
-def _mark_archive_verified(catalog: Catalog, manifest: Manifest) -> Manifest:
-    verified = structs.replace(manifest, archive_verified_at=float(int(time.time())))
+def _mark_archive_verified(catalog: Catalog, manifest: Manifest, now: float) -> Manifest:
+    verified = structs.replace(manifest, archive_verified_at=float(int(now)))
     catalog.update_manifest(verified)
     return verified

@@ -6,6 +6,7 @@ import time
 from typing import TYPE_CHECKING
 
 from backup import keeper_files, keeper_status
+from keeper import host
 from keeper.backups.scheduler import BackupScheduler
 from support import keeper_config, waiting
 from support.any_record import replace
@@ -31,14 +32,15 @@ class Unit:
             f"etcd/{number}", etcd.endpoint, tls=tls, folder=folder, **given
         )
         self.write(self.config)
+        member = host.Etcd(self.folder / "lock")
+        member.is_down = lambda: False
+        member.blocks_clients = lambda: self.closed
         self.keeper = BackupScheduler(
             self.trigger_hook,
             self.folder / "keeper.json",
             self.folder / "status.json",
             self.folder / "cache",
-            self.folder / "lock",
-            down=lambda: False,
-            closed=lambda: self.closed,
+            host.Host(etcd=member),
         )
 
     def trigger_hook(self) -> None:

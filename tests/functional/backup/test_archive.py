@@ -96,7 +96,7 @@ class Unit:
         return verifier.verify_archive(self._config, root, catalog, catalog.read(), proven)
 
     def kill(self) -> None:
-        process = self.archiving._process
+        process = self.archiving._process._process
         assert process
         process.kill()
         process.wait()

@@ -52,7 +52,7 @@ class Pair:
 
 def archives(unit: Unit) -> bool:
     process = unit.keeper._archiver._process
-    return process is not None and process.poll() is None
+    return process is not None and not process.has_exited
 
 
 @pytest.fixture

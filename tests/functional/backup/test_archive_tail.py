@@ -148,7 +148,7 @@ def test_archiver_catches_up_on_large_writes_in_bounded_memory(site):
     site.archiving.ensure(site.config, base)
     status = site.wait_for(lambda status: status.stored >= last or status.gap)
 
-    memory = pathlib.Path(f"/proc/{site.archiving._process.pid}/status").read_text()
+    memory = pathlib.Path(f"/proc/{site.archiving._process._process.pid}/status").read_text()
     peak = int(re.search(r"VmHWM:\s+(\d+) kB", memory)[1]) << 10
     assert not status.gap and last_restorable(site) == last
     assert peak < 150 << 20, f"{peak >> 20} MiB for a backlog of 98 MiB"

@@ -19,7 +19,8 @@ from backup.remote import rclone, selection
 from backup.remote.selection import Choice
 from backup.restore import fetch
 from hook.backups.manager import Backups
-from keeper.backups import policy, replicator, scheduler
+from keeper import host
+from keeper.backups import policy, replicator
 from support.any_record import replace
 from support.ports import closed_port
 
@@ -55,7 +56,7 @@ def take(unit: Unit, etcd, s3, text: str) -> str:
     """Take an unscheduled backup, as `create-backup` does."""
     write(etcd, text)
     with etcd.client() as client:
-        made = scheduler.back_up(unit.config, client, s3, lock=unit.folder / "lock").id
+        made = host.Etcd(unit.folder / "lock").back_up(unit.config, client, s3).id
     unit.list_again()
     return made
 

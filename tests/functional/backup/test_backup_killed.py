@@ -18,6 +18,7 @@ from backup import create, keeper_files, worker
 from backup.catalog import listing as backup_listing
 from backup.catalog.repository import Catalog
 from backup.remote import rclone
+from keeper import host
 from keeper.backups import policy
 from keeper.backups.scheduler import BackupScheduler
 from support import keeper_config, waiting
@@ -35,8 +36,10 @@ from machine import processes
 processes.PATH = os.environ["PATH"]
 election.TTL = 2
 folder = pathlib.Path(sys.argv[1])
-names = ("keeper.json", "status.json", "cache", "lock")
-made = scheduler.BackupScheduler(lambda: None, *(folder / name for name in names))
+from keeper import host
+names = ("keeper.json", "status.json", "cache")
+own = host.Host(etcd=host.Etcd(folder / "lock"))
+made = scheduler.BackupScheduler(lambda: None, *(folder / name for name in names), own)
 while True:
     time.sleep(min(made.step(), 0.2))
 """
@@ -143,8 +146,9 @@ def test_killed_keeper_leaves_nothing_behind(request, etcd, tmp_path, monkeypatc
     monkeypatch.setattr(policy, "_MAX_LISTING_INTERVAL", 0.0)
     with etcd.client() as client:
         client.put("/after", os.urandom(64))
-    names = ("keeper.json", "status.json", "cache", "lock")
-    keeper = BackupScheduler(lambda: None, *(tmp_path / name for name in names))
+    names = ("keeper.json", "status.json", "cache")
+    own = host.Host(etcd=host.Etcd(tmp_path / "lock"))
+    keeper = BackupScheduler(lambda: None, *(tmp_path / name for name in names), own)
     before = {manifest.id for manifest in stored(settings).read().manifests}
 
     def until(done: Callable[[keeper_files.Status], object]) -> None:

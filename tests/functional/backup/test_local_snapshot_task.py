@@ -21,7 +21,7 @@ from etcd.client.api import Client
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.offline import snapshot
-from keeper import local_snapshots
+from keeper import host, local_snapshots
 from keeper.local_snapshots import LocalSnapshots, SnapshotPaths
 from keeper.maintenance import store
 from support import keeper_config, local_store
@@ -44,7 +44,8 @@ class Unit:
         )
         self.configure(remote="", local_snapshot_interval=3600.0)
         DataRoot(folder, None).create_current(Stamp("t", 1, None))
-        self.task = LocalSnapshots(self.paths)
+        self.host = host.Host(etcd=host.Etcd(folder / "lock"))
+        self.task = LocalSnapshots(self.paths, host=self.host)
 
     def configure(self, **changes) -> None:
         self.config = replace(self.config, **changes)
@@ -221,7 +222,9 @@ def test_small_snapshots_stay_on_a_tight_disk(unit):
 
 def test_change_of_the_snapshots_triggers_one_hook(unit):
     hooks = []
-    unit.task = LocalSnapshots(unit.paths, lambda: hooks.append(unit.paths.changed.exists()))
+    unit.task = LocalSnapshots(
+        unit.paths, lambda: hooks.append(unit.paths.changed.exists()), unit.host
+    )
     unit.configure(local_snapshot_interval=0.0)
     assert not unit.poll() and not hooks
     (added,) = unit.fill(1)

@@ -36,11 +36,11 @@ from etcd.changelog import last_write
 from etcd.client.comparison import Comparison, HashKV, Pair
 from etcd.client.responses import KeyValue
 from etcd.faults import consistency
+from keeper import host
+from keeper.archiver import child
 from keeper.archiver.outbox import Outbox
 from keeper.backups import (
-    archiver_supervisor,
     replicator,
-    retention,
     root_access,
     scheduler,
     segment_copier,
@@ -152,10 +152,8 @@ class LocalSnapshots:
 
 def start_keeper() -> scheduler.BackupScheduler:
     """Return a new scheduler for the running machine."""
-    paths = (
-        File(world, name) for name in ("config", keeper_status.FILE.path.name, "manifests", "lock")
-    )
-    return scheduler.BackupScheduler(lambda: None, *paths, closed=bool, down=bool)
+    paths = (File(world, name) for name in ("config", keeper_status.FILE.path.name, "manifests"))
+    return scheduler.BackupScheduler(lambda: None, *paths)
 
 
 def build_operations() -> Operations:
@@ -308,7 +306,7 @@ def _upload_all(archive: Archive, segments: Sequence[Any], _: object) -> None:
         archive.remote.put_bytes(each.name, b"changes")
 
 
-def _copy_backup(job: replicator.CopyJob, remote: Remote, manifest: Manifest) -> None:
+def _copy_backup(job: replicator.CopyJob, _: Remote, remote: Remote, manifest: Manifest) -> None:
     _fetch(fetch.source_of(job.config.folder, manifest), None, job.config.root())
     job.config.catalog(remote).publish(manifest, _DATA)
 
@@ -395,9 +393,11 @@ def installed() -> Generator[None]:
         (files, "space_problem", _nothing),
         (shared_checks, "write", _nothing),
         (root_access, "describe_problem", lambda _: ""),
-        (retention, "restore_in_progress", lambda _: False),
+        (host.Etcd, "is_restoring", _nothing),
+        (host.Etcd, "is_down", _nothing),
+        (host.Etcd, "blocks_clients", _nothing),
         # etcd.
-        (scheduler, "BackupElection", Etcd),
+        (scheduler, "BackupElection", lambda _: Etcd()),
         (worker.Cluster, "client", lambda _: Etcd()),
         (worker.Cluster, "majority_hash", _majority_hash),
         (config, "tls", None),
@@ -408,7 +408,7 @@ def installed() -> Generator[None]:
         # The archiver.
         (processes, "python", _nothing),
         (processes, "start", lambda *_, **__: archiver.Archiver(world, world.machine)),
-        (archiver_supervisor, "_end", archiver.Archiver.stop),
+        (child.ArchiverProcess, "_end", lambda each: each._process.stop()),
         (Outbox, "take_all", _take_spool),
         (Outbox, "upload", lambda _, each: archiver.upload_outbox(each, world.machine.disk)),
         # The stores.

@@ -18,7 +18,6 @@ from backup.remote import error_map
 from backup.remote.settings import RemoteSettings
 from backup.standby.mirror import MirrorPoint
 from backup.standby.survey import PrimarySurvey
-from keeper.backups.archiver_supervisor import ArchiverSupervisor
 from keeper.backups.replicator import Replicator
 from support import keeper_config, memory_store
 from support.any_record import replace
@@ -114,7 +113,7 @@ def test_new_folder_ends_the_reverted_state(unit):
 
 @pytest.mark.parametrize(("keys", "cause"), [(KEYS, "reverted"), (Keys(), "")])
 def test_resumed_machine_is_compared_with_the_signed_archive(unit, monkeypatch, keys, cause):
-    monkeypatch.setattr(ArchiverSupervisor, "_start", lambda *_: None)
+    monkeypatch.setattr(unit.member, "start_archiver", lambda *_: None)
     unit.configure(archive_interval=10.0)
     unit.reach(200)
     later = Segment(7, 201, 260, unit.now, unit.now, "0" * 32).signed(keys, unit.now)
@@ -127,7 +126,7 @@ def test_archive_that_cannot_be_listed_does_not_stop_the_backups(unit, monkeypat
     def time_out(*_):
         raise error_map.RemoteError(error_map.Kind.TIMEOUT, "the listing took too long")
 
-    monkeypatch.setattr(ArchiverSupervisor, "_start", lambda *_: None)
+    monkeypatch.setattr(unit.member, "start_archiver", lambda *_: None)
     monkeypatch.setattr(memory_store.Store, "scan", time_out)
     unit.configure(archive_interval=10.0)
     unit.start()

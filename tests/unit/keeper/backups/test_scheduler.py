@@ -16,7 +16,6 @@ from backup.keeper_status import LocalStatus
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from backup.verify import InconclusiveError, VerificationError
-from keeper.backups import scheduler
 from keeper.backups.scheduler import BackupScheduler
 from machine import processes
 from machine.state_file import StateFile
@@ -70,7 +69,7 @@ def test_failed_backup_retries_with_backoff(unit, monkeypatch):
         tries.append(unit.now)
         raise errors.UnreachableError("no snapshot")
 
-    monkeypatch.setattr(scheduler, "back_up", fail)
+    monkeypatch.setattr(unit.member, "back_up", fail)
     unit.etcd.written += 1
     assert unit.advance(7 * HOUR).failures == len(tries)
     assert 5 < len(tries) < 20 and tries[1] - tries[0] < 120 < tries[-1] - tries[-2]
@@ -329,7 +328,7 @@ def test_backup_that_always_times_out_is_reported(unit, monkeypatch):
     def time_out(*_: object) -> None:
         raise errors.NoQuorumError("the request timed out")
 
-    monkeypatch.setattr(scheduler, "back_up", time_out)
+    monkeypatch.setattr(unit.member, "back_up", time_out)
     unit.etcd.written += 1
     assert unit.advance(7 * HOUR).problem_message(unit.now).startswith("Backups are failing")
 

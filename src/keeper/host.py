@@ -1,0 +1,236 @@
+"""What the keeper's backup tasks are given to work with: a store, an etcd and a clock.
+
+These classes only do I/O. The tasks reach the remotes, etcd and their child processes through them
+alone, so `tests/simulation/backups` runs the same tasks in a simulated world.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import pathlib
+import time
+from typing import TYPE_CHECKING, Protocol
+
+import msgspec
+
+import errors
+from backup import create, schedule, source, worker
+from backup.remote.daemon import Uploader
+from cluster.model.mode import RESTORES
+from cluster.model.view import Fault
+from etcd.changelog import watch_stream
+from etcd.changelog.segment import SegmentWriter
+from etcd.client.api import Client
+from etcd.datadir.root import DataRoot
+from etcd.faults import fault_reports
+from etcd.offline import snapshot
+from etcd.server import service
+from keeper import mode_file
+from keeper.archiver.child import ArchiverProcess
+from machine import processes, writeback
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Generator
+
+    from backup.catalog.manifest import Manifest
+    from backup.keeper_files import Config
+    from backup.pitr.recovery_points import RebuildPlan
+    from backup.remote import rclone
+    from backup.verify import Verification
+    from etcd.datadir.stamp import Stamp
+    from keeper.archiver.start import Base
+
+log = logging.getLogger("etcd-keeper")
+
+_DEFRAG_WAIT = 600.0  # seconds that a backup waits for a defragmentation of this member
+# The longest time, in seconds, that a restore is assumed to need to download and prepare its
+# snapshot. It allows for the largest database over a slow link.
+_RESTORE_TIMEOUT = 6 * 3600.0
+
+
+class Clock(Protocol):
+    """The part of the module `time` that the tasks use."""
+
+    def time(self) -> float:
+        """Return the Unix time."""
+        ...
+
+    def time_ns(self) -> int:
+        """Return the Unix time in nanoseconds."""
+        ...
+
+    def monotonic(self) -> float:
+        """Return the seconds on a clock that is never set."""
+        ...
+
+    def sleep(self, seconds: float, /) -> None:
+        """Wait."""
+
+
+class Store:
+    """The remotes. Opening one raises `RemoteError` if its settings cannot be read."""
+
+    def primary(self, config: Config) -> rclone.Remote:
+        """Return the root of the primary remote."""
+        return config.root()
+
+    def secondary(self, config: Config) -> rclone.Remote | None:
+        """Return the root of the secondary remote, or None if there is none."""
+        return config.copy_root()
+
+    def uploader(self, folder: rclone.Remote) -> Uploader:
+        """Return a fast way to upload many small files to a folder."""
+        return Uploader(folder)
+
+
+class Etcd:
+    """The cluster, this unit's member, and the work that needs etcd's files or programs."""
+
+    def __init__(self, lock: pathlib.Path = create.LOCK) -> None:
+        """Create the handle. `lock` is the file for `create.member_lock`."""
+        self._lock = lock
+
+    def cluster(self, config: Config) -> worker.Cluster:
+        """Return the settings from which to create clients of the whole cluster."""
+        return worker.cluster_from_config(config)
+
+    def connect_local(self, config: Config) -> Client:
+        """Return a client of this unit's member alone."""
+        return Client([config.local], config.tls)
+
+    def blocks_clients(self) -> bool:
+        """Return whether this unit's etcd blocks clients, which includes the keeper."""
+        return service.blocks_clients()
+
+    def is_down(self) -> bool:
+        """Return whether this unit's etcd is stopped, still starting, or stalled."""
+        stalled = fault_reports.current_stall() is not Fault.NONE
+        return stalled or not fault_reports.ready_pid()
+
+    def is_diverged(self) -> bool:
+        """Return whether this member's data is known to differ from that of a majority."""
+        return fault_reports.DATA.read().fault is Fault.DIVERGED
+
+    def is_restoring(self, config: Config) -> bool:
+        """Return whether a restore is being prepared, so that units may still download backups."""
+        proposed = mode_file.read().mode.has(*RESTORES)
+        return proposed or DataRoot(config.data_root).is_preparing(_RESTORE_TIMEOUT)
+
+    def served_token(self, config: Config) -> str | None:
+        """Return the token of this unit's data, or None if it has none or blocks clients."""
+        root = DataRoot(config.data_root)
+        stamp = root.stamp()
+        return None if stamp is None or root.blocks_clients() else stamp.token
+
+    def read_stamp(self, config: Config, client: Client, cluster_id: int) -> Stamp:
+        """Return the stamp of the data that this unit serves. See `source.read_stamp`."""
+        return source.read_stamp(client, config.local, config.data_root, cluster_id)
+
+    def back_up(
+        self,
+        config: Config,
+        client: Client,
+        remote: rclone.Remote,
+        cache: pathlib.Path | None = None,
+        compare: bool = True,
+    ) -> Manifest:
+        """Take a scheduled backup, rate-limited to keep its effect on etcd's writes small.
+
+        Raises:
+            errors.EtcdError: the snapshot failed.
+            RemoteError: the upload failed.
+        """
+        pace = schedule.rate_limits(client.status(config.local).db_size, config.interval)
+        with writeback.flush_steadily(config.own_workdir):
+            return create.create_backup(
+                client,
+                self.cluster(config),
+                config.catalog(remote.with_rate_limit(pace.transfer), cache),
+                config.own_workdir,
+                create.Origin(config.unit, config.data_root, config.highest_revision),
+                pace=pace.read,
+                say=log.info,
+                lock=self._lock,
+                lock_timeout=_DEFRAG_WAIT,
+                compact=config.compact,
+                comparison_wait=config.interval if compare else 0.0,
+            )
+
+    @contextlib.contextmanager
+    def stage_local_snapshot(
+        self, config: Config, client: Client, size: int, give_way: Callable[[], None]
+    ) -> Generator[tuple[Manifest, pathlib.Path]]:
+        """Yield the manifest and the compressed file of a new, checked snapshot of this member.
+
+        `size` is the database's bytes. `give_way` is called often, and may raise to cancel.
+        """
+        workdir = pathlib.Path(config.workdir)  # The scheduler may clear `own_workdir`.
+        with (
+            writeback.flush_steadily(workdir),
+            create.stage_snapshot(
+                client,
+                self.cluster(config),
+                workdir,
+                create.Origin(config.unit, config.data_root, config.highest_revision),
+                pace=schedule.rate_limits(size, config.local_snapshot_interval).read,
+                progress=lambda _: give_way(),
+                lock=self._lock,
+                lock_timeout=0.0,
+            ) as (manifest, path),
+        ):
+            _check_pages(path)
+            give_way()
+            # Always compress: `backup.restore.fetch` relies on that.
+            method = "zstd" if processes.which("zstd") else "gzip"
+            yield create.compress_snapshot(manifest, path, method)
+
+    def verify_backup(
+        self, config: Config, manifest: Manifest, started: worker.Started | None
+    ) -> Verification:
+        """Restore a backup into a temporary etcd. See `worker.verify_backup`."""
+        folder = config.own_workdir
+        with writeback.flush_steadily(folder):
+            fetched = folder / "proof-fetched"
+            return worker.verify_backup(config, manifest, fetched, folder / "proof", started)
+
+    def verify_archive(
+        self, config: Config, plan: RebuildPlan, target: Manifest, started: worker.Started | None
+    ) -> None:
+        """Check that a plan reproduces the backup `target`. See `worker.verify_archive`."""
+        folder = config.own_workdir / "proof-fetched"
+        with writeback.flush_steadily(config.own_workdir):
+            worker.verify_archive(
+                config, plan.base, plan.segments, target, folder, plan.cost, started
+            )
+
+    def start_archiver(self, config: Config, base: Base, status: pathlib.Path) -> ArchiverProcess:
+        """Start the process that follows the cluster's changes."""
+        return ArchiverProcess(config, base, status)
+
+    def watch(self, config: Config, endpoint: str, after: int) -> watch_stream.WatchStream:
+        """Return one member's stream of the changes after a revision."""
+        return watch_stream.WatchStream(endpoint, config.tls, after + 1)
+
+    def open_segment(self, path: pathlib.Path, cluster_id: int, after: int) -> SegmentWriter:
+        """Return the writer of a segment for the messages of `watch`."""
+        return SegmentWriter(path, cluster_id, after)
+
+
+class Host(msgspec.Struct, frozen=True):
+    """A store, an etcd and a clock."""
+
+    store: Store = Store()
+    etcd: Etcd = Etcd()
+    clock: Clock = time
+
+
+REAL = Host()
+
+
+def _check_pages(path: pathlib.Path) -> None:
+    """Raise `errors.BadHashError` if a snapshot's pages are damaged."""
+    try:
+        snapshot.check_pages(path)
+    except errors.ToolError as error:  # A large database may exceed the keeper's memory limit.
+        log.warning("Only the SHA-256 of the new local snapshot was checked: %s", error)
