@@ -9,6 +9,7 @@ import contextlib
 import gc
 import os
 import time
+import warnings
 from collections.abc import Generator
 
 from machine import hook_lock
@@ -29,6 +30,8 @@ def prepare() -> None:
         raise SystemExit(interpreter.report_to_juju(problem))
     os.umask(0o022)  # etcd's user must be able to enter the folders that a hook creates.
     os.nice(5)  # A hook can wait for the CPU; etcd's heartbeats cannot.
+    # `cryptography` would warn in every hook of a CA with the serial number 0, which etcd accepts.
+    warnings.filterwarnings("ignore", "Parsed a serial number")
     gc.disable()  # The imports create many objects, and hardly any garbage.
 
 

@@ -147,8 +147,8 @@ def _check_usable(cert: x509.Certificate) -> None:
     )
     if not usable:
         raise ValueError("its key type or size is not supported")
-    if cert.serial_number <= 0:
-        raise ValueError("its serial number is not positive")
+    if cert.serial_number < 0:  # Go accepts 0, which the CAs of older kubeadm clusters have.
+        raise ValueError("its serial number is negative")
 
 
 def union(first: bytes, *pems: bytes) -> bytes:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 import functools
+import subprocess
 from unittest import mock
 
 import pytest
@@ -257,6 +258,27 @@ def test_union_skips_curves_that_go_does_not_support(curve):
         certificate.CertificateError, match="its key type or size is not supported"
     ):
         certificate.checked_ca_bundle(other)
+
+
+def make_ca_with_serial(folder, serial):
+    """Return a CA from OpenSSL, because `cryptography` signs only positive serial numbers."""
+    key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "key.pem"]
+    command = ["openssl", "req", "-x509", *key, "-subj", "/CN=etcd-ca", "-set_serial", serial]
+    return subprocess.run(command, cwd=folder, capture_output=True, check=True).stdout
+
+
+@pytest.mark.filterwarnings("ignore:Parsed a serial number")
+def test_ca_with_serial_zero_is_usable(tmp_path):
+    pem = make_ca_with_serial(tmp_path, "0")
+    assert certificate.checked_ca_bundle(pem) == pem
+    ca = CA(pem, (tmp_path / "key.pem").read_bytes())
+    assert certificate.parse(ca.sign("member").cert, pem).signer == certificate.fingerprint(pem)
+
+
+@pytest.mark.filterwarnings("ignore:Parsed a serial number")
+def test_ca_with_negative_serial_is_rejected(tmp_path):
+    with pytest.raises(certificate.CertificateError, match="serial number"):
+        certificate.checked_ca_bundle(make_ca_with_serial(tmp_path, "-1"))
 
 
 def test_union_respects_the_size_limit():
