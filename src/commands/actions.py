@@ -7,6 +7,7 @@ import json
 import logging
 import os
 import sys
+from collections.abc import Mapping
 from typing import Any
 
 import ops
@@ -19,6 +20,7 @@ from hook.context import progress_status
 from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import AdminConfig
 from machine import disks, untrusted
+from tls import client_archive
 
 log = logging.getLogger(__name__)
 
@@ -29,12 +31,31 @@ def run_action(
     """Run an action, and report its results or its error. None means its registered function."""
     name = event.handle.kind.removesuffix("_action").replace("_", "-")
     try:
-        results = _run(
-            ActionHost(charm, name, event.params, event.log), function or registry.load(name)
-        )
-        event.set_results(action_base.format_results(results))
+        with _replacing_tarball(name, event.params):
+            host = ActionHost(charm, name, event.params, event.log)
+            results = _run(host, function or registry.load(name))
+            event.set_results(action_base.format_results(results))
     except action_base.EXPECTED_ERRORS as error:
         event.fail(untrusted.printable(disks.explain(error)))
+
+
+def _replacing_tarball(
+    action: str, given: Mapping[str, Any]
+) -> contextlib.AbstractContextManager[None]:
+    """Return `client_archive.replacing` for an action that issues credentials.
+
+    It is applied here, because a parameter or the mode can be refused before the action's function
+    runs.
+    """
+    match action:
+        case "generate-client-certificates" if given.get("metrics"):
+            return client_archive.replacing(client_archive.SCRAPER_PATH)
+        case "generate-client-certificates":
+            return client_archive.replacing(client_archive.PATH)
+        case "package-client-credentials":
+            return client_archive.replacing(client_archive.CLASSIC_PATH)
+        case _:
+            return contextlib.nullcontext()
 
 
 def run_admin_request(charm: CharmInterface) -> None:

@@ -8,7 +8,6 @@ import os
 import pathlib
 import pwd
 import re
-import secrets
 import shlex
 import tarfile
 import time
@@ -17,10 +16,11 @@ from typing import TYPE_CHECKING
 
 import errors
 import records
+from machine import files
 from tls.ca import Pair
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Generator, Mapping, Sequence
 
 
 _HOME = pathlib.Path("/home/ubuntu")
@@ -202,8 +202,8 @@ def write_tarball(
 ) -> pathlib.Path:
     """Write a file that only `owner` can read, and return its path. See `write` for the errors.
 
-    An unprivileged user owns the directory and could place symlinks in it. So the file is created
-    under a random name and then renamed.
+    An unprivileged user owns the directory and could place symlinks in it, so the file is always
+    created, never opened. There is no temporary file, in which a power cut could leave the key.
     """
     try:
         user = pwd.getpwnam(owner) if owner else None
@@ -211,21 +211,41 @@ def write_tarball(
         raise BundleError(
             f"cannot write {path}: its owner, the user {owner}, does not exist on this machine"
         ) from None
-    temporary = path.with_name(f".{path.name}.{secrets.token_hex(8)}")
     try:
+        path.unlink(missing_ok=True)
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW
-        with os.fdopen(os.open(temporary, flags, 0o600), "wb") as file:
+        with os.fdopen(os.open(path, flags, 0o600), "wb") as file:
             file.write(content)
             file.flush()
-            os.fsync(file.fileno())
             if user:
                 os.fchown(file.fileno(), user.pw_uid, user.pw_gid)
-        temporary.replace(path)
+            os.fsync(file.fileno())
+        files.fsync(path.parent)
     except OSError as error:
-        with contextlib.suppress(OSError):
-            temporary.unlink()
+        _discard(path)
         raise BundleError(f"cannot write {path}: {error.strerror}") from error
     return path
+
+
+@contextlib.contextmanager
+def replacing(path: pathlib.Path) -> Generator[None]:
+    """Leave a tarball at `path` only if the block writes one and succeeds.
+
+    Otherwise the command that downloads it would fetch the previous person's key, or a certificate
+    that was never recorded.
+    """
+    _discard(path)
+    try:
+        yield
+    except BaseException:
+        _discard(path)
+        raise
+
+
+def _discard(path: pathlib.Path) -> None:
+    with contextlib.suppress(OSError):  # It is missing, or `write_tarball` reports the fault.
+        path.unlink()
+        files.fsync(path.parent)
 
 
 def copy_command(unit: str, path: pathlib.Path = PATH) -> str:
@@ -247,7 +267,7 @@ def _build_tarball(
     if login:
         readme += _LOGIN_README
         env += _LOGIN_ENV.format(user=shlex.quote(login.user))
-    files = {
+    members = {
         "ca.crt": (ca, 0o644),
         "client.crt": (pair.cert, 0o644),
         "client.key": (pair.key, 0o600),
@@ -255,12 +275,12 @@ def _build_tarball(
         "README.txt" if classic else "README": (readme.encode(), 0o644),
     }
     if login:
-        files["username"] = (f"{login.user}\n".encode(), 0o644)
-        files["password"] = (f"{login.password}\n".encode(), 0o600)
-    return pack(files, classic=classic)
+        members["username"] = (f"{login.user}\n".encode(), 0o644)
+        members["password"] = (f"{login.password}\n".encode(), 0o600)
+    return pack(members, classic=classic)
 
 
-def pack(files: Mapping[str, tuple[bytes, int]], *, classic: bool = False) -> bytes:
+def pack(members: Mapping[str, tuple[bytes, int]], *, classic: bool = False) -> bytes:
     """Return a tarball of the files, which are given by name with their content and mode."""
     out = io.BytesIO()
     with tarfile.open(fileobj=out, mode="w:gz") as tar:
@@ -270,7 +290,7 @@ def pack(files: Mapping[str, tuple[bytes, int]], *, classic: bool = False) -> by
             folder.mode = 0o755
             folder.mtime = int(time.time())
             tar.addfile(folder)
-        for member, (content, mode) in files.items():
+        for member, (content, mode) in members.items():
             info = tarfile.TarInfo(f"{_CLASSIC_FOLDER}/{member}" if classic else member)
             info.size = len(content)
             info.mode = mode

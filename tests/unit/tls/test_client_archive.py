@@ -128,6 +128,17 @@ def test_missing_owner_leaves_no_file(tmp_path):
     assert not list(tmp_path.iterdir())
 
 
+def test_key_is_flushed_under_its_final_name_only(tmp_path, monkeypatch):
+    flushed = []
+
+    def record(descriptor):
+        flushed.append(os.readlink(f"/proc/self/fd/{descriptor}"))
+
+    monkeypatch.setattr(os, "fsync", record)
+    write(tmp_path / "c")
+    assert flushed == [str(tmp_path / "c"), str(tmp_path)]
+
+
 def test_failed_write_leaves_no_temporary_file(tmp_path):
     (tmp_path / "c").mkdir()
     with pytest.raises(client_archive.BundleError, match="cannot write"):
