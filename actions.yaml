@@ -210,8 +210,9 @@ list-client-certificates:
 revoke-client-certificate:
   description: Revoke a client certificate. This cannot be undone.
   x-help: |
-    Make all members reject new connections with a certificate from list-client-certificates. Leader
-    only. This cannot be undone.
+    Make all members reject a certificate from list-client-certificates. The members then restart
+    one at a time, as for restart, which ends its open connections. Leader only. This cannot be
+    undone.
   params:
     serial:
       type: string
@@ -417,6 +418,14 @@ member-remove:
       type: [string, integer]
       description: The member to remove, as its name or its ID. See member-list.
   required: [member]
+  additionalProperties: false
+
+restart:
+  description: Restart etcd on every unit, one at a time.
+  x-help: |
+    Restart etcd on every unit, one at a time, and only while the other members keep quorum. With
+    one or two units, requests pause briefly. Leader only. The action returns at once, and juju
+    status names the units that have yet to restart.
   additionalProperties: false
 
 move-leader:

@@ -27,6 +27,7 @@ class Topic(enum.Enum):
     LOW_SPACE = "low-space"
     CLIENT_CHANGE = "client-change"
     ROTATION = "rotation"
+    RESTART = "restart"
     CERTIFICATE_CHANGE = "certificate-change"
     EXPIRY = "expiry"
     FAILED_RESTORE = "failed-restore"

@@ -22,6 +22,7 @@ def list_advisories(view: View) -> tuple[Advisory, ...]:
     return advisory.rank(
         [
             *(Advisory(Topic.ROTATION, each) for each in rotation.describe_progress(view)),
+            *_check_restarts(view),
             Advisory(Topic.REPAIR, repairs.status_note(view)),
             *_check_release(view),
             *_check_mixed_versions(view),
@@ -29,6 +30,17 @@ def list_advisories(view: View) -> tuple[Advisory, ...]:
             *_check_size(view),
         ]
     )
+
+
+def _check_restarts(view: View) -> Iterator[Advisory]:
+    """Name the units that have yet to restart, unless a CA rotation reports that itself."""
+    pending = [unit.name for unit in queries.alive_units(view) if unit.stale]
+    if pending and not rotation.needs_restarts(view):
+        yield Advisory(
+            Topic.RESTART,
+            f"restart pending on {wording.join_names(pending)}",
+            "The members restart one at a time, each when the cluster can spare it",
+        )
 
 
 def _check_release(view: View) -> Iterator[Advisory]:

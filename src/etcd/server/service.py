@@ -20,6 +20,7 @@ from etcd.datadir.root import DataRoot
 from etcd.server import config as etcd_config
 from etcd.server import hold
 from machine import files, juju_exec, libraries, processes, state_file, systemd
+from machine.state_file import StateFile
 from machine.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -44,6 +45,13 @@ etcd saves its database every 0.1 s, so this is enough for the last writes.
 # This exceeds etcd's longest request timeout, which is 5 s plus twice an election timeout of 50 s.
 STOP_SECONDS = 120
 _STARTING = ("condition", "start-pre", "start")  # systemd's substates before etcd is ready
+_RESTART_REQUEST = StateFile(
+    state_file.CONFIG_DIR / "tls/restart-request",
+    state_file.TEXT,
+    about="The leader's last request for a rolling restart. etcd must restart when it changes.",
+    if_lost="The next hook writes it again.",
+    default="",
+)
 
 
 def blocks_clients() -> bool:
@@ -107,7 +115,6 @@ def ensure_unit(data_root: pathlib.Path) -> bool:
 
 def render_start_script() -> str:
     """Return the shell script that chooses etcd's configuration and starts it."""
-    peer_ca, client_ca = _trusted_ca_files()
     _env, _flag, *variables = processes.with_clean_environment([], **environment())
     return etcd_config.template("start.sh.j2").render(
         programs=binary("etcd", must_exist=False).parent,
@@ -115,8 +122,7 @@ def render_start_script() -> str:
         etcd=etcd_config,
         hold=hold,
         closed=inspection.CLOSED_MARKER.path.name,
-        peer_ca=peer_ca,
-        client_ca=client_ca,
+        watched=_watched_files(),
         started=STARTED,
         unchecked=UNCHECKED_CONFIG,
         small_database=blocking.SMALL_DATABASE,
@@ -227,11 +233,17 @@ def state() -> Service:
     return Service.STOPPED
 
 
+def record_restart_request(tls_folder: pathlib.Path, request: str) -> None:
+    """Make `needs_restart` true, unless the running etcd has started after this request."""
+    if request:
+        _RESTART_REQUEST.inside(tls_folder).write(request)
+
+
 def needs_restart() -> bool:
     """Return whether the running etcd needs a restart to use what is on disk now.
 
-    That covers its configuration, its trusted CAs, its binary and the system libraries.
-    Certificates and keys do not count: etcd reads them again at every handshake.
+    That covers its configuration, its trusted CAs, its binary, the system libraries and a request
+    for a restart. Certificates and keys do not count: etcd reads them again at every handshake.
     """
     try:
         started = files.read(STARTED).split()[0]  # untrusted: the etcd user writes this file
@@ -293,13 +305,14 @@ def _version(path: str, changed_ns: int, size: int) -> tuple[int, int, int]:
     return int(match[1]), int(match[2]), int(match[3])
 
 
-def _trusted_ca_files() -> tuple[pathlib.Path, ...]:
-    """Return the CA files, which etcd reads only at start-up."""
-    return tuple(etcd_config.tls_files(name).ca for name in ("peer", etcd_config.GATEWAY))
+def _watched_files() -> tuple[pathlib.Path, ...]:
+    """Return the CA files, which etcd reads only at start-up, and the request for a restart."""
+    cas = (etcd_config.tls_files(name).ca for name in ("peer", etcd_config.GATEWAY))
+    return (*cas, _RESTART_REQUEST.inside(etcd_config.TLS).path)
 
 
 def _fingerprint(*, earlier_defaults: bool = False) -> str:
-    """Return a digest of the configuration, the trusted CAs, and the binary's size and mtime.
+    """Return a digest of the configuration, `_watched_files`, and the binary's size and mtime.
 
     The `initial-*` options and the start-up hash check are excluded: they affect one start only.
     The start script records the same digest in `STARTED`.
@@ -309,7 +322,7 @@ def _fingerprint(*, earlier_defaults: bool = False) -> str:
     config = etcd_config.CLOSED_CONFIG if closed else etcd_config.CONFIG
     text = etcd_config.strip_startup_options(files.read_or_empty(config))
     digest.update((etcd_config.with_earlier_defaults(text) if earlier_defaults else text).encode())
-    for path in _trusted_ca_files():
+    for path in _watched_files():
         with contextlib.suppress(OSError):
             digest.update(path.read_bytes())
     with contextlib.suppress(OSError):

@@ -174,6 +174,9 @@ def _sync_certificates(node: Node, relation: db.Db) -> None:
         kept |= pair
     dropped = (each for number, each in recorded.items() if number not in given)
     operator_clients.add_revoked_serials(node, {each.serial: each.expires_at for each in dropped})
+    if any(number.isdecimal() and number not in present for number in recorded):
+        node.peers.request_restart()  # This ends the departed application's open connections.
+        node.schedule_reconcile_exactly(0)
     if kept and kept != secret:
         node.peers.set_secret(CREDENTIALS, kept)
     for key, replaced in ((_STATE, False), (_PREVIOUS, True)):

@@ -19,6 +19,7 @@ from msgspec import structs
 
 from cluster.model import generation
 from etcd.server import config as etcd_config
+from etcd.server import service
 from hook.certificates.ca_migration import CaMigration
 from hook.certificates.old_ca import OldCa
 from machine import files, state_file
@@ -30,6 +31,7 @@ from tls.ca import CA, KeyType, Usage
 from tls.generation_uri import GenerationId
 
 if TYPE_CHECKING:
+    import pathlib
     from collections.abc import Callable, Iterable
 
     from hook.context.unit import ObservedNode
@@ -268,26 +270,37 @@ class Keyring:
         return self._staged[uris]
 
     def update_crl(self) -> CertificateStatus:
-        """Write the CRL from the leader's list of revoked serial numbers.
+        """Write the CRL, and then pass on the leader's request for a rolling restart.
 
-        This unit's own certificates are never added to it. etcd reads the CRL at each handshake.
+        etcd reads the CRL at each handshake, so only a restart ends a revoked client's open
+        connections. In this order, the client cannot connect again to a member that has restarted.
         """
-        if not self._disk.path("peer").exists():  # The CAs may have arrived only during this hook.
-            return CertificateStatus(True)
+        # The CAs may have arrived only during this hook.
+        if self._disk.path("peer").exists():
+            folder = self._disk.path("server").parent
+            if self._write_crl(folder):
+                service.record_restart_request(folder, self._peers.restart_request())
+        return CertificateStatus(True)
+
+    def _write_crl(self, folder: pathlib.Path) -> bool:
+        """Write the leader's revoked serial numbers, except this unit's own, to the CRL.
+
+        Return whether the CRL is up to date.
+        """
         text = self._peers.revoked()
-        folder = self._disk.path("server").parent
         crl = folder / "revoked.crl"
         source = _CRL_SOURCE.inside(folder)
         with contextlib.suppress(OSError):
             if crl.exists() and source.read() == text:
-                return CertificateStatus(True)
-        if (authorities := self._peers.authorities()) is not None:
-            own = self._own_serials()
-            listed = revocation.parse_revoked_serials(text)
-            revoked = {serial: expiry for serial, expiry in listed.items() if serial not in own}
-            files.write(crl, revocation.render(authorities.peer, revoked), 0o644)
-            source.write(text)
-        return CertificateStatus(True)
+                return True
+        if (authorities := self._peers.authorities()) is None:
+            return False
+        own = self._own_serials()
+        listed = revocation.parse_revoked_serials(text)
+        revoked = {serial: expiry for serial, expiry in listed.items() if serial not in own}
+        files.write(crl, revocation.render(authorities.peer, revoked), 0o644)
+        source.write(text)
+        return True
 
     def _own_serials(self) -> dict[str, int]:
         """Return the serial numbers and expiry times of this unit's certificates from our CAs."""

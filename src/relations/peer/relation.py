@@ -12,6 +12,7 @@ from __future__ import annotations
 import json
 import logging
 import re
+import secrets
 import time
 import urllib.parse
 from typing import TYPE_CHECKING
@@ -55,6 +56,7 @@ _UNCONFIRMED = "unconfirmed-clients"
 _CAS_FINGERPRINT = "authorities-mark"
 _ROTATIONS = "rotations"
 _KEYS_FINGERPRINT = "backup-keys-mark"
+_RESTART_REQUEST = "restart-request"
 _SOURCE = "etcd-source"
 BUNDLED, PACKAGE = "bundled", "package"  # the sources of etcd
 
@@ -72,9 +74,9 @@ class Peers:
         self._bags = Databags(charm, endpoint)
         self._goals: dict[str, str] | None = None
         self._unjoined: dict[str, dict[str, str]] = {}
-        secrets = app_secrets.AppSecrets(charm)
-        self.secret = secrets.read
-        self.set_secret = secrets.write
+        stored = app_secrets.AppSecrets(charm)
+        self.secret = stored.read
+        self.set_secret = stored.write
         self.tracking_leadership = self._bags.tracking_leadership
 
     @property
@@ -166,6 +168,17 @@ class Peers:
     def set_restart_lock(self, lock: RestartLock) -> bool:
         """Write the restart lock, which names the unit that may restart etcd now. Leader only."""
         return self._bags.set_record("turn", schema.encode_restart_lock(lock))
+
+    def restart_request(self) -> str:
+        """Return the ID of the last request for a rolling restart, or "" before the first."""
+        return self.state().get(_RESTART_REQUEST, "")
+
+    def request_restart(self) -> None:
+        """Have every member restart, one at a time. Leader only.
+
+        The ID is random, because a counter could repeat after a restore of the Juju controller.
+        """
+        self.set_state(_RESTART_REQUEST, secrets.token_hex(8))
 
     def upgrade(self) -> Upgrade | None:
         """Return the record of the latest etcd upgrade, or None before the first."""

@@ -46,7 +46,7 @@ PREFIX = "Nothing was changed, because "
 TEXTS = """
 [no-cluster]
 - alarm-disarm compact create-backup defrag downgrade export-credentials member-remove move-leader
-  rotate-ca upgrade:
+  restart rotate-ca upgrade:
     db has no cluster yet. See `juju status`
 - cancel-take-over finish-take-over:
     db is not taking over a cluster. Check the application's name
@@ -68,7 +68,7 @@ TEXTS = """
 
 [before-takeover]
 - alarm-disarm compact create-backup defrag downgrade export-credentials member-remove move-leader
-  pre-upgrade-check recover rotate-ca upgrade:
+  pre-upgrade-check recover restart rotate-ca upgrade:
     db waits for a takeover, and has no member yet. Use the old cluster's own tools
 - cancel-take-over finish-take-over:
     the takeover has not started, so the old cluster is untouched
@@ -101,7 +101,8 @@ TEXTS = """
     the takeover is already in progress. Follow it in `juju status`
 
 [standby]
-- alarm-disarm compact create-backup defrag export-credentials member-remove move-leader rotate-ca:
+- alarm-disarm compact create-backup defrag export-credentials member-remove move-leader restart
+  rotate-ca:
     db is a standby, and only its primary runs a cluster
 - cancel-take-over finish-take-over:
     db is not taking over a cluster. Check the application's name
@@ -133,7 +134,8 @@ TEXTS = """
     option take-over
 
 [replaced]
-- alarm-disarm compact create-backup defrag downgrade member-remove move-leader rotate-ca upgrade:
+- alarm-disarm compact create-backup defrag downgrade member-remove move-leader restart rotate-ca
+  upgrade:
     db was replaced by its promoted standby, and runs no cluster
 - cancel-take-over finish-take-over:
     db is not taking over a cluster. Check the application's name
@@ -230,13 +232,13 @@ TEXTS = """
 [outdated]
 - alarm-disarm cancel-take-over compact create-backup defrag delete-backup downgrade
   export-credentials finish-rotation finish-take-over member-remove move-leader open
-  pre-upgrade-check promote reinstate restore resume-upgrade rotate-ca take-over undelete
+  pre-upgrade-check promote reinstate restart restore resume-upgrade rotate-ca take-over undelete
   unpin-backup upgrade:
     Juju's records are older than etcd's data. `juju run db/leader recover` previews how to bring
     them up to date
 
 [paused]
-- downgrade rotate-ca upgrade:
+- downgrade restart rotate-ca upgrade:
     the charm is paused. To end the pause, run `juju config db paused=false`
 
 [paused during upgrade]

@@ -1,8 +1,9 @@
 # See test_verdicts.py.
 no-cluster:
   alone:
-    refused: [alarm-disarm, cancel-take-over, compact, create-backup, defrag, export-credentials,
-      finish-take-over, member-remove, move-leader, promote, reinstate, rotate-ca]
+    refused: [alarm-disarm, cancel-take-over, compact, create-backup, defrag,
+      export-credentials, finish-take-over, member-remove, move-leader, promote, reinstate,
+      restart, rotate-ca]
     preview: [downgrade, upgrade]
   bootstrap:
     aborts it: [recover, restore]
@@ -53,18 +54,17 @@ own-cluster:
     preview: [downgrade, upgrade]
   paused:
     preview: [downgrade, upgrade]
-    refused: [rotate-ca]
+    refused: [restart, rotate-ca]
   outdated:
     refused: [alarm-disarm, compact, create-backup, defrag, delete-backup, downgrade,
-      export-credentials, finish-rotation, finish-take-over, member-remove, move-leader,
-      open, pre-upgrade-check, restore, resume-upgrade, rotate-ca, unpin-backup,
-      upgrade]
+      export-credentials, finish-rotation, finish-take-over, member-remove, move-leader, open,
+      pre-upgrade-check, restart, restore, resume-upgrade, rotate-ca, unpin-backup, upgrade]
     preview: [undelete]
 before-takeover:
   alone:
     refused: [alarm-disarm, cancel-take-over, compact, create-backup, defrag, downgrade,
       export-credentials, finish-take-over, member-remove, move-leader, pre-upgrade-check,
-      promote, recover, reinstate, restore, rotate-ca, upgrade]
+      promote, recover, reinstate, restart, restore, rotate-ca, upgrade]
   restore:
     refused: [delete-backup, take-over]
     preview: [undelete]
@@ -79,17 +79,19 @@ takeover:
   restore:
     refused: [delete-backup]
     preview: [undelete]
+  paused:
+    refused: [restart]
   outdated:
     refused: [alarm-disarm, cancel-take-over, compact, create-backup, delete-backup,
-      finish-rotation, finish-take-over, member-remove, move-leader, open, resume-upgrade,
-      unpin-backup]
+      finish-rotation, finish-take-over, member-remove, move-leader, open, restart,
+      resume-upgrade, unpin-backup]
     runs: [recover]
     preview: [undelete]
 standby:
   alone:
-    refused: [alarm-disarm, cancel-take-over, compact, create-backup, defrag, export-credentials,
-      finish-take-over, member-remove, move-leader, recover, reinstate, restore,
-      rotate-ca, take-over]
+    refused: [alarm-disarm, cancel-take-over, compact, create-backup, defrag,
+      export-credentials, finish-take-over, member-remove, move-leader, recover, reinstate,
+      restart, restore, rotate-ca, take-over]
     preview: [downgrade, upgrade]
   restore:
     refused: [delete-backup, promote]
@@ -109,14 +111,16 @@ promotion:
     refused: [defrag, promote]
   stalled-restore:
     aborts it: [promote]
+  paused:
+    refused: [restart]
   outdated:
     refused: [alarm-disarm, compact, defrag, downgrade, finish-rotation, member-remove,
-      move-leader, pre-upgrade-check, promote, resume-upgrade, unpin-backup, upgrade]
+      move-leader, pre-upgrade-check, promote, restart, resume-upgrade, unpin-backup, upgrade]
     runs: [recover]
 replaced:
   alone:
     refused: [alarm-disarm, cancel-take-over, compact, create-backup, defrag, finish-take-over,
-      member-remove, move-leader, open, promote, recover, rotate-ca, take-over]
+      member-remove, move-leader, open, promote, recover, restart, rotate-ca, take-over]
     preview: [downgrade, restore, upgrade]
   bootstrap:
     refused: [export-credentials]

@@ -64,6 +64,7 @@ class Unit:
                 state=types.SimpleNamespace(me=types.SimpleNamespace(started=started)),
                 members=self.members,
                 mode=Mode(),
+                schedule_reconcile_exactly=lambda _: None,
                 admin_tls=lambda: types.SimpleNamespace(ca=self._ca),
                 certificates=types.SimpleNamespace(
                     load=lambda _: types.SimpleNamespace(sans=self.sans)
@@ -72,6 +73,7 @@ class Unit:
             db_clients.publish_cross_model_addresses(node, db.Db(charm).cross_model_addresses())
             db_clients.publish(node, db.Db(charm), leader=leader)
             self.revoked = set(revocation.parse_revoked_serials(node.peers.revoked()))
+            self.restart_request = node.peers.restart_request()
         out = self._juju.out
         self._peers = out.get_relation(self._peers.id)
         self.relations = {n: out.get_relation(n) for n in self.relations}
@@ -165,6 +167,22 @@ def test_removed_relation_revokes_only_its_cert(unit):
     del unit.relations[12], unit.relations[14]
     unit.hook()
     assert unit.revoked == {serial(each) for each in (*first.values(), last[14])}
+
+
+def test_only_a_removed_relation_restarts_the_members(unit, monkeypatch):
+    unit.hook()
+    later = time.time() + (db_clients.DAYS + 1) * 86400
+    with monkeypatch.context() as patch:
+        patch.setattr(db_clients, "RENEW_BELOW", db_clients.DAYS + 1)
+        unit.hook()
+        patch.setattr(db_clients.time, "time", lambda: later)
+        unit.hook()
+    assert unit.revoked and not unit.restart_request, "the old certificate has only expired"
+    unit.relations.clear()
+    unit.hook()
+    request = unit.restart_request
+    unit.hook()
+    assert request and unit.restart_request == request
 
 
 def test_resumed_relation_gets_new_certificate(unit):

@@ -487,6 +487,21 @@ def test_config_or_ca_change_needs_restart(machine):
     assert not service.needs_restart()
 
 
+def test_each_request_needs_one_restart(machine):
+    etcd_config.TLS.mkdir(parents=True, exist_ok=True)
+    service.ensure_unit(machine)
+    etcd_config.ensure_config(CONFIG)
+    started(machine)
+    service.record_restart_request(etcd_config.TLS, "")
+    assert not service.needs_restart()
+    for request in ("first", "second"):
+        service.record_restart_request(etcd_config.TLS, request)
+        assert service.needs_restart()
+        started(machine)
+        service.record_restart_request(etcd_config.TLS, request)
+        assert not service.needs_restart()
+
+
 def test_version_is_parsed(machine):
     assert service.version() == (3, 5, 16)
     assert service.binary("etcd") == machine / "lib" / "etcd"
