@@ -44,9 +44,9 @@ options:
     type: string
     default: "0"
     description: |
-      How much key history etcd keeps: a duration such as 30m or 7d (a bare number means hours), or
-      a number of revisions. 0 or off disables automatic compaction. Leave it off for Kubernetes,
-      which does its own. See also recover-nospace.
+      How much key history etcd keeps: a duration such as 30m or 7d, or with
+      auto-compaction-mode=revision, a number of revisions. 0 or off disables automatic compaction.
+      Leave it off for Kubernetes, which does its own. See also recover-nospace.
   auto-defrag:
     type: boolean
     default: true
@@ -144,18 +144,17 @@ options:
     type: string
     default: 1h
     description: |
-      When backups are taken: a duration of at least 10s, such as 15min or daily (a bare number
-      means seconds), or a five-field cron expression in UTC such as "30 2 * * *". 0 or off disables
-      scheduled backups.
+      When backups are taken: a duration of at least 10s, such as 15min or daily, or a five-field
+      cron expression in UTC such as "30 2 * * *". 0 or off disables scheduled backups.
   backup-retention:
     type: string
     default: last=24 hourly=24 daily=7 weekly=4 monthly=12
     description: |
       Which backups are kept, as rules separated by spaces or commas. last=24 keeps the 24 newest.
       hourly=24 keeps the newest from each of the last 24 hours that have one; daily=7, weekly=4,
-      monthly=12 and yearly=3 work likewise. age=90d deletes older backups despite the other rules;
-      a bare age means days. "none" keeps every backup. The newest, the newest verified and pinned
-      backups are always kept.
+      monthly=12 and yearly=3 work likewise. age=90d deletes older backups, and is refused if
+      another rule reaches further back. "none" keeps every backup. The newest, the newest verified
+      and pinned backups are always kept.
   archive:
     type: boolean
     default: true
@@ -166,9 +165,8 @@ options:
     type: string
     default: 10s
     description: |
-      Time between uploads to the archive, a duration from 1s to 365d (a bare number means seconds).
-      If every machine is lost, you lose about one interval of writes. 0 or off disables the
-      archive.
+      Time between uploads to the archive, a duration from 1s to 365d. If every machine is lost, you
+      lose about one interval of writes. 0 or off disables the archive.
   archive-retention:
     type: string
     default: 7d

@@ -105,7 +105,6 @@ _NOT_QUICK = (
     "relations/test_old_ca.py",
     "test_all_suites.py",
     "test_fuzz_targets.py",
-    "values/test_released_parsers.py",
 )
 """The parts of tests/unit that `make quick` leaves to `make test`, because they take longest."""
 _CONFORMANCE = "minijuju/tests/conformance"

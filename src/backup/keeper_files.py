@@ -24,6 +24,7 @@ from machine import codec, files, state_file, untrusted
 from machine.state_file import Durability, StateFile
 from machine.untrusted import InputError
 from tls import pem_files
+from values.invalid import InvalidValueError
 
 
 def _parse_settings(text: str) -> RemoteSettings:
@@ -214,6 +215,7 @@ class Config(msgspec.Struct, frozen=True):
         export_sequence: the number of the newest update for a standby, or 0.
         local_snapshot_interval: seconds between local snapshots, or 0 to disable them.
         local_snapshot_cron: as `cron`, for local snapshots.
+        keeps_local_snapshots: no local snapshot expires. They still give way on a full disk.
     """
 
     unit: str
@@ -260,6 +262,7 @@ class Config(msgspec.Struct, frozen=True):
     export_sequence: int = 0
     local_snapshot_interval: float = 0.0
     local_snapshot_cron: str = ""
+    keeps_local_snapshots: bool = False
 
     def to_json(self) -> str:
         """Return the content of the configuration file."""
@@ -334,7 +337,7 @@ class Config(msgspec.Struct, frozen=True):
     @property
     def retention_policy(self) -> schedule.Retention:
         """The `backup-retention` option, or a policy that keeps everything if it is invalid."""
-        with contextlib.suppress(schedule.ScheduleError):
+        with contextlib.suppress(InvalidValueError):
             return schedule.Retention.parse(self.retention)
         return schedule.Retention()
 

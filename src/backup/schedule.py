@@ -17,7 +17,7 @@ import msgspec
 from machine.waiting import Backoff
 from values import cron as values_cron
 from values import durations
-from values.invalid import InvalidValueError, quote
+from values.invalid import AmbiguousValueError, InvalidValueError, quote
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Iterable
@@ -47,10 +47,6 @@ _PERIODS = {
 }
 _RULES = ("last", *_PERIODS, "age")
 _NEXT_RULE = re.compile(r"[\s,;]+(?=[a-z]+ ?=)")
-
-
-class ScheduleError(InvalidValueError):
-    """`backup-retention` cannot be parsed."""
 
 
 class ScheduleProgress(msgspec.Struct, frozen=True):
@@ -87,7 +83,7 @@ class Schedule(msgspec.Struct, frozen=True):
 
     @classmethod
     def parse(cls, text: str) -> Schedule:
-        """Parse a duration, a number of seconds, a cron expression or `off`.
+        """Parse a duration, a cron expression or `off`.
 
         Raises:
             InvalidValueError: it is none of these, or the interval is too short.
@@ -97,8 +93,7 @@ class Schedule(msgspec.Struct, frozen=True):
         if values_cron.is_expression(text):
             expression = values_cron.parse(text)
             return cls(values_cron.gap_range(expression)[1], expression)
-        # Do not treat `M` as months: in `backup-interval`, `15M` has always meant 15 minutes.
-        seconds = durations.parse(text, bare_unit=1, months_in="")
+        seconds = durations.parse_with_unit(text, units=("h", "min", "s"), least=MIN_INTERVAL)
         if 0 < seconds < MIN_INTERVAL:
             raise InvalidValueError(f"Use at least {MIN_INTERVAL:.0f}s, or off")
         return cls(seconds)
@@ -246,10 +241,8 @@ class Retention(msgspec.Struct, frozen=True):
     def parse(cls, text: str) -> Retention:
         """Parse rules such as `last=24 daily=7 age=90d`, in any order, or `none`.
 
-        `count` is an alias of `last`. An age without a unit is in days.
-
         Raises:
-            ScheduleError: a rule is unknown, malformed or repeated.
+            InvalidValueError: a rule is unknown, malformed or repeated.
         """
         text = " ".join(text.lower().split()).strip(" ,;")
         if text in ("", "all") or durations.is_off(text):
@@ -257,32 +250,34 @@ class Retention(msgspec.Struct, frozen=True):
         rules: dict[str, str] = {}
         for rule in _NEXT_RULE.split(text):
             name, equals, value = (part.strip() for part in rule.partition("="))
-            name = "last" if name == "count" else name
             if name not in _RULES or not equals:
-                raise ScheduleError(
+                raise InvalidValueError(
                     f"{quote(rule)} is not a retention rule. Write NAME=VALUE, where NAME is one "
                     f"of {', '.join(_RULES)}"
                 )
             if name in rules:
-                raise ScheduleError(f"The rule {name} is given twice. Keep only one")
+                raise InvalidValueError(f"The rule {name} is given twice. Keep only one")
             rules[name] = value
         age = _parse_age(rules.pop("age", "0"))
         return cls(age=age, **{name: _parse_count(name, value) for name, value in rules.items()})
 
-    def rules_overridden_by_age(self, interval: float) -> tuple[str, ...]:
-        """Return the rules, such as `monthly=12`, that cannot be met because of the `age` limit.
+    def check_age(self, interval: float) -> None:
+        """Raise AmbiguousValueError if `age` would delete backups that another rule keeps.
 
-        Such a rule would keep backups that are older than `age` allows.
-
-        Args:
-            interval: the shortest time between two backups.
+        `interval` is the shortest time between two backups.
         """
         counts: dict[str, int] = {name: getattr(self, name) for name in ("last", *_PERIODS)}
-        return tuple(
-            f"{name}={count}"
+        periods = {"last": interval, **_PERIODS}
+        lowered = [
+            f"{name}={int(self.age // periods[name]) + 1}"
             for name, count in counts.items()
-            if 0 < self.age < (count - 1) * _PERIODS.get(name, interval)
-        )
+            if 0 < self.age < (count - 1) * periods[name]
+        ]
+        if lowered:
+            raise AmbiguousValueError(
+                "Its age deletes backups that its other rules keep. Remove the age to keep them, "
+                f"or write {' '.join(lowered)} to delete them"
+            )
 
     def select_expired(self, points: Iterable[RetentionFacts], now: float) -> frozenset[str]:
         """Return the IDs to delete. The newest backup and the newest verified backup always stay.
@@ -320,17 +315,16 @@ class Retention(msgspec.Struct, frozen=True):
 def _parse_count(name: str, text: str) -> int:
     count = durations.whole_number(text)
     if count is None:
-        raise ScheduleError(f"{name} must be a whole number, as in {name}=7")
+        raise InvalidValueError(f"{name} must be a whole number, as in {name}=7")
     return count
 
 
 def _parse_age(text: str) -> float:
     try:
-        # Reject `age=6m` as ambiguous. It probably means months, and reading it as minutes would
-        # delete almost all backups.
-        return durations.parse(text, bare_unit=durations.DAY, months_in="mM")
+        # `age=6m` probably means months, and reading it as minutes would delete most backups.
+        return durations.parse_with_unit(text, units=("mo", "d"), months_in="mM")
     except InvalidValueError as error:
-        raise ScheduleError(f"Cannot read the age. {error}") from error
+        raise type(error)(f"Cannot read the age. {error}") from error
 
 
 def _utc(point: RetentionFacts) -> datetime.datetime:

@@ -101,7 +101,7 @@ class LocalSnapshots:
                 self._take_if_due(config, store)
             else:
                 self._succeed()
-                if config.remote and status.verified_id and not self._is_restoring():
+                if config.remote and status.verified_id and self._may_prune(config):
                     _delete_superseded(store, self._clock.time())
         except _CancelledError:
             log.info("Cancelled a local snapshot, because an operation on the cluster has begun")
@@ -137,6 +137,9 @@ class LocalSnapshots:
     def _is_restoring(self) -> bool:
         """Return whether a restore may need any snapshot. Only the restore deletes some then."""
         return self._read_hold() is Hold.RESTORE
+
+    def _may_prune(self, config: Config) -> bool:
+        return not (config.keeps_local_snapshots or self._is_restoring())
 
     def _free_space(self, config: Config, store: LocalStore) -> None:
         """Delete the oldest snapshots if the disk is short of space, and that helps."""
@@ -196,7 +199,7 @@ class LocalSnapshots:
         self._succeed()
         # The first snapshot after a restore replaces none, because the operator may be trying one
         # snapshot after another.
-        if last and not self._is_restoring():
+        if last and self._may_prune(config):
             store.delete_expired(now)
 
     def _due_at(self, config: Config, last: Manifest | None, seed: str, now: float) -> float:

@@ -15,11 +15,12 @@ from msgspec import structs
 
 from values import durations
 from values.invalid import InvalidValueError
+from values.options import Option
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from values.options import Option, Raw, Value
+    from values.options import Raw, Value
 
 CHANNEL = "channel"
 """The classic charm's snap channel. It selects nothing, and only `health` reads it."""
@@ -38,6 +39,7 @@ def translate(raw: Raw, declared: Iterable[Option]) -> Raw:
     Raises:
         InvalidValueError: a classic value is invalid, or the two names have different values.
     """
+    Option(CHANNEL, "auto", str).read(raw)  # Any text within the limit is valid.
     result = drop_classic_names(raw)
     for option in declared:
         if (value := _read_alias(raw, option)) is None:

@@ -9,7 +9,7 @@ import re
 from typing import TYPE_CHECKING
 
 from values.durations import DAY, YEAR
-from values.invalid import InvalidValueError
+from values.invalid import AmbiguousValueError, InvalidValueError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -33,6 +33,7 @@ def parse(text: str) -> str:
     """Return the expression with single spaces between its fields.
 
     Raises:
+        AmbiguousValueError: it runs every minute of certain hours or days, which is rarely meant.
         InvalidValueError: the expression is malformed, or never matches.
     """
     fields = text.split()
@@ -43,6 +44,12 @@ def parse(text: str) -> str:
     expression = " ".join(fields)
     if next(_runs(expression, _START), None) is None:
         raise InvalidValueError("No date matches this cron expression")
+    (minute, hour, dates) = expression.split(" ", 2)
+    if minute == "*" and set(fields) != {"*"}:
+        raise AmbiguousValueError(
+            f"Write '0 {'0' if hour == '*' else hour} {dates}' for once at those times, or "
+            f"'0-59 {hour} {dates}' for every minute of them"
+        )
     return expression
 
 

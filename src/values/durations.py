@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import re
+from typing import TYPE_CHECKING
 
 from values.invalid import AmbiguousValueError, InvalidValueError
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 MINUTE, HOUR, DAY = 60, 3600, 86400
 WEEK = 7 * DAY
@@ -26,6 +30,7 @@ _UNITS = {
     }.items()
     for name in names.split()
 }
+_UNIT_NAMES = {"s": "seconds", "min": "minutes", "h": "hours", "d": "days", "mo": "months"}
 _PERIODS = {
     "minutely": MINUTE,
     "hourly": HOUR,
@@ -67,6 +72,24 @@ def parse(text: str, *, bare_unit: int | None = None, months_in: str = "M") -> f
     if terms == [(amount, "m")] and text[-1] in months_in and float(amount):
         raise AmbiguousValueError(f"Write {amount}min for minutes or {amount}mo for months")
     return float(min(sum(_term_seconds(*term) for term in terms), MAX_SECONDS))
+
+
+def parse_with_unit(
+    text: str, *, units: Sequence[str], least: float = 1, months_in: str = "M"
+) -> float:
+    """Return a duration as `parse` does, but answer a bare number with its possible meanings.
+
+    Args:
+        text: the duration. Only 0 needs no unit.
+        units: the units that a bare number may stand for, from the longest to the shortest.
+        least: the shortest duration, in seconds, that is worth suggesting.
+        months_in: see `parse`.
+    """
+    if number := whole_number(text):
+        likely = [unit for unit in units if least <= number * _UNITS[unit] <= YEAR]
+        spellings = (f"{number}{unit} for {_UNIT_NAMES[unit]}" for unit in likely or units[-1:])
+        raise AmbiguousValueError(f"It needs a unit. Write {', or '.join(spellings)}")
+    return parse(text, months_in=months_in)
 
 
 def whole_number(text: str) -> int | None:

@@ -16,8 +16,8 @@ from typing import Any
 
 import msgspec
 
-from values import durations, extra_settings, options
-from values.invalid import InvalidValueError
+from values import durations, extra_settings, lengths, options
+from values.invalid import AmbiguousValueError, InvalidValueError
 from values.options import Raw
 
 MAX_REVISIONS = 2**63 - 1
@@ -37,6 +37,24 @@ _ALWAYS_WRITTEN = (
 def history_seconds(text: str) -> float:
     """Parse a periodic `auto-compaction-retention`. As in etcd, a bare number means hours."""
     return durations.parse(text, bare_unit=durations.HOUR)
+
+
+def check_history_unit(raw: Raw) -> None:
+    """Raise AmbiguousValueError if a periodic `auto-compaction-retention` is a bare number.
+
+    The option's parser cannot do this. Recorded options keep the spelling that etcd was started
+    with, so that adding the unit restarts nothing.
+    """
+    (mode, retention) = (OPTIONS["auto_compaction_mode"], OPTIONS["auto_compaction_retention"])
+
+    def check(text: str) -> None:
+        if (number := durations.whole_number(text)) and mode.text(raw).lower() == "periodic":
+            raise AmbiguousValueError(
+                f"It needs a unit. Write {number}h for hours, or set {mode.name}=revision for "
+                "revisions"
+            )
+
+    retention.check(retention.text(raw), check)
 
 
 def _normalize_retention(text: str, raw: Raw) -> str:
@@ -73,9 +91,8 @@ def _etcd_duration(text: str, seconds: float) -> str:
     return durations.format_seconds(seconds, days=False)
 
 
-def _normalize_extra(text: str, raw: Raw) -> str:
-    # A cluster may have a setting here that predates its option, so refuse only the use of both.
-    names = [*fingerprinted(raw), "lease-checkpoints", "extra-settings"]
+def _normalize_extra(text: str, _: Raw) -> str:
+    names = [option.name for option in OPTIONS.values()]
     return extra_settings.to_text(extra_settings.parse(text, names))
 
 
@@ -111,7 +128,7 @@ class EtcdOptions(msgspec.Struct, frozen=True, kw_only=True):
     )
     lease_checkpoints: bool = options.plain("lease-checkpoints", False)
     extra: tuple[tuple[str, str], ...] = options.text(
-        "extra-settings", "", extra_settings.parse, _normalize_extra
+        "extra-settings", "", extra_settings.parse, _normalize_extra, max_length=lengths.LIST
     )
 
     def added_values(self) -> dict[str, Any]:

@@ -22,9 +22,10 @@ ExtraSettings: TypeAlias = "tuple[tuple[str, str], ...]"
 """Names and values, sorted by name."""
 
 MAX_SETTINGS = 32
+_MAX_NAMED = 5  # causes in a message, and settings in a cause
 EXPERIMENTAL = "experimental-"
 FEATURE_GATES = "feature-gates"
-_NAME = re.compile(r"[a-z][a-z0-9]*(?:-[a-z0-9]+)*")
+_NAME = re.compile(r"(?!.{61})[a-z][a-z0-9]*(?:-[a-z0-9]+)*")
 _OTHER_NAMES = {
     "enable-lease-checkpoint": "lease-checkpoints",
     "enable-lease-checkpoint-persist": "lease-checkpoints",
@@ -67,12 +68,9 @@ def parse(text: str, charm_options: Collection[str] = ()) -> ExtraSettings:
 
     `charm_options` are the names of the settings that have a charm option.
 
-    A value that `setting_values` objects to is not an error by itself, because the cluster may
-    have run with it since an earlier release. The caller decides that.
-
     Raises:
-        InvalidValueError: the text is malformed, or has a setting that is refused. The message
-            names every cause, including the values.
+        InvalidValueError: the text is malformed, or has a setting or a value that is refused. The
+            message names the first few causes.
     """
     pairs, problems = settings_text.split(text)
     found: dict[str, str] = {}
@@ -92,9 +90,9 @@ def parse(text: str, charm_options: Collection[str] = ()) -> ExtraSettings:
     allowed = sorted(item for item in found.items() if not _refusal(item[0], charm_options))
     if len(allowed) > MAX_SETTINGS:
         problems.append(f"Give at most {MAX_SETTINGS} settings")
+    problems += setting_values.list_problems(allowed)
     if problems:
-        problems += setting_values.list_problems(allowed)
-        raise InvalidValueError(". ".join(dict.fromkeys(problems)))
+        raise InvalidValueError(". ".join(list(dict.fromkeys(problems))[:_MAX_NAMED]))
     return tuple(allowed)
 
 
@@ -118,8 +116,12 @@ def _describe_refused(names: Iterable[str], charm_options: Collection[str]) -> l
     by_reason: dict[str, list[str]] = {}
     for name in names:
         if reason := _refusal(name, charm_options):
-            by_reason.setdefault(reason, []).append(name)
-    return [f"Remove {', '.join(group)}: {reason}" for reason, group in by_reason.items()]
+            # The names of feature gates have not been checked.
+            shown = name if _NAME.fullmatch(name.lower()) else quote(name)
+            by_reason.setdefault(reason, []).append(shown)
+    return [
+        f"Remove {', '.join(group[:_MAX_NAMED])}: {reason}" for reason, group in by_reason.items()
+    ]
 
 
 def _refusal(name: str, charm_options: Collection[str]) -> str:

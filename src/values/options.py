@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
 import msgspec
 
-from values import choices
+from values import choices, lengths
 from values.invalid import InvalidValueError, quote
 
 if TYPE_CHECKING:
@@ -31,6 +31,7 @@ class Option(msgspec.Struct, frozen=True):
         normalize: validates a text, given the other options, and returns its canonical spelling.
         limits: the lowest and highest value of an integer.
         fallback: the text to use if the option is empty.
+        max_length: the most characters in a text.
     """
 
     name: str
@@ -39,6 +40,7 @@ class Option(msgspec.Struct, frozen=True):
     normalize: Callable[[str, Raw], str] | None = None
     limits: tuple[int, int] | None = None
     fallback: str = ""
+    max_length: int = lengths.VALUE
 
     def text(self, raw: Raw) -> str:
         """Return the option's value as a text without surrounding space."""
@@ -47,17 +49,31 @@ class Option(msgspec.Struct, frozen=True):
     def read(self, raw: Raw) -> Any:
         """Return the field's value. Raise an InvalidValueError that names the option."""
         value = raw.get(self.name, self.default)
-        if self.parse is _unchanged or value is None:
-            return value
-        return self.check(self.text(raw) if isinstance(self.default, str) else value, self.parse)
+        if value is None:
+            return None
+        is_trimmed = isinstance(self.default, str) and self.parse is not _unchanged
+        return self.check(self.text(raw) if is_trimmed else value, self.parse)
+
+    def accepts(self, raw: Raw) -> bool:
+        """Return whether `read` would succeed."""
+        try:
+            self.read(raw)
+        except InvalidValueError:
+            return False
+        return True
 
     def check(self, value: Any, parser: Callable[[Any], T]) -> T:
-        """Return `parser(value)`, and add the option's name and value to an InvalidValueError."""
+        """Return `parser(value)`, and add the option's name and value to an InvalidValueError.
+
+        Every option passes through here, so a text that is too long reaches no parser.
+        """
         try:
+            if isinstance(value, str):
+                lengths.check(value, self.max_length)
             return parser(value)
         except InvalidValueError as error:
             shown = quote(value) if isinstance(value, str) else value
-            raise InvalidValueError(f"Invalid {self.name}={shown}. {error}") from error
+            raise type(error)(f"Invalid {self.name}={shown}. {error}") from error
 
 
 def plain(name: str, default: T) -> T:
@@ -93,10 +109,13 @@ def text(
     normalize: Callable[[str, Raw], str] | None = None,
     *,
     may_be_empty: bool = False,
+    max_length: int = lengths.VALUE,
 ) -> T:
     """Declare a text with its parser. With `may_be_empty`, an empty text means the default."""
     fallback = default if may_be_empty else ""
-    return _field(Option(name, default, parse, normalize, fallback=fallback))
+    return _field(
+        Option(name, default, parse, normalize, fallback=fallback, max_length=max_length)
+    )
 
 
 def declared(cls: type[msgspec.Struct]) -> dict[str, Option]:

@@ -1,29 +1,21 @@
-"""Points out options that have no effect, and values that are probably slips. No I/O.
-
-Every value here is valid, and stays in use.
-"""
+"""Points out options that have no effect. No I/O."""
 
 from __future__ import annotations
 
-import re
-import shlex
 from typing import TYPE_CHECKING
 
 import msgspec
 
-from backup import schedule
 from cluster.analysis import wording
 from cluster.model.advisory import Advisory, Topic
 from hook.context.settings import OPTIONS, Settings
-from values import classic_options, durations
+from values import classic_options
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator
 
     from values.options import Raw
 
-_PLAUSIBLE_SECONDS = 300
-"""A schedule's bare number from here on, such as 3600, was probably meant as seconds."""
 _NEED_REMOTE = (
     "archive-interval",
     "archive-retention",
@@ -56,65 +48,11 @@ class Deployment(msgspec.Struct, frozen=True):
     began_empty: bool = False
 
 
-def list_advisories(settings: Settings, given: Raw, deployment: Deployment) -> list[Advisory]:
-    """Return the advisories on the options in use. `given` is the output of `config-get`."""
-    return [
-        *settings.advisories,
-        *_check_schedule(settings, "backup_interval", deployment.application),
-        *_check_schedule(settings, "local_snapshot_interval", deployment.application),
-        *_check_retention(settings),
-        *_check_effects(settings, given, deployment),
-    ]
+def list_advisories(settings: Settings, given: Raw, deployment: Deployment) -> Iterator[Advisory]:
+    """Name each option that is set but has no effect, with the first reason that applies.
 
-
-def _check_schedule(settings: Settings, field: str, application: str) -> Iterator[Advisory]:
-    """Point out a schedule that is far more frequent than it looks."""
-    name = OPTIONS[field].name
-    text = OPTIONS[field].text(settings.raw)
-    number = durations.whole_number(text)
-    (minute, *others) = text.split() or [""]
-    if number and number < _PLAUSIBLE_SECONDS:
-        meaning = f"{number} seconds"
-        exact = f"{number}s"
-        guess = "hours"
-        meant = f"{number}h"
-        if number % 15 == 0 and number % 24:
-            guess = "minutes"
-            meant = f"{number}min"
-    elif months := re.fullmatch(r"([1-9]|1[0-2]) ?M", text):
-        meaning = "minutes"
-        exact = f"{months[1]}min"
-        guess = "months"
-        meant = f"{months[1]}mo"
-    elif minute == "*" and set(others) - {"*"}:
-        meaning = "every minute at those times"
-        exact = " ".join(["0-59", *others])
-        meant = " ".join(["0", "0" if others[0] == "*" else others[0], *others[1:]])
-        guess = "once"
-    else:
-        return
-    yield Advisory(
-        Topic.SLIP,
-        f"{name}={shlex.quote(text)} means {meaning}. If you meant {guess}, run "
-        f"`juju config {application} {name}={shlex.quote(meant)}`",
-        f"Otherwise write it as {shlex.quote(exact)}",
-    )
-
-
-def _check_retention(settings: Settings) -> Iterator[Advisory]:
-    retention = schedule.Retention.parse(settings.backup_retention)
-    backups = schedule.Schedule(settings.backup_interval, settings.backup_cron)
-    if rules := retention.rules_overridden_by_age(backups.shortest_gap):
-        yield Advisory(
-            Topic.SLIP,
-            f"age={durations.format_seconds(retention.age)} in backup-retention deletes backups "
-            f"that its rules {' '.join(rules)} would keep",
-            "Raise the age, or lower those rules",
-        )
-
-
-def _check_effects(settings: Settings, given: Raw, deployment: Deployment) -> Iterator[Advisory]:
-    """Name each option that is set but has no effect, with the first reason that applies."""
+    `given` is the output of `config-get`.
+    """
     unexplained = _list_set_options(settings, given)
     inactive = (
         *_list_idle_backups(settings, deployment),

@@ -18,20 +18,19 @@ from backup import schedule
 from backup.catalog import repository
 from backup.remote import settings as remote_settings
 from cluster.maintenance.model import Options
-from cluster.model.advisory import Advisory, Topic
 from cluster.model.view import Policy
 from values import (
     addresses,
     classic_options,
     durations,
     etcd_options,
+    lengths,
     options,
     sans,
-    setting_values,
     windows,
 )
 from values.etcd_options import EtcdOptions
-from values.invalid import InvalidValueError
+from values.invalid import AmbiguousValueError, InvalidValueError, quote
 from values.options import Raw, Value
 
 if TYPE_CHECKING:
@@ -43,8 +42,11 @@ ETCD: Mapping[str, str] = {
     **{option.name: field for field, option in etcd_options.OPTIONS.items()},
 }
 """The options that need a restart of etcd, each with its attribute of `Settings`."""
-_NEED_UNIT = ("archive_retention", "authority_overlap")
-"""Durations that need a unit. Days misread as seconds would delete data or lock clients out."""
+_DURATIONS = (
+    *("backup_interval", "local_snapshot_interval", "backup_retention"),
+    *("archive_interval", "archive_retention", "authority_overlap"),
+)
+"""The fields in which a slip would delete backups or lock clients out."""
 _NOT_RECORDED = ("rclone-config", "take-over-credentials", "standby-of", "paused")
 """Options that never fall back to their previous values when another option is unusable."""
 
@@ -53,8 +55,9 @@ class SettingsError(errors.Error):
     """The options cannot be used. The message is shown in `juju status`."""
 
 
-def _up_to_a_year(text: str, least: int = 1) -> float:
-    seconds = durations.parse(text, bare_unit=1)
+def _up_to_a_year(text: str, least: int = 1, months_in: str = "M") -> float:
+    units = ("d", "h", "min", "s")
+    seconds = durations.parse_with_unit(text, units=units, least=least, months_in=months_in)
     if seconds and not least <= seconds <= durations.YEAR:
         raise InvalidValueError(f"Use a duration from {least}s to 365d, or 0")
     return seconds
@@ -62,6 +65,16 @@ def _up_to_a_year(text: str, least: int = 1) -> float:
 
 def _archive_interval(text: str) -> float:
     return 0.0 if durations.is_off(text) else _up_to_a_year(text)
+
+
+def _archive_retention(text: str) -> float:
+    return _up_to_a_year(text, months_in="mM")
+
+
+def _overlap(text: str) -> float:
+    # A number as large as the seconds in a day has no other meaning, and nothing is deleted.
+    is_seconds = (durations.whole_number(text) or 0) >= durations.DAY
+    return _up_to_a_year(f"{text}s" if is_seconds else text, 30)
 
 
 def _cluster_name(name: str) -> str:
@@ -100,13 +113,12 @@ class Settings(EtcdOptions, records.Redacted, records.PartlyCompared, frozen=Tru
         authentication: whether etcd's authentication must be on or off, or None for no preference.
         raw: the options that these settings were parsed from, in canonical spelling.
         problem: why the options set in Juju are not in use, or "". It blocks the unit.
-        advisories: the values that would be rejected if they were not in use already.
         requested_fingerprint: the fingerprint of the options set in Juju.
         rejected: the settings that the operator asked for, if etcd cannot start with them.
     """
 
     REDACTED = ("raw", "rejected")
-    NOT_COMPARED = ("raw", "problem", "advisories", "requested_fingerprint", "rejected")
+    NOT_COMPARED = ("raw", "problem", "requested_fingerprint", "rejected")
 
     # Whether etcd may bind a port below 1024 depends on the machine, so each unit checks that.
     port: int = options.integer("port", 2379, 1, 65535)
@@ -135,7 +147,7 @@ class Settings(EtcdOptions, records.Redacted, records.PartlyCompared, frozen=Tru
         "archive-interval", "10s", _archive_interval, may_be_empty=True
     )
     archive_retention: float = options.text(
-        "archive-retention", "7d", _up_to_a_year, may_be_empty=True
+        "archive-retention", "7d", _archive_retention, may_be_empty=True
     )
     backup_copy_remote: str = options.plain("backup-copy-remote", "")
     s3_encryption: str = options.choice(
@@ -143,13 +155,16 @@ class Settings(EtcdOptions, records.Redacted, records.PartlyCompared, frozen=Tru
     )
     s3_kms_key: str = options.text("s3-kms-key-id", "", str)
     cluster_name: str = options.text("cluster-name", "", _cluster_name)
-    extra_sans: tuple[str, ...] = options.text("certificate-extra-sans", "", sans.parse)
-    authority_overlap: float = options.text(
-        "authority-overlap", "1d", lambda text: _up_to_a_year(text, 30), may_be_empty=True
+    extra_sans: tuple[str, ...] = options.text(
+        "certificate-extra-sans", "", sans.parse, max_length=lengths.LIST
     )
+    authority_overlap: float = options.text("authority-overlap", "1d", _overlap, may_be_empty=True)
     authentication: bool | None = options.plain("authentication", None)
     shared_prefixes: tuple[str, ...] = options.text(
-        "shared-prefixes", "", lambda text: tuple(text.replace(",", " ").split())
+        "shared-prefixes",
+        "",
+        lambda text: tuple(text.replace(",", " ").split()),
+        max_length=lengths.LIST,
     )
     trust_client_authority: bool = options.plain("trust-client-authority", False)
     certificate_key_type: str = options.choice(
@@ -171,13 +186,12 @@ class Settings(EtcdOptions, records.Redacted, records.PartlyCompared, frozen=Tru
     defrag_free_bytes: int = options.integer(
         "auto-defrag-free-bytes", 100 << 20, 1 << 20, 64 << 30
     )
-    take_over: tuple[str, ...] = options.text("take-over", "", _old_urls)
+    take_over: tuple[str, ...] = options.text("take-over", "", _old_urls, max_length=lengths.LIST)
     paused: bool = options.plain("paused", False)
     standby: bool = False
     client_urls: tuple[str, ...] = ()
     raw: Raw = msgspec.field(default_factory=dict[str, Value])
     problem: str = ""
-    advisories: tuple[Advisory, ...] = ()
     requested_fingerprint: str = ""
     rejected: Settings | None = None
 
@@ -222,6 +236,25 @@ class Settings(EtcdOptions, records.Redacted, records.PartlyCompared, frozen=Tru
         return bool(self.archive and self.archive_interval and self.backup_interval)
 
     @property
+    def prunes(self) -> bool:
+        """Whether backups, the archive and local snapshots may expire.
+
+        They do not while an option is refused, because the values in use are then not those that
+        the operator wants, and may keep less.
+        """
+        return not self.problem
+
+    @property
+    def retention_in_force(self) -> str:
+        """`backup_retention`, or the rule that keeps every backup. See `prunes`."""
+        return self.backup_retention if self.prunes else "none"
+
+    @property
+    def archive_retention_in_force(self) -> float:
+        """`archive_retention`, or 0 for no limit. See `prunes`."""
+        return self.archive_retention if self.prunes else 0.0
+
+    @property
     def has_default_etcd_options(self) -> bool:
         """Whether every option that etcd reads has its default value."""
         defaults = Settings()
@@ -263,7 +296,7 @@ class Settings(EtcdOptions, records.Redacted, records.PartlyCompared, frozen=Tru
 
 OPTIONS = options.declared(Settings)
 """Each option by the name of its field."""
-_CLIENT_ADDRESS = options.Option("client-address", "", str)
+_CLIENT_ADDRESS = options.Option("client-address", "", str, max_length=lengths.LIST)
 """This option is not a field, because its parser needs the option `port`."""
 
 
@@ -279,57 +312,69 @@ def resolve(raw: Raw, agreed: Raw, refused: Mapping[str, str], application: str)
     Raises:
         SettingsError: the options are unusable, and there are no previous ones.
     """
-    raw, problems, slips = _require_units(raw, agreed, application)
+    agreed = _reset_refused(agreed)
+    raw, slips = _replace_slips(raw, agreed)
     settings = _choose(raw, agreed, refused, application)
-    return structs.replace(
-        settings,
-        problem=settings.problem or next(iter(problems), ""),
-        advisories=(*slips, *settings.advisories),
-    )
+    if slips and not settings.problem:
+        return structs.replace(settings, problem=slips[0])
+    return settings
 
 
-def _require_units(
-    raw: Raw, agreed: Raw, application: str
-) -> tuple[Raw, list[str], list[Advisory]]:
-    """Reject bare numbers in the duration options that require a unit of time.
+def _reset_refused(agreed: Raw) -> Raw:
+    """Return the recorded options with the default for each duration that is refused.
 
-    A bare number means seconds, which is dangerous if the operator meant days. Such a value is
-    replaced by the option's previous value, or else by its default.
+    An earlier release may have recorded such a value. It must not become the one to return to.
+    """
+    checked = [OPTIONS[field] for field in _DURATIONS]
+    return {**agreed, **{each.name: each.text({}) for each in checked if not each.accepts(agreed)}}
 
-    A number of 86400 (one day in seconds) or more can only mean seconds, and is accepted. A
-    smaller number that is already in use stays in use, so that a refresh does not block the
-    cluster.
+
+def _replace_slips(raw: Raw, agreed: Raw) -> tuple[Raw, list[str]]:
+    """Replace each slip by the option's previous value, or else by its default.
+
+    A slip is a value that has several meanings. Unlike an invalid value, it holds back no other
+    option, and does not keep a new cluster from starting.
 
     Returns:
-        The options to parse, the problems that block the unit, and the advisories that do not.
+        The options to parse, and a message for each slip.
     """
     usable = dict(raw)
-    problems: list[str] = []
-    slips: list[Advisory] = []
-    for option in (OPTIONS[field] for field in _NEED_UNIT):
-        key = option.name
-        number = durations.whole_number(option.text(raw))
-        if not number or number >= durations.DAY:
+    slips: list[str] = []
+    for field in (*_DURATIONS, "auto_compaction_retention"):
+        if not (slip := _describe_slip(field, usable)):
             continue
-        previous = option.text(agreed)
-        if durations.whole_number(previous) == number:
-            message = f"{key}={number} means {number} seconds: add a unit of time, such as s or d"
-            slips.append(Advisory(Topic.SLIP, message))
-            continue
-        usable[key] = previous
-        example = f"{number}d" if number <= 365 else f"{number}s"
-        problems.append(
-            f"{key}={number} needs a unit of time. Still using {previous}. Run, for example, "
-            f"`juju config {application} {key}={example}`"
-        )
-    return usable, problems, slips
+        usable[OPTIONS[field].name] = previous = OPTIONS[field].text(agreed)
+        if field == "auto_compaction_retention":  # The number depends on the mode.
+            usable["auto-compaction-mode"] = OPTIONS["auto_compaction_mode"].text(agreed)
+        is_suspended = field in ("backup_retention", "archive_retention")  # See `prunes`.
+        applies = "" if is_suspended else f"{quote(previous)} applies and "
+        slips.append(f"{slip}. Until then, {applies}no backup expires")
+    return usable, slips
+
+
+def _describe_slip(field: str, raw: Raw) -> str:
+    """Return why an option is a slip, by itself or given the other options, or else ""."""
+    option = OPTIONS[field]
+    try:
+        option.read(raw)
+        if field == "auto_compaction_retention":
+            etcd_options.check_history_unit(raw)
+        elif field == "backup_retention":
+            interval = OPTIONS["backup_interval"]
+            gap = interval.check(interval.text(raw), schedule.Schedule.parse).shortest_gap
+            rules = schedule.Retention.parse(option.text(raw))
+            option.check(option.text(raw), lambda _: rules.check_age(gap))
+    except AmbiguousValueError as error:
+        return str(error)
+    except InvalidValueError:
+        pass  # `_choose` reports it.
+    return ""
 
 
 def _choose(raw: Raw, agreed: Raw, refused: Mapping[str, str], application: str) -> Settings:
     """Return the parsed options, or the previous ones with a problem. See `resolve`."""
     try:
         wanted = _keep_agreed_spelling(Settings.parse(raw), agreed)
-        wanted = _check_extra_values(wanted, agreed)
     except SettingsError as error:
         if (kept := _previous(raw, agreed)) is None:
             raise
@@ -354,21 +399,6 @@ def _choose(raw: Raw, agreed: Raw, refused: Mapping[str, str], application: str)
     return structs.replace(
         kept, problem=problem, requested_fingerprint=wanted.fingerprint, rejected=wanted
     )
-
-
-def _check_extra_values(settings: Settings, agreed: Raw) -> Settings:
-    """Raise SettingsError if `extra-settings` has an unusable value that is new.
-
-    A value that is already in use only gets an advisory, so that a refresh neither blocks the
-    cluster nor restarts it.
-    """
-    if not (problems := setting_values.list_problems(settings.extra)):
-        return settings
-    previous = _previous({}, agreed)
-    if setting_values.list_problems(set(settings.extra) - set(previous.extra if previous else ())):
-        raise SettingsError(f"Invalid extra-settings: {'. '.join(problems)}")
-    slip = Advisory(Topic.SLIP, f"correct extra-settings: {'; '.join(problems)}")
-    return structs.replace(settings, advisories=(slip,))
 
 
 def _keep_agreed_spelling(settings: Settings, agreed: Raw) -> Settings:

@@ -139,6 +139,15 @@ def test_snapshots_resume_if_the_remote_has_lost_its_folder(unit):
     assert len(unit.poll()) == 1
 
 
+def test_no_snapshot_expires_while_an_option_is_refused(unit):
+    old = unit.fill(COUNT)
+    unit.configure(keeps_local_snapshots=True)
+    assert unit.poll()[1:] == old
+    unit.configure(remote="remote.json")
+    unit.paths.status.write_text(keeper_config.healthy_status(time.time()).to_json())
+    assert unit.poll()[1:] == old
+
+
 def test_old_snapshots_go_once_the_remote_is_verified(unit):
     unit.fill(2)
     unit.configure(remote="remote.json")

@@ -10,7 +10,7 @@ import archive_site
 import pytest
 
 import errors
-from backup import keeper_files, keeper_status, verify
+from backup import keeper_files, keeper_status, schedule, verify
 from backup.catalog import owner
 from backup.catalog.signing import Keys
 from backup.continuity.assessment import Stored, assess
@@ -96,6 +96,17 @@ def test_archive_runs_by_default_except_on_a_drill(production, configured, inter
     backups.configure_keeper()
     manager.Backups(backups.node, selection.OFF, archive_site.FOLDER).configure_keeper()
     assert [each.archive_interval for each in configured] == [expected, 0.0]
+
+
+@pytest.mark.parametrize("problem", ["", "Invalid backup-interval"])
+def test_keeper_prunes_nothing_while_an_option_is_refused(production, configured, problem):
+    backups, _ = deploy(production, interval=3600.0)
+    backups.node.state.settings = Settings(problem=problem)
+    backups.configure_keeper()
+    (config,) = configured
+    keeps_backups = config.retention_policy == schedule.Retention()
+    keeps = {keeps_backups, config.archive_retention == 0, config.keeps_local_snapshots}
+    assert keeps == {bool(problem)}
 
 
 def test_restored_application_does_not_take_folder_from_running_owner(production, configured):

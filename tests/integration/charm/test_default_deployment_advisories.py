@@ -1,4 +1,4 @@
-"""The slips and faults of a new deployment are named in the status and in `health`."""
+"""The idle options and faults of a new deployment are named in the status and in `health`."""
 
 from __future__ import annotations
 
@@ -45,24 +45,11 @@ def test_default_deployment_has_nothing_to_say(cluster):
     assert "of memory" in cluster.run("check-machine", duration="1s").results["memory"]
 
 
-def test_slip_is_named_and_pushes_out_no_snapshot(cluster):
-    def list_folders() -> list[int]:
-        return sorted(map(int, cluster.shell(UNIT, f"ls {snapshots.FOLDER}").split()))
-
-    earlier = list_folders()
-    cluster.juju.config("etcd", {"local-snapshot-interval": "10", "archive": True})
-    print(cluster.says(UNIT, "local-snapshot-interval=10 means 10 seconds"))
-    assert any("archive has no effect" in line for line in read_summary(cluster))
-
-    def has_replaced_some() -> bool:
-        cluster.put("key", "value")
-        return list_folders()[-1] >= earlier[-1] + 7
-
-    eventually(has_replaced_some, timeout=240, every=3)
-    eventually(lambda: list_folders()[:-5] == earlier)
-    cluster.juju.config("etcd", reset="local-snapshot-interval")
-    print(cluster.says(UNIT, "; archive has no effect"))
-    cluster.juju.config("etcd", reset="archive")
+def test_option_without_effect_is_named(cluster):
+    cluster.juju.config("etcd", {"archive-retention": "30d"})
+    print(cluster.says(UNIT, "; archive-retention has no effect"))
+    assert any("archive-retention has no effect" in line for line in read_summary(cluster))
+    cluster.juju.config("etcd", reset="archive-retention")
     await_plain_status(cluster)
 
 

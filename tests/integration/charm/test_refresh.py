@@ -22,16 +22,10 @@ OPTIONS = {
         "backup-interval": "30s",
         "archive": True,
         "archive-interval": "1s",
-        "archive-retention": "7200",
-    },
-    THIRD: {
-        "backup-interval": "30s",
-        "archive": True,
-        "archive-interval": "1s",
         "archive-retention": "2h",
     },
 }
-OPTIONS[FOURTH] = OPTIONS[FIFTH] = OPTIONS[SIXTH] = OPTIONS[SEVENTH] = OPTIONS[THIRD]
+OPTIONS |= dict.fromkeys((THIRD, FOURTH, FIFTH, SIXTH, SEVENTH), OPTIONS[SECOND])
 
 
 @pytest.fixture(scope="module")
@@ -104,8 +98,6 @@ def test_refresh_keeps_everything_running(
         assert old_backup in str(cluster.run("verify-backup", backup_id=old_backup).results)
         if commit != FIRST:
             assert pids(cluster, "etcd") == members, "the refresh restarted etcd"
-            if commit == SECOND:
-                cluster.says(cluster.leader(), "archive-retention=7200")
             planned = cluster.run("restore", revision=old_revision, dry_run=True).results
             assert planned["revision"] == str(old_revision)
             cluster.etcdctl(cluster.leader(), "del /shop/apples")

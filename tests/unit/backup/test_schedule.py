@@ -9,6 +9,7 @@ import hypothesis.strategies as st
 import pytest
 
 from backup import schedule
+from values.invalid import InvalidValueError
 
 HOUR, DAY = 3600.0, 86400.0
 NOW = 1_795_000_000.0
@@ -40,7 +41,7 @@ retentions = st.builds(
     [
         ("0", 0),
         ("30s", 30),
-        ("90", 90),
+        ("90s", 90),
         ("15m", 900),
         ("6h", 21600),
         ("1d", 86400),
@@ -61,11 +62,12 @@ def test_backup_interval_is_parsed(text, seconds):
         "age=1m",
         "age=x",
         "last=1d",
-        "last=1 count=3",
+        "count=3",
+        "age=90",
     ],
 )
 def test_malformed_retention_is_rejected(text):
-    with pytest.raises(schedule.ScheduleError):
+    with pytest.raises(InvalidValueError):
         schedule.Retention.parse(text)
 
 
@@ -73,8 +75,6 @@ def test_retention_parses_all_rules():
     parsed = schedule.Retention.parse("last=24 hourly=24, daily=7 weekly=4 monthly=12 age=90d")
     assert parsed == schedule.Retention(24, 24, 7, 4, 12, 90 * DAY)
     assert schedule.Retention.parse("age=36h") == schedule.Retention(age=1.5 * DAY)
-    earlier = schedule.Retention.parse("count=3 age=90")
-    assert earlier == schedule.Retention.parse("last=3 age=90d")
     assert schedule.Retention.parse("") == schedule.Retention()
 
 

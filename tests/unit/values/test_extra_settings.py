@@ -126,15 +126,13 @@ def test_pause_applies_while_another_option_is_invalid():
         "auth-token=simple,max-wals=10",
     ],
 )
-def test_bad_value_is_refused_unless_already_in_use(text):
+def test_bad_value_is_refused_even_if_already_in_use(text):
     raw, name = {"extra-settings": text}, text.partition("=")[0]
     new = settings.resolve(raw, {"port": 2379}, {}, "etcd")
     assert new.extra == () and name in new.problem
 
-    refreshed = settings.resolve(raw, raw, {}, "etcd")
-    assert refreshed.raw["extra-settings"] == text
-    assert not refreshed.problem and name in refreshed.advisories[0].message
-    assert settings.resolve(raw | {"port": 0}, raw | {"port": 2379}, {}, "etcd").extra
+    with pytest.raises(SettingsError, match=name):
+        settings.resolve(raw, raw, {}, "etcd")
 
 
 def test_values_with_several_parts_are_accepted():
@@ -148,8 +146,7 @@ def test_shell_and_yaml_syntax_is_never_taken_as_a_value():
     assert settings_text.split("- name: max-wals # why\n  value: 3").pairs == [("max-wals", "3")]
 
 
-def test_setting_stays_allowed_until_its_new_option_is_set(monkeypatch):
+def test_setting_that_has_an_option_is_refused(monkeypatch):
     monkeypatch.setitem(etcd_options.OPTIONS, "new", options.Option("new", 5, int))
-    assert etcd_options._normalize_extra("new=10", {"new": 5}) == "new=10"
     with pytest.raises(InvalidValueError, match="set the option new"):
-        etcd_options._normalize_extra("new=10", {"new": 6})
+        etcd_options._normalize_extra("new=10", {"new": 5})

@@ -206,7 +206,7 @@ def test_retention_ignores_spelling(counts, space, separator, case):
 
 @pytest.mark.parametrize("text", ["age=6m", "age=6M", "none last=3", "last=2 4", "last=", "24"])
 def test_invalid_retention_is_rejected(text):
-    with pytest.raises(schedule.ScheduleError):
+    with pytest.raises(InvalidValueError):
         schedule.Retention.parse(text)
 
 
@@ -215,20 +215,6 @@ def test_retention_yearly_keeps_the_newest_of_each_year():
         schedule.RetentionFacts(str(age), NOON - age * DAY) for age in (0, 100, 400, 500, 800)
     ]
     assert schedule.Retention(yearly=2).select_expired(points, NOON) == {"100", "500", "800"}
-
-
-@pytest.mark.parametrize(
-    ("text", "rules"),
-    [
-        ("daily=7 weekly=4 monthly=12 age=90d", ("monthly=12",)),
-        ("last=100 daily=7 yearly=3 age=2d", ("last=100", "daily=7", "yearly=3")),
-        ("daily=7 age=7d", ()),
-        ("monthly=12 age=1y", ()),
-        ("monthly=12", ()),
-    ],
-)
-def test_retention_names_the_rules_that_age_overrides(text, rules):
-    assert schedule.Retention.parse(text).rules_overridden_by_age(HOUR) == rules
 
 
 @pytest.mark.parametrize(

@@ -122,7 +122,7 @@ def test_reserve_covers_a_defragmentation_and_a_restore(size):
     )
 
 
-@pytest.mark.parametrize("text", ["90", "15M", "daily", "30 2 * * *", "off", "false"])
+@pytest.mark.parametrize("text", ["90s", "15m", "daily", "30 2 * * *", "off", "false"])
 def test_interval_means_the_same_as_for_backups(text):
     found = Settings.parse({"local-snapshot-interval": text, "backup-interval": text})
     assert found.local_snapshot_interval == found.backup_interval

@@ -132,46 +132,6 @@ def test_cron_schedule_sets_the_longest_gap_as_interval():
     assert (parsed.backup_cron, parsed.backup_interval) == ("0 6,12 * * *", 18 * 3600)
 
 
-NEED_UNIT = pytest.mark.parametrize(
-    ("key", "number"), [("archive-retention", "7"), ("authority-overlap", "90")]
-)
-
-
-def seconds_of(settings: Settings, key: str) -> float:
-    return getattr(settings, key.replace("-", "_"))
-
-
-@NEED_UNIT
-def test_number_without_unit_keeps_previous_value(key, number):
-    raw = {**DEFAULTS, key: number, "backup-interval": "2h"}
-    settings = charm_settings.resolve(raw, {**DEFAULTS, key: "30d"}, {}, "db")
-    assert seconds_of(settings, key) == 30 * 86400
-    assert f"`juju config db {key}={number}d`" in settings.problem
-    assert settings.backup_interval == 7200, "other options still apply"
-
-
-@NEED_UNIT
-def test_number_without_unit_at_deployment_uses_default(key, number):
-    settings = charm_settings.resolve({**DEFAULTS, key: number}, {}, {}, "etcd")
-    assert settings == Settings()
-    assert key in settings.problem
-
-
-@NEED_UNIT
-def test_number_without_unit_already_in_use_does_not_block(key, number):
-    raw = {**DEFAULTS, key: number}
-    settings = charm_settings.resolve(raw, raw, {}, "etcd")
-    assert (seconds_of(settings, key), settings.problem) == (int(number), "")
-    assert key in settings.advisories[0].message
-
-
-@pytest.mark.parametrize("key", ["archive-retention", "authority-overlap"])
-@pytest.mark.parametrize(("text", "seconds"), [("0", 0), ("90s", 90), ("604800", 604800)])
-def test_unambiguous_duration_needs_no_confirmation(key, text, seconds):
-    settings = charm_settings.resolve({**DEFAULTS, key: text}, DEFAULTS, {}, "etcd")
-    assert (seconds_of(settings, key), settings.problem, settings.advisories) == (seconds, "", ())
-
-
 @given(st.integers(1, 100_000), st.integers(1, 100_000))
 def test_accepted_timings_are_valid_for_etcd(heartbeat, election):
     raw = {**DEFAULTS, "heartbeat-interval": heartbeat, "election-timeout": election}

@@ -331,11 +331,11 @@ def test_unchecked_port_is_not_published(application):
 @pytest.mark.parametrize(
     ("before", "now", "mode", "same"),
     [
-        ("1", "1h", "periodic", True),
+        ("60m", "1h", "periodic", True),
         ("1h30m", "90m", "periodic", True),
         ("0", "0h", "periodic", True),
-        ("168", "1 week", "periodic", True),
-        ("1", "2h", "periodic", False),
+        ("10080m", "1 week", "periodic", True),
+        ("1h", "2h", "periodic", False),
         ("3600", "1h", "revision", False),
         ("1", "1h", "revision", False),
     ],

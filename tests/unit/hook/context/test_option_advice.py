@@ -1,10 +1,8 @@
-"""Options that have no effect, and values that are probably slips."""
+"""Options that have no effect."""
 
 from __future__ import annotations
 
 import pathlib
-import re
-import shlex
 
 import pytest
 import yaml
@@ -84,7 +82,7 @@ IDLE_ALONE = {
 def advise(options, **facts):
     raw = DEFAULTS | options
     deployment = option_advice.Deployment("db", **{"began_empty": True, **facts})
-    return option_advice.list_advisories(settings.resolve(raw, {}, {}, "db"), raw, deployment)
+    return list(option_advice.list_advisories(settings.Settings.parse(raw), raw, deployment))
 
 
 def test_every_option_is_classified():
@@ -153,43 +151,3 @@ def test_option_that_another_setting_disables_is_named(options, facts, named):
 )
 def test_option_that_asks_for_nothing_gets_no_advice(options):
     assert advise(options) == []
-
-
-@pytest.mark.parametrize("name", ["backup-interval", "local-snapshot-interval"])
-@pytest.mark.parametrize(
-    ("typed", "meant"),
-    [
-        ("12", "12h"),
-        ("24", "24h"),
-        ("30", "30min"),
-        ("1M", "1mo"),
-        ("* */6 * * *", "0 */6 * * *"),
-        ("* * * * 0", "0 0 * * 0"),
-    ],
-)
-def test_slip_is_pointed_out_and_both_remedies_end_it(name, typed, meant):
-    others = REMOTE if name == "backup-interval" else {}
-    (found,) = advise({**others, name: typed})
-    assert found.topic is Topic.SLIP
-    assert shlex.split(re.findall("`(.*)`", found.message)[0])[2:] == ["db", f"{name}={meant}"]
-    exact = shlex.split(found.detail)[-1]
-    assert advise({**others, name: meant}) == advise({**others, name: exact}) == []
-    before, after = (settings.Settings.parse({name: each}) for each in (typed, exact))
-    field = name.replace("-", "_")
-    assert getattr(before, field) == getattr(after, field)
-
-
-@pytest.mark.parametrize("text", ["12s", "3600", "15M", "1m", "0", "* * * * *", "*/5 9 * * *"])
-def test_deliberate_schedule_gets_no_advice(text):
-    assert advise({"local-snapshot-interval": text}) == []
-
-
-def test_retention_age_that_overrides_a_rule_is_pointed_out():
-    (found,) = advise({**REMOTE, "backup-retention": "daily=7 monthly=12 age=90d"})
-    assert "monthly=12" in found.message
-    assert "daily" not in found.message
-
-
-def test_retention_advice_considers_cron_schedule():
-    options = {**REMOTE, "backup-interval": "30 2 * * *", "backup-retention": "last=30 age=7d"}
-    assert "last=30" in advise(options)[0].message
