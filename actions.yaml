@@ -534,7 +534,8 @@ compact:
   description: Discard the history of all keys. This cannot be undone.
   x-help: |
     Discard the history of all keys before a revision. It acts at once, and cannot be undone.
-    Watchers behind that revision get an error. The file shrinks only with defrag.
+    Watchers behind that revision get an error. The file shrinks only with defrag. If the archive is
+    on, the action waits up to 40 seconds for it to reach that revision, and otherwise fails.
   params:
     revision:
       type: [string, integer]
@@ -547,6 +548,10 @@ compact:
       type: boolean
       default: true
       description: Wait until the discarded revisions are removed from the database file.
+    force:
+      type: boolean
+      default: false
+      description: Also discard history that is not archived. Those points in time may be lost.
   additionalProperties: false
 
 defrag:

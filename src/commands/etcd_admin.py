@@ -105,7 +105,9 @@ def _certificates(_: AdminHost) -> CommandResult:
 
 
 @registry.command("compact", "compact REVISION", revision=_REVISION, yes=_YES)
-def _compact(host: AdminHost, revision: int, physical: bool, yes: bool) -> CommandResult:
+def _compact(
+    host: AdminHost, revision: int, physical: bool, force: bool, yes: bool
+) -> CommandResult:
     """Discard the history of all keys before a revision."""
     if _must_ask(yes):
         with host.client() as client:
@@ -115,7 +117,7 @@ def _compact(host: AdminHost, revision: int, physical: bool, yes: bool) -> Comma
             "cluster. It cannot be undone, and clients that watch from an older revision must "
             "reread their keys."
         )
-    return compact.compact(host, revision, physical)
+    return compact.compact(host, revision, physical, force)
 
 
 @registry.command("report", "report")

@@ -94,6 +94,12 @@ def memory_limits(name: str) -> list[int]:
     return [int(text) for text in found if text.strip().isdigit()]
 
 
+def anonymous_memory(name: str) -> int:
+    """Return the bytes of a service's memory that no file backs, or 0 if they are unknown."""
+    lines = files.read_or_empty(SLICE / name / "memory.stat").splitlines()
+    return next((int(line.split()[1]) for line in lines if line.startswith("anon ")), 0)
+
+
 def systemctl(*arguments: str) -> None:
     """Run `systemctl`, and raise `errors.ToolError` if it fails."""
     processes.check_output(["systemctl", *arguments])

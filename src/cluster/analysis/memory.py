@@ -28,6 +28,15 @@ class Memory(NamedTuple):
         """Whether the database leaves too little. A small machine needs to spare only half."""
         return 0 < self.total < self.database * _PER_DATABASE_BYTE + min(_RESERVE, self.total / 2)
 
+    def largest_database(self, heap: int) -> int:
+        """Return the size of the largest database that fits, if etcd's heap takes `heap` bytes.
+
+        The heap holds an index of all revisions, which can outgrow the file if they are tiny. It
+        also holds requests, which no compaction frees, so it takes at most three quarters here.
+        """
+        available = self.total - min(_RESERVE, self.total / 2)
+        return int(max(min(available / _PER_DATABASE_BYTE, available - heap), available / 4))
+
     def describe(self) -> str:
         """Return both sizes, such as `2,048 MiB of memory for a database file of 12 MiB`."""
         database = math.ceil(self.database / (1 << 20))

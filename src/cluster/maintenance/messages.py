@@ -12,7 +12,6 @@ _PROBLEMS = (MaintenanceState.NO_DISK_SPACE, MaintenanceState.FAILED)
 _STOPPED = (
     *_PROBLEMS,
     MaintenanceState.STALLED,
-    MaintenanceState.UNARCHIVED,
     MaintenanceState.REPEATED,
     MaintenanceState.FULL,
 )
@@ -39,7 +38,7 @@ def describe_full(
             f"Database is full again after repeated clean-ups. Find the busiest keys with {usage}"
         )
     elif report.state is not MaintenanceState.FULL:
-        text = f"Database is full. {_describe_obstacle(report, application)}"
+        text = f"Database is full. {_describe_obstacle(report)}"
     elif report.contents.history:
         text = (
             f"Database is full of old revisions (see {usage}). Lower auto-compaction-retention to "
@@ -60,21 +59,15 @@ def describe_full(
     return f"{text}. Or raise the quota: `juju config {application} quota-backend-bytes={higher}`"
 
 
-def _describe_obstacle(report: MaintenanceReport, application: str) -> str:
+def _describe_obstacle(report: MaintenanceReport) -> str:
     if report.state is MaintenanceState.NO_DISK_SPACE:
         return f"To defragment it, free up {_disk_needed(report)} on this unit's disk"
     if report.state is MaintenanceState.FAILED:
         return f"Defragmentation failed: {report.error}. Fix the cause"
-    if report.state is MaintenanceState.STALLED:
-        # Only that member's own unit can check its free disk space before it defragments.
-        return (
-            f"Automatic defragmentation is stuck on {report.awaited}. Follow the status of its "
-            f"unit, or run {juju_run.quoted(generation.unit_name(report.awaited), 'defrag')}"
-        )
+    # Only that member's own unit can check its free disk space before it defragments.
     return (
-        "The charm cannot free space, because the old revisions are not archived yet. To see why, "
-        f"run {juju_run.quoted(application, 'health')}. If you can do without those points in "
-        f"time, discard them for good with {juju_run.quoted(application, 'compact')}"
+        f"Automatic defragmentation is stuck on {report.awaited}. Follow the status of its "
+        f"unit, or run {juju_run.quoted(generation.unit_name(report.awaited), 'defrag')}"
     )
 
 

@@ -93,6 +93,10 @@ class History(msgspec.Struct, frozen=True):
         """Return how far towards `revision` the retention and the archive allow a compaction."""
         return min(revision, self.expired, revision if self.archived is None else self.archived)
 
+    def lacks(self, revision: int) -> bool:
+        """Return whether there is an archive that is not known to reach `revision`."""
+        return self.archived is not None and self.archived < revision
+
 
 class PastMaintenance(msgspec.Struct, frozen=True):
     """What this unit's keeper remembers of its earlier maintenance. Times are in seconds.
@@ -154,9 +158,10 @@ class Situation(msgspec.Struct, frozen=True):
 
 
 class Compact(msgspec.Struct, frozen=True):
-    """Discard the history before a revision."""
+    """Discard the history before a revision. With `unarchived`, the archive may lack some."""
 
     revision: int
+    unarchived: bool = False
 
 
 class Defragment(msgspec.Struct, frozen=True):
@@ -196,7 +201,7 @@ class MaintenanceState(enum.Enum):
     FAILED = "failed"
     # The remaining states occur only under NOSPACE.
     STALLED = "stalled"  # the member that must be defragmented first makes no progress
-    UNARCHIVED = "unarchived"  # the archive lacks the history that would be compacted
+    UNARCHIVED = "unarchived"  # only in reports that releases before 2.0 stored
     REPEATED = "repeated"  # the database fills up again and again
     FULL = "full"  # live keys, or history within the retention, fill the database
 
@@ -249,7 +254,8 @@ class MaintenanceReport(msgspec.Struct, frozen=True):
         error: why the last defragmentation failed, or "".
         recoveries: the Unix times at which the latest defragmentations under NOSPACE finished.
         failures: see `PastMaintenance`.
-        compacted_at: when history was last compacted to keep a disk from filling, or 0.
+        compacted_at: when history was last compacted to stay within the room, or 0.
+        unarchived_at: when history was last compacted although it was not archived, or 0.
     """
 
     state: MaintenanceState = MaintenanceState.IDLE
@@ -263,3 +269,4 @@ class MaintenanceReport(msgspec.Struct, frozen=True):
     recoveries: tuple[float, ...] = ()
     failures: int = 0
     compacted_at: float = 0.0
+    unarchived_at: float = 0.0

@@ -16,9 +16,9 @@ otherwise wait for it (`blocking`).
 
 Compacting and disarming are idempotent, so any keeper may do them.
 
-If a member's disk allows less than its quota (`room`), its keeper compacts without waiting for an
-alarm, and etcd reuses the freed pages. It does not raise NOSPACE itself: one small disk would
-block the whole cluster, and below its quota etcd still appends each rejected write to the WAL.
+Usually no alarm comes: a keeper compacts before its member runs out of `room`. If the disk or the
+memory is the limit, it does not raise NOSPACE itself: one small machine would block the whole
+cluster, and below its quota etcd still appends each rejected write to the WAL.
 """
 
 from __future__ import annotations
@@ -60,9 +60,9 @@ QUEUE_TIMEOUT = 900.0  # seconds to wait for the member ahead in the queue to st
 COMPACTION_GAP = 30.0  # seconds between full compactions; expiring leases keep adding revisions
 PARTIAL_COMPACTIONS = 12  # the most compactions that try to keep history; see `_revision_to_keep`
 _ESTIMATES = 2  # how many of them aim at half of the quota
-# Seconds that recovery from NOSPACE waits for the change archive to catch up, so that more history
-# can be compacted. After that, recovery continues with what could be compacted so far.
-ARCHIVE_WAIT = 90.0
+# Seconds that recovery from NOSPACE waits for the change archive to catch up. After that, it
+# continues with what could be compacted so far, or else discards history that is not archived.
+ARCHIVE_WAIT = 45.0  # longer than `COMPACTION_GAP`
 _COPIES = 16  # see `target_size`
 
 
@@ -86,7 +86,7 @@ def disk_needed(in_use: int) -> int:
 
 
 def may_free_space(options: Options, hold: Hold) -> bool:
-    """Return whether the keeper may clean up to keep the disk from filling."""
+    """Return whether the keeper may clean up to stay within its member's room."""
     return options.recover_nospace and hold is not Hold.RESTORE
 
 
@@ -192,7 +192,10 @@ def _recover(now: Situation) -> Decision:
     any of them could take days, and an upgrade itself waits for the alarm to clear.
     """
     now = _without_down_members(now)
-    return _decide_without_shrinking(now) or _compact(now) or _shrink_files(now)
+    decision = _decide_without_shrinking(now) or _compact(now) or _shrink_files(now)
+    if decision.state is MaintenanceState.FULL and _awaits_archive(now):
+        return _compact_unarchived(now) or decision
+    return decision
 
 
 def _without_down_members(now: Situation) -> Situation:
@@ -252,6 +255,14 @@ def _compact(now: Situation) -> Decision | None:
     return None
 
 
+def _compact_unarchived(now: Situation) -> Decision | None:
+    """Return the decision to compact regardless of the archive, because nothing else helps."""
+    decision = _compact(structs.replace(now, history=structs.replace(now.history, archived=None)))
+    if decision and isinstance(decision.step, Compact):
+        return Decision(decision.state, Compact(decision.step.revision, unarchived=True))
+    return decision
+
+
 def _is_compaction_partial(now: Situation) -> bool:
     """Return whether to keep the history that fits, rather than compact all that has expired."""
     retains = now.options.keep_seconds or now.options.keep_revisions
@@ -286,8 +297,7 @@ def _needs_compaction(now: Situation) -> bool:
 
 
 def _awaits_archive(now: Situation) -> bool:
-    archived = now.history.archived
-    return _needs_compaction(now) and archived is not None and archived < now.history.expired
+    return _needs_compaction(now) and now.history.lacks(now.history.expired)
 
 
 def _shrink_files(now: Situation) -> Decision:
@@ -302,9 +312,7 @@ def _shrink_files(now: Situation) -> Decision:
     ):
         if _needs_compaction(now) and now.past.full_for < ARCHIVE_WAIT:
             return Decision(MaintenanceState.COMPACTING)  # compact again after `COMPACTION_GAP`
-        return _ask_operator(
-            now, MaintenanceState.UNARCHIVED if _awaits_archive(now) else MaintenanceState.FULL
-        )
+        return _ask_operator(now, MaintenanceState.FULL)
     if not queue:
         return Decision(MaintenanceState.IDLE, DisarmNoSpace())
     if now.own in queue and now.free_disk < disk_needed(now.own.in_use):

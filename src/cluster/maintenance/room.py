@@ -1,8 +1,12 @@
-"""A member's room: the lesser of its quota and what its disk allows. Sizes are in bytes.
+"""A member's room: the least of its quota and what its disk and its memory allow.
 
 The disk must hold the write-ahead log (WAL), the database, and one copy of the database for a
 defragmentation or a backup. The status, `usage`, the clean-up and the charm's own snapshots all
-take their thresholds from here.
+take their thresholds from here. Sizes are in bytes.
+
+The clean-up discards the oldest history when the data has grown to three quarters of the room.
+etcd reuses the freed pages, so the file stops growing, and needs no defragmentation. History that
+is not archived waits until half of the remaining space is gone too.
 """
 
 from __future__ import annotations
@@ -17,15 +21,17 @@ WAL_KEPT = 6 * WAL_FILE
 """The WAL of a member that has run for a while: five files, and one allocated in advance."""
 WAL_RESERVE = WAL_KEPT + 2 * WAL_FILE
 _MAX_MARGIN = 1280 << 20  # above the threshold of the alert EtcdDiskNearlyFull
-_CLEAN_UP_AT = 0.8  # the share of the limit; the rest is for the writes during the clean-up
-_LEAST_GROWTH = 16 << 20  # by which the data must grow before any history is discarded
-_DISCARD_FACTOR = 4  # on a disk that other files fill, the most history to discard per new byte
+_CLEAN_UP_AT = 0.7  # the share of the limit from which the data's growth is watched
+_STEP = 0.05  # the share of the limit by which the data then grows before each clean-up
+_KEPT = 0.6  # the share of the quota or the memory that is in use after a clean-up
+_LEAST_GROWTH = 16 << 20  # the smallest step, unless the quota is small
+_DISCARD_FACTOR = 4  # above the limit, the most history to discard per new byte
 _BURST = 120.0  # seconds of writes that may pile up in the WAL before etcd deletes its files
 _UNLIMITED = 1 << 62
 
 
 class Room(msgspec.Struct, frozen=True):
-    """One member's database and disk.
+    """One member's database, disk and memory.
 
     Attributes:
         size: the size of the database file.
@@ -34,6 +40,7 @@ class Room(msgspec.Struct, frozen=True):
         wal: the size of the WAL.
         wal_pinned: the part of the WAL that etcd keeps until its next raft snapshot.
         staged: the charm's temporary copies of the database, such as a backup in progress.
+        memory_limit: the largest database that the machine's memory allows.
     """
 
     quota: int
@@ -43,6 +50,7 @@ class Room(msgspec.Struct, frozen=True):
     wal: int = WAL_KEPT
     wal_pinned: int = 0
     staged: int = 0
+    memory_limit: int = _UNLIMITED
 
     @property
     def disk_limit(self) -> int:
@@ -53,7 +61,7 @@ class Room(msgspec.Struct, frozen=True):
     @property
     def limit(self) -> int:
         """The size that the database should not exceed."""
-        return min(self.quota, self.disk_limit)
+        return min(self.quota, self.disk_limit, self.memory_limit)
 
     @property
     def is_limited_by_disk(self) -> bool:
@@ -62,8 +70,8 @@ class Room(msgspec.Struct, frozen=True):
 
     @property
     def needs_clean_up(self) -> bool:
-        """Whether the data is close to the disk's limit. etcd itself enforces the quota."""
-        return self.is_limited_by_disk and self.in_use >= _CLEAN_UP_AT * self.disk_limit
+        """Whether the data is close to its limit. A quota of 0 is unknown, and sets none."""
+        return self.quota > 0 and self.in_use >= _CLEAN_UP_AT * self.limit
 
     @property
     def needs_warning(self) -> bool:
@@ -79,28 +87,47 @@ class Room(msgspec.Struct, frozen=True):
         """Return whether writes of `rate` bytes per second need the space of the copy too."""
         return 0 < self.free - self.in_use < _BURST * rate
 
+    def is_tight(self, rate: float) -> bool:
+        """Return whether a burst, or `rate` bytes per second, can soon use up the headroom."""
+        return self.headroom < max(_BURST * rate, WAL_KEPT)
+
     def is_threatened_by_growth(self, baseline: int) -> bool:
         """Return whether the data has grown so much from `baseline` that history should go.
 
-        `baseline` is the bytes that were in use when the clean-up became necessary. If they fit in
-        the limit, the data is outgrowing the disk, and is stopped before it reaches the limit.
+        `baseline` is the bytes that were in use when the clean-up became necessary, or at the last
+        clean-up. If they fit on the disk, the data is stopped before it reaches the limit.
         Otherwise other files have taken the space, perhaps only briefly. A compaction gives none
         of it back, so it waits until the data has used a third of the space that was left.
         """
-        fitted = baseline <= self.disk_limit
-        allowed = (1 - _CLEAN_UP_AT) * self.disk_limit / 2 if fitted else self.headroom / 2
-        return self.needs_clean_up and self.in_use - baseline >= max(allowed, _LEAST_GROWTH)
+        allowed = self.headroom / 2
+        if baseline <= self.disk_limit:
+            allowed = min(allowed, _STEP * self.limit)
+        least = min(_LEAST_GROWTH, self.quota // 100)
+        return self.needs_clean_up and self.in_use - baseline >= max(allowed, least)
 
     def choose_history_to_keep(self, baseline: int, history: int) -> int | None:
         """Return how much of the newest history a clean-up leaves, or None if too little would go.
 
-        If other files have taken the space, only enough goes to make room for further writes.
-        `baseline` is as for `is_threatened_by_growth`.
+        However large the current values are, some history stays for watchers that lag behind. If
+        the limit has fallen below the data, perhaps only briefly, only enough goes to make room
+        for further writes. `baseline` is as for `is_threatened_by_growth`.
         """
-        keep = min((self.free + self.staged) // 4, self.free // 2)
-        if baseline > self.disk_limit:
+        capacity = min(self.quota, self.memory_limit)
+        live = self.in_use - history
+        keep = max(int(_KEPT * capacity) - live, (capacity - live) // 4, capacity // 32)
+        if self.is_limited_by_disk:
+            keep = min(keep, (self.free + self.staged) // 4, self.free // 2)
+        if baseline > self.limit:
             keep = max(keep, history - _DISCARD_FACTOR * (self.in_use - baseline))
-        return keep if history - keep >= WAL_FILE else None
+        return keep if history - keep >= min(WAL_FILE, capacity // 32) else None
+
+    def is_running_out(self, due_from: int) -> bool:
+        """Return whether writes will stop unless history goes that is not archived.
+
+        `due_from` is the bytes that were in use when that history was due to go. The archive may
+        use half of the headroom of that time, or the last quarter of the memory.
+        """
+        return self.in_use - due_from >= min(self.headroom, self.memory_limit // 4)
 
     def needs_raft_snapshot(self, *, member_behind: bool = False) -> bool:
         """Return whether the WAL takes too much of the disk to wait for etcd's next raft snapshot.

@@ -14,8 +14,8 @@ from commands.framework import registry
 from commands.framework.host import Host
 from commands.framework.result import CommandResult
 from etcd.admin.formatting import format_size, format_table, wrap
-from etcd.datadir import space
 from etcd.server import config as etcd_config
+from etcd.server import host as machine_host
 from etcd.usage import forecast, scan, trend
 from values import durations
 from values.invalid import InvalidValueError
@@ -106,7 +106,7 @@ class _Database(msgspec.Struct, frozen=True):
 
         Return None if neither forecast reaches the limit within a year.
         """
-        reached = self.is_full or (self.room.is_limited_by_disk and self.in_use >= self.room.limit)
+        reached = self.is_full or self.room.limit <= self.in_use < self.room.quota
         times = (0 if reached else None, self.by_sample().seconds, self.by_trend())
         return min((int(t) for t in times if t is not None and t < _FAR_FUTURE), default=None)
 
@@ -140,7 +140,7 @@ def run(
     groups = groups[: request.top]
     status = _local_status(connect)
     growth = trend.estimate(status.cluster_id, time.time()) if status else None
-    room = space.measure(data_dir, etcd_config.quota())
+    room = machine_host.measure_room(data_dir)
     limits = forecast.SizeLimits(room.limit, *etcd_config.auto_compaction())
     database = _Database(found, total, limits, status, growth, room)
 
@@ -231,6 +231,8 @@ def _describe_database(database: _Database) -> Iterator[str]:
             f"one copy. It has {format_size(room.free)} free, and the write-ahead log takes "
             f"{format_size(room.wal)}."
         )
+    if room.limit == room.memory_limit:
+        yield f"The machine's memory limits the database to {format_size(room.limit)}."
     if database.status is None or not database.status.leader:
         yield "This unit's member is stopped or has no leader, so its data may be out of date."
     if not found.exact:
@@ -241,14 +243,19 @@ def _describe_forecast(database: _Database) -> Iterator[str]:
     if database.is_full:
         yield "The quota has been reached, and etcd rejects writes (NOSPACE)."
         return
-    if database.room.is_limited_by_disk and database.in_use >= database.room.limit:
+    room = database.room
+    if room.is_limited_by_disk and database.in_use >= room.disk_limit:
         yield "The disk's limit has been reached. etcd stops when the disk is full."
         return
-    limit = "the disk's limit" if database.room.is_limited_by_disk else "the quota"
+    if database.in_use >= room.memory_limit:
+        yield "The memory's limit has been reached. Compactions may stall writes."
+        return
+    names = {room.memory_limit: "the memory's limit", room.disk_limit: "the disk's limit"}
+    limit = "the quota" if room.limit == room.quota else names[room.limit]
     sample = format_duration(max(database.found.seconds, 1))
     expected = database.by_sample()
     if database.total.writes:
-        cause = ", unless history is compacted" if expected.by_history else ""
+        cause = ", unless history is compacted, as it is by default" if expected.by_history else ""
         when = _describe_time(expected.seconds, cause)
         yield f"At the write rate of the last {sample}, {limit} {when}."
     elif database.found.seconds:

@@ -54,11 +54,17 @@ class DefragResult(msgspec.Struct, frozen=True):
         return max(self.before - self.after, 0)
 
 
-def compact(client: Client, revision: int = 0, physical: bool = True) -> int:
+def compact(
+    client: Client,
+    revision: int = 0,
+    physical: bool = True,
+    check: Callable[[int], None] = lambda _: None,
+) -> int:
     """Discard the history before a revision, and return that revision.
 
     Revision 0 means the latest, which keeps only the current version of each key. With `physical`,
-    wait until the history has been deleted from the database.
+    wait until the history has been deleted from the database. `check` is called with the revision
+    first, and may raise an error to prevent the compaction.
 
     Raises:
         membership.OperatorError: the revision is in the future, or is already compacted.
@@ -71,6 +77,7 @@ def compact(client: Client, revision: int = 0, physical: bool = True) -> int:
             "than that"
         )
     chosen = revision or newest
+    check(chosen)
     try:
         client.compact(chosen, physical)
     except errors.CompactedError as error:

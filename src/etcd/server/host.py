@@ -5,7 +5,10 @@ from __future__ import annotations
 import contextlib
 import pathlib
 
+from msgspec import structs
+
 from cluster.analysis.memory import Memory
+from cluster.maintenance.room import Room
 from etcd.datadir import inspection, space
 from etcd.datadir.root import DataRoot
 from etcd.server import config, service
@@ -44,6 +47,16 @@ def describe_low_space(unit: str) -> str:
 def data_root() -> pathlib.Path:
     """Return the folder in which etcd has its data, or will have it."""
     return service.configured_data_root() or service.DATA_ROOT
+
+
+def measure_room(data_dir: pathlib.Path, in_use: int = 0) -> Room:
+    """Return the room of this machine's member. The arguments are those of `space.measure`."""
+    room = space.measure(data_dir, config.quota(), in_use)
+    memory = measure_memory()
+    if not memory.total:
+        return room
+    heap = systemd.anonymous_memory(service.UNIT)
+    return structs.replace(room, memory_limit=memory.largest_database(heap))
 
 
 def measure_memory() -> Memory:

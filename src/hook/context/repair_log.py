@@ -80,6 +80,9 @@ def _nospace_repairs(unit: str) -> Iterator[Repair]:
     """Yield the repairs of the keeper, which cannot write to the log itself."""
     report = maintenance_store.REPORT.read()
     if at := report.compacted_at:
-        yield Repair(int(at), "nospace", "compacted old revisions", "a disk was filling up")
+        yield Repair(int(at), "nospace", "compacted old revisions", "the database needed room")
+    if at := report.unarchived_at:
+        cause = "writes could not wait for the archive, which may have a gap. Check the backups"
+        yield Repair(int(at), "history", "discarded history that was not archived", cause)
     for at in report.recoveries:
         yield Repair(int(at), "nospace", f"freed space on {unit}", "NOSPACE blocked writes")

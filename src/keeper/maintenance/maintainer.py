@@ -31,10 +31,8 @@ from cluster.maintenance.model import (
 )
 from etcd.admin import compact_defrag, defrag_request, lease_locks
 from etcd.client.api import Client
-from etcd.datadir import space
 from etcd.datadir.root import DataRoot
-from etcd.server import config as etcd_config
-from etcd.server import hiding, service
+from etcd.server import hiding, host, service
 from keeper.maintenance import excess_history, hidden_defrag, store, survey
 from keeper.maintenance.contents import ContentsScanner
 from machine import untrusted
@@ -184,31 +182,39 @@ class Maintainer:
         instructions: store.Instructions,
         here: EndpointStatus,
     ) -> float:
-        """Compact the history that a disk has no room for. Return the seconds to the next poll."""
+        """Compact the history that has no room. Return the seconds until the next poll."""
         options = instructions.options
         data_dir = DataRoot(config.data_root).etcd_dir
         if here.errors or not policy.may_free_space(options, instructions.hold):
             self._in_burst = False
             return _INTERVAL
-        room = space.measure(data_dir, etcd_config.quota(), here.db_in_use)
-        wanted = self._excess.find(room, data_dir)
+        room = host.measure_room(data_dir, here.db_in_use)
+
+        def expired() -> int:
+            return retention.expired_revision(options, client.revision(), self._timeline)
+
+        own = self._excess.find(client, room, data_dir, expired)
         archived = survey.archived_revision(config, here.cluster_id, self._paths.status)
-        if wanted and archived is not None:
-            excess_history.request_compaction(client, wanted)
-        if archived:
-            wanted = excess_history.read_request(client)
+        wanted = max(own, excess_history.read_request(client)) if archived else own
         if wanted:
-            expired = retention.expired_revision(options, client.revision(), self._timeline)
-            revision = History(expired=expired, archived=archived).limit(wanted)
-            is_new = revision > 1 and client.has_revision(revision - 1)
-            if is_new and self._compact(client, revision, "before a member's disk is full"):
+            history = History(expired=expired(), archived=archived)
+            revision = history.limit(wanted)
+            if self._excess.is_overdue(room):
+                revision = max(revision, min(own, history.expired))
+            step = Compact(revision, unarchived=history.lacks(revision))
+            is_new = excess_history.is_kept(client, revision)
+            if is_new and self._compact(client, step, "before a member runs out of room"):
                 self._save(compacted_at=time.time())
+            elif own and history.lacks(own):
+                excess_history.request_compaction(client, own)
         (then, before) = self._measured or (0.0, room.in_use)
         now = time.monotonic()
         self._measured = now, room.in_use
-        self._in_burst = room.is_needed_for_writes((room.in_use - before) / (now - then))
+        rate = (room.in_use - before) / (now - then)
+        self._in_burst = room.is_needed_for_writes(rate)
         changing = abs(room.in_use - before) > _JITTER
-        return _ACTIVE_INTERVAL if changing and room.is_limited_by_disk else _INTERVAL
+        soon = room.is_tight(abs(rate)) or (changing and room.is_limited_by_disk)
+        return _ACTIVE_INTERVAL if soon else _INTERVAL
 
     def _poll(
         self,
@@ -237,9 +243,9 @@ class Maintainer:
             case Defragment():
                 self._defragment_if_still_due(client, config, now)
                 return _ACTIVE_INTERVAL
-            case Compact(revision=revision):
+            case Compact() as step:
                 self._publish(decision, full=True, in_use=now.own.in_use)
-                self._compact(client, revision, "during a NOSPACE alarm")
+                self._compact(client, step, "during a NOSPACE alarm")
             case DisarmNoSpace():
                 for alarm in client.alarms():
                     if alarm.kind == "NOSPACE":
@@ -368,15 +374,21 @@ class Maintainer:
 
     # Acting
 
-    def _compact(self, client: Client, revision: int, when: str) -> bool:
+    def _compact(self, client: Client, step: Compact, when: str) -> bool:
         """Compact, and return whether this call did it. `when` completes the log message."""
         self._compacted_at = time.monotonic()
         # CompactedError means that another unit's keeper has already done this compaction.
         with contextlib.suppress(errors.CompactedError):
-            client.compact(revision, physical=True)
+            client.compact(step.revision, physical=True)
             log.warning(
-                "Compacted the history before revision %d, to free space %s", revision, when
+                "Compacted the history before revision %d, to free space %s",
+                step.revision,
+                when,
             )
+            if step.unarchived:
+                log.warning("That history was not archived yet, so the archive may have a gap")
+                self._save(unarchived_at=time.time())
+                self._trigger_hook()
             return True
         return False
 

@@ -19,7 +19,7 @@ from cluster.model.view import Alarm
 from etcd.admin import compact_defrag, lease_locks, membership
 from etcd.server import hiding, temporary
 from hook.backups.sources import RestoreSources
-from keeper.maintenance import store
+from keeper.maintenance import store, survey
 from keeper.maintenance.maintainer import Maintainer, MaintenancePaths
 from machine import processes
 from support import keeper_config, waiting
@@ -336,7 +336,6 @@ def test_nospace_recovery_stops_when_database_fills_repeatedly(start, monkeypatc
 
 @pytest.mark.slow
 def test_compaction_waits_for_the_archive(tmp_path, authority, local, monkeypatch):
-    monkeypatch.setattr(policy, "ARCHIVE_WAIT", 0.0)
     monkeypatch.setattr(policy, "COMPACTION_GAP", 0.0)
     cluster = parts.cluster
     monkeypatch.setattr(parts, "cluster", lambda *a, **k: cluster(*a, quota_bytes=QUOTA, **k))
@@ -346,16 +345,30 @@ def test_compaction_waits_for_the_archive(tmp_path, authority, local, monkeypatc
         site.online.put("first", "1")
         base = site.back_up()
         last = fill(site.online)
-        poll_until([keeper], lambda: keeper.maintainer.report.state is MaintenanceState.UNARCHIVED)
+        poll_until([keeper], lambda: keeper.maintainer.report.state is MaintenanceState.COMPACTING)
+        for _ in range(3):
+            keeper.maintainer.poll()
         assert site.online.has_revision(base.revision)
         site.start_archiver(base)
         poll_until([keeper], lambda: not site.online.alarms())
         assert not site.online.has_revision(base.revision)
         assert site.wait_for(lambda status: status.stored >= last).gap == ""
+        assert not keeper.maintainer.report.unarchived_at
         _, description, _ = RestoreSources(site.backups).select_point_in_time(
             base.revision + 3, ""
         )
         assert str(base.revision + 3) in description
+
+
+@pytest.mark.slow
+def test_nospace_recovery_does_not_wait_for_a_failed_archive(start, monkeypatch):
+    monkeypatch.setattr(policy, "ARCHIVE_WAIT", 1.0)
+    monkeypatch.setattr(survey, "archived_revision", lambda *_: 0)
+    site = start()
+    last = fill(site.online)
+    site.until_writable()
+    assert site.online.has_revision(last - 4)
+    assert site.keepers[0].maintainer.report.unarchived_at
 
 
 @pytest.mark.slow

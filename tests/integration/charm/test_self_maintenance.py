@@ -83,7 +83,10 @@ def test_members_are_defragmented_one_at_a_time(cluster, online):
 
 def test_full_database_is_compacted(cluster, online):
     online.put("kept", "yes")
+    cluster.juju.config(cluster.app, {"recover-nospace": False})
+    cluster.wait_healthy(UNITS)
     fill(online, lambda _: "/history")
+    cluster.juju.config(cluster.app, {"recover-nospace": True})
     await_writes(online)
     assert online.get("kept").value == b"yes"
     assert online.get("/history").value == VALUE

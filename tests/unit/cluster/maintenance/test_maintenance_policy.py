@@ -143,12 +143,11 @@ def test_compaction_respects_retention_and_archive_position(history, revision):
     assert recover(FULL, history=history, options=RETENTION).step == Compact(revision)
 
 
-def test_unarchived_history_is_kept():
-    history = History(50, 80, archived=50)
-    assert recover(FULL, history=history) == Decision(MaintenanceState.COMPACTING)
-    assert recover(FULL, history=history, past=PastMaintenance(full_for=LATE)) == Decision(
-        MaintenanceState.UNARCHIVED
-    )
+def test_unarchived_history_goes_only_after_the_wait_for_the_archive():
+    seen = {"history": History(50, 80, archived=50), "options": RETENTION}
+    assert recover(FULL, **seen) == Decision(MaintenanceState.COMPACTING)
+    late = PastMaintenance(full_for=LATE)
+    assert recover(FULL, **seen, past=late).step == Compact(80, unarchived=True)
 
 
 def test_defrag_proceeds_without_the_archive():

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.analysis.memory import Memory
 from cluster.maintenance import policy
 from cluster.maintenance.room import Pace, Room, choose_pace
 
@@ -19,7 +20,7 @@ def room(size: int, **sizes: int) -> Room:
 def test_large_disk_leaves_the_limit_to_the_quota():
     full = room(8000, free=20_000, wal_pinned=640)
     assert full.limit == full.quota
-    assert not (full.needs_clean_up or full.needs_warning or full.needs_raft_snapshot())
+    assert not (full.needs_warning or full.needs_raft_snapshot())
 
 
 def test_new_member_on_a_small_volume_needs_nothing():
@@ -62,6 +63,56 @@ def test_other_files_cost_only_the_history_that_new_writes_need():
     assert filling.is_threatened_by_growth(2000 * MIB)
     assert filling.choose_history_to_keep(2000 * MIB, 1900 * MIB) == (1900 - 280) * MIB
     assert filling.choose_history_to_keep(2000 * MIB, 100 * MIB) is None
+
+
+@pytest.mark.parametrize("limit", [{"quota": 64}, {"quota": 8192}, {"memory_limit": 850}])
+@pytest.mark.parametrize("live_share", [0, 0.3, 0.6, 0.75])
+def test_endless_history_stays_below_the_limit(limit, live_share):
+    (capacity,) = limit.values()
+    live = in_use = baseline = live_share * capacity
+    sizes, kept = [], []
+    for _ in range(1000):
+        in_use += capacity / 200
+        now = room(in_use, **limit)
+        baseline = min(baseline, now.in_use) if now.needs_clean_up else now.in_use
+        if now.is_threatened_by_growth(baseline):
+            if keep := now.choose_history_to_keep(baseline, now.in_use - live * MIB):
+                kept.append(keep / MIB)
+                in_use = live + keep / MIB
+            baseline = now.in_use
+        sizes.append(now.size / MIB)
+    assert max(sizes) < 0.9 * capacity, "EtcdDatabaseNearQuota must not fire"
+    assert live + min(kept) > 0.59 * capacity
+
+
+def test_database_that_starts_nearly_full_is_cleaned_up_before_the_quota():
+    assert room(8100).is_threatened_by_growth(8000 * MIB)
+
+
+def test_unknown_quota_threatens_no_history():
+    assert not room(500, quota=0).is_threatened_by_growth(0)
+
+
+def test_short_lack_of_memory_costs_only_the_history_that_new_writes_need():
+    squeezed = room(2100, memory_limit=500)
+    assert squeezed.choose_history_to_keep(2000 * MIB, 2000 * MIB) == 1600 * MIB
+
+
+@pytest.mark.parametrize(
+    ("sizes", "waits", "goes"), [({"quota": 1000}, 870, 880), ({"memory_limit": 1000}, 990, 1000)]
+)
+def test_unarchived_history_waits_until_writes_would_stop(sizes, waits, goes):
+    assert not room(waits, **sizes).is_running_out(750 * MIB)
+    assert room(goes, **sizes).is_running_out(750 * MIB)
+
+
+@pytest.mark.parametrize("total", [512, 2048, 4096, 16_384])
+def test_largest_database_leaves_memory_for_the_heap(total):
+    machine = Memory(total * MIB)
+    assert not Memory(machine.total, machine.largest_database(0) - 1).is_short
+    large_heap = machine.total // 3
+    assert 0 < machine.largest_database(large_heap) < machine.largest_database(0)
+    assert machine.largest_database(machine.total) > 0
 
 
 def test_only_a_burst_needs_the_space_of_the_copy():

@@ -1,0 +1,87 @@
+"""A client that never compacts keeps writing, whether the archive's remote works or not."""
+
+from __future__ import annotations
+
+import os
+import time
+from typing import TYPE_CHECKING
+
+import archives
+import bucket
+import pytest
+from cluster_under_test import Cluster, eventually
+from stored_backups import STORE
+
+from etcd.client.api import Client
+from tls import pem_files
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+UNITS = 3
+QUOTA = 64 << 20
+VALUE_SIZE = 20_000
+RATE = 1 << 20  # bytes per second
+
+
+@pytest.fixture(scope="module")
+def cluster(juju, etcd_charm) -> Cluster:
+    _, address = bucket.serve(juju)
+    config = {"quota-backend-bytes": QUOTA, "archive": True}
+    juju.deploy(etcd_charm, "etcd", num_units=UNITS, config=config)
+    bucket.use(juju, address)
+    cluster = Cluster(juju).wait_healthy(UNITS)
+    eventually(lambda: archives.writers(cluster), timeout=240, every=3)
+    return cluster
+
+
+@pytest.fixture(scope="module")
+def online(cluster, tmp_path_factory) -> Iterator[Client]:
+    folder = next(cluster.credentials(tmp_path_factory.mktemp("client")).rglob("ca.crt")).parent
+    tls = pem_files.TLSFiles(folder / "ca.crt", folder / "client.crt", folder / "client.key")
+    with Client(cluster.endpoints(), tls, timeout=60) as client:
+        yield client
+
+
+@pytest.fixture(autouse=True)
+def keeper_logs(cluster) -> Iterator[None]:
+    """Print the keepers' logs, which pytest shows if the test fails."""
+    yield
+    for unit, log in cluster.everywhere("journalctl -u etcd-keeper -n 25 --no-pager").items():
+        print(unit, log, sep="\n")
+
+
+def write(online: Client, total: float) -> None:
+    """Overwrite a few keys with `total` bytes. A request that fails raises an error."""
+    began = time.monotonic()
+    for number in range(int(total / VALUE_SIZE)):
+        online.put(f"/service/{number % 5}", os.urandom(VALUE_SIZE))
+        time.sleep(max(began + number * VALUE_SIZE / RATE - time.monotonic(), 0))
+    print("database sizes:", [probe.status.db_size for probe in online.statuses()])
+    assert not online.alarms()
+
+
+def test_archived_history_makes_room(cluster, online):
+    first = online.put("/first", "1")
+    write(online, 1.2 * QUOTA)
+    assert not online.has_revision(first)
+    assert "no gap" in cluster.run("list-backups").results["recoverable"]
+    assert "not archived" not in cluster.run("health").results.get("repairs", "")
+    cluster.run("compact")
+
+
+def test_failing_remote_stops_no_write(cluster, online):
+    cluster.shell(STORE, "systemctl stop s3")
+    first = online.put("/unarchived", "1")
+    online.put("/unarchived", "2")
+    assert "Nothing was compacted" in cluster.refusal("compact")
+    write(online, 0.5 * QUOTA)
+    assert online.has_revision(first)
+    write(online, 0.7 * QUOTA)
+    assert not online.has_revision(first)
+    unit = cluster.leader()
+    eventually(
+        lambda: "not archived" in cluster.shell(unit, "etcd-admin health", ok=False), every=5
+    )
+    print({name: each.workload_status.message for name, each in cluster.units().items()})
+    print(cluster.shell(unit, "etcd-admin health; etcd-admin usage --sample 0", ok=False))
