@@ -77,7 +77,7 @@ from unit.formats.stored_samples import (
     samples,
 )
 
-COMMITS = sorted(path.name for path in SAMPLES.iterdir())
+COMMITS = sorted(path.parent.name for path in SAMPLES.glob("*/databag-cluster-app.json"))
 KEY = b"-----BEGIN PRIVATE KEY-----\nPLACEHOLDER\n-----END PRIVATE KEY-----\n"
 NAMES = ("etcd-0-1a2b3c4d", ["192.0.2.1", "localhost"])
 

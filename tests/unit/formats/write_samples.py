@@ -28,6 +28,7 @@ import added_in_6c38938e
 import added_in_6d034506
 import added_in_68350faf
 import added_in_d2d8de25
+import added_in_f747e0ea
 import ops
 import yaml
 from ops import testing
@@ -544,6 +545,7 @@ WRITERS = {
     "6c38938e": write_6c38938e,
     "6d034506": write_6d034506,
     "68350faf": write_68350faf,
+    "f747e0ea": added_in_f747e0ea.save_files,
 }
 
 if __name__ == "__main__":
