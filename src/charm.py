@@ -168,6 +168,8 @@ class EtcdCharm(ops.CharmBase):
                 # An error here must not block the installation. The reconcile below reports it.
                 with contextlib.suppress(PeerError):
                     self.peers.ensure_authorities()  # Other units need the CAs in their next hook.
+            if isinstance(event, ops.UpgradeCharmEvent):
+                self._migrate()
             install.ensure(self, self.peers, event, fresh)
             if isinstance(event, ops.StorageDetachingEvent) and not self.peers.dying:
                 failures.stop_for_detached_storage(self.unit.name, event.storage.full_id)
@@ -177,6 +179,13 @@ class EtcdCharm(ops.CharmBase):
             self._status = unit_status.from_error(error)
             failures.schedule_retry(self, self.peers, event, error)
         self._status = failures.report_install_error(self._status)
+
+    def _migrate(self) -> None:
+        from hook.lifecycle import migration
+
+        migration.run(
+            self.certificates.has_signed, lambda: self.build_node().settings.certificate_key_type
+        )
 
     def _uninstall(self) -> None:
         message = install.uninstall(self._identity())

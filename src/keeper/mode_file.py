@@ -9,10 +9,8 @@ import msgspec
 from msgspec import structs
 
 from backup import keeper_files
-from backup.standby import credentials
-from cluster.model.mode import Mode, Operation, Stage
+from cluster.model.mode import Mode, Operation
 from cluster.model.role_record import RoleRecord
-from keeper.maintenance import store
 from machine import codec, state_file
 from machine.state_file import StateFile
 
@@ -30,8 +28,8 @@ class Content(msgspec.Struct, frozen=True):
 class _Stored(msgspec.Struct, frozen=True):
     """`Content` as it is stored. The field names are storage keys.
 
-    The keeper of 1.0 ignores the whole file if `mode` has an operation that it does not know. So
-    the operations are stored separately, as plain text.
+    The operations are stored separately, as plain text, so that an operation which a keeper does
+    not know leaves the rest of the file readable.
     """
 
     mode: Mode
@@ -45,7 +43,7 @@ FILE = StateFile(
     state_file.CONFIG_DIR / "mode.json",
     state_file.json_text(_parse, _CODEC.to_json),
     about="The mode as of the last hook, for the keeper and `etcd-admin`.",
-    if_lost="The mode is derived from `standby.json`, `keeper.json` and `maintenance.json`.",
+    if_lost="The mode is that of an ordinary cluster until the next hook writes the file.",
     default=None,
     folder_mode=0o755,
 )
@@ -59,14 +57,7 @@ def write(mode: Mode, record: RoleRecord) -> None:
 
 
 def read(config: pathlib.Path = keeper_files.CONFIG.path) -> Content:
-    """Read the file next to `config`. Until a refreshed charm has written it, use older files."""
-    if stored := FILE.beside(config).read():
-        known = tuple(o for o in Operation if o.value in stored.operations or stored.mode.has(o))
-        return Content(structs.replace(stored.mode, operations=known), stored.record)
-    standby = credentials.FILE.beside(config).exists()
-    stage = Stage.STANDBY if standby else Stage.OWN_CLUSTER
-    settings = keeper_files.CONFIG.at(config).read()
-    if settings and settings.takeover:
-        stage = Stage.TAKEOVER
-    found = store.INSTRUCTIONS.beside(config).read()
-    return Content(Mode(stage, paused=bool(found and found.paused)), RoleRecord())
+    """Read the file next to `config`."""
+    stored = FILE.beside(config).read() or _Stored(Mode(), RoleRecord())
+    known = tuple(o for o in Operation if o.value in stored.operations or stored.mode.has(o))
+    return Content(structs.replace(stored.mode, operations=known), stored.record)

@@ -51,10 +51,9 @@ class Facts(msgspec.Struct, frozen=True):
         signer: the SHA-256 of the trusted CA at the top of its chain.
         ca_fingerprint: the SHA-256 of the set of CAs in the bundle.
         uris: the URI SANs, in order.
-        serial: the hexadecimal serial number; "" if an earlier charm revision cached these facts.
+        serial: the hexadecimal serial number.
         chain_not_before: the start of validity of whichever CA in the chain expires first.
-        chain_not_after: the earliest expiry of any CA in the chain; 0 if an earlier charm revision
-            cached these facts.
+        chain_not_after: the earliest expiry of any CA in the chain.
     """
 
     common_name: str
@@ -65,15 +64,15 @@ class Facts(msgspec.Struct, frozen=True):
     fingerprint: str
     signer: str
     ca_fingerprint: str
-    uris: tuple[str, ...] = ()
-    serial: str = ""
-    chain_not_before: float = 0.0
-    chain_not_after: float = 0.0
+    uris: tuple[str, ...]
+    serial: str
+    chain_not_before: float
+    chain_not_after: float
 
     @property
     def usable_until(self) -> float:
         """The time at which the certificate or any CA in its chain expires."""
-        return min(self.not_after, self.chain_not_after or self.not_after)
+        return min(self.not_after, self.chain_not_after)
 
     def days_left(self, now: float) -> float:
         """Return the days from `now` until expiry; negative if the certificate has expired."""

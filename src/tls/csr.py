@@ -12,7 +12,7 @@ from tls.ca import KeyType
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Callable, Iterable
+    from collections.abc import Iterable
 
 RSA_BITS = 2048
 """The RSA key size that the tls-certificates library requests, so every provider accepts it.
@@ -53,7 +53,6 @@ class Requests:
         sans: Iterable[str],
         spent: bytes = b"",
         key_type: KeyType = KeyType.RSA,
-        is_signed: Callable[[SigningRequest], bool] = lambda _: False,
     ) -> SigningRequest:
         """Return the stored request. Create a new request if the names or the key type changed.
 
@@ -63,16 +62,11 @@ class Requests:
             spent: the PEM key of a certificate that is due for renewal. A request with this key is
                 replaced, because a CA signs each request only once.
             key_type: the type of a new key.
-            is_signed: returns whether the CA has signed a request. A signed request from an
-                earlier charm revision is kept until its renewal, whatever its key type. This keeps
-                `juju refresh` from replacing the certificate.
         """
         wanted = [common_name, list(certificate.normalize_sans(sans))]
         names, stored, stored_type = self._read()
-        if stored is not None and names == wanted and stored.key != spent:
-            same_type = (stored_type or KeyType.EC.value) == key_type.value
-            if same_type or (not stored_type and is_signed(stored)):
-                return stored
+        if stored and stored.key != spent and (names, stored_type) == (wanted, key_type.value):
+            return stored
         request = make(common_name, sans, key_type)
         self._file.write(
             {
@@ -85,14 +79,11 @@ class Requests:
         return request
 
     def _read(self) -> tuple[object, SigningRequest | None, str]:
-        """Return the stored names, request and key type.
-
-        The key type is "" in a file from an earlier charm revision, which always used `ec`.
-        """
+        """Return the stored names, request and key type."""
         try:
             raw = self._file.load()
             request = SigningRequest(raw["csr"].encode(), raw["key"].encode())
-            return raw["for"], request, str(raw.get("key_type", ""))
+            return raw["for"], request, raw.get("key_type", KeyType.EC.value)
         except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):
             return None, None, ""
 

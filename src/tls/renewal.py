@@ -18,7 +18,7 @@ EXPIRY_MARGIN = 3600.0
 
 def needs_renewal(facts: certificate.Facts, now: float) -> bool:
     """Return whether signing a certificate again would make it valid for longer, or at all."""
-    if facts.chain_not_after and not facts.chain_not_before <= now <= facts.chain_not_after:
+    if not facts.chain_not_before <= now <= facts.chain_not_after:
         return False  # This machine's clock is outside the CA's validity, so it would not help.
     # A certificate is not valid yet if the clock was ahead when it was issued.
     return facts.not_before > now or is_due(facts, now)

@@ -85,8 +85,7 @@ class Store:
         published = self.read(name)
         if published is None:
             return None
-        cached = self._cached_facts(name, published)
-        if cached is not None and cached.chain_not_after:
+        if cached := self._cached_facts(name, published):
             return cached
         try:
             return certificate.parse(published[0], published[2])
@@ -115,7 +114,7 @@ class Store:
         """
         path = self.path(name)
         given = (cert, key, ca)
-        if self.read(name) == given and self._is_secure(name) and self._is_cached(name, given):
+        if self.read(name) == given and self._is_secure(name) and self._cached_facts(name, given):
             return False
         facts = certificate.parse(cert, ca)
         self._root.mkdir(mode=0o755, parents=True, exist_ok=True)
@@ -162,14 +161,6 @@ class Store:
         expected = (os.geteuid(), 0o700 if readers is None else 0o750)
         return (details.st_uid, mode) == expected and readers in (None, details.st_gid)
 
-    def _is_cached(self, name: str, published: tuple[bytes, bytes, bytes]) -> bool:
-        """Return whether `facts.json` matches the PEM files and is complete.
-
-        A `facts.json` that an earlier charm revision wrote may lack some fields.
-        """
-        facts = self._cached_facts(name, published)
-        return facts is not None and facts.serial != "" and facts.chain_not_after > 0
-
     @staticmethod
     def _grant_read(directory: pathlib.Path, readers: int) -> None:
         """Let a group read a directory and its files."""
@@ -186,8 +177,6 @@ _FACTS = codec.Codec(
         "chain_not_before": codec.Form(minimum=-1e12),
     },
     otherwise=codec.Form(sanitize=True),  # A CA can put any characters into a name.
-    # Earlier charm revisions stored a `chain_ends` that ignored the CAs above a trusted
-    # intermediate. `chain_not_after` has another JSON key, so that value is never read.
     names={"chain_not_before": "chain_begins", "chain_not_after": "ends_to_root"},
 )
 

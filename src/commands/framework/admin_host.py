@@ -13,7 +13,7 @@ from msgspec import structs
 from backup import create, keeper_files, worker
 from backup.admin.operations import Operations
 from backup.local.catalog import LocalCatalog
-from cluster.model.mode import Mode, Stage
+from cluster.model.mode import Mode
 from commands.framework import progress_bar
 from errors import BackupError
 from etcd.datadir.root import DataRoot
@@ -38,10 +38,7 @@ class AdminHost(msgspec.Struct):
     @property
     def mode(self) -> Mode:
         """See `Host`."""
-        mode = mode_file.read().mode
-        if self.config.takeover and mode.stage is Stage.OWN_CLUSTER:
-            return structs.replace(mode, stage=Stage.BEFORE_TAKEOVER)
-        return mode
+        return mode_file.read().mode
 
     @property
     def application(self) -> str:

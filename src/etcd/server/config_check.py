@@ -25,7 +25,7 @@ from msgspec import structs
 
 import errors
 from etcd.server import config as etcd_config
-from etcd.server import exit_reason, listeners, service, temporary
+from etcd.server import exit_reason, service, temporary
 from etcd.server.bind_check import NO_ADDRESS
 from etcd.server.config import InitialClusterState
 from etcd.server.exit_reason import FailureKind
@@ -87,7 +87,7 @@ def _bind_problem(urls: Iterable[str]) -> str:
     URLs that the running etcd already listens on are skipped.
     """
     addresses: list[str] = []
-    for url in sorted(set(urls) - listeners.urls()):
+    for url in sorted(set(urls) - etcd_config.listening_urls()):
         parts = urllib.parse.urlsplit(url)
         addresses += [parts.hostname or "", str(parts.port)]
     if not addresses:

@@ -517,8 +517,7 @@ class Keyring:
         due = served and facts and renewal.is_due(facts, time.time())
         spent = served[1] if due and served and not spent else spent
         requests = csr.Requests(csr.FILE.beside(self._disk.path("server")).path)
-        is_signed = self._relation.has_signed
-        return requests.ensure(self._common_name, sans, spent, self._key_type, is_signed)
+        return requests.ensure(self._common_name, sans, spent, self._key_type)
 
     def _pending_status(self, response: certificates.Response, ours: CA) -> CertificateStatus:
         """Return the status for an external CA that has not provided a usable certificate.

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from cluster.model.view import Service
 from etcd.release import install
-from etcd.server import bind_check, known_settings, listeners, service
+from etcd.server import bind_check, known_settings, service
 from etcd.server import config as etcd_config
 from etcd.server.config import InitialClusterState
 from hook.context import config_validation
@@ -111,7 +111,7 @@ class EtcdConfigurator:
         if port is None or port in (wanted.peer_port, wanted.port, wanted.metrics_port):
             return (new,)
         old = etcd_config.url(host, port)
-        running = service.state() is Service.RUNNING and old in listeners.urls()
+        running = service.state() is Service.RUNNING and old in etcd_config.listening_urls()
         return (new, old) if running or not bind_check.bind_error(host, port) else (new,)
 
     def _build(

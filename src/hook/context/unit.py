@@ -26,7 +26,6 @@ from cluster.modes import table
 from etcd.admin.checked_client import CheckedClient, LocalMember
 from etcd.datadir import inspection
 from etcd.server import config as etcd_config
-from etcd.server import listeners
 from hook.context.local_state import LocalState
 from machine import juju_exec, procfs
 from relations.peer import external_cas
@@ -207,7 +206,7 @@ class Node(msgspec.Struct, frozen=True, dict=True):
     @property
     def port(self) -> int:
         """The client port that etcd is using, which may differ from the configured one."""
-        return listeners.client_port() or self.settings.port
+        return etcd_config.client_port() or self.settings.port
 
     @property
     def local_url(self) -> str:
@@ -300,7 +299,7 @@ class Node(msgspec.Struct, frozen=True, dict=True):
         found: dict[str, tuple[float, float]] = {}
         for name, facts in self.certificate_facts():
             found[name] = facts.not_before, facts.not_after
-            if facts.chain_not_after and name in _REPORT_CA_OF:
+            if name in _REPORT_CA_OF:
                 found[f"{name}-authority"] = facts.chain_not_before, facts.chain_not_after
         return found
 

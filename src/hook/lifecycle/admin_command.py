@@ -98,8 +98,6 @@ class AdminConfig(msgspec.Struct, frozen=True):
         progress: the progress of a restore or a recovery.
         published: the endpoints that clients are given.
         identity: how to recognize the cluster, while `endpoints` includes old members.
-        takeover: a takeover is pending or running. Only release 0.4.0, which has no mode file,
-            sets this.
     """
 
     endpoints: tuple[str, ...]
@@ -109,7 +107,6 @@ class AdminConfig(msgspec.Struct, frozen=True):
     progress: RestoreProgress = RestoreProgress()
     published: Endpoints = msgspec.field(default_factory=Endpoints)
     identity: Identity | None = None
-    takeover: bool = False
 
     @classmethod
     def from_node(cls, node: Node, members: tuple[Member, ...] | None = None) -> AdminConfig:

@@ -17,7 +17,7 @@ from backup import keeper_files
 from cluster.model import versions
 from etcd.release import install, staging
 from etcd.server import service
-from hook.lifecycle import machine_owner, old_hiding, removal
+from hook.lifecycle import machine_owner, removal
 from keeper import systemd_unit
 from machine import apt, files, juju_exec, libraries, state_file, systemd
 from machine.state_file import StateFile
@@ -184,7 +184,6 @@ def uninstall(me: machine_owner.MachineOwner) -> str:
 def _install_services(charm: ops.CharmBase) -> None:
     _install_watchers(charm)
     systemd_unit.install(charm.charm_dir)
-    old_hiding.remove()
 
 
 def _install_watchers(charm: ops.CharmBase) -> None:

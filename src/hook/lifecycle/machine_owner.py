@@ -99,7 +99,7 @@ FORMER_OWNER_FILE = StateFile(
 def claim(me: MachineOwner, began: Callable[[], bool]) -> bool:
     """Record this unit as the owner. Return whether etcd has yet to be installed for it.
 
-    `began` returns whether this unit ran here under a charm revision that kept no record.
+    `began` returns whether this unit has run here before. It decides if there is no record.
 
     Raises:
         ForeignEtcdError: another unit owns the machine, or it has an etcd that no unit owns.

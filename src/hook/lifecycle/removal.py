@@ -24,7 +24,7 @@ from backup.standby import credentials
 from etcd.release import install, staging
 from etcd.server import config as etcd_config
 from etcd.server import hiding, service
-from hook.lifecycle import admin_command, machine_owner, old_hiding
+from hook.lifecycle import admin_command, machine_owner
 from keeper import mode_file, systemd_unit
 from keeper.fencing import KNOWN_PEERS_FILE
 from keeper.maintenance import store as maintenance_store
@@ -38,9 +38,9 @@ log = logging.getLogger(__name__)
 
 RETAINED_DIR = pathlib.Path("/var/lib/etcd-removed")
 """Holds the data of removed units. Only root can read it."""
-_RUNNING = (systemd_unit.UNIT, juju_exec.WAKE_PATH_UNIT, old_hiding.PATH_UNIT, service.UNIT)
+_RUNNING = (systemd_unit.UNIT, juju_exec.WAKE_PATH_UNIT, service.UNIT)
 _ENABLED = (*_RUNNING, systemd_unit.ORPHANED_UNIT, systemd_unit.ORPHANED_PATH_UNIT)
-_UNITS = (*_ENABLED, juju_exec.FAILED_UNIT, juju_exec.WAKE_UNIT, old_hiding.UNIT)
+_UNITS = (*_ENABLED, juju_exec.FAILED_UNIT, juju_exec.WAKE_UNIT)
 _WANTS = systemd.SYSTEM_UNITS / "multi-user.target.wants"
 _COMMAND_TIMEOUT = 150.0  # seconds; etcd transfers leadership before it stops
 _INSTALL_TIMEOUT = 600  # seconds to wait for a running installation

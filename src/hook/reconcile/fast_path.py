@@ -22,7 +22,7 @@ from etcd.client.api import Client
 from etcd.datadir.root import DataRoot
 from etcd.release import staging
 from hook.reconcile import observe
-from keeper import reporting
+from keeper import mode_file, reporting
 from keeper.backups import root_access
 from keeper.maintenance import store as maintenance_store
 from machine import codec, files, state_file
@@ -125,6 +125,7 @@ def status_if_unchanged() -> str:
         flags = (keeper_files.AUTH_CHANGED, keeper_files.SNAPSHOTS_CHANGED)
         if any(flag.exists() for flag in flags) or drain.has_requests():
             return ""
+        mode_file.FILE.load()  # If it is missing or damaged, a full reconcile writes it.
         idle = FILE.load()
         report = maintenance_store.REPORT.read()
         repaired = any(at >= idle.at for at in report.recoveries)

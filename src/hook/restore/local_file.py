@@ -37,7 +37,7 @@ def verified_file(
     """
     folder = node.download_dir / "given"
     try:
-        copy = copy_database(node, pathlib.Path(path), folder)
+        copy = _copy_database(node, pathlib.Path(path), folder)
         with snapshot.display_name(f"{copy.name} in {path}" if copy.name else path, copy.path):
             file = snapshot_file.verify(
                 copy,
@@ -54,7 +54,7 @@ def verified_file(
             node.download_dir.rmdir()
 
 
-def copy_database(node: Node, path: pathlib.Path, folder: pathlib.Path) -> snapshot_file.Copy:
+def _copy_database(node: Node, path: pathlib.Path, folder: pathlib.Path) -> snapshot_file.Copy:
     """Copy or unpack the database at `path` into `folder`, if the quota and the disk allow it."""
     try:
         return snapshot_file.copy_database(path, folder, node.settings.quota_bytes, node.unit)

@@ -14,7 +14,7 @@ from msgspec import structs
 import errors
 from backup import keeper_files
 from backup.remote.error_map import RemoteError
-from backup.restore import fetch, snapshot_file
+from backup.restore import fetch
 from cluster.analysis import revision_bump
 from cluster.model import generation
 from cluster.model.generation import (
@@ -32,7 +32,6 @@ from etcd.datadir.stamp import Stamp
 from etcd.offline import in_place, salvage, snapshot
 from hook.lifecycle import installed_releases
 from hook.restore import local_file, sharing, space_checks
-from machine import files
 
 if TYPE_CHECKING:
     from collections.abc import Generator
@@ -140,20 +139,6 @@ def _fetch(
     ):
         # The caller changes the file. Rename it, so that a retry does not take it as verified.
         return kept.replace(directory / "in-use.db")
-    if (
-        isinstance(detail, LocalFile)
-        and detail.unit == node.unit
-        and not local_file.unpacked_path(node, detail).exists()
-        and snapshot_file.is_packed(pathlib.Path(detail.path))
-    ):
-        # Earlier charm revisions kept no copy when they proposed a restore, and applied no log.
-        path = local_file.copy_database(node, pathlib.Path(detail.path), directory).path
-        if files.sha256(path) != detail.sha256:
-            raise errors.BadHashError(
-                f"{detail.path} has changed since it was verified, or the verified copy is gone. "
-                "Run the restore again"
-            )
-        return path
     remote = other = None
     if isinstance(detail, RemoteBackup) and backups:
         remote, other = backups.remotes_for(detail)

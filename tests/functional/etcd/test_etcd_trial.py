@@ -13,8 +13,9 @@ import pytest
 import errors
 from etcd.datadir.root import DataRoot
 from etcd.server import config as etcd_config
-from etcd.server import config_check, listeners, service
+from etcd.server import config_check, service
 from hook.context import config_validation
+from hook.lifecycle import migration
 from support.any_record import replace
 
 
@@ -114,7 +115,8 @@ def test_ports_of_running_etcd_are_accepted_even_if_not_recorded(cluster, tmp_pa
     node = cluster.bootstrap(1).nodes[0]
     assert "another program" in config_check.find_problem(node.config, tmp_path / "trial")
     monkeypatch.setattr(service, "pids", lambda: [node.process.pid])
-    assert listeners.urls() == {node.client_url, node.peer_url}
+    migration.record_listening_urls()
+    assert etcd_config.listening_urls() == {node.client_url, node.peer_url}
     assert config_check.find_problem(node.config, tmp_path / "trial") == ""
     with socket.create_server(("127.0.0.1", 0)) as other:
         taken = etcd_config.url(*other.getsockname())

@@ -27,13 +27,15 @@ if TYPE_CHECKING:
 
 ROOT = pathlib.Path(__file__).parents[3]
 CACHE = ROOT / "build" / "released-charms"
-RELEASED = ("1175b61", "efea249", "d4dee071", "d2d8de25", "6c38938e", "6d034506", "68350faf")
+RELEASED = (
+    "1175b61", "efea249", "d4dee071", "d2d8de25", "6c38938e", "6d034506", "68350faf", "f747e0ea",
+)  # fmt: skip
 """The released commits, oldest first. `juju refresh` from each must need no manual step."""
 _FROM_COMMIT = ("src", "lib", "actions.yaml", "config.yaml", "metadata.yaml")
 _UNIT_IS_CURRENT = (
     "grep -q launch.py /etc/systemd/system/etcd-keeper.service"
     " && systemctl is-active --quiet etcd-keeper"
-    " && test -s /run/etcd/listening && echo current || true"
+    " && find /run/etcd/listening -user etcd | grep -q . && echo current || true"
 )
 
 

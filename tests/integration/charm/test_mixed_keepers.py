@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import released_charms
-from cluster_under_test import ETCDCTL, Cluster, eventually
+from cluster_under_test import ETCDCTL, Cluster
 from large_database import LIVE, PID
 from mixed_revisions import refresh_unit, released_with_current_options
-
-COMPARE = "venv/bin/python -I src/launch.py keeper.hash_check /etc/etcd/keeper.json"
 
 
 def test_old_and_new_keepers_check_and_defragment(juju, etcd_charm, tmp_path):
@@ -24,8 +22,6 @@ def test_old_and_new_keepers_check_and_defragment(juju, etcd_charm, tmp_path):
         cluster.shell(unit, "systemctl restart etcd-keeper")
     cluster.wait_healthy(3)
     assert cluster.everywhere(PID) == members, "the refresh restarted etcd"
-    for unit in (new[0], last):
-        eventually(lambda unit=unit: juju.exec(COMPARE, unit=unit).stdout.startswith("none "))
 
     # The old keeper ignores the request, so its member is defragmented online.
     cluster.run("defrag", wait=600)

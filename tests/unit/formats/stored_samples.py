@@ -10,9 +10,16 @@ import ops
 import pytest
 from ops import testing
 
+from backup import keeper_files
 from backup.catalog import signing
+from backup.standby import credentials
+from cluster.model.mode import Mode
+from hook.lifecycle import admin_command, migration
+from keeper import mode_file
+from keeper.maintenance import store
 from machine.codec import Codec
 from machine.state_file import StateFile
+from support import state_files
 from support.any_record import replace
 
 SAMPLES = pathlib.Path(__file__).parent / "samples"
@@ -74,3 +81,11 @@ def run_hook(state: testing.State, act: Any) -> tuple[Any, testing.State]:
     context = testing.Context(ops.CharmBase, meta=META, app_name="etcd")
     with context(context.on.update_status(), replace(state, leader=True)) as manager:
         return act(manager.charm), manager.run()
+
+
+def migrate_mode(monkeypatch: pytest.MonkeyPatch, folder: pathlib.Path) -> Mode:
+    """Return the mode that `upgrade-charm` derives from the files in `folder`."""
+    sources = keeper_files.CONFIG, credentials.FILE, store.INSTRUCTIONS, admin_command.CONFIG_FILE
+    state_files.redirect(monkeypatch, folder, mode_file.FILE, *sources)
+    migration.write_mode_file()
+    return mode_file.read(folder / "keeper.json").mode

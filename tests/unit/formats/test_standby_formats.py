@@ -19,11 +19,18 @@ from backup.standby.documents import Documents
 from backup.standby.mirror import Mirror, is_needed
 from cluster.model.mode import Stage
 from hook.standby import export, merging, publishing
-from keeper import mode_file
 from relations.peer.relation import Peers
 from support import memory_store
 from support.any_record import replace
-from unit.formats.stored_samples import assert_kept, keys_beside, load, rewrite, run_hook, samples
+from unit.formats.stored_samples import (
+    assert_kept,
+    keys_beside,
+    load,
+    migrate_mode,
+    rewrite,
+    run_hook,
+    samples,
+)
 
 EXPORT = pathlib.Path(__file__).parents[1] / "hook" / "standby_samples" / "export.txt"
 
@@ -49,11 +56,11 @@ def test_standby_without_role_record_keeps_its_primary(path, monkeypatch):
 
 
 @samples("standby-primary.json")
-def test_standby_without_mode_file_keeps_its_role(path, tmp_path):
+def test_standby_without_mode_file_keeps_its_role(path, tmp_path, monkeypatch):
     shutil.copy(path, tmp_path / "standby.json")
     config = load(path.with_name("keeper.json")) | {"takeover": False}
     (tmp_path / "keeper.json").write_text(json.dumps(config))
-    assert mode_file.read(tmp_path / "keeper.json").mode.stage is Stage.STANDBY
+    assert migrate_mode(monkeypatch, tmp_path).stage is Stage.STANDBY
 
 
 @samples("standby")

@@ -71,6 +71,7 @@ from unit.formats.stored_samples import (
     assert_kept,
     keys_beside,
     load,
+    migrate_mode,
     recode,
     rewrite,
     run_hook,
@@ -116,6 +117,7 @@ def test_stored_record_file_round_trips(path):
 def test_stored_admin_config_round_trips(path):
     """The efea249 sample fills every field of a unit, but releases only wrote those in `used`."""
     stored, used = load(path), ("name", "peer_url", "member_id", "zone")
+    stored.pop("takeover", None)  # `upgrade-charm` moves it to the mode file.
     for unit in stored.get("units", ()):
         for key in unit.keys() - used:
             del unit[key]
@@ -265,11 +267,10 @@ def test_stored_maintenance_file_is_read_back(path, tmp_path):
 
 
 @samples("maintenance-instructions.json")
-def test_stored_pause_is_read_back(path, tmp_path):
-    """Until the first hook after a refresh, the mode comes from the earlier revision's files."""
+def test_stored_pause_is_read_back(path, tmp_path, monkeypatch):
     shutil.copy(path, tmp_path / "maintenance.json")
-    config = pathlib.Path(shutil.copy(path.with_name("keeper.json"), tmp_path))
-    assert mode_file.read(config).mode.paused is load(path).get("paused", False)
+    shutil.copy(path.with_name("keeper.json"), tmp_path)
+    assert migrate_mode(monkeypatch, tmp_path).paused is load(path).get("paused", False)
 
 
 @samples("fault.json")

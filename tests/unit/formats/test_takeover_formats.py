@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import functools
 import json
 import pathlib
+import shutil
 import types
 
 import pytest
@@ -13,14 +13,11 @@ from ops import testing
 from cluster.model.generation import Source
 from cluster.model.mode import Stage
 from cluster.model.takeover_record import Takeover, TakeoverPhase
-from commands.framework.admin_host import AdminHost
 from hook.certificates import old_ca
-from hook.lifecycle import admin_command
-from keeper import mode_file
 from relations.peer import schema
 from relations.peer.relation import Peers
 from tls.old_credentials import CLIENT, PEER, SERVER
-from unit.formats.stored_samples import SAMPLES, load, run_hook, samples
+from unit.formats.stored_samples import SAMPLES, load, migrate_mode, run_hook, samples
 
 ENDPOINTS = ("https://192.0.2.21:2379", "https://[2001:db8::22]:2379")
 
@@ -59,17 +56,15 @@ def test_stored_old_cas_are_still_trusted(path, phase, presented):
 
 
 def read_stage(folder: pathlib.Path, monkeypatch, *, old_members: bool) -> Stage:
-    """Return the stage that `etcd-admin` finds in d2d8de25's files, before any hook has run.
+    """Return the stage that a refresh finds in d2d8de25's files.
 
     That commit set `takeover` in `keeper.json` only while there were old members. In `admin.json`
     it also set it before the `take-over` action, and after a cancellation.
     """
     config = load(SAMPLES / "d2d8de25/keeper.json") | {"takeover": old_members}
     (folder / "keeper.json").write_text(json.dumps(config))
-    monkeypatch.setattr(
-        mode_file, "read", functools.partial(mode_file.read, folder / "keeper.json")
-    )
-    return AdminHost(admin_command.CONFIG_FILE.inside(SAMPLES / "d2d8de25").load()).mode.stage
+    shutil.copy(SAMPLES / "d2d8de25/admin.json", folder)
+    return migrate_mode(monkeypatch, folder).stage
 
 
 def test_stored_files_show_a_running_takeover(tmp_path, monkeypatch):

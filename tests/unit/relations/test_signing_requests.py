@@ -14,6 +14,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from ops import testing
 
+from hook.lifecycle import migration
 from relations import certificates
 from support.any_record import replace
 from tls import certificate, csr
@@ -253,22 +254,23 @@ def test_request_is_rsa_until_another_type_is_chosen(tmp_path):
     requests = csr.Requests(tmp_path / "request.json")
     assert key_type(requests.ensure(NAME, SANS)) is KeyType.RSA
     for wanted in (KeyType.EC, KeyType.RSA):
-        request = requests.ensure(NAME, SANS, key_type=wanted, is_signed=lambda _: True)
+        request = requests.ensure(NAME, SANS, key_type=wanted)
         assert key_type(request) is wanted
         assert requests.ensure(NAME, SANS, key_type=wanted) == request
 
 
 @pytest.mark.parametrize("signed", [True, False])
-def test_request_of_earlier_revision_is_kept_only_if_signed(juju, tmp_path, signed):
+def test_request_of_earlier_revision_is_kept_only_if_signed(juju, tmp_path, monkeypatch, signed):
     old = csr.make(NAME, SANS, KeyType.EC)
     names = [NAME, list(certificate.normalize_sans(SANS))]
     path = tmp_path / "request.json"
     path.write_text(json.dumps({"for": names, "csr": old.csr.decode(), "key": old.key.decode()}))
+    monkeypatch.setattr(csr.FILE, "path", path)
     responses = {"certificates": json.dumps([AUTHORITY.respond(old.csr)] if signed else [])}
     state = testing.State(relations=[testing.Relation("certificates", remote_app_data=responses)])
     with juju.hook(state) as charm:
-        is_signed = certificates.Certificates(charm).has_signed
-        request = csr.Requests(path).ensure(NAME, SANS, is_signed=is_signed)
-        renewed = csr.Requests(path).ensure(NAME, SANS, old.key, is_signed=is_signed)
+        migration.keep_signed_request(certificates.Certificates(charm).has_signed, lambda: "rsa")
+    request = csr.Requests(path).ensure(NAME, SANS)
+    renewed = csr.Requests(path).ensure(NAME, SANS, old.key)
     assert (request == old) is signed
     assert key_type(renewed) is KeyType.RSA

@@ -73,7 +73,6 @@ def machine(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     monkeypatch.setattr(install, "install", made.install)
     monkeypatch.setattr(install, "failed_recently", lambda: made.lately)
     monkeypatch.setattr(juju_exec, "ensure_trigger_units", lambda *_: True)
-    monkeypatch.setattr("hook.lifecycle.old_hiding.remove", lambda: None)
     monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
     return made
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import pathlib
 import time
 import types
@@ -149,7 +150,9 @@ def test_expired_idle_record_needs_reconcile(unit, monkeypatch, seconds):
 )
 def test_due_certificate_needs_reconcile(unit, monkeypatch, began, ends, later, said):
     now = time.time()
-    unit.certificates = [certificate.Facts("", "", (), now + began, now + ends, "", "", "")]
+    unit.certificates = [
+        certificate.Facts("", "", (), now + began, now + ends, "", "", "", (), "", 0, math.inf)
+    ]
     fast_path.record_idle_state(unit.node, MESSAGE)
     monkeypatch.setattr(time, "time", lambda: now + later)
     assert fast_path.status_if_unchanged() == said

@@ -1,0 +1,82 @@
+"""`upgrade-charm` converts what earlier releases left on the machine."""
+
+from __future__ import annotations
+
+import pytest
+
+import errors
+from etcd.server import config as etcd_config
+from etcd.server import hiding, service
+from hook.lifecycle import migration
+from machine import files, processes, procfs, systemd
+
+
+@pytest.fixture
+def link(tmp_path, monkeypatch):
+    """Return the link to the certificate of a member that is hidden, and whose helper is dead."""
+    monkeypatch.setattr(systemd, "SYSTEM_UNITS", tmp_path)
+    monkeypatch.setattr(files, "MEMORY", tmp_path)
+    monkeypatch.setattr(migration, "_HIDING_LINK", tmp_path / "presented")
+    monkeypatch.setattr(processes, "run_tool", lambda _: None)
+    monkeypatch.setattr(systemd, "systemctl", lambda *_: None)
+    for name in ("etcd-defrag.path", "etcd-defrag.service", "hide", "defrag-running"):
+        (tmp_path / name).touch()
+    (tmp_path / "presented").symlink_to("peer")
+    (tmp_path / "presented.next").symlink_to("server")
+    return tmp_path / "presented"
+
+
+def test_member_gets_its_certificate_back_even_without_a_firewall(link, monkeypatch):
+    def fail():
+        raise errors.ToolError("nft could not be run")
+
+    monkeypatch.setattr(hiding, "refuse_connections", fail)
+    migration.remove_hiding_units()
+    assert list(link.parent.iterdir()) == [link] and link.readlink().name == "server"
+
+
+@pytest.mark.parametrize("is_hidden", [False, True])
+def test_firewall_takes_over_only_a_hidden_member(link, monkeypatch, is_hidden):
+    presented = []
+    monkeypatch.setattr(hiding, "refuse_connections", lambda: presented.append(link.readlink()))
+    if not is_hidden:
+        link.with_suffix(".next").replace(link)
+    migration.remove_hiding_units()
+    assert [each.name for each in presented] == (["peer"] if is_hidden else [])
+
+
+@pytest.fixture
+def _port_change_is_pending(tmp_path, monkeypatch):
+    monkeypatch.setattr(etcd_config, "LISTENING", tmp_path / "run" / "listening")
+    monkeypatch.setattr(etcd_config, "CONFIG", tmp_path / "config")
+    etcd_config.CONFIG.write_text('listen-client-urls: "https://127.0.0.1:12379"\n')
+
+
+@pytest.mark.usefixtures("_port_change_is_pending")
+def test_client_port_is_the_one_in_use(monkeypatch):
+    sockets = {("127.0.0.1", 2379), ("fd00::1", 2379), ("fd00::1", 2380)}
+    monkeypatch.setattr(service, "pids", lambda: [1234])
+    monkeypatch.setattr(procfs, "listening_sockets", lambda _: sockets)
+    migration.record_listening_urls()
+    assert etcd_config.client_port() == 2379
+    assert "https://[fd00::1]:2380" in etcd_config.listening_urls()
+
+
+@pytest.mark.usefixtures("_port_change_is_pending")
+def test_stopped_etcd_uses_configured_port(monkeypatch):
+    monkeypatch.setattr(service, "pids", list)
+    migration.record_listening_urls()
+    assert etcd_config.client_port() == 12379
+    assert etcd_config.listening_urls() == frozenset()
+
+
+def test_failed_step_does_not_stop_the_others(monkeypatch):
+    def fail():
+        raise OSError("no space left")
+
+    done = []
+    monkeypatch.setattr(migration, "write_mode_file", fail)
+    for name in ("record_listening_urls", "remove_hiding_units", "keep_signed_request"):
+        monkeypatch.setattr(migration, name, lambda *_: done.append(True))
+    migration.run(bool, str)
+    assert len(done) == 3
