@@ -328,7 +328,7 @@ usage:
     Show what fills the database: each prefix's keys, size, history, write rate and leases. The
     action reads this unit's database file, so it works under a NOSPACE alarm and without quorum.
     Returns usage (the table), revision, keys, forecast and, in bytes, db-size, db-in-use, quota,
-    room (the quota, or less on a small disk), disk-free, wal-bytes, live-bytes and history-bytes.
+    room (what quota, disk and memory allow), disk-free, wal-bytes, live-bytes and history-bytes.
     It adds seconds-to-quota if the database will fill its room within a year.
   params:
     prefix:

@@ -228,7 +228,7 @@ groups:
           runbook_url: docs/troubleshooting/alerts.md#etcddatabasenearquota
           summary: The database on {{ $labels.juju_unit }} uses {{ $value | humanizePercentage }} of its quota
           description: >-
-            When the quota is reached, the whole cluster rejects writes. The charm then discards old
+            When the quota is reached, the whole cluster rejects writes. The charm discards old
             revisions by itself, but it never deletes keys. To see what fills the database, run
             `juju run {{ $labels.juju_application }}/leader usage --wait=1h`.
       - alert: EtcdDatabaseWasFull
@@ -239,7 +239,7 @@ groups:
           summary: The database on {{ $labels.juju_unit }} reached its quota within the last hour
           description: >-
             The cluster rejected writes until the charm had freed space. The database will fill up
-            again unless you set auto-compaction-retention, raise the quota or write less.
+            again unless you raise the quota or write less.
       - alert: EtcdDiskNearlyFull
         expr: etcd_charm_disk_free_bytes{%%juju_topology%%} < 1073741824
         for: 10m

@@ -78,8 +78,8 @@ TASKS = {
     ),
     "local-snapshots": TaskModes("Takes and prunes local snapshots.", OWN, TAKEOVER),
     "maintenance": TaskModes(
-        "Defragments, and recovers from NOSPACE. During a pause, it only reports what it would "
-        "do. Starts `key-scan` to name the largest prefixes.",
+        "Limits history, defragments, and recovers from NOSPACE. During a pause, it only reports "
+        "what it would do. Starts `key-scan` to name the largest prefixes.",
         OWN,
     ),
     "disk-space": TaskModes(
