@@ -40,7 +40,7 @@ def test_expiring_certificate_is_replaced(left, due):
     assert renewal.is_expiring(facts, facts.not_after - left) is due
 
 
-@pytest.mark.parametrize(("day", "due"), [(-1000, False), (5, True), (20, False), (9000, False)])
+@pytest.mark.parametrize(("day", "due"), [(-1000, False), (5, True), (20, False), (40000, False)])
 def test_clock_outside_ca_validity_renews_nothing(day, due):
     """Members with correct clocks accept the certificate, and renewing it would not help."""
     facts = valid(10, 100)
