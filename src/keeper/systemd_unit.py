@@ -222,8 +222,8 @@ def _sandbox(workdir: str, remotes: list[RemoteSettings], metrics_port: int) -> 
 
 
 def _nearest_existing(folder: str) -> str:
-    """Return the folder if it exists, otherwise its nearest existing ancestor."""
+    """Return the folder, or else its nearest ancestor, that exists and that a unit can name."""
     path = pathlib.Path(folder)
-    while not path.exists() and path.parent != pathlib.Path("/"):
+    while not (str(path).isprintable() and path.exists()) and path.parent != pathlib.Path("/"):
         path = path.parent
     return str(path)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -48,10 +49,20 @@ def unit_settings(writable: Iterable[str] = (), **changes: str) -> str:
     `changes` overrides options.
     """
     settings = {**STRICT, **changes}
-    settings |= {"ReadWritePaths": " ".join(f"-{_quoted(path)}" for path in writable)}
+    settings |= {"ReadWritePaths": " ".join(quote_path(f"-{path}") for path in writable)}
     return "".join(f"{name}={value}\n" for name, value in settings.items())
 
 
-def _quoted(path: str) -> str:
-    """Escape the characters in a path that systemd would interpret."""
-    return path.replace("\\", "\\\\").replace("%", "%%").replace(" ", "\\x20").replace('"', '\\"')
+def quote_path(path: str) -> str:
+    """Return a path as one entry of a list of paths in a unit file, such as `ReadWritePaths`.
+
+    systemd reads quotes and backslashes in such a list, but not C's escapes. A plain path stays as
+    it is, so that the unit does not change.
+
+    Raises:
+        ValueError: the path has a line break, which a unit file cannot hold.
+    """
+    if "\n" in path or "\r" in path:
+        raise ValueError("a path in a systemd unit must not have a line break")
+    escaped = re.sub(r'["\\]', r"\\\g<0>", path).replace("%", "%%")
+    return f'"{escaped}"' if re.search(r"""[\s"'\\]""", path) else escaped

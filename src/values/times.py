@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import datetime
 import re
+import zoneinfo
 
 from values import durations
 from values.invalid import AmbiguousValueError, InvalidValueError
@@ -15,6 +16,7 @@ from values.invalid import AmbiguousValueError, InvalidValueError
 _LONGEST = 200  # characters
 _EXAMPLES = "Use a time such as 2026-12-18T19:00:00Z, '2026-12-18 20:00 +01:00' or '10 min ago'"
 _NO_ZONE = "It has no time zone. Add UTC or an offset such as +01:00"
+_TWO_ZONES = "It names two different time zones. Keep only one"
 
 _MONTHS = (
     *("january", "february", "march", "april", "may", "june", "july"),
@@ -66,6 +68,8 @@ _CLOCK = re.compile(
 )
 _DATE = re.compile(r"([0-9]{4})[-/]([0-9]{1,2})[-/]([0-9]{1,2})")
 _OFFSET = re.compile(r"(?:utc|gmt)?([+-])([0-9]{1,2}?)(?::?([0-5][0-9]))?")
+# Matches a name from the tz database, also in brackets as in RFC 9557.
+_ZONE_NAME = re.compile(r"\[?\b([A-Za-z]{2,}(?:/[A-Za-z][A-Za-z0-9_+-]*)+)\]?")
 # Matches an ISO 8601 time with a decimal fraction of an hour or a minute, such as `T12.30`. The
 # fraction may be in the time of day or in the UTC offset.
 _EARLY_FRACTION = re.compile(
@@ -93,8 +97,26 @@ def parse(text: str, now: float) -> float:
     if _EARLY_FRACTION.match(text.lower()):
         # ISO 8601 reads 12.30 as 12:18, many people as 12:30, and Python as 12:00:00.30.
         raise AmbiguousValueError("Separate hours, minutes and seconds by colons, as in 12:30:00")
-    moment = _parse_iso(text) or _parse_words(text.lower(), now)
+    if name := _ZONE_NAME.search(text):
+        rest = text.replace(name[0], " ", 1).strip()
+        moment = _parse_words(rest.lower(), now, parse_zone(name[1]))
+    else:
+        moment = _parse_iso(text) or _parse_words(text.lower(), now)
     return max(moment.timestamp(), 0.0)
+
+
+def parse_zone(name: str) -> datetime.tzinfo:
+    """Return the time zone with a name such as `Europe/Paris`, in any letter case."""
+    try:
+        return zoneinfo.ZoneInfo(name)
+    except (LookupError, OSError, ValueError) as error:
+        # Listing the zones is slow, so do it only if the letter case may be wrong.
+        for known in zoneinfo.available_timezones():
+            if known.lower() == name.lower():
+                return zoneinfo.ZoneInfo(known)
+        raise InvalidValueError(
+            "This machine has no such time zone. Use a name from `timedatectl list-timezones`"
+        ) from error
 
 
 def _parse_age(text: str) -> float | None:
@@ -119,8 +141,11 @@ def _parse_iso(text: str) -> datetime.datetime | None:
     return moment if moment.tzinfo else None
 
 
-def _parse_words(text: str, now: float) -> datetime.datetime:
-    """Return a time whose date, time of day and zone are separate words, in any order."""
+def _parse_words(text: str, now: float, place: datetime.tzinfo | None = None) -> datetime.datetime:
+    """Return a time whose date, time of day and zone are separate words, in any order.
+
+    `place` is a zone that the operator gave by its name, which is not part of `text`.
+    """
     if iso := _ISO.fullmatch(text):
         rest = _BASIC_CLOCK.sub(lambda match: ":".join(filter(None, match.groups())), iso[4])
         text = f"{iso[1]}-{iso[2]}-{iso[3]} {rest}"
@@ -132,15 +157,33 @@ def _parse_words(text: str, now: float) -> datetime.datetime:
     words = f"{text[: clock.start()]} {text[clock.end() :]}".replace(",", " ").split()
     zone, words = _take_zone(words)
     try:
-        today = datetime.datetime.fromtimestamp(now, zone or datetime.timezone.utc).date()
+        today = datetime.datetime.fromtimestamp(now, zone or place or datetime.timezone.utc).date()
         moment = datetime.datetime.combine(_parse_date(words, today), _time_of_day(clock), zone)
     except InvalidValueError:
         raise
     except ValueError as error:
         raise InvalidValueError(f"There is no such time: {error}") from error
+    if place is not None:
+        return _localize(moment, place)
     if zone is None:
         raise AmbiguousValueError(_NO_ZONE)
     return moment
+
+
+def _localize(moment: datetime.datetime, place: datetime.tzinfo) -> datetime.datetime:
+    """Return a local time in a named zone. If it has an offset, that must be the zone's."""
+    # The two differ in the hour that is repeated or skipped when the clocks change.
+    (before, after) = (moment.replace(tzinfo=place, fold=fold) for fold in (0, 1))
+    if moment.tzinfo is not None:
+        if moment.utcoffset() not in (before.utcoffset(), after.utcoffset()):
+            raise AmbiguousValueError(_TWO_ZONES)
+        return moment
+    if before.utcoffset() != after.utcoffset():
+        raise AmbiguousValueError(
+            f"The clocks changed at that time. Write an offset instead: {before:%z} for before "
+            f"the change, or {after:%z} for after it"
+        )
+    return before
 
 
 def hour_of_day(hour: int, half_day: str | None) -> int:
@@ -176,7 +219,7 @@ def _take_zone(words: list[str]) -> tuple[datetime.timezone | None, list[str]]:
                 f"instead: {_AMBIGUOUS_ZONES[name]}"
             )
     if len(minutes) > 1:
-        raise AmbiguousValueError("It names two different time zones. Keep only one")
+        raise AmbiguousValueError(_TWO_ZONES)
     if any(abs(offset) >= 24 * 60 for offset in minutes):
         raise InvalidValueError("An offset from UTC must be less than 24 hours")
     zone = datetime.timezone(datetime.timedelta(minutes=minutes.pop())) if minutes else None

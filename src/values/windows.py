@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import datetime
 import re
-import zoneinfo
 
 import msgspec
 
@@ -48,7 +47,7 @@ def parse(text: str) -> Window:
         InvalidValueError: the text is not a window.
     """
     words = text.split()
-    zone = _parse_zone(words.pop()) if words and "/" in words[-1] else datetime.timezone.utc
+    zone = times.parse_zone(words.pop()) if words and "/" in words[-1] else datetime.timezone.utc
     text = " ".join(words).lower().replace("\u2013", "-").replace(" to ", "-")
     match = _WINDOW.fullmatch(re.sub(r" ?([,-]) ?", r"\1", text))
     if match is None:
@@ -66,19 +65,6 @@ def parse(text: str) -> Window:
         )
     minutes = (end - start) % _MINUTES_PER_DAY or _MINUTES_PER_DAY
     return Window(days, start % _MINUTES_PER_DAY, minutes, zone)
-
-
-def _parse_zone(name: str) -> datetime.tzinfo:
-    try:
-        return zoneinfo.ZoneInfo(name)
-    except (LookupError, OSError, ValueError) as error:
-        # Listing the zones is slow, so do it only if the letter case may be wrong.
-        for known in zoneinfo.available_timezones():
-            if known.lower() == name.lower():
-                return zoneinfo.ZoneInfo(known)
-        raise InvalidValueError(
-            "This machine has no such time zone. Use a name from `timedatectl list-timezones`"
-        ) from error
 
 
 def _parse_time(hour: str, minute: str | None, half_day: str | None) -> int:

@@ -66,7 +66,20 @@ FRAGMENTS = (
         "]",
         "L",
     ],
-    *("2026-12-27", "12:00", "Dec", "Sun", "PM", "UTC", "ago", "age=", "last=", "DNS:", "0x"),
+    *(
+        "2026-12-27",
+        "12:00",
+        "Dec",
+        "Sun",
+        "PM",
+        "UTC",
+        "Europe/Paris",
+        "ago",
+        "age=",
+        "last=",
+        "DNS:",
+        "0x",
+    ),
     *(" ", " ", " * ", "\n", "\x00", "\u0664", "\u00b2", "\u0130", "9" * 400),
 )
 
@@ -231,6 +244,34 @@ def test_retention_yearly_keeps_the_newest_of_each_year():
 )
 def test_time_is_parsed(text):
     assert times.parse(text, NOW) == NOON
+
+
+@pytest.mark.parametrize(
+    ("text", "clean"),
+    [
+        ("2027-01-04 14:00:00 Europe/Paris", "2027-01-04T13:00Z"),
+        ("2026-07-04T14:00 europe/paris", "2026-07-04T12:00Z"),
+        ("2026/07/04 2:00 pm America/Argentina/Buenos_Aires", "2026-07-04T17:00Z"),
+        ("2026-10-25T02:30:00+01:00[Europe/Paris]", "2026-10-25T01:30Z"),
+        ("02:00 Asia/Tokyo", "2026-12-27T17:00Z"),  # It is already the 28th there.
+    ],
+)
+def test_time_with_a_zone_name_is_parsed(text, clean):
+    assert times.parse(text, NOW) == times.parse(clean, NOW)
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        ("2026-10-25 02:30 Europe/Paris", r"\+0200 for before the change, or \+0100"),
+        ("2026-03-29 02:30 Europe/Paris", "clocks changed"),
+        ("2026-07-04 14:00 UTC Europe/Paris", "two different time zones"),
+        ("2026-07-04 14:00 Europe/Pariss", "no such time zone"),
+    ],
+)
+def test_unclear_time_with_a_zone_name_is_rejected(text, cause):
+    with pytest.raises(InvalidValueError, match=cause):
+        times.parse(text, NOW)
 
 
 @given(
